@@ -50,11 +50,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Runs the other process, until its standard input is closed.
 async fn serve() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
-    let peer = Peer::builder("server").listen("127.0.0.1:0").data_dir(folder.path()).start().await?;
+    let peer = Peer::builder("server")
+        .listen("127.0.0.1:0")
+        .data_dir(folder.path())
+        .start()
+        .await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let _registration = peer.register("web", address.port()).await?;
-    println!("{} {address}", peer.handles().cluster.as_ref().ok_or("no cluster")?.advertise);
+    println!(
+        "{} {address}",
+        peer.handles().cluster.as_ref().ok_or("no cluster")?.advertise
+    );
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             evenkeel::sys::tune_connection(&stream);
@@ -69,31 +76,54 @@ async fn serve() -> Result<(), Box<dyn Error>> {
 
 async fn measure() -> Result<(), Box<dyn Error>> {
     let mut server = Command::new(std::env::current_exe()?);
-    let mut server = server.arg("serve").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let line = BufReader::new(server.stdout.take().ok_or("no output")?).lines().next().ok_or("no addresses")??;
+    let mut server = server
+        .arg("serve")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let line = BufReader::new(server.stdout.take().ok_or("no output")?)
+        .lines()
+        .next()
+        .ok_or("no addresses")??;
     let (seed, address) = line.split_once(' ').ok_or("no addresses")?;
 
     println!("before the start: {}", resources()?);
-    let peer = Peer::builder("client").listen("127.0.0.1:0").seeds([seed]).start().await?;
+    let peer = Peer::builder("client")
+        .listen("127.0.0.1:0")
+        .seeds([seed])
+        .start()
+        .await?;
     sleep(SETTLE_TIME).await;
     let before = cpu_time();
     sleep(IDLE_TIME).await;
     let share = (cpu_time() - before).div_duration_f64(IDLE_TIME);
     println!("idle: {}, {:.2} % of a core", resources()?, 100.0 * share);
 
-    for (version, service) in [("HTTP/1.1", peer.pool("web").http()), ("HTTP/2", peer.pool("web").grpc())] {
+    for (version, service) in [
+        ("HTTP/1.1", peer.pool("web").http()),
+        ("HTTP/2", peer.pool("web").grpc()),
+    ] {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
-        let client = Client::builder(TokioExecutor::new()).http2_only(version == "HTTP/2").build(connector);
+        let client = Client::builder(TokioExecutor::new())
+            .http2_only(version == "HTTP/2")
+            .build(connector);
         let uri: http::Uri = format!("http://{address}/").parse()?;
         let mut rounds = Vec::new();
         for round in 0..ROUNDS {
             let (own, of_hyper) = (time_of_call(&service, &uri), time_of_call(&client, &uri));
-            rounds.push(if round % 2 == 0 { (own.await, of_hyper.await) } else { swap(of_hyper.await, own.await) });
+            rounds.push(if round % 2 == 0 {
+                (own.await, of_hyper.await)
+            } else {
+                swap(of_hyper.await, own.await)
+            });
         }
         rounds.sort_by(|a, b| a.0.div_duration_f64(a.1).total_cmp(&b.0.div_duration_f64(b.1)));
         let (own, of_hyper) = rounds[ROUNDS / 2];
-        println!("{version}: {own:.1?} a call, {:.2} times that of hyper's client", own.div_duration_f64(of_hyper));
+        println!(
+            "{version}: {own:.1?} a call, {:.2} times that of hyper's client",
+            own.div_duration_f64(of_hyper)
+        );
     }
 
     peer.stop().await;
@@ -116,14 +146,20 @@ where
     let before = cpu_time();
     let call_often = |(mut service, uri): (S, http::Uri)| async move {
         for _ in 0..CALLS_PER_CALLER {
-            let request = Request::get(uri.clone()).body(Full::default()).expect("the request is valid");
+            let request = Request::get(uri.clone())
+                .body(Full::default())
+                .expect("the request is valid");
             let sent = service.ready().await.expect("the service is ready").call(request);
             let response = sent.await.expect("the server responds");
             assert!(response.status().is_success());
             response.into_body().collect().await.expect("the body arrives");
         }
     };
-    (0..CALLERS).map(|_| call_often((service.clone(), uri.clone()))).collect::<JoinSet<()>>().join_all().await;
+    (0..CALLERS)
+        .map(|_| call_often((service.clone(), uri.clone())))
+        .collect::<JoinSet<()>>()
+        .join_all()
+        .await;
     (cpu_time() - before) / (CALLERS * CALLS_PER_CALLER)
 }
 
@@ -134,11 +170,19 @@ fn cpu_time() -> Duration {
 /// Describes the threads, the sockets and the resident memory of this process.
 fn resources() -> Result<String, Box<dyn Error>> {
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let number = |name: &str| status.lines().find_map(|of| of.strip_prefix(name)?.split_whitespace().next());
+    let number = |name: &str| {
+        status
+            .lines()
+            .find_map(|of| of.strip_prefix(name)?.split_whitespace().next())
+    };
     let files = std::fs::read_dir("/proc/self/fd")?.filter_map(|file| file.ok()?.path().read_link().ok());
-    let sockets = files.filter(|target| target.to_string_lossy().starts_with("socket:")).count();
+    let sockets = files
+        .filter(|target| target.to_string_lossy().starts_with("socket:"))
+        .count();
     let threads = number("Threads:").ok_or("no status")?;
     let mib = |name| Some(number(name)?.parse::<f64>().ok()? / 1_024.0);
     let (own, of_files) = mib("RssAnon:").zip(mib("RssFile:")).ok_or("no status")?;
-    Ok(format!("{threads} threads, {sockets} sockets, {own:.1} MiB of its own and {of_files:.1} MiB of program files"))
+    Ok(format!(
+        "{threads} threads, {sockets} sockets, {own:.1} MiB of its own and {of_files:.1} MiB of program files"
+    ))
 }

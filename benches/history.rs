@@ -27,8 +27,11 @@ const LONGER_PER_DAY: u64 = 286 + 22;
 
 fn main() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .expect("a runtime");
     runtime.block_on(run(folder.path()));
 }
 
@@ -37,7 +40,10 @@ async fn run(folder: &Path) {
     let until_ms = wall_now_ms() / INTERVAL_MS * INTERVAL_MS;
     let from_ms = until_ms - DAY_MS;
     let began = now();
-    for (number, at_ms) in (from_ms..until_ms).step_by(usize::try_from(INTERVAL_MS).expect("it fits")).enumerate() {
+    for (number, at_ms) in (from_ms..until_ms)
+        .step_by(usize::try_from(INTERVAL_MS).expect("it fits"))
+        .enumerate()
+    {
         history.keep_samples((0..NODES).map(|node| sample(node, at_ms)).collect());
         let counts = history.counts().expect("it keeps a history");
         // What cannot wait would be dropped.
@@ -49,7 +55,10 @@ async fn run(folder: &Path) {
     println!("history: a day of {NODES} nodes was written in {:.0?}", now() - began);
     // That was faster than days go, so longer intervals were not made as they ended: they are made up for.
     for window in std::fs::read_dir(folder.join("v1")).expect("a folder").flatten() {
-        if ["samples-5m", "samples-1h"].iter().any(|name| window.file_name().to_string_lossy().starts_with(name)) {
+        if ["samples-5m", "samples-1h"]
+            .iter()
+            .any(|name| window.file_name().to_string_lossy().starts_with(name))
+        {
             std::fs::remove_dir_all(window.path()).expect("a window can be removed");
         }
     }
@@ -59,16 +68,51 @@ async fn run(folder: &Path) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     println!("longer intervals of it were made in {:.0?}", now() - began);
-    println!("{:44}{:>8} MiB, {} dropped", "on disk", counts.bytes.load(Relaxed) >> 20, counts.dropped.load(Relaxed));
-    let one = HistoryFilter { node: Some("web-0700".parse().expect("a name")), ..HistoryFilter::default() };
+    println!(
+        "{:44}{:>8} MiB, {} dropped",
+        "on disk",
+        counts.bytes.load(Relaxed) >> 20,
+        counts.dropped.load(Relaxed)
+    );
+    let one = HistoryFilter {
+        node: Some("web-0700".parse().expect("a name")),
+        ..HistoryFilter::default()
+    };
     for (name, what, only) in [
-        ("one line a node", HistoryKind::Samples(Resolution::Whole), HistoryFilter::default()),
-        ("one node by 5 min", HistoryKind::Samples(Resolution::FiveMinutes), one.clone()),
-        ("one node as it was measured", HistoryKind::Samples(Resolution::Measured), one),
-        ("regions by 5 min", HistoryKind::Regions(Resolution::FiveMinutes), HistoryFilter::default()),
-        ("regions by the hour", HistoryKind::Regions(Resolution::Hour), HistoryFilter::default()),
+        (
+            "one line a node",
+            HistoryKind::Samples(Resolution::Whole),
+            HistoryFilter::default(),
+        ),
+        (
+            "one node by 5 min",
+            HistoryKind::Samples(Resolution::FiveMinutes),
+            one.clone(),
+        ),
+        (
+            "one node as it was measured",
+            HistoryKind::Samples(Resolution::Measured),
+            one,
+        ),
+        (
+            "regions by 5 min",
+            HistoryKind::Regions(Resolution::FiveMinutes),
+            HistoryFilter::default(),
+        ),
+        (
+            "regions by the hour",
+            HistoryKind::Regions(Resolution::Hour),
+            HistoryFilter::default(),
+        ),
     ] {
-        let ask = HistoryQuery { what, from_ms, until_ms, after: None, limit: 4_096, only };
+        let ask = HistoryQuery {
+            what,
+            from_ms,
+            until_ms,
+            after: None,
+            limit: 4_096,
+            only,
+        };
         let mut times = Vec::new();
         let mut items = 0;
         for _ in 0..ROUNDS {
@@ -81,7 +125,10 @@ async fn run(folder: &Path) {
             times.push(now() - began);
         }
         times.sort_unstable();
-        println!("{name:44}{:>8.1} ms, {items} items", times[ROUNDS / 2].as_secs_f64() * 1e3);
+        println!(
+            "{name:44}{:>8.1} ms, {items} items",
+            times[ROUNDS / 2].as_secs_f64() * 1e3
+        );
     }
     history.end().await;
 }
@@ -101,7 +148,9 @@ fn sample(number: u32, at_ms: u64) -> NodeSample {
     NodeSample {
         node: format!("web-{number:04}").parse().expect("a name"),
         pool: "web".parse().expect("a name"),
-        region: if number.is_multiple_of(2) { "eu-west" } else { "us-east" }.parse().expect("a name"),
+        region: if number.is_multiple_of(2) { "eu-west" } else { "us-east" }
+            .parse()
+            .expect("a name"),
         at_ms,
         interval_s: 30,
         requests: 700 + n * 7 % 100,

@@ -23,10 +23,19 @@ fn main() {
     let per = LimitKeySource::Client(Ipv6Prefix::DEFAULT);
     let burst = NonZeroU32::new(20).expect("not 0");
     let rate = RateLimit::new(per.clone(), "10/s".parse().expect("a rate"), burst, 429).expect("a limit");
-    let whole = RateLimit::new(LimitKeySource::Route, "1000000/s".parse().expect("a rate"), NonZeroU32::MIN, 429)
-        .expect("a limit");
-    let connections =
-        ConnectionLimit { per, max: NonZeroU32::new(100).expect("not 0"), status: 429, policy: LimitPolicy::default() };
+    let whole = RateLimit::new(
+        LimitKeySource::Route,
+        "1000000/s".parse().expect("a rate"),
+        NonZeroU32::MIN,
+        429,
+    )
+    .expect("a limit");
+    let connections = ConnectionLimit {
+        per,
+        max: NonZeroU32::new(100).expect("not 0"),
+        status: 429,
+        policy: LimitPolicy::default(),
+    };
     println!("limit: ns a check, mean of {CHECKS}");
     println!("{:34}{:>14}{:>14}", "", "one thread", "two threads");
     for (name, clients) in [("1 client", 1), ("1000 clients", 1_000), ("1000000 clients", 1_000_000)] {
@@ -34,8 +43,18 @@ fn main() {
             let _ = black_box(limiter.pass(ROUTE, &rate, client(turn, clients), now));
         });
     }
-    let shared = RateLimit { policy: LimitPolicy { is_shared: true, ban: None }, ..rate.clone() };
-    let open = RateLimit { rate: whole.rate, burst: NonZeroU32::new(1_000_000).expect("not 0"), ..shared.clone() };
+    let shared = RateLimit {
+        policy: LimitPolicy {
+            is_shared: true,
+            ban: None,
+        },
+        ..rate.clone()
+    };
+    let open = RateLimit {
+        rate: whole.rate,
+        burst: NonZeroU32::new(1_000_000).expect("not 0"),
+        ..shared.clone()
+    };
     for (name, limit, clients) in [("1 client", &open, 1), ("1000000 clients", &shared, 1_000_000)] {
         row(&format!("rate of 3 peers, {name}"), &|limiter, turn, now| {
             if turn == 0 {
@@ -81,7 +100,10 @@ fn print_cost_of_reports(limit: &RateLimit) {
 fn client(turn: u32, clients: u32) -> LimitKey<'static> {
     // Scattered, as clients are.
     let number = turn.wrapping_mul(2_654_435_761) % clients;
-    LimitKey::client(IpAddr::V6(Ipv6Addr::from(u128::from(number) << 64)), Ipv6Prefix::DEFAULT)
+    LimitKey::client(
+        IpAddr::V6(Ipv6Addr::from(u128::from(number) << 64)),
+        Ipv6Prefix::DEFAULT,
+    )
 }
 
 type Check<'a> = &'a (dyn Fn(&Arc<Limiter>, u32, Instant) + Sync);
@@ -107,7 +129,10 @@ fn ns(check: Check<'_>, threads: u32) -> u128 {
             })
         };
         let running: Vec<_> = (0..threads).map(of_thread).collect();
-        running.into_iter().map(|thread| thread.join().expect("a thread")).collect::<Vec<_>>()
+        running
+            .into_iter()
+            .map(|thread| thread.join().expect("a thread"))
+            .collect::<Vec<_>>()
     });
     times.iter().sum::<u128>() / u128::from(threads)
 }

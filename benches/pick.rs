@@ -30,13 +30,18 @@ const HELD: usize = 2_000;
 fn main() {
     // Cargo hands over flags such as `--bench`; there is nothing to choose.
     let clock = clock_cost();
-    println!("pick: ns p50 / p99 of {PICKS} single picks, counts changing (clock: {} ns taken off)", clock.as_nanos());
+    println!(
+        "pick: ns p50 / p99 of {PICKS} single picks, counts changing (clock: {} ns taken off)",
+        clock.as_nanos()
+    );
     print!("{:24}", "nodes");
     for size in SIZES {
         print!("{size:>16}");
     }
     println!();
-    let strategies = Strategy::ALL.into_iter().map(|(name, strategy)| (name.to_owned(), strategy, false));
+    let strategies = Strategy::ALL
+        .into_iter()
+        .map(|(name, strategy)| (name.to_owned(), strategy, false));
     for (name, strategy, exact) in strategies.chain([("health_score exact".to_owned(), Strategy::HealthScore, true)]) {
         print!("{name:24}");
         for size in SIZES {
@@ -47,7 +52,10 @@ fn main() {
         println!();
     }
     for (name, strategy) in Strategy::ALL {
-        println!("next view of 10000 nodes, {name}: {} us", build_cost(strategy).as_micros());
+        println!(
+            "next view of 10000 nodes, {name}: {} us",
+            build_cost(strategy).as_micros()
+        );
     }
 }
 
@@ -60,7 +68,10 @@ fn build_cost(strategy: Strategy) -> Duration {
         .cycle()
         .take(10)
         .map(|health| {
-            let observation = Observation { vote: Some(health), ..Observation::default() };
+            let observation = Observation {
+                vote: Some(health),
+                ..Observation::default()
+            };
             let before = now();
             let mut changes = ViewChanges::default();
             changes.add(&view, Event::Observed { node, observation });
@@ -91,15 +102,28 @@ fn view(strategy: Strategy, exact: bool, size: u16) -> View {
     let mut changes = ViewChanges::default();
     for (i, node) in pool.nodes.iter().enumerate() {
         let latency = Some(Duration::from_millis(i as u64 % 100));
-        let observation = Observation { vote: Some(Health::Up), latency, ..Observation::default() };
-        changes.add(&view, Event::Observed { node: NodeKey::of(&node.id, &node.address), observation });
+        let observation = Observation {
+            vote: Some(Health::Up),
+            latency,
+            ..Observation::default()
+        };
+        changes.add(
+            &view,
+            Event::Observed {
+                node: NodeKey::of(&node.id, &node.address),
+                observation,
+            },
+        );
     }
     view.with_changes(changes, now())
 }
 
 /// A cluster of one.
 fn alone() -> Arc<Members> {
-    Arc::new(Members::alone(Member { id: "own".parse().expect("a name"), region: RegionName::default() }))
+    Arc::new(Members::alone(Member {
+        id: "own".parse().expect("a name"),
+        region: RegionName::default(),
+    }))
 }
 
 fn ask(dice: &mut Rng) -> PickContext {
@@ -140,7 +164,10 @@ fn measure(pool: &Arc<PoolView>, clock: Duration) -> (u128, u128) {
 fn turn_over(pool: &Arc<PoolView>, held: &mut VecDeque<PickedNode>, dice: &mut Rng) {
     let taken = pool.pick_node(&ask(dice), &AttemptedNodes::default(), dice).ok();
     if let Some(taken) = &taken {
-        taken.node().live.note_response_time(Duration::from_micros(500 + dice.below(1_000) as u64));
+        taken
+            .node()
+            .live
+            .note_response_time(Duration::from_micros(500 + dice.below(1_000) as u64));
         taken.node().live.counts.requests.fetch_add(1, Relaxed);
     }
     keep(taken, held);

@@ -37,25 +37,37 @@ struct Kind {
 const KINDS: [Kind; 8] = [
     Kind {
         name: "host",
-        conditions: |n| Conditions { hosts: vec![host(&format!("app-{n}.example.com"))], ..Conditions::default() },
+        conditions: |n| Conditions {
+            hosts: vec![host(&format!("app-{n}.example.com"))],
+            ..Conditions::default()
+        },
         host: |n| format!("app-{n}.example.com"),
         path: |_| "/cart/items".to_owned(),
     },
     Kind {
         name: "host *.",
-        conditions: |n| Conditions { hosts: vec![host(&format!("*.tenant-{n}.example"))], ..Conditions::default() },
+        conditions: |n| Conditions {
+            hosts: vec![host(&format!("*.tenant-{n}.example"))],
+            ..Conditions::default()
+        },
         host: |n| format!("www.tenant-{n}.example"),
         path: |_| "/cart/items".to_owned(),
     },
     Kind {
         name: "path, whole",
-        conditions: |n| Conditions { paths: vec![path(&format!("/page-{n}"))], ..Conditions::default() },
+        conditions: |n| Conditions {
+            paths: vec![path(&format!("/page-{n}"))],
+            ..Conditions::default()
+        },
         host: |_| "example.com".to_owned(),
         path: |n| format!("/page-{n}"),
     },
     Kind {
         name: "path prefix",
-        conditions: |n| Conditions { paths: vec![path(&format!("/app-{n}/*"))], ..Conditions::default() },
+        conditions: |n| Conditions {
+            paths: vec![path(&format!("/app-{n}/*"))],
+            ..Conditions::default()
+        },
         host: |_| "example.com".to_owned(),
         path: |n| format!("/app-{n}/cart/items"),
     },
@@ -109,10 +121,16 @@ fn main() {
     // Cargo hands over flags such as `--bench`; there is nothing to choose.
     let mut dice = Rng::new();
     println!("routes: ns a request, median of {ROUNDS} rounds of {REQUESTS}");
-    println!("{:24}{:>10}{:>10}{:>10}{:>12}{:>10}", "conditions", "10", "10,000", "ratio", "ten of them", "ratio");
+    println!(
+        "{:24}{:>10}{:>10}{:>10}{:>12}{:>10}",
+        "conditions", "10", "10,000", "ratio", "ten of them", "ratio"
+    );
     for kind in KINDS {
         let (few, many) = (table(&kind, FEW), table(&kind, MANY));
-        let (of_ten, of_all) = (Requests::of(&kind, FEW, &mut dice), Requests::of(&kind, MANY, &mut dice));
+        let (of_ten, of_all) = (
+            Requests::of(&kind, FEW, &mut dice),
+            Requests::of(&kind, MANY, &mut dice),
+        );
         let mut rounds = [const { Vec::new() }; 5];
         for _ in 0..ROUNDS {
             // Ratios are taken within a round, so that what else the machine does hits both alike.
@@ -124,7 +142,10 @@ fn main() {
                 .for_each(|(rounds, figure)| rounds.push(figure));
         }
         let [few, all, ratio, ten, ratio_ten] = rounds.map(median);
-        println!("{:24}{few:>10.0}{all:>10.0}{ratio:>10.2}{ten:>12.0}{ratio_ten:>10.2}", kind.name);
+        println!(
+            "{:24}{few:>10.0}{all:>10.0}{ratio:>10.2}{ten:>12.0}{ratio_ten:>10.2}",
+            kind.name
+        );
     }
 }
 
@@ -184,7 +205,11 @@ impl Requests {
             text.push_str(&(kind.path)(n));
             ends.push((host, text.len()));
         }
-        Self { listener: "web".parse().expect("a name"), text, ends }
+        Self {
+            listener: "web".parse().expect("a name"),
+            text,
+            ends,
+        }
     }
 
     fn iter(&self) -> impl Iterator<Item = Asked<'_>> {
@@ -200,7 +225,10 @@ impl Requests {
 /// Nanoseconds to find the route of a request.
 fn measure(table: &Table, asked: &Requests, dice: &mut Rng) -> f64 {
     let began = now();
-    let found = asked.iter().filter(|asked| table.find(black_box(asked), dice).has_end()).count();
+    let found = asked
+        .iter()
+        .filter(|asked| table.find(black_box(asked), dice).has_end())
+        .count();
     let took = now().duration_since(began);
     assert_eq!(found, REQUESTS, "each has its route");
     took.as_secs_f64() * 1e9 / REQUESTS as f64
@@ -235,7 +263,12 @@ impl RequestFacts for Asked<'_> {
 
     fn head(&self) -> Option<RequestTarget<'_>> {
         let (authority, path) = (self.host, self.path);
-        Some(RequestTarget { method: b"GET", authority, target: path, path })
+        Some(RequestTarget {
+            method: b"GET",
+            authority,
+            target: path,
+            path,
+        })
     }
 
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {

@@ -4,7 +4,11 @@
 //! $ cargo run --example cluster_in_one_process
 //! ```
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this program is for a terminal")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "this program is for a terminal"
+)]
 
 use std::error::Error;
 use std::path::Path;
@@ -60,7 +64,9 @@ async fn run() -> Result<(), Box<dyn Error>> {
 /// Starts a peer that joins those in `running`. Its data is in a subfolder of `folder`.
 async fn start_peer(id: &str, folder: &Path, running: &[Peer]) -> Result<Peer, Box<dyn Error>> {
     let clusters = running.iter().filter_map(|peer| peer.handles().cluster.as_ref());
-    let builder = Peer::builder(id).listen("127.0.0.1:0").seeds(clusters.map(|cluster| cluster.advertise));
+    let builder = Peer::builder(id)
+        .listen("127.0.0.1:0")
+        .seeds(clusters.map(|cluster| cluster.advertise));
     Ok(builder.data_dir(folder.join(id)).settings(SETTINGS).start().await?)
 }
 
@@ -85,5 +91,8 @@ async fn wait_for_leader(peers: &[Peer]) -> Result<usize, String> {
 fn known_leader(peer: &Peer) -> Option<PeerId> {
     let handles = peer.handles();
     let status = handles.election_status();
-    status.leader(&handles.id).filter(|_| status.committed.is_some()).cloned()
+    status
+        .leader(&handles.id)
+        .filter(|_| status.committed.is_some())
+        .cloned()
 }

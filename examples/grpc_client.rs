@@ -16,7 +16,9 @@ use tonic_health::pb::health_client::HealthClient;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [pool, seed] = &arguments[..] else { return Err("Usage: grpc_client POOL SEED".into()) };
+    let [pool, seed] = &arguments[..] else {
+        return Err("Usage: grpc_client POOL SEED".into());
+    };
     let id = format!("client-{}", std::process::id());
     let peer = Peer::builder(id).listen("127.0.0.1:0").seeds([seed]).start().await?;
 

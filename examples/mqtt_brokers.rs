@@ -25,7 +25,10 @@ use evenkeel::{Peer, Pool};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let file = std::env::args_os().nth(1).ok_or("Usage: mqtt_brokers FILE")?;
-    let peer = Peer::builder("mqtt-client").settings(std::fs::read_to_string(file)?).start().await?;
+    let peer = Peer::builder("mqtt-client")
+        .settings(std::fs::read_to_string(file)?)
+        .start()
+        .await?;
     let brokers = peer.pool("mqtt");
     loop {
         if let Err(error) = use_broker(&brokers).await {

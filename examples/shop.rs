@@ -26,11 +26,18 @@ const USAGE: &str = "Usage: shop orders|stock REGION CLUSTER_ADDRESS HTTP_PORT [
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [service, region, listen, port, seeds @ ..] = &arguments[..] else { return Err(USAGE.into()) };
+    let [service, region, listen, port, seeds @ ..] = &arguments[..] else {
+        return Err(USAGE.into());
+    };
     let (region, listen): (_, SocketAddr) = (region.clone(), listen.parse()?);
     // Beyond loopback, add `.key_file("cluster.key")`.
     let id = format!("{region}-{}", std::process::id());
-    let peer = Peer::builder(id).region(&region).listen(listen).seeds(seeds).start().await?;
+    let peer = Peer::builder(id)
+        .region(&region)
+        .listen(listen)
+        .seeds(seeds)
+        .start()
+        .await?;
 
     let stock = peer.pool("stock").http();
     let app = match service.as_str() {

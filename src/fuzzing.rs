@@ -5,8 +5,11 @@ use evenkeel_testing::Target;
 use crate::config;
 
 /// The decoders of this crate.
-pub const TARGETS: [Target; 1] =
-    [Target { name: "settings", run: config::fuzzing::fuzz_settings, samples: config::fuzzing::seed_settings_files }];
+pub const TARGETS: [Target; 1] = [Target {
+    name: "settings",
+    run: config::fuzzing::fuzz_settings,
+    samples: config::fuzzing::seed_settings_files,
+}];
 
 /// Runs the target with this name, of this crate or of those below it.
 ///
@@ -15,9 +18,14 @@ pub const TARGETS: [Target; 1] =
 /// Panics if there is no such target, or if the decoder is wrong.
 #[cfg(fuzzing)]
 pub fn run(name: &str, bytes: &[u8]) {
-    let below = evenkeel_cluster::fuzzing::TARGETS.iter().chain(&evenkeel_driver::fuzzing::TARGETS);
-    let mut targets =
-        TARGETS.iter().chain(&evenkeel_proxy::fuzzing::TARGETS).chain(&evenkeel_control::fuzzing::TARGETS).chain(below);
+    let below = evenkeel_cluster::fuzzing::TARGETS
+        .iter()
+        .chain(&evenkeel_driver::fuzzing::TARGETS);
+    let mut targets = TARGETS
+        .iter()
+        .chain(&evenkeel_proxy::fuzzing::TARGETS)
+        .chain(&evenkeel_control::fuzzing::TARGETS)
+        .chain(below);
     let target = targets.find(|target| target.name == name);
     (target.expect("fuzz/fuzz_targets names what stands in TARGETS").run)(bytes);
 }

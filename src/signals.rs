@@ -42,7 +42,10 @@ pub(crate) struct StopSignals {
 impl StopSignals {
     /// Installs the handlers of SIGTERM and SIGINT on the current runtime.
     pub(crate) fn install() -> io::Result<Self> {
-        let signals = Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };
+        let signals = Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        };
         STOPS_END_FIRST_PROCESS.store(false, Ordering::Relaxed);
         Ok(signals)
     }

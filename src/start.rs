@@ -103,15 +103,23 @@ pub(crate) struct BoundSockets {
 impl BoundSockets {
     /// Binds all addresses in the settings. Uses inherited sockets where there are any.
     pub(crate) fn bind(settings: &Settings, inherited: &mut SharedSockets) -> Result<Self, StartError> {
-        let api = api::bind_inherited(&settings.api, inherited)
-            .map_err(|error| StartError::Api { address: settings.api.listen().clone(), error })?;
-        Ok(Self { api, peer: PeerSockets::bind(&settings.peer, inherited)? })
+        let api = api::bind_inherited(&settings.api, inherited).map_err(|error| StartError::Api {
+            address: settings.api.listen().clone(),
+            error,
+        })?;
+        Ok(Self {
+            api,
+            peer: PeerSockets::bind(&settings.peer, inherited)?,
+        })
     }
 
     /// Binds all addresses in the settings, except that of the API.
     pub(crate) fn bind_without_api(settings: &Settings) -> Result<Self, StartError> {
         let peer = PeerSockets::bind(&settings.peer, &mut SharedSockets::default())?;
-        Ok(Self { api: BoundApi::without_socket(&settings.api), peer })
+        Ok(Self {
+            api: BoundApi::without_socket(&settings.api),
+            peer,
+        })
     }
 
     /// Returns the API, which does not respond yet.
@@ -145,16 +153,26 @@ pub(crate) async fn start_on(
     sockets: BoundSockets,
     allowed: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Peer, StartError> {
-    let BoundSockets { api: bound, peer: sockets } = sockets;
-    let build =
-        || Builder::new_multi_thread().worker_threads(SERVICE_THREADS).thread_name("service").enable_all().build();
+    let BoundSockets {
+        api: bound,
+        peer: sockets,
+    } = sockets;
+    let build = || {
+        Builder::new_multi_thread()
+            .worker_threads(SERVICE_THREADS)
+            .thread_name("service")
+            .enable_all()
+            .build()
+    };
     let service = ServiceRuntime(bound.has_socket().then(build).transpose().map_err(StartError::Thread)?);
     let certificates = settings.certificates();
     let peer = peer::Peer::start_on(settings.peer.clone(), bound.url(), sockets).await?;
-    peer.handles().set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
+    peer.handles()
+        .set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
     peer.set_certificate_validity(certificates);
     if let Some(handle) = service.0.as_ref().map(|runtime| runtime.handle().clone()) {
-        peer.add(api::child(peer.handles().clone(), bound.clone(), handle)).await?;
+        peer.add(api::child(peer.handles().clone(), bound.clone(), handle))
+            .await?;
     }
     peer.open(allowed);
     let (caller, _goodbye) = (peer.start_caller(), Goodbye::of(&peer));
@@ -307,7 +325,9 @@ mod tests {
         timeout(READY_MAX, is_asked).await.expect("the peer is ready").unwrap();
         assert!(running.handles().ready().is_err());
         allow.send(()).unwrap();
-        timeout(READY_MAX, running.handles().readiness.settled()).await.expect("the peer accepts connections");
+        timeout(READY_MAX, running.handles().readiness.settled())
+            .await
+            .expect("the peer accepts connections");
         assert_eq!(running.handles().ready(), Ok(()));
     }
 
@@ -316,7 +336,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let settings = load_settings(folder.path(), WORKERS);
         let BoundSockets { peer: sockets, .. } = BoundSockets::bind(&settings, &mut SharedSockets::default()).unwrap();
-        let peer = peer::Peer::start_on(settings.peer, String::new(), sockets).await.unwrap();
+        let peer = peer::Peer::start_on(settings.peer, String::new(), sockets)
+            .await
+            .unwrap();
         let mut copies = SharedSockets::default();
         peer.copy_sockets_to(&mut copies).unwrap();
         wait_last_worker(true).await;

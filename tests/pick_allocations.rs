@@ -2,7 +2,10 @@
 //!
 //! Only an allocator can count allocations, and an allocator is `unsafe`: this is the one file that has any.
 
-#![expect(unsafe_code, reason = "a counting allocator; it only counts and hands on to the system's")]
+#![expect(
+    unsafe_code,
+    reason = "a counting allocator; it only counts and hands on to the system's"
+)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -64,7 +67,10 @@ fn pool(strategy: Strategy, exact: bool, size: usize) -> Arc<PoolView> {
 
 /// A cluster of one.
 fn alone() -> Arc<Members> {
-    Arc::new(Members::alone(Member { id: "own".parse().expect("a name"), region: RegionName::default() }))
+    Arc::new(Members::alone(Member {
+        id: "own".parse().expect("a name"),
+        region: RegionName::default(),
+    }))
 }
 
 #[test]
@@ -74,7 +80,9 @@ fn the_count_sees_an_allocation() {
 
 #[test]
 fn a_pick_allocates_nothing() {
-    let modes = Strategy::ALL.into_iter().map(|(name, strategy)| (name, strategy, false));
+    let modes = Strategy::ALL
+        .into_iter()
+        .map(|(name, strategy)| (name, strategy, false));
     for (name, strategy, exact) in modes.chain([("exact", Strategy::HealthScore, true)]) {
         for size in [1, 3, 64, 65, evenkeel_testing::size(1_000, NODES_MAX)] {
             let pool = pool(strategy, exact, size);

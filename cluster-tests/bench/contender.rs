@@ -73,7 +73,10 @@ pub(crate) struct CpuTimes(BTreeMap<u32, Duration>);
 impl CpuTimes {
     /// Returns the CPU time since an earlier moment. Threads that have ended meanwhile were idle.
     pub(crate) fn since(&self, earlier: &Self) -> Duration {
-        self.0.iter().map(|(thread, time)| *time - earlier.0.get(thread).copied().unwrap_or_default()).sum()
+        self.0
+            .iter()
+            .map(|(thread, time)| *time - earlier.0.get(thread).copied().unwrap_or_default())
+            .sum()
     }
 }
 
@@ -94,14 +97,27 @@ impl Contender {
             Kind::Nginx | Kind::NewNginx if work.job == Job::Limit => return None,
             Kind::Nginx | Kind::NewNginx => {
                 let nginxes = rivals::start_nginxes(program, work, origin);
-                (nginxes[0].address(), nginxes.iter().map(Nginx::pid).collect(), Running::Nginx { _nginxes: nginxes })
+                (
+                    nginxes[0].address(),
+                    nginxes.iter().map(Nginx::pid).collect(),
+                    Running::Nginx { _nginxes: nginxes },
+                )
             }
             Kind::Haproxy => {
                 let haproxy = rivals::start_haproxy(work, origin)?;
-                (haproxy.address(), vec![haproxy.pid()], Running::Haproxy { _haproxy: haproxy })
+                (
+                    haproxy.address(),
+                    vec![haproxy.pid()],
+                    Running::Haproxy { _haproxy: haproxy },
+                )
             }
         };
-        let contender = Self { kind, address, pids, running };
+        let contender = Self {
+            kind,
+            address,
+            pids,
+            running,
+        };
         contender.await_service(work, origin);
         Some(contender)
     }
@@ -117,9 +133,12 @@ impl Contender {
                 true => RawClient::try_connect_tls(self.address, &client),
                 false => RawClient::try_connect(self.address),
             };
-            connected.ok().and_then(|mut raw| raw.request(&request).ok()).is_some_and(|response| {
-                response.status == 200 && response.field("content-encoding").is_some() == (work.job == Job::Gzip)
-            })
+            connected
+                .ok()
+                .and_then(|mut raw| raw.request(&request).ok())
+                .is_some_and(|response| {
+                    response.status == 200 && response.field("content-encoding").is_some() == (work.job == Job::Gzip)
+                })
         });
     }
 
@@ -139,10 +158,15 @@ impl Contender {
     /// Returns the sum of an amount of memory over the processes of the proxy. The master of nginx shares its memory
     /// with the workers, and does not count.
     pub(crate) fn memory_bytes(&self, of_process: fn(u32) -> u64) -> u64 {
-        self.processes().filter(|pid| procfs::children(*pid).is_empty()).map(of_process).sum()
+        self.processes()
+            .filter(|pid| procfs::children(*pid).is_empty())
+            .map(of_process)
+            .sum()
     }
 
     fn processes(&self) -> impl Iterator<Item = u32> {
-        self.pids.iter().flat_map(|pid| procfs::children(*pid).into_iter().chain([*pid]))
+        self.pids
+            .iter()
+            .flat_map(|pid| procfs::children(*pid).into_iter().chain([*pid]))
     }
 }

@@ -42,16 +42,27 @@ pub(crate) fn describe(evenkeel: Option<&Path>, new_nginx: &Path) -> Value {
 
 /// Formats the description as lines of text.
 pub(crate) fn text(machine: &Value) -> String {
-    let lines = machine.as_object().into_iter().flatten().map(|(name, value)| match value {
-        Value::String(text) => format!("{name}: {text}"),
-        other => format!("{name}: {other}"),
-    });
+    let lines = machine
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, value)| match value {
+            Value::String(text) => format!("{name}: {text}"),
+            other => format!("{name}: {other}"),
+        });
     lines.collect::<Vec<_>>().join("\n")
 }
 
 fn first_line(program: &str, option: &str) -> String {
     let found = cluster_tests::need::find(program).unwrap_or_else(|| program.into());
-    let Ok(output) = Command::new(found).arg(option).output() else { return "not installed".to_owned() };
+    let Ok(output) = Command::new(found).arg(option).output() else {
+        return "not installed".to_owned();
+    };
     let text = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&text).lines().next().unwrap_or_default().trim().to_owned()
+    String::from_utf8_lossy(&text)
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .to_owned()
 }

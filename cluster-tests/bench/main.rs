@@ -81,7 +81,9 @@ struct Arguments {
 
 fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().ok().filter(|seconds| (0.2..=60.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or("use a number from 0.2 to 60")
+    seconds
+        .map(Duration::from_secs_f64)
+        .ok_or("use a number from 0.2 to 60")
 }
 
 fn main() -> ExitCode {
@@ -103,20 +105,29 @@ fn main() -> ExitCode {
         report::print_error("this machine has one core, but the proxies and the load generator need one each");
         return ExitCode::FAILURE;
     }
-    let binary = arguments
-        .only
-        .contains(&Kind::Evenkeel)
-        .then(|| arguments.binary.clone().unwrap_or_else(|| binary::build(binary::Build::Dist)));
+    let binary = arguments.only.contains(&Kind::Evenkeel).then(|| {
+        arguments
+            .binary
+            .clone()
+            .unwrap_or_else(|| binary::build(binary::Build::Dist))
+    });
     let machine = machine::describe(binary.as_deref(), &arguments.new_nginx);
     report::line(&machine::text(&machine));
     let origin = Origin::start(LOAD_CORE);
     let json = if let (Some(reads), Some(binary)) = (arguments.api_reads, binary.as_deref()) {
-        let Some(found) = readers::run(reads, &arguments, binary, &origin) else { return ExitCode::FAILURE };
+        let Some(found) = readers::run(reads, &arguments, binary, &origin) else {
+            return ExitCode::FAILURE;
+        };
         json!({ "machine": machine, "api_reads": found })
     } else {
-        let works = if arguments.works.is_empty() { work::USUAL.iter() } else { arguments.works.iter() };
-        let outcomes: Vec<Outcome> =
-            works.filter_map(|&work| run(work, &arguments, binary.as_deref(), &origin)).collect();
+        let works = if arguments.works.is_empty() {
+            work::USUAL.iter()
+        } else {
+            arguments.works.iter()
+        };
+        let outcomes: Vec<Outcome> = works
+            .filter_map(|&work| run(work, &arguments, binary.as_deref(), &origin))
+            .collect();
         report::line(&table::summary(&outcomes));
         table::json(&machine, &outcomes)
     };
@@ -143,15 +154,32 @@ fn run(work: Work, arguments: &Arguments, binary: Option<&Path>, origin: &Origin
     };
     let kinds = arguments.only.iter().copied().chain([Kind::Before, Kind::OneWorker]);
     let contenders: Vec<Contender> = kinds.filter_map(start).collect();
-    let warm_up = Load { work, origin, connections: arguments.connections, time: WARM_UP, rate: None };
-    let greatest = contenders.iter().map(|of| warm_up.measure(of).requests_per_second).max_by(f64::total_cmp)?;
-    let load =
-        Load { time: arguments.seconds, rate: (work.clients == Clients::Paced).then_some(greatest / 2.0), ..warm_up };
+    let warm_up = Load {
+        work,
+        origin,
+        connections: arguments.connections,
+        time: WARM_UP,
+        rate: None,
+    };
+    let greatest = contenders
+        .iter()
+        .map(|of| warm_up.measure(of).requests_per_second)
+        .max_by(f64::total_cmp)?;
+    let load = Load {
+        time: arguments.seconds,
+        rate: (work.clients == Clients::Paced).then_some(greatest / 2.0),
+        ..warm_up
+    };
     let measure_round = |round: usize| {
         let in_turn = contenders.iter().cycle().skip(round).take(contenders.len());
-        in_turn.map(|contender| (contender.kind, load.measure(contender))).collect()
+        in_turn
+            .map(|contender| (contender.kind, load.measure(contender)))
+            .collect()
     };
-    let outcome = Outcome { work, rounds: (0..arguments.rounds as usize).map(measure_round).collect() };
+    let outcome = Outcome {
+        work,
+        rounds: (0..arguments.rounds as usize).map(measure_round).collect(),
+    };
     report::line(&table::text(&outcome));
     Some(outcome)
 }

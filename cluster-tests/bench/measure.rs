@@ -86,7 +86,12 @@ impl Load<'_> {
             (_, Clients::Usual | Clients::Exactly(_) | Clients::Paced) => self.run_h2load(contender),
             _ => self.run_handshakes(contender),
         };
-        assert!(counted.succeeded > 0, "{} has answered no request of {}", contender.kind.name(), work.name);
+        assert!(
+            counted.succeeded > 0,
+            "{} has answered no request of {}",
+            contender.kind.name(),
+            work.name
+        );
         Measured {
             requests: counted.succeeded,
             requests_per_second: counted.succeeded as f64 / counted.time.as_secs_f64(),
@@ -99,13 +104,19 @@ impl Load<'_> {
     }
 
     fn clients(self) -> u32 {
-        if let Clients::Exactly(clients) = self.work.clients { clients } else { self.connections }
+        if let Clients::Exactly(clients) = self.work.clients {
+            clients
+        } else {
+            self.connections
+        }
     }
 
     /// Returns the command of a load generator, with the arguments that both understand.
     fn command(self, program: &str, contender: &Contender) -> Command {
         let work = self.work;
-        let cookies: Vec<String> = (0..10).map(|number| format!("cookie{number}={}", "c0ffee4".repeat(5))).collect();
+        let cookies: Vec<String> = (0..10)
+            .map(|number| format!("cookie{number}={}", "c0ffee4".repeat(5)))
+            .collect();
         let cookies = format!("cookie: {}", cookies.join("; "));
         let fields = match (work.job, work.clients) {
             (_, Clients::Reconnecting | Clients::Strangers) => vec!["Connection: close"],
@@ -123,7 +134,9 @@ impl Load<'_> {
         }
         command.args([program, "--threads=1"]);
         command.args(fields.iter().map(|field| format!("--header={field}")));
-        command.arg(format!("{scheme}://{}{}", contender.address, work.path)).stdout(Stdio::piped());
+        command
+            .arg(format!("{scheme}://{}{}", contender.address, work.path))
+            .stdout(Stdio::piped());
         command
     }
 
@@ -139,8 +152,12 @@ impl Load<'_> {
         let cpu = contender.cpu_times().since(&before);
         let text = String::from_utf8_lossy(&output.stdout);
         let requests = number_before(&text, " requests in ").unwrap_or_else(|| panic!("wrk has failed: {text}"));
-        let per_second: f64 = word_after(&text, "Requests/sec:").and_then(|word| word.parse().ok()).unwrap_or(1.0);
-        let rejected = word_after(&text, "Non-2xx or 3xx responses:").and_then(|word| word.parse().ok()).unwrap_or(0);
+        let per_second: f64 = word_after(&text, "Requests/sec:")
+            .and_then(|word| word.parse().ok())
+            .unwrap_or(1.0);
+        let rejected = word_after(&text, "Non-2xx or 3xx responses:")
+            .and_then(|word| word.parse().ok())
+            .unwrap_or(0);
         let time = Duration::from_secs_f64(requests as f64 / per_second.max(1.0));
         Counted {
             succeeded: requests - rejected,
@@ -156,8 +173,16 @@ impl Load<'_> {
         let mut command = self.command("h2load", contender);
         let requests = self.time.as_millis() / 4;
         // Each client of h2load resumes its own session.
-        let clients = if self.work.clients == Clients::Reconnecting { 1 } else { requests };
-        command.args(["--h1", &format!("--clients={clients}"), &format!("--requests={requests}")]);
+        let clients = if self.work.clients == Clients::Reconnecting {
+            1
+        } else {
+            requests
+        };
+        command.args([
+            "--h1",
+            &format!("--clients={clients}"),
+            &format!("--requests={requests}"),
+        ]);
         command.args(self.work.curve.map(|curve| format!("--groups={curve}")));
         let (began, before) = (sys::now(), contender.cpu_times());
         let output = command.output().expect("h2load runs");
@@ -169,16 +194,30 @@ impl Load<'_> {
     fn run_h2load(self, contender: &Contender) -> Counted {
         let mut command = self.command("h2load", contender);
         let (clients, protocol) = match self.work.protocol {
-            Protocol::Http2 => (self.clients().div_ceil(STREAMS), format!("--max-concurrent-streams={STREAMS}")),
+            Protocol::Http2 => (
+                self.clients().div_ceil(STREAMS),
+                format!("--max-concurrent-streams={STREAMS}"),
+            ),
             Protocol::Http | Protocol::Https => (self.clients(), "--h1".to_owned()),
         };
         let warm_up_ms = (60 + 5 * clients).min(800);
-        command.args([protocol, format!("--clients={clients}"), format!("--warm-up-time={warm_up_ms}ms")]);
+        command.args([
+            protocol,
+            format!("--clients={clients}"),
+            format!("--warm-up-time={warm_up_ms}ms"),
+        ]);
         command.arg(format!("--duration={}ms", self.time.as_millis()));
-        command.args(self.origin.request_body(self.work).map(|file| format!("--data={}", file.display())));
+        command.args(
+            self.origin
+                .request_body(self.work)
+                .map(|file| format!("--data={}", file.display())),
+        );
         let mut h2load = command.spawn().expect("h2load runs");
         let (mut text, mut times) = (String::new(), Vec::new());
-        for line in BufReader::new(h2load.stdout.take().expect("its output is piped")).lines().map_while(Result::ok) {
+        for line in BufReader::new(h2load.stdout.take().expect("its output is piped"))
+            .lines()
+            .map_while(Result::ok)
+        {
             if line.starts_with("Main benchmark duration is") {
                 times.push(contender.cpu_times());
             }
@@ -195,7 +234,13 @@ impl Load<'_> {
 
 fn count_of_h2load(output: &str, time: Duration, cpu: Duration) -> Counted {
     let number = |mark| number_before(output, mark).unwrap_or(0);
-    Counted { succeeded: number(" succeeded, "), failed: number(" failed, "), time, cpu, latency_p99: None }
+    Counted {
+        succeeded: number(" succeeded, "),
+        failed: number(" failed, "),
+        time,
+        cpu,
+        latency_p99: None,
+    }
 }
 
 /// Returns the number before `mark`.
@@ -210,6 +255,8 @@ fn word_after<'t>(text: &'t str, mark: &str) -> Option<&'t str> {
 
 /// Returns the sum of the numbers in `Socket errors: connect 0, read 0, write 0, timeout 0`.
 fn socket_errors(text: &str) -> u64 {
-    let Some(line) = text.lines().find_map(|line| line.trim().strip_prefix("Socket errors:")) else { return 0 };
+    let Some(line) = text.lines().find_map(|line| line.trim().strip_prefix("Socket errors:")) else {
+        return 0;
+    };
     line.split([' ', ',']).filter_map(|word| word.parse::<u64>().ok()).sum()
 }

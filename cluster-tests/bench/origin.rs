@@ -33,14 +33,29 @@ pub(crate) struct Origin {
 impl Origin {
     /// Starts the nodes, bound to this core.
     pub(crate) fn start(core: usize) -> Self {
-        let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("can create a temporary folder"));
+        let (authority, folder) = (
+            Authority::new(),
+            tempfile::tempdir().expect("can create a temporary folder"),
+        );
         let certificate = authority.issue_in_one(folder.path(), &["bench.test", "127.0.0.1"]);
         let files = folder.path().join("www");
         write_files(&files);
         let nodes = (0..NODES).map(|_| start_node(&files, core)).collect();
-        let start = |arguments| (0..NODES).map(|_| Nghttpd::start(arguments, None, Some(core))).collect();
+        let start = |arguments| {
+            (0..NODES)
+                .map(|_| Nghttpd::start(arguments, None, Some(core)))
+                .collect()
+        };
         let (http2_nodes, grpc_nodes) = (start(&[]), start(&["--no-content-length", "--trailer=grpc-status: 0"]));
-        Self { nodes, http2_nodes, grpc_nodes, authority, certificate, files, _folder: folder }
+        Self {
+            nodes,
+            http2_nodes,
+            grpc_nodes,
+            authority,
+            certificate,
+            files,
+            _folder: folder,
+        }
     }
 
     /// Returns the addresses of the nodes for a workload.
@@ -80,7 +95,9 @@ fn write_files(folder: &Path) {
 /// Returns HTML that compresses like that of a shop: the same markup around random words.
 fn product_list() -> String {
     let mut rng = fastrand::Rng::with_seed(1);
-    let words: Vec<String> = (0..800).map(|_| (0..rng.usize(2..10)).map(|_| rng.lowercase()).collect()).collect();
+    let words: Vec<String> = (0..800)
+        .map(|_| (0..rng.usize(2..10)).map(|_| rng.lowercase()).collect())
+        .collect();
     let product = |number: u32| {
         let text: Vec<&str> = (0..12).map(|_| words[rng.usize(..words.len())].as_str()).collect();
         let (name, text) = (text[0], text.join(" "));

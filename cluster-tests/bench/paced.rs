@@ -22,21 +22,35 @@ const PREPARATION: Duration = Duration::from_millis(20);
 
 /// Sends `rate` requests per second to a proxy for `time`.
 pub(crate) fn send_on_schedule(contender: &Contender, rate: f64, time: Duration) -> Counted {
-    let (gap, began, address) = (Duration::from_secs_f64(1.0 / rate), sys::now() + PREPARATION, contender.address);
+    let (gap, began, address) = (
+        Duration::from_secs_f64(1.0 / rate),
+        sys::now() + PREPARATION,
+        contender.address,
+    );
     let before = contender.cpu_times();
     let clients: Vec<_> = (0..CLIENTS)
         .map(|client| {
             let offsets = (client..).step_by(CLIENTS as usize).map(move |number| gap * number);
-            let schedule = offsets.take_while(move |offset| *offset < time).map(move |offset| began + offset);
+            let schedule = offsets
+                .take_while(move |offset| *offset < time)
+                .map(move |offset| began + offset);
             thread::spawn(move || run_client(address, schedule))
         })
         .collect();
-    let mut latencies: Vec<Duration> =
-        clients.into_iter().flat_map(|client| client.join().expect("every request gets its response")).collect();
+    let mut latencies: Vec<Duration> = clients
+        .into_iter()
+        .flat_map(|client| client.join().expect("every request gets its response"))
+        .collect();
     let cpu = contender.cpu_times().since(&before);
     latencies.sort();
     let latency_p99 = latencies.get(latencies.len() * 99 / 100).copied();
-    Counted { succeeded: latencies.len() as u64, failed: 0, time, cpu, latency_p99 }
+    Counted {
+        succeeded: latencies.len() as u64,
+        failed: 0,
+        time,
+        cpu,
+        latency_p99,
+    }
 }
 
 fn run_client(address: SocketAddr, schedule: impl Iterator<Item = Instant>) -> Vec<Duration> {
@@ -46,7 +60,9 @@ fn run_client(address: SocketAddr, schedule: impl Iterator<Item = Instant>) -> V
     let mut response = [0; 2_048];
     let request = |due: Instant| {
         pause_until(due);
-        stream.write_all(b"GET /small HTTP/1.1\r\nHost: test\r\n\r\n").expect("the proxy reads the request");
+        stream
+            .write_all(b"GET /small HTTP/1.1\r\nHost: test\r\n\r\n")
+            .expect("the proxy reads the request");
         let mut length = 0;
         while !response[..length].ends_with(&[b'n'; 128]) {
             let count = stream.read(&mut response[length..]).expect("the proxy responds");

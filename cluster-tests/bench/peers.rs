@@ -19,14 +19,26 @@ pub(crate) fn start_peers(binary: &Path, work: Work, workers: u32, origin: &Orig
         Job::Relay => ("tcp", "{ type = \"tcp\" }"),
         _ => ("http", "{ type = \"http\", path = \"/health\" }"),
     };
-    let pool = Pool::new(NAME).checked(check).line("strategy = \"round_robin\"").nodes(origin.nodes(work));
-    let settings = Settings { core: work.bound_to(PROXY_CORE), ..Settings::default() };
+    let pool = Pool::new(NAME)
+        .checked(check)
+        .line("strategy = \"round_robin\"")
+        .nodes(origin.nodes(work));
+    let settings = Settings {
+        core: work.bound_to(PROXY_CORE),
+        ..Settings::default()
+    };
     let settings = settings.peer_line(format!("workers = {workers}")).serve(protocol, pool);
-    let settings = if work.is_over_tls() { settings.over_tls(&origin.certificate) } else { settings };
+    let settings = if work.is_over_tls() {
+        settings.over_tls(&origin.certificate)
+    } else {
+        settings
+    };
     let settings = match work.job {
         Job::Forward | Job::Relay => settings,
-        Job::Site => settings
-            .listener_line(format!("access_log = {{ format = \"combined\", to = \"file:{}/log\" }}", logs.display())),
+        Job::Site => settings.listener_line(format!(
+            "access_log = {{ format = \"combined\", to = \"file:{}/log\" }}",
+            logs.display()
+        )),
         Job::Gzip => settings.listener_line("compression = { algorithms = [\"gzip\"], level = 4 }"),
         Job::Limit => settings.listener_line("[[route]]\nname = \"limit\"\nthen.rate_limit.rate = \"1000000/s\""),
         Job::Http2Nodes | Job::Grpc => settings.pool_line("http2 = true"),

@@ -68,7 +68,13 @@ pub(crate) fn run(reads: u32, arguments: &Arguments, binary: &Path, origin: &Ori
                 scope.spawn(move || dashboard(read, first, is_over, pages));
             }
             let before = worker();
-            let load = Load { work: HTTP, origin, connections: arguments.connections, time, rate: None };
+            let load = Load {
+                work: HTTP,
+                origin,
+                connections: arguments.connections,
+                time,
+                rate: None,
+            };
             let requests = load.measure(&measured).requests;
             let cpu_us = (worker() - before).as_secs_f64() * 1e6 / requests as f64;
             is_over.store(true, Ordering::Relaxed);
@@ -84,7 +90,12 @@ pub(crate) fn run(reads: u32, arguments: &Arguments, binary: &Path, origin: &Ori
             let first_quiet = (round % 2 == 0).then(|| load(time, other.api()));
             let (read_cpu_us, reads_per_second, pages_per_second) = load(time, peer.api());
             let (quiet_cpu_us, ..) = first_quiet.unwrap_or_else(|| load(time, other.api()));
-            Round { read_cpu_us, quiet_cpu_us, reads_per_second, pages_per_second }
+            Round {
+                read_cpu_us,
+                quiet_cpu_us,
+                reads_per_second,
+                pages_per_second,
+            }
         })
         .collect();
     let spread = |of: &dyn Fn(&Round) -> f64| Spread::of(rounds.iter().map(of).collect()).expect("there is a round");
@@ -123,8 +134,15 @@ fn bind_threads(pid: u32, worker_core: usize) {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process is running");
     for thread in threads.filter_map(|thread| Some(thread.ok()?.path())) {
         let name = std::fs::read_to_string(thread.join("comm")).unwrap_or_default();
-        let core = if name.starts_with("worker-") { worker_core } else { LOAD_CORE };
-        let id = thread.file_name().and_then(|id| id.to_str()?.parse().ok()).and_then(Pid::from_raw);
+        let core = if name.starts_with("worker-") {
+            worker_core
+        } else {
+            LOAD_CORE
+        };
+        let id = thread
+            .file_name()
+            .and_then(|id| id.to_str()?.parse().ok())
+            .and_then(Pid::from_raw);
         // The thread may have ended.
         let _ = id.map(|id| machine::bind_thread(Some(id), core));
     }
@@ -141,8 +159,9 @@ fn reader(api: SocketAddr, per_second: u32, is_over: &AtomicBool, done: &AtomicU
         }
         pause_until(began + Duration::from_secs(1) * number / per_second.max(1));
         let path = PATHS[number as usize % PATHS.len()];
-        let response =
-            raw.request(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n")).expect("the API responds");
+        let response = raw
+            .request(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"))
+            .expect("the API responds");
         assert_eq!(response.status, 200, "{path}: {}", response.text());
         done.fetch_add(1, Ordering::Relaxed);
     }
@@ -172,7 +191,10 @@ fn dashboard(api: SocketAddr, first: Instant, is_over: &AtomicBool, pages: &Atom
             ASSETS.iter().for_each(|file| get(file, ""));
         }
         let is_new = update % UPDATES_OF_PAGE == 0;
-        get(PAGES[update / UPDATES_OF_PAGE % PAGES.len()], if is_new { "" } else { "evenkeel-refresh: 1\r\n" });
+        get(
+            PAGES[update / UPDATES_OF_PAGE % PAGES.len()],
+            if is_new { "" } else { "evenkeel-refresh: 1\r\n" },
+        );
         pages.fetch_add(1, Ordering::Relaxed);
         due += PAGE_REFRESH;
     }

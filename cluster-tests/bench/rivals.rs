@@ -16,7 +16,11 @@ pub(crate) fn start_nginxes(program: &Path, work: Work, origin: &Origin) -> Vec<
     if work.job != Job::Pair {
         return vec![start_nginx(program, work, origin, &origin.nodes(work))];
     }
-    let far = Work { job: Job::Forward, protocol: Protocol::Https, ..work };
+    let far = Work {
+        job: Job::Forward,
+        protocol: Protocol::Https,
+        ..work
+    };
     let far = start_nginx(program, far, origin, &origin.nodes(work));
     vec![start_nginx(program, work, origin, &[far.address()]), far]
 }
@@ -45,12 +49,25 @@ fn start_nginx(program: &Path, work: Work, origin: &Origin, nodes: &[SocketAddr]
             format!("stream {{ upstream nodes {{ {nodes} }} {server} }}"),
         )
     } else {
-        (String::new(), format!("server {{ {listen}; location / {{ {location} }} }}"), String::new())
+        (
+            String::new(),
+            format!("server {{ {listen}; location / {{ {location} }} }}"),
+            String::new(),
+        )
     };
     let workers = work.workers.to_string();
-    let values =
-        [("MODULES", &*modules), ("WORKERS", &workers), ("NODES", &nodes), ("SERVER", &server), ("STREAM", &stream)];
-    Nginx::start_file(program, (&fill(include_str!("nginx.conf"), values), address), work.bound_to(PROXY_CORE))
+    let values = [
+        ("MODULES", &*modules),
+        ("WORKERS", &workers),
+        ("NODES", &nodes),
+        ("SERVER", &server),
+        ("STREAM", &stream),
+    ];
+    Nginx::start_file(
+        program,
+        (&fill(include_str!("nginx.conf"), values), address),
+        work.bound_to(PROXY_CORE),
+    )
 }
 
 /// Starts HAProxy for a workload. Returns `None` if it cannot do the job: it serves no files, and its gzip has no levels.
@@ -65,7 +82,12 @@ pub(crate) fn start_haproxy(work: Work, origin: &Origin) -> Option<Haproxy> {
         Job::Forward => ("http", vec![forward], reuse, ""),
         Job::Site => {
             let captures = "capture request header Referer len 256\ncapture request header User-Agent len 256";
-            ("http", vec![forward, "log stdout format raw local0", "option httplog clf", captures], reuse, "")
+            (
+                "http",
+                vec![forward, "log stdout format raw local0", "option httplog clf", captures],
+                reuse,
+                "",
+            )
         }
         Job::Http2Nodes | Job::Grpc => ("http", vec![forward], reuse, "proto h2"),
         Job::Relay => ("tcp", Vec::new(), "", ""),
@@ -74,11 +96,22 @@ pub(crate) fn start_haproxy(work: Work, origin: &Origin) -> Option<Haproxy> {
     let server = |node: &SocketAddr| format!("\nserver node-{} {node} check maxconn 1024 {of_server}", node.port());
     let backend = backend.to_owned() + &origin.nodes(work).iter().map(server).collect::<String>();
     let (workers, frontend) = (work.workers.to_string(), frontend.join("\n"));
-    let values =
-        [("WORKERS", &*workers), ("MODE", mode), ("BIND", &bind), ("FRONTEND", &frontend), ("BACKEND", &backend)];
-    Some(Haproxy::start(&fill(include_str!("haproxy.cfg"), values), address, work.bound_to(PROXY_CORE)))
+    let values = [
+        ("WORKERS", &*workers),
+        ("MODE", mode),
+        ("BIND", &bind),
+        ("FRONTEND", &frontend),
+        ("BACKEND", &backend),
+    ];
+    Some(Haproxy::start(
+        &fill(include_str!("haproxy.cfg"), values),
+        address,
+        work.bound_to(PROXY_CORE),
+    ))
 }
 
 fn fill(template: &str, values: [(&str, &str); 5]) -> String {
-    values.iter().fold(template.to_owned(), |text, (name, value)| text.replace(name, value))
+    values
+        .iter()
+        .fold(template.to_owned(), |text, (name, value)| text.replace(name, value))
 }

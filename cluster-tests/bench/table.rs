@@ -27,8 +27,11 @@ impl Spread {
         numbers.sort_by(f64::total_cmp);
         let (min, max) = (*numbers.first()?, *numbers.last()?);
         let half = numbers.len() / 2;
-        let median =
-            if numbers.len() % 2 == 1 { numbers[half] } else { f64::midpoint(numbers[half - 1], numbers[half]) };
+        let median = if numbers.len() % 2 == 1 {
+            numbers[half]
+        } else {
+            f64::midpoint(numbers[half - 1], numbers[half])
+        };
         Some(Self { median, min, max })
     }
 
@@ -72,26 +75,52 @@ impl Outcome {
 
 /// Formats the results of one workload as a table.
 pub(crate) fn text(outcome: &Outcome) -> String {
-    let mut text = format!("\n{}: {} rounds, median (least to greatest)\n", outcome.work.name, outcome.rounds.len());
+    let mut text = format!(
+        "\n{}: {} rounds, median (least to greatest)\n",
+        outcome.work.name,
+        outcome.rounds.len()
+    );
     let mut add_row = |[proxy, cpu, ratio, rate, latency, memory, failed]: [&str; 7]| {
-        let _ = writeln!(text, "{proxy:<10} {cpu:>30} {ratio:>20} {rate:>11} {latency:>8} {memory:>18} {failed:>7}");
+        let _ = writeln!(
+            text,
+            "{proxy:<10} {cpu:>30} {ratio:>20} {rate:>11} {latency:>8} {memory:>18} {failed:>7}"
+        );
     };
-    add_row(["proxy", "CPU a request, µs", "beside the best", "requests/s", "p99, µs", "peak MiB (program)", "failed"]);
+    add_row([
+        "proxy",
+        "CPU a request, µs",
+        "beside the best",
+        "requests/s",
+        "p99, µs",
+        "peak MiB (program)",
+        "failed",
+    ]);
     for kind in outcome.kinds() {
         let whole = |spread: Option<Spread>| spread.map_or_else(String::new, |spread| format!("{:.0}", spread.median));
-        let memory = outcome.measurements(kind).map(|measured| (measured.resident_kib, measured.program_kib));
+        let memory = outcome
+            .measurements(kind)
+            .map(|measured| (measured.resident_kib, measured.program_kib));
         let (peak_kib, program_kib) = memory.max().unwrap_or_default();
         add_row([
             kind.name(),
             &outcome.cpu_us(kind).map_or_else(String::new, |cpu| cpu.text()),
-            &outcome.ratio(kind, &Kind::RIVALS).map_or_else(String::new, |ratio| ratio.text()),
+            &outcome
+                .ratio(kind, &Kind::RIVALS)
+                .map_or_else(String::new, |ratio| ratio.text()),
             &whole(outcome.spread(kind, |measured| Some(measured.requests_per_second))),
             &whole(outcome.spread(kind, |measured| measured.latency_us_p99)),
             &format!("{:.1} ({:.1})", peak_kib as f64 / 1024.0, program_kib as f64 / 1024.0),
-            &outcome.measurements(kind).map(|measured| measured.failed).sum::<u64>().to_string(),
+            &outcome
+                .measurements(kind)
+                .map(|measured| measured.failed)
+                .sum::<u64>()
+                .to_string(),
         ]);
     }
-    for (other, name) in [(Kind::Before, "the version before"), (Kind::OneWorker, "itself with one worker")] {
+    for (other, name) in [
+        (Kind::Before, "the version before"),
+        (Kind::OneWorker, "itself with one worker"),
+    ] {
         if let Some(ratio) = outcome.ratio(Kind::Evenkeel, &[other]) {
             let _ = writeln!(text, "evenkeel beside {name}: {}", ratio.text());
         }
@@ -108,10 +137,19 @@ pub(crate) fn summary(outcomes: &[Outcome]) -> String {
             let format = |cpu: Spread| format!("{:.*}", usize::from(cpu.median < 100.0), cpu.median);
             outcome.cpu_us(kind).map_or_else(String::new, format)
         });
-        let ratio = outcome.ratio(Kind::Evenkeel, &Kind::RIVALS).map_or_else(String::new, |ratio| ratio.text());
-        let target =
-            work.target_percent.map_or_else(String::new, |percent| format!("{:.2}", f64::from(percent) / 100.0));
-        let _ = writeln!(text, "| {} | `{}` | {} | {ratio} | {target} |", work.title, work.name, times.join(" | "));
+        let ratio = outcome
+            .ratio(Kind::Evenkeel, &Kind::RIVALS)
+            .map_or_else(String::new, |ratio| ratio.text());
+        let target = work
+            .target_percent
+            .map_or_else(String::new, |percent| format!("{:.2}", f64::from(percent) / 100.0));
+        let _ = writeln!(
+            text,
+            "| {} | `{}` | {} | {ratio} | {target} |",
+            work.title,
+            work.name,
+            times.join(" | ")
+        );
     }
     text
 }

@@ -80,62 +80,233 @@ pub(crate) const HTTP: Work = Work {
     workers: 1,
     target_percent: Some(100),
 };
-const HTTPS: Work = Work { name: "https", title: "128 bytes, HTTPS", protocol: Protocol::Https, ..HTTP };
-const HTTP2: Work = Work { name: "http2", title: "128 bytes, HTTP/2", protocol: Protocol::Http2, ..HTTP };
-const TCP: Work = Work { name: "tcp", title: "128 bytes, TCP relay", job: Job::Relay, ..HTTP };
-const P384: Work = Work { curve: Some("P-384"), ..HTTPS }.without_target();
+const HTTPS: Work = Work {
+    name: "https",
+    title: "128 bytes, HTTPS",
+    protocol: Protocol::Https,
+    ..HTTP
+};
+const HTTP2: Work = Work {
+    name: "http2",
+    title: "128 bytes, HTTP/2",
+    protocol: Protocol::Http2,
+    ..HTTP
+};
+const TCP: Work = Work {
+    name: "tcp",
+    title: "128 bytes, TCP relay",
+    job: Job::Relay,
+    ..HTTP
+};
+const P384: Work = Work {
+    curve: Some("P-384"),
+    ..HTTPS
+}
+.without_target();
 const PAIR: Work = Work { job: Job::Pair, ..HTTP };
 
 /// The workloads of a run that names none, in the order of the report.
 pub(crate) const USUAL: [Work; 28] = [
-    Work { name: "site", title: "page of a site, HTTPS", job: Job::Site, path: "/page", ..HTTPS },
-    Work { name: "site-http2", title: "page of a site, HTTP/2", job: Job::Site, path: "/page", ..HTTP2 },
-    Work { name: "file", title: "static file of 10 KiB, HTTP/1.1", job: Job::Files, path: "/10k", ..HTTP }.target(110),
-    Work { name: "file-http2", title: "static file of 200 KiB, HTTP/2", job: Job::Files, path: "/200k", ..HTTP2 }
-        .target(110),
-    Work { name: "gzip", title: "50 KiB of HTML, gzip at level 4", job: Job::Gzip, path: "/text.html", ..HTTP }
-        .target(86),
+    Work {
+        name: "site",
+        title: "page of a site, HTTPS",
+        job: Job::Site,
+        path: "/page",
+        ..HTTPS
+    },
+    Work {
+        name: "site-http2",
+        title: "page of a site, HTTP/2",
+        job: Job::Site,
+        path: "/page",
+        ..HTTP2
+    },
+    Work {
+        name: "file",
+        title: "static file of 10 KiB, HTTP/1.1",
+        job: Job::Files,
+        path: "/10k",
+        ..HTTP
+    }
+    .target(110),
+    Work {
+        name: "file-http2",
+        title: "static file of 200 KiB, HTTP/2",
+        job: Job::Files,
+        path: "/200k",
+        ..HTTP2
+    }
+    .target(110),
+    Work {
+        name: "gzip",
+        title: "50 KiB of HTML, gzip at level 4",
+        job: Job::Gzip,
+        path: "/text.html",
+        ..HTTP
+    }
+    .target(86),
     HTTP.target(95),
     HTTPS,
     HTTP2,
     TCP,
-    Work { name: "one-client", title: "128 bytes, one client", clients: Clients::Exactly(1), ..HTTP },
-    Work { name: "crowd", title: "128 bytes, 5,000 clients", clients: Clients::Exactly(5_000), ..HTTP },
-    Work { name: "half-load", title: "128 bytes, half of the greatest load", clients: Clients::Paced, ..HTTP }
-        .without_target(),
-    Work { name: "two-workers", title: "128 bytes, two workers", workers: 2, ..HTTP }.without_target(),
-    Work { name: "connect", title: "new connection, HTTP/1.1", clients: Clients::Reconnecting, ..HTTP },
-    Work { name: "resume", title: "new connection, resumed TLS session", clients: Clients::Reconnecting, ..HTTPS },
-    Work { name: "handshake", title: "new connection, full TLS handshake", clients: Clients::Strangers, ..HTTPS },
-    Work { name: "resume-p384", title: "resumed, all with P-384", clients: Clients::Reconnecting, ..P384 },
-    Work { name: "full-p384", title: "full handshake, all with P-384", clients: Clients::Strangers, ..P384 },
-    Work { name: "tcp-connect", title: "new connection, TCP relay", clients: Clients::Reconnecting, ..TCP },
-    Work { name: "http-1m", title: "1 MiB, HTTP/1.1", path: "/1m", ..HTTP }.target(90),
-    Work { name: "https-1m", title: "1 MiB, HTTPS", path: "/1m", ..HTTPS },
-    Work { name: "http2-1m", title: "1 MiB, HTTP/2", path: "/1m", ..HTTP2 },
-    Work { name: "tcp-1m", title: "1 MiB, TCP relay", path: "/1m", ..TCP }.target(58),
-    Work { name: "post", title: "POST of 64 KiB, HTTP/1.1", path: UPLOAD_PATH, ..HTTP }.target(97),
-    Work { name: "post-http2", title: "POST of 64 KiB, HTTP/2", path: UPLOAD_PATH, ..HTTP2 }.target(95),
-    Work { name: "http2-nodes", title: "128 bytes, HTTP/2 on both sides", job: Job::Http2Nodes, ..HTTP2 }.target(81),
-    Work { name: "grpc", title: "gRPC, 128 bytes each way", job: Job::Grpc, path: "/call.grpc", ..HTTP2 }.target(47),
-    Work { name: "pair", title: "128 bytes, two proxies in a row", ..PAIR }.target(150),
+    Work {
+        name: "one-client",
+        title: "128 bytes, one client",
+        clients: Clients::Exactly(1),
+        ..HTTP
+    },
+    Work {
+        name: "crowd",
+        title: "128 bytes, 5,000 clients",
+        clients: Clients::Exactly(5_000),
+        ..HTTP
+    },
+    Work {
+        name: "half-load",
+        title: "128 bytes, half of the greatest load",
+        clients: Clients::Paced,
+        ..HTTP
+    }
+    .without_target(),
+    Work {
+        name: "two-workers",
+        title: "128 bytes, two workers",
+        workers: 2,
+        ..HTTP
+    }
+    .without_target(),
+    Work {
+        name: "connect",
+        title: "new connection, HTTP/1.1",
+        clients: Clients::Reconnecting,
+        ..HTTP
+    },
+    Work {
+        name: "resume",
+        title: "new connection, resumed TLS session",
+        clients: Clients::Reconnecting,
+        ..HTTPS
+    },
+    Work {
+        name: "handshake",
+        title: "new connection, full TLS handshake",
+        clients: Clients::Strangers,
+        ..HTTPS
+    },
+    Work {
+        name: "resume-p384",
+        title: "resumed, all with P-384",
+        clients: Clients::Reconnecting,
+        ..P384
+    },
+    Work {
+        name: "full-p384",
+        title: "full handshake, all with P-384",
+        clients: Clients::Strangers,
+        ..P384
+    },
+    Work {
+        name: "tcp-connect",
+        title: "new connection, TCP relay",
+        clients: Clients::Reconnecting,
+        ..TCP
+    },
+    Work {
+        name: "http-1m",
+        title: "1 MiB, HTTP/1.1",
+        path: "/1m",
+        ..HTTP
+    }
+    .target(90),
+    Work {
+        name: "https-1m",
+        title: "1 MiB, HTTPS",
+        path: "/1m",
+        ..HTTPS
+    },
+    Work {
+        name: "http2-1m",
+        title: "1 MiB, HTTP/2",
+        path: "/1m",
+        ..HTTP2
+    },
+    Work {
+        name: "tcp-1m",
+        title: "1 MiB, TCP relay",
+        path: "/1m",
+        ..TCP
+    }
+    .target(58),
+    Work {
+        name: "post",
+        title: "POST of 64 KiB, HTTP/1.1",
+        path: UPLOAD_PATH,
+        ..HTTP
+    }
+    .target(97),
+    Work {
+        name: "post-http2",
+        title: "POST of 64 KiB, HTTP/2",
+        path: UPLOAD_PATH,
+        ..HTTP2
+    }
+    .target(95),
+    Work {
+        name: "http2-nodes",
+        title: "128 bytes, HTTP/2 on both sides",
+        job: Job::Http2Nodes,
+        ..HTTP2
+    }
+    .target(81),
+    Work {
+        name: "grpc",
+        title: "gRPC, 128 bytes each way",
+        job: Job::Grpc,
+        path: "/call.grpc",
+        ..HTTP2
+    }
+    .target(47),
+    Work {
+        name: "pair",
+        title: "128 bytes, two proxies in a row",
+        ..PAIR
+    }
+    .target(150),
 ];
 
 /// The workloads that are measured only if they are named.
 const FURTHER: [Work; 2] = [
     // With more clients, no download would end within a short round.
-    Work { name: "pair-1m", title: "1 MiB, two proxies in a row", path: "/1m", clients: Clients::Exactly(4), ..PAIR }
-        .without_target(),
-    Work { name: "limit", title: "128 bytes, with a rate limit", job: Job::Limit, ..HTTP }.without_target(),
+    Work {
+        name: "pair-1m",
+        title: "1 MiB, two proxies in a row",
+        path: "/1m",
+        clients: Clients::Exactly(4),
+        ..PAIR
+    }
+    .without_target(),
+    Work {
+        name: "limit",
+        title: "128 bytes, with a rate limit",
+        job: Job::Limit,
+        ..HTTP
+    }
+    .without_target(),
 ];
 
 impl Work {
     const fn target(self, percent: u32) -> Self {
-        Self { target_percent: Some(percent), ..self }
+        Self {
+            target_percent: Some(percent),
+            ..self
+        }
     }
 
     const fn without_target(self) -> Self {
-        Self { target_percent: None, ..self }
+        Self {
+            target_percent: None,
+            ..self
+        }
     }
 
     /// Returns the workload with this name.

@@ -19,7 +19,10 @@ impl Alertmanager {
     /// Starts an Alertmanager that groups alerts by name and posts each group to a webhook.
     pub fn start(webhook: &str) -> Self {
         let program = need::program("prometheus-alertmanager");
-        let (address, folder) = (ports::free(), tempfile::tempdir().expect("can create a temporary folder"));
+        let (address, folder) = (
+            ports::free(),
+            tempfile::tempdir().expect("can create a temporary folder"),
+        );
         let file = folder.path().join("alertmanager.yml");
         let configuration = format!(
             "route: {{ receiver: hook, group_by: [alertname], group_wait: 2s, group_interval: 1s, repeat_interval: 1h \

@@ -45,12 +45,22 @@ pub struct ApiResponse {
 impl<'r> Request<'r> {
     /// Creates a `GET` request.
     pub fn get(path: &'r str) -> Self {
-        Self { method: "GET", path, fields: Vec::new(), body: None }
+        Self {
+            method: "GET",
+            path,
+            fields: Vec::new(),
+            body: None,
+        }
     }
 
     /// Creates a request with a body.
     pub fn write(method: &'r str, path: &'r str, body: Value) -> Self {
-        Self { method, path, fields: Vec::new(), body: Some(body) }
+        Self {
+            method,
+            path,
+            fields: Vec::new(),
+            body: Some(body),
+        }
     }
 
     /// Adds a header field.
@@ -61,7 +71,12 @@ impl<'r> Request<'r> {
     }
 
     fn text(&self) -> String {
-        let Self { method, path, fields, body } = self;
+        let Self {
+            method,
+            path,
+            fields,
+            body,
+        } = self;
         let fields: String = fields.iter().map(|field| format!("{field}\r\n")).collect();
         let body = body.as_ref().map(Value::to_string).unwrap_or_default();
         format!(

@@ -65,8 +65,11 @@ pub struct AppServer {
 impl AppServer {
     /// Starts all three servers.
     pub fn start_all() -> [Self; 3] {
-        let (php, node, catalina) =
-            (need::program("php"), need::program("node"), need::program(&format!("{TOMCAT_HOME}/bin/catalina.sh")));
+        let (php, node, catalina) = (
+            need::program("php"),
+            need::program("node"),
+            need::program(&format!("{TOMCAT_HOME}/bin/catalina.sh")),
+        );
         let tomcat_files = [
             ("conf/server.xml", TOMCAT_SERVER),
             ("conf/context.xml", TOMCAT_CONTEXT),
@@ -77,10 +80,16 @@ impl AppServer {
             Self::start("tomcat", &catalina, &tomcat_files, |spawn, folder, _| {
                 let spawn = spawn.env("CATALINA_HOME", TOMCAT_HOME).env("CATALINA_BASE", folder);
                 let options = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx128m";
-                spawn.env("CATALINA_TMPDIR", folder).env("CATALINA_OPTS", options).arg("run")
+                spawn
+                    .env("CATALINA_TMPDIR", folder)
+                    .env("CATALINA_OPTS", options)
+                    .arg("run")
             }),
             Self::start("php", &php, &[("page.php", PHP_PAGE)], |spawn, folder, address| {
-                spawn.args(["-n", "-q", "-S", &address.to_string(), "-t"]).arg(folder).arg(folder.join("page.php"))
+                spawn
+                    .args(["-n", "-q", "-S", &address.to_string(), "-t"])
+                    .arg(folder)
+                    .arg(folder.join("page.php"))
             }),
             Self::start("node", &node, &[("page.js", NODE_PAGE)], |spawn, folder, address| {
                 spawn.arg(folder.join("page.js")).arg(address.port().to_string())
@@ -88,7 +97,9 @@ impl AppServer {
         ];
         for Self { address, process, .. } in &mut servers {
             // Tomcat compiles the page first.
-            process.wait_log("a page", 6 * WAIT_TIMEOUT, |_| get_once(*address, "/").filter(|page| page.status == 200));
+            process.wait_log("a page", 6 * WAIT_TIMEOUT, |_| {
+                get_once(*address, "/").filter(|page| page.status == 200)
+            });
         }
         servers
     }
@@ -99,12 +110,16 @@ impl AppServer {
         files: &[(&str, &str)],
         add_arguments: impl FnOnce(Spawn, &Path, SocketAddr) -> Spawn,
     ) -> Self {
-        let (folder, address) = (tempfile::tempdir().expect("can create a temporary folder"), ports::free());
+        let (folder, address) = (
+            tempfile::tempdir().expect("can create a temporary folder"),
+            ports::free(),
+        );
         for (file, text) in files {
             let file = folder.path().join(file);
             std::fs::create_dir_all(file.parent().expect("it is in a folder")).expect("can create a folder");
-            let text =
-                text.replace("PORT", &address.port().to_string()).replace("127.0.0.1", &address.ip().to_string());
+            let text = text
+                .replace("PORT", &address.port().to_string())
+                .replace("127.0.0.1", &address.ip().to_string());
             std::fs::write(file, text).expect("can write to the temporary folder");
         }
         let process = add_arguments(Spawn::new(name, program, Signal::KILL), folder.path(), address).start(folder);

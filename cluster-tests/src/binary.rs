@@ -36,7 +36,12 @@ pub fn test_service() -> PathBuf {
 
 fn built_with_tests(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("can get the path of this program");
-    let near = own.ancestors().skip(1).take(2).map(|folder| folder.join(name)).find(|file| file.is_file());
+    let near = own
+        .ancestors()
+        .skip(1)
+        .take(2)
+        .map(|folder| folder.join(name))
+        .find(|file| file.is_file());
     near.expect("cargo builds the programs of a package before its tests")
 }
 
@@ -75,10 +80,22 @@ fn build_target(kind: &str, name: &str, how: Build) -> PathBuf {
     match how {
         Build::LikeTests if cfg!(debug_assertions) => _ = command.arg("--features=shared-build"),
         Build::LikeTests => _ = command.args(["--features=shared-build", "--release"]),
-        Build::Dist => _ = command.args(["--profile", "dist", "--no-default-features", "--features", DIST_FEATURES]),
+        Build::Dist => {
+            _ = command.args([
+                "--profile",
+                "dist",
+                "--no-default-features",
+                "--features",
+                DIST_FEATURES,
+            ])
+        }
     }
     let output = command.output().expect("cargo runs");
-    assert!(output.status.success(), "{name} does not build:\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{name} does not build:\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let lines = String::from_utf8_lossy(&output.stdout);
     let executable = lines
         .lines()

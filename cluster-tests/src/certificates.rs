@@ -21,7 +21,10 @@ pub fn self_signed(names: &[&str], key: &KeyPair) -> String {
     let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
     let mut parameters = CertificateParams::new(names).expect("the names are valid host names");
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    parameters.self_signed(key).expect("the key can sign the certificate").pem()
+    parameters
+        .self_signed(key)
+        .expect("the key can sign the certificate")
+        .pem()
 }
 
 /// Creates a TLS server configuration with the certificate in these files.
@@ -64,7 +67,9 @@ impl Authority {
         parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("can generate a key");
-        Self { issuer: CertifiedIssuer::self_signed(parameters, key).expect("the authority can sign its certificate") }
+        Self {
+            issuer: CertifiedIssuer::self_signed(parameters, key).expect("the authority can sign its certificate"),
+        }
     }
 
     /// Writes the authority's certificate to a file, for `SSL_CERT_FILE`.
@@ -89,11 +94,18 @@ impl Authority {
     pub fn issue_for_days(&self, names: &[&str], days: u32) -> String {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         let mut parameters = CertificateParams::new(names).expect("the names are valid host names");
-        let (day, key) = (Duration::from_secs(24 * 3_600), KeyPair::generate().expect("can generate a key"));
+        let (day, key) = (
+            Duration::from_secs(24 * 3_600),
+            KeyPair::generate().expect("can generate a key"),
+        );
         parameters.not_before = (sys::wall_now() - day).into();
         parameters.not_after = parameters.not_before + day * days;
         parameters.use_authority_key_identifier_extension = true;
-        parameters.signed_by(&key, &self.issuer).expect("the authority can sign").pem() + &key.serialize_pem()
+        parameters
+            .signed_by(&key, &self.issuer)
+            .expect("the authority can sign")
+            .pem()
+            + &key.serialize_pem()
     }
 
     /// Writes a certificate for `names` and its private key into a folder, as `<name>.pem` and `<name>.key`.
@@ -135,12 +147,17 @@ impl Authority {
     pub fn server_asking_clients(&self, names: &[&str]) -> Arc<ServerConfig> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()), provider);
-        self.server_with(names, verifier.build().expect("the certificate belongs to an authority"))
+        self.server_with(
+            names,
+            verifier.build().expect("the certificate belongs to an authority"),
+        )
     }
 
     fn roots(&self) -> RootCertStore {
         let mut roots = RootCertStore::empty();
-        roots.add(self.issuer.der().clone()).expect("the certificate belongs to an authority");
+        roots
+            .add(self.issuer.der().clone())
+            .expect("the certificate belongs to an authority");
         roots
     }
 
@@ -154,7 +171,12 @@ impl Authority {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         let key = KeyPair::generate().expect("can generate a key");
         let parameters = CertificateParams::new(names).expect("the names are valid host names");
-        (parameters.signed_by(&key, &self.issuer).expect("the authority can sign the certificate"), key)
+        (
+            parameters
+                .signed_by(&key, &self.issuer)
+                .expect("the authority can sign the certificate"),
+            key,
+        )
     }
 }
 
@@ -181,6 +203,9 @@ impl TlsClient {
             .with_root_certificates(roots)
             .with_no_client_auth();
         let name = ServerName::try_from(name.to_owned()).expect("the name is a valid host name");
-        Self { config: Arc::new(config), name }
+        Self {
+            config: Arc::new(config),
+            name,
+        }
     }
 }

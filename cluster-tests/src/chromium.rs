@@ -74,11 +74,33 @@ impl Chromium {
         need::root();
         // Its dozens of threads would leave the peers no CPU time, and as root it raises their priority.
         let mut process = Command::new("setpriv")
-            .args(["--bounding-set=-sys_nice", "nice", "--adjustment=5", "sh", "-c", WITH_PIPES])
+            .args([
+                "--bounding-set=-sys_nice",
+                "nice",
+                "--adjustment=5",
+                "sh",
+                "-c",
+                WITH_PIPES,
+            ])
             .arg(program)
-            .args(["--headless=new", "--remote-debugging-pipe", "--no-sandbox", "--disable-gpu", "--no-first-run"])
-            .args(["--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update"])
-            .args(["--disable-sync", "--hide-scrollbars", "--force-color-profile=srgb", "--lang=en-US"])
+            .args([
+                "--headless=new",
+                "--remote-debugging-pipe",
+                "--no-sandbox",
+                "--disable-gpu",
+                "--no-first-run",
+            ])
+            .args([
+                "--disable-dev-shm-usage",
+                "--disable-background-networking",
+                "--disable-component-update",
+            ])
+            .args([
+                "--disable-sync",
+                "--hide-scrollbars",
+                "--force-color-profile=srgb",
+                "--lang=en-US",
+            ])
             // Tests make their own certificates.
             .arg("--ignore-certificate-errors")
             .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost")
@@ -100,16 +122,28 @@ impl Chromium {
             }
         });
         let input = RefCell::new(process.stdin.take());
-        Self { process, input, messages, last_id: Cell::new(0), _profile: profile }
+        Self {
+            process,
+            input,
+            messages,
+            last_id: Cell::new(0),
+            _profile: profile,
+        }
     }
 
     /// Opens a page in a new tab, with the size of a laptop's screen.
     #[track_caller]
     pub fn open(&self, address: &str) -> Tab<'_> {
         let target = self.call(None, "Target.createTarget", &json!({ "url": "about:blank" }));
-        let attached =
-            self.call(None, "Target.attachToTarget", &json!({ "targetId": target["targetId"], "flatten": true }));
-        let session = attached["sessionId"].as_str().expect("the tab has a session").to_owned();
+        let attached = self.call(
+            None,
+            "Target.attachToTarget",
+            &json!({ "targetId": target["targetId"], "flatten": true }),
+        );
+        let session = attached["sessionId"]
+            .as_str()
+            .expect("the tab has a session")
+            .to_owned();
         let tab = Tab { browser: self, session };
         tab.resize(1_280, false);
         tab.go_to(address);
@@ -127,7 +161,9 @@ impl Chromium {
         }
         let mut input = self.input.borrow_mut();
         let input = input.as_mut().expect("the pipe is open until the end");
-        input.write_all(format!("{message}\0").as_bytes()).expect("the browser reads its commands");
+        input
+            .write_all(format!("{message}\0").as_bytes())
+            .expect("the browser reads its commands");
         loop {
             let received = self.messages.recv_timeout(RESPONSE_TIMEOUT);
             let message = received.unwrap_or_else(|error| panic!("{method}: no response from the browser: {error}"));
@@ -135,7 +171,11 @@ impl Chromium {
                 // A navigation cancels a poll of `wait_for_script`, which then asks the next page.
                 let is_poll = method == "Runtime.evaluate" && parameters["awaitPromise"].is_null();
                 let is_canceled = is_poll && message["error"]["message"] == "Inspected target navigated or closed";
-                assert!(message["error"].is_null() || is_canceled, "{method}: {}", message["error"]);
+                assert!(
+                    message["error"].is_null() || is_canceled,
+                    "{method}: {}",
+                    message["error"]
+                );
                 return message["result"].clone();
             }
         }
@@ -188,14 +228,21 @@ impl Tab<'_> {
     pub fn evaluate(&self, script: &str) -> Value {
         let parameters = json!({ "expression": script, "returnByValue": true, "awaitPromise": true });
         let result = self.call("Runtime.evaluate", &parameters);
-        assert!(result["exceptionDetails"].is_null(), "{script}: {}", result["exceptionDetails"]);
+        assert!(
+            result["exceptionDetails"].is_null(),
+            "{script}: {}",
+            result["exceptionDetails"]
+        );
         result["result"]["value"].clone()
     }
 
     /// Returns the text of the page that readers see.
     #[track_caller]
     pub fn text(&self) -> String {
-        self.evaluate("document.body.innerText").as_str().unwrap_or_default().to_owned()
+        self.evaluate("document.body.innerText")
+            .as_str()
+            .unwrap_or_default()
+            .to_owned()
     }
 
     /// Returns the address of the page.
@@ -300,7 +347,9 @@ impl Tab<'_> {
     #[track_caller]
     pub fn save_screenshot(&self, file: &Path) {
         let image = self.call("Page.captureScreenshot", &json!({ "format": "png" }));
-        let image = STANDARD.decode(image["data"].as_str().unwrap_or_default()).expect("the image is in Base64");
+        let image = STANDARD
+            .decode(image["data"].as_str().unwrap_or_default())
+            .expect("the image is in Base64");
         std::fs::write(file, image).expect("can write the image");
     }
 }

@@ -112,8 +112,9 @@ impl Cluster {
         let network = Network::of(shape.peers + shape.nodes + 1);
         let key = tempfile::tempdir().expect("can create a temporary folder");
         // Use memory instead of a disk if possible, so that slow disks do not affect measured times.
-        let memory =
-            tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("can create a temporary folder");
+        let memory = tempfile::tempdir_in("/dev/shm")
+            .or_else(|_| tempfile::tempdir())
+            .expect("can create a temporary folder");
         let text = ClusterKey::generate().expect("can generate a cluster key").to_text();
         std::fs::write(key.path().join("cluster.key"), text.as_bytes()).expect("can write to the temporary folder");
         let mut cluster = Self {
@@ -139,9 +140,13 @@ impl Cluster {
             cluster.spares.push(None);
             cluster.start_spare(spare);
         }
-        let spawned: Vec<Process> =
-            (0..usize::from(cluster.shape.peers)).map(|peer| cluster.spawn_peer(peer)).collect();
-        cluster.peers = spawned.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();
+        let spawned: Vec<Process> = (0..usize::from(cluster.shape.peers))
+            .map(|peer| cluster.spawn_peer(peer))
+            .collect();
+        cluster.peers = spawned
+            .into_iter()
+            .map(|process| Some(Peer::await_ready_of(process)))
+            .collect();
         cluster
     }
 
@@ -183,7 +188,10 @@ impl Cluster {
     /// Returns the authority of the peers' certificates; panics if the cluster uses a key.
     #[track_caller]
     pub fn authority(&self) -> &Authority {
-        self.special.authority.as_ref().expect("the cluster was started with an authority")
+        self.special
+            .authority
+            .as_ref()
+            .expect("the cluster was started with an authority")
     }
 
     fn address(&self, host: usize) -> IpAddr {
@@ -218,8 +226,11 @@ impl Cluster {
             return format!("key_file = {:?}\n", self.key.path().join("cluster.key"));
         };
         let (certificate, key) = authority.issue(&certificate_names(&self.id(peer)).each_ref().map(String::as_str));
-        let files =
-            [("authority_file", authority.pem()), ("certificate_file", certificate), ("certificate_key_file", key)];
+        let files = [
+            ("authority_file", authority.pem()),
+            ("certificate_file", certificate),
+            ("certificate_key_file", key),
+        ];
         let write = |(name, pem): (&str, String)| {
             let file = self.key.path().join(format!("{name}.{peer}.pem"));
             std::fs::write(&file, pem).expect("can write to the temporary folder");
@@ -232,14 +243,17 @@ impl Cluster {
         let nodes =
             (0..usize::from(self.shape.nodes)).map(|node| (self.address(self.node_host(node)), NODE_PORT).into());
         let extra_nodes = (0..self.special.crowd).map(|at| SocketAddr::new(self.client().address(), NODE_PORT + at));
-        let mut pool = Pool::new("web").line("strategy = \"round_robin\"").nodes(nodes.chain(extra_nodes));
+        let mut pool = Pool::new("web")
+            .line("strategy = \"round_robin\"")
+            .nodes(nodes.chain(extra_nodes));
         for (node, region) in pool.nodes.iter_mut().zip(&self.special.node_regions) {
             node.lines.push(format!("region = {region:?}"));
         }
         for (node, lines) in pool.nodes.iter_mut().zip(&self.special.node_lines) {
             node.lines.push((*lines).to_owned());
         }
-        pool.lines.extend(self.special.pool_lines.iter().map(|&line| line.to_owned()));
+        pool.lines
+            .extend(self.special.pool_lines.iter().map(|&line| line.to_owned()));
         if let Some(health) = self.shape.health {
             pool = pool.checked(health);
         }
@@ -250,9 +264,15 @@ impl Cluster {
         if let Some(region) = self.special.peer_regions.get(peer) {
             settings = settings.peer_line(format!("region = {region:?}"));
         }
-        let any = if self.special.has_ipv6 { IpAddr::from([0_u16; 8]) } else { IpAddr::from([0_u8; 4]) };
+        let any = if self.special.has_ipv6 {
+            IpAddr::from([0_u16; 8])
+        } else {
+            IpAddr::from([0_u8; 4])
+        };
         settings.listeners[0].listen = (any, TRAFFIC_PORT).into();
-        settings.listeners[0].lines.extend(self.special.listener_lines.iter().cloned());
+        settings.listeners[0]
+            .lines
+            .extend(self.special.listener_lines.iter().cloned());
         let seeds: Vec<String> = (0..usize::from(self.shape.peers))
             .map(|peer| format!("\"{}:{CLUSTER_PORT}\"", self.address(peer)))
             .collect();
@@ -291,7 +311,10 @@ impl Cluster {
     #[track_caller]
     pub fn api(&self, peer: usize) -> Api {
         let running = self.peers[peer].as_ref().expect("the peer is running");
-        Api { address: running.api(), namespace: Some(self.network.host(peer).namespace()) }
+        Api {
+            address: running.api(),
+            namespace: Some(self.network.host(peer).namespace()),
+        }
     }
 
     /// Sends a request to the API of a peer.
@@ -338,7 +361,9 @@ impl Cluster {
 
     /// Returns the running peers.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.peers.len()).filter(|&peer| self.peers[peer].is_some()).collect()
+        (0..self.peers.len())
+            .filter(|&peer| self.peers[peer].is_some())
+            .collect()
     }
 
     /// Kills a peer immediately.
@@ -359,7 +384,12 @@ impl Cluster {
     #[track_caller]
     pub fn start_node(&mut self, node: usize) {
         let host = self.network.host(self.node_host(node));
-        let process = spawn_node(host, &format!("web-{}", node + 1), SocketAddr::new(host.address(), NODE_PORT), 0);
+        let process = spawn_node(
+            host,
+            &format!("web-{}", node + 1),
+            SocketAddr::new(host.address(), NODE_PORT),
+            0,
+        );
         self.nodes[node] = Some(process);
     }
 
@@ -369,15 +399,23 @@ impl Cluster {
     pub fn set_node_behavior(&self, node: usize, target: &str, behavior: impl Into<Behavior>) {
         let process = self.nodes[node].as_ref().expect("the node is running");
         let control = node::control_of(&process.log()).expect("the node prints its control address");
-        let command = Command::SetBehavior { target: target.to_owned(), behavior: behavior.into() };
-        self.network.host(self.node_host(node)).within(|| node::send_command(control, &command));
+        let command = Command::SetBehavior {
+            target: target.to_owned(),
+            behavior: behavior.into(),
+        };
+        self.network
+            .host(self.node_host(node))
+            .within(|| node::send_command(control, &command));
     }
 
     /// Returns the requests and connections that a node has received.
     pub fn node_record(&self, node: usize) -> Seen {
         let process = self.nodes[node].as_ref().expect("the node is running");
         let control = node::control_of(&process.log()).expect("the node prints its control address");
-        let seen = self.network.host(self.node_host(node)).within(|| node::send_command(control, &Command::Seen));
+        let seen = self
+            .network
+            .host(self.node_host(node))
+            .within(|| node::send_command(control, &Command::Seen));
         serde_json::from_value(seen).expect("the node returns what it received")
     }
 
@@ -406,12 +444,18 @@ impl Cluster {
 
     /// Suspends the process of a node: its kernel still accepts connections, but nothing responds.
     pub fn freeze_node(&self, node: usize) {
-        self.nodes[node].as_ref().expect("the node is running").signal(Signal::STOP);
+        self.nodes[node]
+            .as_ref()
+            .expect("the node is running")
+            .signal(Signal::STOP);
     }
 
     /// Resumes a node after [`Self::freeze_node`].
     pub fn thaw_node(&self, node: usize) {
-        self.nodes[node].as_ref().expect("the node is running").signal(Signal::CONT);
+        self.nodes[node]
+            .as_ref()
+            .expect("the node is running")
+            .signal(Signal::CONT);
     }
 
     /// Kills a node immediately.
@@ -425,7 +469,11 @@ impl Cluster {
     #[track_caller]
     pub fn peer_state_at(&self, by: usize, of: usize) -> Option<String> {
         let list = self.json(by, "/api/v1/peers");
-        let row = list["items"].as_array()?.iter().find(|row| row["id"] == self.id(of))?.clone();
+        let row = list["items"]
+            .as_array()?
+            .iter()
+            .find(|row| row["id"] == self.id(of))?
+            .clone();
         Some(row["state"].as_str()?.to_owned())
     }
 
@@ -450,16 +498,28 @@ impl Cluster {
                     && (0..self.nodes.len()).all(|node| self.node_state_at(by, node).0 == "up")
             })
         };
-        wait_for("all peers to see all peers alive and all nodes up", max_wait, || agreed().then_some(())).1
+        wait_for("all peers to see all peers alive and all nodes up", max_wait, || {
+            agreed().then_some(())
+        })
+        .1
     }
 }
 
 fn spawn_node(host: &Host, name: &str, listen: SocketAddr, more: u16) -> Process {
     let spawn: Spawn = host.spawn(format!("test-node {name}"), &binary::test_node(), Signal::TERM);
     let mut process = spawn
-        .args(["--name", name, "--listen", &listen.to_string(), "--more", &more.to_string()])
+        .args([
+            "--name",
+            name,
+            "--listen",
+            &listen.to_string(),
+            "--more",
+            &more.to_string(),
+        ])
         .start(tempfile::tempdir().expect("can create a temporary folder"));
-    process.wait_log("the control address", WAIT_TIMEOUT, |log| log.contains("control ").then_some(()));
+    process.wait_log("the control address", WAIT_TIMEOUT, |log| {
+        log.contains("control ").then_some(())
+    });
     process
 }
 

@@ -71,7 +71,10 @@ fn respond(mut stream: TcpStream, containers: &Containers) -> std::io::Result<()
         _ => (404, json!({ "message": "the simulated engine has no such resource" })),
     };
     let body = body.to_string();
-    let head = format!("HTTP/1.1 {status} -\r\nApi-Version: 1.41\r\nContent-Length: {}\r\n", body.len());
+    let head = format!(
+        "HTTP/1.1 {status} -\r\nApi-Version: 1.41\r\nContent-Length: {}\r\n",
+        body.len()
+    );
     write!(stream, "{head}Connection: close\r\n\r\n{body}")
 }
 
@@ -79,7 +82,11 @@ fn respond(mut stream: TcpStream, containers: &Containers) -> std::io::Result<()
 fn describe((node, address): (&String, &SocketAddr)) -> Value {
     let port = json!({ "IP": address.ip(), "PrivatePort": PORT, "PublicPort": address.port(), "Type": "tcp" });
     // The address belongs to the ID, so a container with another address is another container.
-    let id = format!("{}{}", node.replace(|c: char| !c.is_ascii_alphanumeric(), ""), address.port());
+    let id = format!(
+        "{}{}",
+        node.replace(|c: char| !c.is_ascii_alphanumeric(), ""),
+        address.port()
+    );
     let (name, labels) = (format!("/{node}"), json!({ "evenkeel.node": node }));
     json!({ "Id": id, "Names": [name], "Labels": labels, "State": "running", "Created": 1, "Ports": [port] })
 }

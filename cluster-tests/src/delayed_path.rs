@@ -47,10 +47,17 @@ impl DelayedPath {
     /// Creates a path to the server at `target`.
     pub fn new(target: SocketAddr, delay: Duration) -> Self {
         let (sender, datagrams) = sync_channel(QUEUE_MAX);
-        let queue = DelayQueue { sender, delay, has_ended: Arc::default() };
+        let queue = DelayQueue {
+            sender,
+            delay,
+            has_ended: Arc::default(),
+        };
         let front = open_socket();
         let address = front.local_addr().expect("a bound socket has an address");
-        let path = Self { address, has_ended: Arc::clone(&queue.has_ended) };
+        let path = Self {
+            address,
+            has_ended: Arc::clone(&queue.has_ended),
+        };
         thread::spawn(move || send_when_due(&datagrams));
         thread::spawn(move || forward_clients(&front, target, &queue));
         path
@@ -75,10 +82,17 @@ impl DelayQueue {
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
         while !self.has_ended.load(Ordering::Relaxed) {
             // Nothing was received in time.
-            let Ok((length, sender)) = socket.recv_from(&mut buffer) else { continue };
+            let Ok((length, sender)) = socket.recv_from(&mut buffer) else {
+                continue;
+            };
             let due = sys::now() + self.delay;
             let (from, to) = route(sender);
-            let datagram = DelayedDatagram { due, from, to, bytes: buffer[..length].to_vec() };
+            let datagram = DelayedDatagram {
+                due,
+                from,
+                to,
+                bytes: buffer[..length].to_vec(),
+            };
             if self.sender.send(datagram).is_err() {
                 return;
             }
@@ -111,6 +125,8 @@ fn send_when_due(datagrams: &Receiver<DelayedDatagram>) {
 
 fn open_socket() -> Arc<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    socket.set_read_timeout(Some(POLL_INTERVAL)).expect("can set a socket timeout");
+    socket
+        .set_read_timeout(Some(POLL_INTERVAL))
+        .expect("can set a socket timeout");
     Arc::new(socket)
 }

@@ -17,15 +17,24 @@ impl Disk {
         need::root();
         fs::create_dir_all(at).expect("can create a folder in the temporary folder");
         let size = format!("size={kib}k,mode=700");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).status();
-        assert!(mounted.is_ok_and(|status| status.success()), "cannot mount a file system");
+        let mounted = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
+            .arg(at)
+            .status();
+        assert!(
+            mounted.is_ok_and(|status| status.success()),
+            "cannot mount a file system"
+        );
         Self(at.to_path_buf())
     }
 
     /// Mounts the file system again with these options: `ro`, `rw`, `size=8m`.
     #[track_caller]
     pub fn remount(&self, how: &str) {
-        let done = Command::new("mount").args(["-o", &format!("remount,{how}")]).arg(&self.0).status();
+        let done = Command::new("mount")
+            .args(["-o", &format!("remount,{how}")])
+            .arg(&self.0)
+            .status();
         assert!(done.is_ok_and(|status| status.success()), "mount failed");
     }
 

@@ -51,21 +51,32 @@ impl Watch {
             })
         });
         let cores = cores.collect();
-        Self { stolen: Stolen::begin(), disk_wait: total_disk_wait(), has_ended, cores }
+        Self {
+            stolen: Stolen::begin(),
+            disk_wait: total_disk_wait(),
+            has_ended,
+            cores,
+        }
     }
 
     /// Ends the detection and returns why measured times are invalid; `None` if the machine was not disturbed.
     pub(crate) fn end(mut self) -> Option<String> {
         self.has_ended.store(true, Relaxed);
-        let core_delay =
-            self.cores.drain(..).map(|core| core.join().expect("the thread does not panic")).max().unwrap_or_default();
+        let core_delay = self
+            .cores
+            .drain(..)
+            .map(|core| core.join().expect("the thread does not panic"))
+            .max()
+            .unwrap_or_default();
         let disk_wait = total_disk_wait().saturating_sub(self.disk_wait);
         if core_delay > CORE_DELAY_MAX {
             Some(format!("a core did not run for {core_delay:?}"))
         } else if disk_wait > DISK_WAIT_MAX {
             Some(format!("all processes waited for a disk for {disk_wait:?}"))
         } else {
-            self.stolen.is_much().then(|| "other virtual machines used more than 5 % of the cores".to_owned())
+            self.stolen
+                .is_much()
+                .then(|| "other virtual machines used more than 5 % of the cores".to_owned())
         }
     }
 }
@@ -79,7 +90,9 @@ impl Drop for Watch {
 /// Returns the time since boot in which all processes waited for disks; zero if the kernel does not measure it.
 fn total_disk_wait() -> Duration {
     let pressure = fs::read_to_string("/proc/pressure/io").unwrap_or_default();
-    let full = pressure.lines().find_map(|line| line.strip_prefix("full ")?.rsplit_once("total=")?.1.parse().ok());
+    let full = pressure
+        .lines()
+        .find_map(|line| line.strip_prefix("full ")?.rsplit_once("total=")?.1.parse().ok());
     Duration::from_micros(full.unwrap_or(0))
 }
 

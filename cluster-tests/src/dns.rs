@@ -82,8 +82,9 @@ impl NameServer {
         need_own_resolv_conf();
         let mut addresses =
             (0..ADDRESSES_TRIED).map(|_| Ipv4Addr::new(127, 53, fastrand::u8(..), fastrand::u8(1..255)));
-        let socket =
-            addresses.find_map(|ip| UdpSocket::bind((ip, 53)).ok()).expect("port 53 is free on a loopback address");
+        let socket = addresses
+            .find_map(|ip| UdpSocket::bind((ip, 53)).ok())
+            .expect("port 53 is free on a loopback address");
         Self::serve_at(socket)
     }
 
@@ -96,12 +97,19 @@ impl NameServer {
     }
 
     fn serve_at(socket: UdpSocket) -> Self {
-        socket.set_read_timeout(Some(POLL_INTERVAL)).expect("can set a socket timeout");
+        socket
+            .set_read_timeout(Some(POLL_INTERVAL))
+            .expect("can set a socket timeout");
         let address = socket.local_addr().expect("a bound socket has an address");
         let (state, must_stop) = (Arc::<Mutex<ServerState>>::default(), Arc::<AtomicBool>::default());
         let server = (Arc::clone(&state), Arc::clone(&must_stop));
         let thread = std::thread::spawn(move || serve(&socket, &server.0, &server.1));
-        Self { address, state, must_stop, thread: Some(thread) }
+        Self {
+            address,
+            state,
+            must_stop,
+            thread: Some(thread),
+        }
     }
 
     /// Sets the address of a name and its TTL in seconds.
@@ -112,7 +120,14 @@ impl NameServer {
     /// Sets all addresses of a name and their TTL in seconds.
     pub fn set_all(&self, name: &str, addresses: &[Ipv4Addr], ttl_s: u32) {
         let data = addresses.iter().map(|address| address.octets().to_vec()).collect();
-        self.insert(name, NameRecords { record_type: TYPE_A, data, ttl_s });
+        self.insert(
+            name,
+            NameRecords {
+                record_type: TYPE_A,
+                data,
+                ttl_s,
+            },
+        );
     }
 
     /// Sets the SRV records of a name and their TTL in seconds. Each has a priority, a weight, a port and a host.
@@ -125,7 +140,14 @@ impl NameServer {
             });
             numbers.chain(labels).chain([0]).collect::<Vec<u8>>()
         });
-        self.insert(name, NameRecords { record_type: TYPE_SRV, data: data.collect(), ttl_s });
+        self.insert(
+            name,
+            NameRecords {
+                record_type: TYPE_SRV,
+                data: data.collect(),
+                ttl_s,
+            },
+        );
     }
 
     /// Changes how the server responds from now on.
@@ -191,9 +213,14 @@ impl Drop for NameServer {
 fn need_own_resolv_conf() {
     need::root();
     need::program("unshare");
-    let result = Command::new("unshare").args(["--mount", "mount", "--bind", RESOLV_CONF, RESOLV_CONF]).output();
+    let result = Command::new("unshare")
+        .args(["--mount", "mount", "--bind", RESOLV_CONF, RESOLV_CONF])
+        .output();
     let is_possible = result.is_ok_and(|ended| ended.status.success());
-    assert!(is_possible, "the machine does not allow a private resolv.conf for a process");
+    assert!(
+        is_possible,
+        "the machine does not allow a private resolv.conf for a process"
+    );
 }
 
 fn lock(state: &Mutex<ServerState>) -> MutexGuard<'_, ServerState> {
@@ -203,7 +230,9 @@ fn lock(state: &Mutex<ServerState>) -> MutexGuard<'_, ServerState> {
 fn serve(socket: &UdpSocket, state: &Mutex<ServerState>, must_stop: &AtomicBool) {
     let mut bytes = [0; 4096];
     while !must_stop.load(Ordering::Relaxed) {
-        let Ok((length, from)) = socket.recv_from(&mut bytes) else { continue };
+        let Ok((length, from)) = socket.recv_from(&mut bytes) else {
+            continue;
+        };
         let response = {
             let mut state = lock(state);
             state.queries += 1;
@@ -245,7 +274,10 @@ fn response(query: &[u8], state: &ServerState) -> Option<Vec<u8>> {
     response.extend(flags);
     response.extend([0, 1, 0, count, 0, 0, 0, 0]);
     response.extend(question);
-    for (records, data) in answer.iter().flat_map(|answer| answer.data.iter().map(move |data| (answer, data))) {
+    for (records, data) in answer
+        .iter()
+        .flat_map(|answer| answer.data.iter().map(move |data| (answer, data)))
+    {
         // The name is a pointer to the one in the question.
         response.extend([0xc0, 12]);
         response.extend(records.record_type.to_be_bytes());

@@ -91,7 +91,12 @@ impl Engine {
         let containers = output.lines().map(|line| {
             let mut columns = line.split(' ').map(str::to_owned);
             let mut column = || columns.next().unwrap_or_default();
-            Container { id: column(), name: column(), state: column(), intent: column() }
+            Container {
+                id: column(),
+                name: column(),
+                state: column(),
+                intent: column(),
+            }
         });
         containers.collect()
     }
@@ -100,13 +105,19 @@ impl Engine {
     pub fn states(&self, node: &str) -> String {
         let mut containers = self.containers(node);
         containers.sort_by(|a, b| a.name.cmp(&b.name));
-        let states: Vec<String> = containers.iter().map(|found| format!("{} {}", found.name, found.state)).collect();
+        let states: Vec<String> = containers
+            .iter()
+            .map(|found| format!("{} {}", found.name, found.state))
+            .collect();
         states.join(", ")
     }
 
     /// Counts the containers of a node whose label `evenkeel.intent` has this value.
     pub fn count_made_by(&self, node: &str, intent: &str) -> usize {
-        self.containers(node).iter().filter(|found| found.intent == intent).count()
+        self.containers(node)
+            .iter()
+            .filter(|found| found.intent == intent)
+            .count()
     }
 
     /// Starts a container for this node as an operator would without the driver, and returns its ID.
@@ -139,7 +150,10 @@ impl Engine {
 
     /// Returns the health status of a container: `starting`, `healthy` or `unhealthy`.
     pub fn health(&self, container: &str) -> String {
-        self.inspect(container)["State"]["Health"]["Status"].as_str().unwrap_or_default().to_owned()
+        self.inspect(container)["State"]["Health"]["Status"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned()
     }
 
     /// Makes the health check of this container fail.
@@ -147,7 +161,11 @@ impl Engine {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = folder.path().join("well");
         std::fs::write(&file, "no program").expect("can write to the temporary folder");
-        self.run([OsStr::new("cp"), file.as_os_str(), OsStr::new(&format!("{container}:{HEALTH_FILE}"))]);
+        self.run([
+            OsStr::new("cp"),
+            file.as_os_str(),
+            OsStr::new(&format!("{container}:{HEALTH_FILE}")),
+        ]);
     }
 
     /// Runs `docker` with these arguments and returns its standard output; panics if it fails.
@@ -186,10 +204,15 @@ impl Images {
         let changes = [r#"ENTRYPOINT ["/test-node"]"#, &listen, &label].map(|change| ["--change", change]);
         let mut import = command(&images.docker, ["import"]);
         import.args(changes.as_flattened()).args(["-", &images.plain]);
-        let imported =
-            import.stdin(packed.stdout.take().expect("standard output is piped")).output().expect("docker runs");
+        let imported = import
+            .stdin(packed.stdout.take().expect("standard output is piped"))
+            .output()
+            .expect("docker runs");
         stdout_of(&imported);
-        assert!(packed.wait().expect("can wait for tar").success(), "tar failed to pack the files of the image");
+        assert!(
+            packed.wait().expect("can wait for tar").success(),
+            "tar failed to pack the files of the image"
+        );
 
         // The second image is the first one with a health check.
         let health = format!(
@@ -197,7 +220,10 @@ impl Images {
             loader.display()
         );
         let container = stdout_of(&run(&images.docker, ["create", &images.plain]));
-        stdout_of(&run(&images.docker, ["commit", "--change", &health, container.trim(), &images.with_health]));
+        stdout_of(&run(
+            &images.docker,
+            ["commit", "--change", &health, container.trim(), &images.with_health],
+        ));
         stdout_of(&run(&images.docker, ["rm", container.trim()]));
         images
     }
@@ -223,7 +249,10 @@ pub(crate) fn copy_files(root: &Path, ldd: &Path) -> PathBuf {
     let mut loader = None;
     for library in libraries(ldd, &node) {
         copy_into(root, &library);
-        if library.file_name().is_some_and(|name| name.to_string_lossy().starts_with("ld-")) {
+        if library
+            .file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with("ld-"))
+        {
             loader = Some(library);
         }
     }
@@ -243,7 +272,9 @@ pub(crate) fn copy_files(root: &Path, ldd: &Path) -> PathBuf {
 /// only the path: `/lib64/ld-linux.so.2 (0x7f)`.
 fn libraries(ldd: &Path, program: &Path) -> Vec<PathBuf> {
     let output = stdout_of(&Command::new(ldd).arg(program).output().expect("ldd runs"));
-    let needed = output.lines().filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')));
+    let needed = output
+        .lines()
+        .filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')));
     needed.map(PathBuf::from).collect()
 }
 
@@ -274,10 +305,19 @@ fn remove_created_by(docker: &Path, owner: &str) {
     let filter = format!("label={TEST_LABEL}={owner}");
     let images: (&[&str], &[&str]) = (&["images"], &["rmi", "--force"]);
     // Images are removed in two passes: an image cannot be removed while another one is based on it.
-    let kinds: [(&[&str], &[&str]); 4] =
-        [(&["ps", "--all"], &["rm", "--force", "--volumes"]), (&["network", "ls"], &["network", "rm"]), images, images];
+    let kinds: [(&[&str], &[&str]); 4] = [
+        (&["ps", "--all"], &["rm", "--force", "--volumes"]),
+        (&["network", "ls"], &["network", "rm"]),
+        images,
+        images,
+    ];
     for (list, remove) in kinds {
-        let output = run(docker, list.iter().copied().chain(["--quiet", "--no-trunc", "--filter", &filter]));
+        let output = run(
+            docker,
+            list.iter()
+                .copied()
+                .chain(["--quiet", "--no-trunc", "--filter", &filter]),
+        );
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
         if !output.trim().is_empty() {
             run(docker, remove.iter().copied().chain(output.lines()));
@@ -288,12 +328,18 @@ fn remove_created_by(docker: &Path, owner: &str) {
 fn command<W: AsRef<OsStr>>(docker: &Path, arguments: impl IntoIterator<Item = W>) -> Command {
     let mut command = Command::new(docker);
     // The environment is cleared so that `DOCKER_HOST` cannot select another engine than the driver uses.
-    command.env_clear().args(["--host", &format!("unix://{SOCKET}")]).args(arguments);
+    command
+        .env_clear()
+        .args(["--host", &format!("unix://{SOCKET}")])
+        .args(arguments);
     command
 }
 
 fn run<W: AsRef<OsStr>>(docker: &Path, arguments: impl IntoIterator<Item = W>) -> Output {
-    command(docker, arguments).stdin(Stdio::null()).output().expect("docker runs")
+    command(docker, arguments)
+        .stdin(Stdio::null())
+        .output()
+        .expect("docker runs")
 }
 
 #[track_caller]

@@ -3,7 +3,10 @@
 use std::ffi::OsString;
 
 /// Returns the value of a variable.
-#[expect(clippy::disallowed_methods, reason = "the one place where tests read their environment")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the one place where tests read their environment"
+)]
 pub fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name)
 }

@@ -39,29 +39,93 @@ enum Replacement {
 
 /// The files and folders in the examples: example, path, replacement.
 const REPLACEMENTS: [(&str, &str, Replacement); 23] = [
-    ("nginx-app-with-api.toml", "/etc/nginx/ssl/portal.crt", Replacement::Certificate("portal.example.com")),
+    (
+        "nginx-app-with-api.toml",
+        "/etc/nginx/ssl/portal.crt",
+        Replacement::Certificate("portal.example.com"),
+    ),
     ("nginx-app-with-api.toml", "/etc/nginx/ssl/portal.key", Replacement::Key),
     ("nginx-app-with-api.toml", "/var/www/portal/static", Replacement::Folder),
-    ("nginx-app-with-api.toml", "/var/log/evenkeel/access.log", Replacement::Written),
-    ("haproxy-app-with-api.toml", "/etc/ssl/certs/portal.pem", Replacement::Both("portal.example.com")),
-    ("nginx-web-app.toml", "/etc/nginx/ssl/shop.crt", Replacement::Certificate("shop.example.com")),
+    (
+        "nginx-app-with-api.toml",
+        "/var/log/evenkeel/access.log",
+        Replacement::Written,
+    ),
+    (
+        "haproxy-app-with-api.toml",
+        "/etc/ssl/certs/portal.pem",
+        Replacement::Both("portal.example.com"),
+    ),
+    (
+        "nginx-web-app.toml",
+        "/etc/nginx/ssl/shop.crt",
+        Replacement::Certificate("shop.example.com"),
+    ),
     ("nginx-web-app.toml", "/etc/nginx/ssl/shop.key", Replacement::Key),
     ("nginx-web-app.toml", "/var/www/shop/static", Replacement::Folder),
     ("nginx-web-app.toml", "/var/www/shop/media", Replacement::Folder),
-    ("nginx-web-app.toml", "/var/log/evenkeel/access.log", Replacement::Written),
-    ("haproxy-web-app.toml", "/etc/haproxy/certs/shop.pem", Replacement::Both("shop.example.com")),
-    ("haproxy-web-app.toml", "/etc/evenkeel/errors/400.html", Replacement::Page),
-    ("haproxy-web-app.toml", "/etc/evenkeel/errors/403.html", Replacement::Page),
-    ("haproxy-web-app.toml", "/etc/evenkeel/errors/408.html", Replacement::Page),
-    ("haproxy-web-app.toml", "/etc/evenkeel/errors/500.html", Replacement::Page),
-    ("haproxy-web-app.toml", "/etc/evenkeel/errors/502.html", Replacement::Page),
-    ("haproxy-web-app.toml", "/etc/evenkeel/errors/503.html", Replacement::Page),
-    ("haproxy-web-app.toml", "/etc/evenkeel/errors/504.html", Replacement::Page),
-    ("aws-alb.toml", "/etc/evenkeel/shop.pem", Replacement::Certificate("shop.example.com")),
+    (
+        "nginx-web-app.toml",
+        "/var/log/evenkeel/access.log",
+        Replacement::Written,
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/haproxy/certs/shop.pem",
+        Replacement::Both("shop.example.com"),
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/evenkeel/errors/400.html",
+        Replacement::Page,
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/evenkeel/errors/403.html",
+        Replacement::Page,
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/evenkeel/errors/408.html",
+        Replacement::Page,
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/evenkeel/errors/500.html",
+        Replacement::Page,
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/evenkeel/errors/502.html",
+        Replacement::Page,
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/evenkeel/errors/503.html",
+        Replacement::Page,
+    ),
+    (
+        "haproxy-web-app.toml",
+        "/etc/evenkeel/errors/504.html",
+        Replacement::Page,
+    ),
+    (
+        "aws-alb.toml",
+        "/etc/evenkeel/shop.pem",
+        Replacement::Certificate("shop.example.com"),
+    ),
     ("aws-alb.toml", "/etc/evenkeel/shop.key", Replacement::Key),
     ("regions-dns.toml", "/etc/evenkeel/cluster.key", Replacement::ClusterKey),
-    ("regions-dns.toml", "/var/lib/GeoIP/GeoLite2-Country.mmdb", Replacement::Locations),
-    ("mqtt-dns.toml", "/var/lib/GeoIP/GeoLite2-Country.mmdb", Replacement::Locations),
+    (
+        "regions-dns.toml",
+        "/var/lib/GeoIP/GeoLite2-Country.mmdb",
+        Replacement::Locations,
+    ),
+    (
+        "mqtt-dns.toml",
+        "/var/lib/GeoIP/GeoLite2-Country.mmdb",
+        Replacement::Locations,
+    ),
 ];
 
 /// An example adapted to the test machine.
@@ -94,7 +158,13 @@ impl Example {
     pub fn names() -> Vec<String> {
         let entries = std::fs::read_dir(FOLDER).expect("the folder of the examples");
         let mut names: Vec<String> = entries
-            .map(|entry| entry.expect("can read the folder").file_name().to_string_lossy().into_owned())
+            .map(|entry| {
+                entry
+                    .expect("can read the folder")
+                    .file_name()
+                    .to_string_lossy()
+                    .into_owned()
+            })
             .collect();
         names.sort();
         names
@@ -108,16 +178,25 @@ impl Example {
             folder: tempfile::tempdir().expect("can create a temporary folder"),
             authority: Authority::new(),
         };
-        let mut example = Self { name: name.to_owned(), text, machine };
+        let mut example = Self {
+            name: name.to_owned(),
+            text,
+            machine,
+        };
         let mut key = String::new();
         for (_, path, made) in REPLACEMENTS.iter().filter(|(of, ..)| *of == name) {
             key = example.machine.make(path, *made, key);
             let replacement = example.machine.path(path);
             example = example.put(path, &replacement.display().to_string());
         }
-        let foreign = example.settings().find(|line| line.contains("\"/") || line.contains("file:/"));
+        let foreign = example
+            .settings()
+            .find(|line| line.contains("\"/") || line.contains("file:/"));
         let foreign = foreign.filter(|line| !line.contains(&example.machine.folder.path().display().to_string()));
-        assert!(foreign.is_none_or(is_request_path), "{name}: {foreign:?} contains a path outside the test folder");
+        assert!(
+            foreign.is_none_or(is_request_path),
+            "{name}: {foreign:?} contains a path outside the test folder"
+        );
         example
     }
 
@@ -134,7 +213,9 @@ impl Example {
         for host in ["shop.example.com", "telemetry.example.com"] {
             // That of the site, and those of routes.
             for key in ["\nhost = ", "{ host = "] {
-                self.text = self.text.replace(&format!("{key}{host:?}"), &format!("{key}[{host:?}, \"test\"]"));
+                self.text = self
+                    .text
+                    .replace(&format!("{key}{host:?}"), &format!("{key}[{host:?}, \"test\"]"));
             }
         }
         self
@@ -179,31 +260,50 @@ impl Example {
     /// wait.
     #[track_caller]
     pub fn start(mut self) -> Running {
-        let mut listens: Vec<String> =
-            self.settings().filter(|line| line.starts_with("listen = ")).map(str::to_owned).collect();
+        let mut listens: Vec<String> = self
+            .settings()
+            .filter(|line| line.starts_with("listen = "))
+            .map(str::to_owned)
+            .collect();
         listens.dedup();
         for line in listens.iter().filter(|line| !line.contains("127.0.0.1")) {
             let written = line.split('"').nth(1).expect("an address in quotes").to_owned();
             self = self.put(&format!("listen = \"{written}\""), "listen = \"127.0.0.1:0\"");
         }
-        let foreign = self.addresses().into_iter().find(|address| !address.starts_with("127.0.0.1:"));
-        assert!(foreign.is_none(), "{}: {foreign:?} is not the address of a test node", self.name);
+        let foreign = self
+            .addresses()
+            .into_iter()
+            .find(|address| !address.starts_with("127.0.0.1:"));
+        assert!(
+            foreign.is_none(),
+            "{}: {foreign:?} is not the address of a test node",
+            self.name
+        );
         let mut variables = vec![("HEALTH_CHECK_INTERVAL", "250ms")];
         if !self.text.contains("[api]") {
             variables.push(("EVENKEEL_API_LISTEN", "127.0.0.1:0"));
         }
-        Running { peer: Peer::start_file(&self.text, &variables), machine: self.machine }
+        Running {
+            peer: Peer::start_file(&self.text, &variables),
+            machine: self.machine,
+        }
     }
 
     /// Returns the lines without comments and indentation.
     fn settings(&self) -> impl Iterator<Item = &str> {
-        self.text.lines().map(str::trim_start).filter(|line| !line.starts_with('#'))
+        self.text
+            .lines()
+            .map(str::trim_start)
+            .filter(|line| !line.starts_with('#'))
     }
 }
 
 /// Returns whether a line contains the path of a request, and not of a file.
 fn is_request_path(line: &str) -> bool {
-    ["path", "health", "when", "then"].iter().any(|key| line.starts_with(key)) || line.contains("when.path")
+    ["path", "health", "when", "then"]
+        .iter()
+        .any(|key| line.starts_with(key))
+        || line.contains("when.path")
 }
 
 impl Machine {
@@ -234,7 +334,10 @@ impl Machine {
                 write(&format!("{certificate}{key}"));
             }
             Replacement::Page => {
-                write(&format!("<p>{}</p>", replacement.file_name().expect("the name is valid").display()));
+                write(&format!(
+                    "<p>{}</p>",
+                    replacement.file_name().expect("the name is valid").display()
+                ));
             }
             Replacement::Folder => {
                 std::fs::create_dir(&replacement).expect("can create a folder in the temporary folder");

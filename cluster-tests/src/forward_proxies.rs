@@ -32,14 +32,21 @@ impl ForwardProxy {
         let address = ports::free();
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = folder.path().join("tinyproxy.conf");
-        let login = login.map(|(user, password)| format!("BasicAuth {user} {password}\n")).unwrap_or_default();
-        let port = tunnels_to.map(|port| format!("ConnectPort {port}\n")).unwrap_or_default();
+        let login = login
+            .map(|(user, password)| format!("BasicAuth {user} {password}\n"))
+            .unwrap_or_default();
+        let port = tunnels_to
+            .map(|port| format!("ConnectPort {port}\n"))
+            .unwrap_or_default();
         let (ip, own) = (address.ip(), address.port());
         let text = format!(
             "Port {own}\nListen {ip}\nBind {source}\nTimeout 60\nMaxClients 64\nLogLevel Connect\n{login}{port}"
         );
         std::fs::write(&file, text).expect("can write to the temporary folder");
-        let spawn = Spawn::new("tinyproxy", &program, Signal::TERM).arg("-d").arg("-c").arg(file);
+        let spawn = Spawn::new("tinyproxy", &program, Signal::TERM)
+            .arg("-d")
+            .arg("-c")
+            .arg(file);
         Self::await_open(spawn.start(folder), address)
     }
 
@@ -80,10 +87,14 @@ impl ForwardProxy {
 
 /// Starts a SOCKS5 proxy on this port of a host in a test network. `program` is the path of microsocks.
 pub fn socks_at(host: &Host, program: &Path, port: u16) -> Process {
-    let spawn = host.spawn("microsocks", program, Signal::TERM).args(socks_arguments(host.address(), port));
+    let spawn = host
+        .spawn("microsocks", program, Signal::TERM)
+        .args(socks_arguments(host.address(), port));
     let mut process = spawn.start(tempfile::tempdir().expect("can create a temporary folder"));
     let address = SocketAddr::new(host.address(), port);
-    process.wait_log("an open port", WAIT_TIMEOUT, |_| host.within(|| TcpStream::connect(address).ok()));
+    process.wait_log("an open port", WAIT_TIMEOUT, |_| {
+        host.within(|| TcpStream::connect(address).ok())
+    });
     process
 }
 

@@ -56,12 +56,19 @@ pub struct Frame {
 impl Frame {
     /// Creates a frame.
     pub fn new(kind: u8, flags: u8, stream: u32, payload: impl Into<Vec<u8>>) -> Self {
-        Self { kind, flags, stream, payload: payload.into() }
+        Self {
+            kind,
+            flags,
+            stream,
+            payload: payload.into(),
+        }
     }
 
     /// Encodes the frame.
     pub fn bytes(&self) -> Vec<u8> {
-        let length = u32::try_from(self.payload.len()).expect("the length of the frame fits").to_be_bytes();
+        let length = u32::try_from(self.payload.len())
+            .expect("the length of the frame fits")
+            .to_be_bytes();
         let mut bytes = vec![length[1], length[2], length[3], self.kind, self.flags];
         bytes.extend_from_slice(&self.stream.to_be_bytes());
         bytes.extend_from_slice(&self.payload);
@@ -94,7 +101,9 @@ pub fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
 
 /// Encodes an integer with a prefix of 7 bits (RFC 7541 section 5.1).
 fn length(number: usize, block: &mut Vec<u8>) {
-    let Some(mut rest) = number.checked_sub(127) else { return block.push(u8::try_from(number).expect("below 127")) };
+    let Some(mut rest) = number.checked_sub(127) else {
+        return block.push(u8::try_from(number).expect("below 127"));
+    };
     block.push(127);
     while rest >= 128 {
         block.push(u8::try_from(rest % 128).expect("a remainder") | 128);
@@ -112,7 +121,10 @@ impl Frames {
     pub fn connect(to: SocketAddr) -> Self {
         let mut frames = Self(RawClient::connect(to));
         let settings = Frame::new(SETTINGS, 0, 0, []).bytes();
-        frames.0.send([PREFACE, &settings].concat()).expect("can write to a new connection");
+        frames
+            .0
+            .send([PREFACE, &settings].concat())
+            .expect("can write to a new connection");
         frames
     }
 
@@ -136,9 +148,18 @@ impl Frames {
             Err(_) => return None,
         };
         let length = u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize;
-        let payload = if length == 0 { Vec::new() } else { self.0.bytes(length).ok()? };
+        let payload = if length == 0 {
+            Vec::new()
+        } else {
+            self.0.bytes(length).ok()?
+        };
         let stream = u32::from_be_bytes([header[5] & 127, header[6], header[7], header[8]]);
-        Some(Frame { kind: header[3], flags: header[4], stream, payload })
+        Some(Frame {
+            kind: header[3],
+            flags: header[4],
+            stream,
+            payload,
+        })
     }
 
     /// Returns the next frame for which `is` returns true; `None` if the connection ends first.

@@ -39,7 +39,10 @@ impl Kind {
             Some("" | "evenkeel") => Self::Evenkeel,
             Some("nginx") => Self::Nginx,
             Some("haproxy") => Self::Haproxy,
-            _ => panic!("CLUSTER_TESTS_FRONT is {}; use evenkeel, nginx or haproxy", name.display()),
+            _ => panic!(
+                "CLUSTER_TESTS_FRONT is {}; use evenkeel, nginx or haproxy",
+                name.display()
+            ),
         }
     }
 }
@@ -52,7 +55,11 @@ impl Front {
             return Self::Evenkeel(Peer::start(settings));
         }
         let settings = settings.clone().with_fixed_ports();
-        let listeners = settings.listeners.iter().map(|listener| (listener.name.clone(), listener.listen)).collect();
+        let listeners = settings
+            .listeners
+            .iter()
+            .map(|listener| (listener.name.clone(), listener.listen))
+            .collect();
         match Kind::chosen() {
             Kind::Haproxy => Self::Haproxy(Haproxy::start_front(&settings), listeners),
             _ => Self::Nginx(Nginx::start_front(&settings), listeners),

@@ -19,8 +19,10 @@ impl Grpc {
     /// Starts a server, with TLS if a certificate and key are given.
     pub fn start(tls: Option<(&Path, &Path)>) -> Self {
         let address = ports::free();
-        let tls =
-            tls.into_iter().flat_map(|(certificate, key)| [certificate, key]).map(|file| file.as_os_str().to_owned());
+        let tls = tls
+            .into_iter()
+            .flat_map(|(certificate, key)| [certificate, key])
+            .map(|file| file.as_os_str().to_owned());
         let process = python::start("grpc_server.py", std::iter::once(address.to_string().into()).chain(tls));
         Self { address, process }
     }
@@ -43,5 +45,8 @@ impl Grpc {
 
 /// Starts a client with a scenario of `apps/grpc_client.py`.
 pub fn start_client(scenario: &str, peers: &[SocketAddr]) -> Process {
-    python::start("grpc_client.py", std::iter::once(scenario.to_owned()).chain(peers.iter().map(ToString::to_string)))
+    python::start(
+        "grpc_client.py",
+        std::iter::once(scenario.to_owned()).chain(peers.iter().map(ToString::to_string)),
+    )
 }

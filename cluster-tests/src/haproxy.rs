@@ -20,7 +20,11 @@ pub struct Haproxy {
 impl Haproxy {
     /// Starts a proxy with one thread.
     pub fn start_front(settings: &Settings) -> Self {
-        let address = settings.listeners.first().expect("the settings contain a listener").listen;
+        let address = settings
+            .listeners
+            .first()
+            .expect("the settings contain a listener")
+            .listen;
         Self::start(&configuration(settings), address, settings.core)
     }
 
@@ -30,10 +34,15 @@ impl Haproxy {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = folder.path().join("haproxy.cfg");
         std::fs::write(&file, configuration).expect("can write to the temporary folder");
-        let process =
-            Spawn::on_core("haproxy", &program, Signal::TERM, core).arg("-db").arg("-f").arg(&file).start(folder);
+        let process = Spawn::on_core("haproxy", &program, Signal::TERM, core)
+            .arg("-db")
+            .arg("-f")
+            .arg(&file)
+            .start(folder);
         let mut front = Self { address, process };
-        front.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
+        front.process.wait_log("an open port", WAIT_TIMEOUT, |_| {
+            std::net::TcpStream::connect(address).ok()
+        });
         front
     }
 
@@ -82,9 +91,17 @@ fn configuration(settings: &Settings) -> String {
         if mode == "http" && pool.is_checked() {
             let _ = writeln!(text, " option httpchk GET /health");
         }
-        let check = if pool.is_checked() { " check inter 250ms fall 2 rise 1" } else { "" };
+        let check = if pool.is_checked() {
+            " check inter 250ms fall 2 rise 1"
+        } else {
+            ""
+        };
         for node in &pool.nodes {
-            let backup = if node.lines.iter().any(|line| line == "backup = true") { " backup" } else { "" };
+            let backup = if node.lines.iter().any(|line| line == "backup = true") {
+                " backup"
+            } else {
+                ""
+            };
             let _ = writeln!(text, " server {} {}{check}{backup}", node.id, node.address);
         }
     }

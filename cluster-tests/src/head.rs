@@ -29,12 +29,17 @@ pub fn text(bytes: &[u8]) -> String {
 
 /// Converts text made by [`text`] back to bytes.
 pub fn bytes(text: &str) -> Vec<u8> {
-    text.chars().map(|character| u8::try_from(character).expect("a character that stands for a byte")).collect()
+    text.chars()
+        .map(|character| u8::try_from(character).expect("a character that stands for a byte"))
+        .collect()
 }
 
 /// Returns the length of the head at the start of `bytes`, including its empty line; `None` if the head is incomplete.
 pub fn length(bytes: &[u8]) -> Option<usize> {
-    bytes.windows(4).position(|window| window == b"\r\n\r\n").map(|at| at + 4)
+    bytes
+        .windows(4)
+        .position(|window| window == b"\r\n\r\n")
+        .map(|at| at + 4)
 }
 
 impl Head {
@@ -44,7 +49,11 @@ impl Head {
         let head = text(head);
         let mut lines = head.split("\r\n");
         let start = lines.next().unwrap_or_default().to_owned();
-        if let Some(wrong) = head.replace("\r\n", "").chars().find(|&c| c != '\t' && (c < ' ' || c == '\x7f')) {
+        if let Some(wrong) = head
+            .replace("\r\n", "")
+            .chars()
+            .find(|&c| c != '\t' && (c < ' ' || c == '\x7f'))
+        {
             return Err(format!("{wrong:?} within the head"));
         }
         let mut fields = Vec::new();
@@ -60,17 +69,25 @@ impl Head {
 
     /// Returns the values of all fields with this name.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.fields.iter().filter(move |(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+        self.fields
+            .iter()
+            .filter(move |(found, _)| found.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 
     /// Returns the value of the first field with this name.
     pub fn field(&self, name: &str) -> Option<&str> {
-        self.fields.iter().find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+        self.fields
+            .iter()
+            .find(|(found, _)| found.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 
     /// Returns whether a list field contains this member, ignoring case.
     pub fn lists(&self, name: &str, member: &str) -> bool {
-        self.all(name).flat_map(|value| value.split(',')).any(|found| found.trim().eq_ignore_ascii_case(member))
+        self.all(name)
+            .flat_map(|value| value.split(','))
+            .any(|found| found.trim().eq_ignore_ascii_case(member))
     }
 
     /// Returns the method of a request.
@@ -171,7 +188,11 @@ impl Body {
             Framing::Chunked => BodyState::Size,
             Framing::UntilClose => BodyState::UntilClose,
         };
-        Self { at, line: Vec::new(), trailers: Vec::new() }
+        Self {
+            at,
+            line: Vec::new(),
+            trailers: Vec::new(),
+        }
     }
 
     /// Returns whether the body is complete; always false if it ends when the connection is closed.
@@ -214,7 +235,10 @@ impl Body {
     }
 
     fn feed_line(&mut self, rest: &[u8]) -> Result<usize, String> {
-        let part = rest.iter().position(|&byte| byte == b'\n').map_or(rest.len(), |at| at + 1);
+        let part = rest
+            .iter()
+            .position(|&byte| byte == b'\n')
+            .map_or(rest.len(), |at| at + 1);
         self.line.extend_from_slice(&rest[..part]);
         if self.line.len() > LINE_BYTES_MAX {
             return Err("a line is too long within a chunked body".into());
@@ -268,11 +292,18 @@ mod tests {
                 taken += body.feed(part, &mut |bytes| got.extend_from_slice(bytes)).unwrap();
             }
             assert!(body.is_done());
-            assert_eq!((got.as_slice(), taken), (&b"hello!"[..], wire.len() - 4), "in steps of {step}");
+            assert_eq!(
+                (got.as_slice(), taken),
+                (&b"hello!"[..], wire.len() - 4),
+                "in steps of {step}"
+            );
             assert_eq!(body.trailers, ["A: b"]);
         }
         for wrong in ["g\r\n", "\r\n", "5\nhello", "1\r\nab\r\n", "0x5\r\n"] {
-            assert!(Body::new(Framing::Chunked).feed(wrong.as_bytes(), &mut |_| ()).is_err(), "{wrong:?}");
+            assert!(
+                Body::new(Framing::Chunked).feed(wrong.as_bytes(), &mut |_| ()).is_err(),
+                "{wrong:?}"
+            );
         }
     }
 

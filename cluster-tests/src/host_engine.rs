@@ -62,14 +62,34 @@ impl HostEngine {
         fs::create_dir_all(&root).expect("can create the folder of the engine");
         fs::write(folder.join("settings"), settings).expect("can write to the folder of the engine");
         let holder = host.spawn("namespaces", &need::program("unshare"), Signal::KILL);
-        let holder = holder.args(["--mount", "sh", "-c", PRIVATE_FOLDERS]).start(temporary_folder());
+        let holder = holder
+            .args(["--mount", "sh", "-c", PRIVATE_FOLDERS])
+            .start(temporary_folder());
         wait_until("the namespaces", || holder.log().contains("ready"));
-        let mut engine = Self { kind, daemon: None, holder, programs, folder };
+        let mut engine = Self {
+            kind,
+            daemon: None,
+            holder,
+            programs,
+            folder,
+        };
         engine.restart();
         copy_files(&root, &ldd);
-        let packed = Command::new("tar").args(["--create", "--file", &image, "."]).current_dir(root).status();
-        assert!(packed.expect("tar runs").success(), "tar failed to pack the files of the image");
-        engine.run(&["import", r#"--change=ENTRYPOINT ["/test-node"]"#, "--change=EXPOSE 8000", &image, IMAGE]);
+        let packed = Command::new("tar")
+            .args(["--create", "--file", &image, "."])
+            .current_dir(root)
+            .status();
+        assert!(
+            packed.expect("tar runs").success(),
+            "tar failed to pack the files of the image"
+        );
+        engine.run(&[
+            "import",
+            r#"--change=ENTRYPOINT ["/test-node"]"#,
+            "--change=EXPOSE 8000",
+            &image,
+            IMAGE,
+        ]);
         engine
     }
 
@@ -79,8 +99,15 @@ impl HostEngine {
         if let Some(mut daemon) = self.daemon.take() {
             daemon.terminate();
         }
-        let enter =
-            ["nsenter", "--mount", "--net", "--target", &self.holder.pid().to_string(), "--"].map(OsString::from);
+        let enter = [
+            "nsenter",
+            "--mount",
+            "--net",
+            "--target",
+            &self.holder.pid().to_string(),
+            "--",
+        ]
+        .map(OsString::from);
         let flag = |(flag, name): (&str, &str)| format!("--{flag}={}", self.folder.join(name).display());
         let spawn = Spawn::through(format!("{:?}", self.kind), &enter, &self.programs[0], Signal::TERM)
             .env("PATH", evenkeel::sys::command::PATH)
@@ -88,8 +115,13 @@ impl HostEngine {
         let spawn = match self.kind {
             EngineKind::Docker => spawn
                 .args(
-                    [("config-file", "settings"), ("data-root", "data"), ("exec-root", "run"), ("pidfile", "pid")]
-                        .map(flag),
+                    [
+                        ("config-file", "settings"),
+                        ("data-root", "data"),
+                        ("exec-root", "run"),
+                        ("pidfile", "pid"),
+                    ]
+                    .map(flag),
                 )
                 .arg("--host"),
             EngineKind::Podman => spawn
@@ -105,7 +137,11 @@ impl HostEngine {
     #[track_caller]
     pub fn run(&self, arguments: &[&str]) -> String {
         let output = self.try_run(arguments);
-        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{arguments:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -114,11 +150,15 @@ impl HostEngine {
         command.env_clear();
         match self.kind {
             EngineKind::Docker => command.arg("--host"),
-            EngineKind::Podman => {
-                command.env("CONTAINERS_CONF", self.folder.join("settings")).args(["--remote", "--url"])
-            }
+            EngineKind::Podman => command
+                .env("CONTAINERS_CONF", self.folder.join("settings"))
+                .args(["--remote", "--url"]),
         };
-        command.arg(Self::socket(&self.folder)).args(arguments).output().expect("the client runs")
+        command
+            .arg(Self::socket(&self.folder))
+            .args(arguments)
+            .output()
+            .expect("the client runs")
     }
 }
 

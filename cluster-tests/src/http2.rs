@@ -63,13 +63,18 @@ impl Http2 {
 
     /// Connects with custom client settings.
     pub fn with(to: SocketAddr, tls: Option<&TlsClient>, set: impl FnOnce(&mut h2::client::Builder)) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build();
         let runtime = runtime.expect("can start a runtime");
         let mut builder = h2::client::Builder::new();
         set(&mut builder);
         let (end_sender, ended) = watch::channel(None);
         let send = runtime.block_on(async {
-            let tcp = TcpStream::connect(to).await.unwrap_or_else(|error| panic!("cannot connect to {to}: {error}"));
+            let tcp = TcpStream::connect(to)
+                .await
+                .unwrap_or_else(|error| panic!("cannot connect to {to}: {error}"));
             tcp.set_nodelay(true).expect("can set TCP_NODELAY");
             match tls {
                 None => {
@@ -101,7 +106,9 @@ impl Http2 {
     /// Runs a future on the runtime of the connection, with a time limit of one minute.
     pub fn run<T>(&self, what: impl Future<Output = T>) -> T {
         self.runtime.block_on(async {
-            timeout(6 * SILENCE_MAX, what).await.expect("the operation must complete within a minute")
+            timeout(6 * SILENCE_MAX, what)
+                .await
+                .expect("the operation must complete within a minute")
         })
     }
 
@@ -136,16 +143,24 @@ impl Http2 {
     /// Waits until the connection ends, and returns how.
     pub fn await_end(&self, max_wait: Duration) -> Result<(), String> {
         let mut ended = self.ended.clone();
-        let end = self
-            .runtime
-            .block_on(async { timeout(max_wait, ended.wait_for(Option::is_some)).await.ok()?.ok()?.clone() });
+        let end = self.runtime.block_on(async {
+            timeout(max_wait, ended.wait_for(Option::is_some))
+                .await
+                .ok()?
+                .ok()?
+                .clone()
+        });
         end.expect("the connection ends")
     }
 }
 
 /// Creates a request for a path on the host `test`.
 pub fn request(method: &str, path: &str) -> Request<()> {
-    Request::builder().method(method).uri(format!("http://test{path}")).body(()).expect("the request is valid")
+    Request::builder()
+        .method(method)
+        .uri(format!("http://test{path}"))
+        .body(())
+        .expect("the request is valid")
 }
 
 /// Creates a `GET` request.
@@ -202,7 +217,12 @@ pub async fn whole(response: Response<RecvStream>) -> Result<FullResponse, h2::E
     let mut body = Vec::new();
     read(&mut stream, |part| body.extend_from_slice(part)).await?;
     let trailers = stream.trailers().await?.unwrap_or_default();
-    Ok(FullResponse { status: parts.status.as_u16(), fields: parts.headers, body, trailers })
+    Ok(FullResponse {
+        status: parts.status.as_u16(),
+        fields: parts.headers,
+        body,
+        trailers,
+    })
 }
 
 /// Reads a body until its end.

@@ -97,12 +97,21 @@ impl Plan {
     /// Sends `GET /` at `rate` requests per second with 16 clients, or more if needed.
     pub fn get(to: SocketAddr, rate: u32) -> Self {
         let request = "GET / HTTP/1.1\r\nHost: test\r\n\r\n".to_owned();
-        Self { to, pace: Pace::PerSecond(rate), clients: 16, request, tls: None }
+        Self {
+            to,
+            pace: Pace::PerSecond(rate),
+            clients: 16,
+            request,
+            tls: None,
+        }
     }
 
     /// Uses TLS.
     pub fn over_tls(self, client: TlsClient) -> Self {
-        Self { tls: Some(client), ..self }
+        Self {
+            tls: Some(client),
+            ..self
+        }
     }
 
     fn connect(&self) -> std::io::Result<RawClient> {
@@ -114,7 +123,11 @@ impl Plan {
 
     /// Sends `GET /` with this number of clients, each as soon as it has received a response.
     pub fn busy(to: SocketAddr, clients: u32) -> Self {
-        Self { pace: Pace::ClosedLoop, clients, ..Self::get(to, 1) }
+        Self {
+            pace: Pace::ClosedLoop,
+            clients,
+            ..Self::get(to, 1)
+        }
     }
 }
 
@@ -155,7 +168,9 @@ impl Load {
         shared.stop_clients();
         loop {
             // A client may start another one before it ends, so the list is read again each time.
-            let Some(client) = shared.clients.lock().expect(POISONED).pop() else { break };
+            let Some(client) = shared.clients.lock().expect(POISONED).pop() else {
+                break;
+            };
             client.join().expect("the client does not panic");
         }
         std::mem::take(&mut shared.outcomes())
@@ -193,7 +208,13 @@ impl Shared {
         while let Some(due) = self.next_due() {
             let sent = sys::now();
             let (response, reconnected) = send_request(&self.plan, &mut connection);
-            let outcome = Outcome { due, sent, ended: sys::now(), response, reconnected };
+            let outcome = Outcome {
+                due,
+                sent,
+                ended: sys::now(),
+                response,
+                reconnected,
+            };
             self.outcomes().push(outcome);
         }
     }
@@ -208,7 +229,10 @@ impl Shared {
         self.waiting.fetch_add(1, SeqCst);
         let stopped = self.stopped.lock().expect(POISONED);
         let wait = due.saturating_duration_since(sys::now());
-        let (stopped, _) = self.stopping.wait_timeout_while(stopped, wait, |stopped| !*stopped).expect(POISONED);
+        let (stopped, _) = self
+            .stopping
+            .wait_timeout_while(stopped, wait, |stopped| !*stopped)
+            .expect(POISONED);
         let (is_stopped, was_last) = (*stopped, self.waiting.fetch_sub(1, SeqCst) == 1);
         drop(stopped);
         if is_stopped {
@@ -244,8 +268,15 @@ impl LoadStatistics {
     pub fn of(outcomes: &[Outcome]) -> Self {
         let sent = || outcomes.iter().map(|outcome| outcome.sent);
         let over = sent().min().zip(sent().max()).map(|(first, last)| last - first);
-        let late = outcomes.iter().map(|outcome| outcome.sent.saturating_duration_since(outcome.due)).max();
-        Self { requests: outcomes.len(), over: over.unwrap_or_default(), late_max: late.unwrap_or_default() }
+        let late = outcomes
+            .iter()
+            .map(|outcome| outcome.sent.saturating_duration_since(outcome.due))
+            .max();
+        Self {
+            requests: outcomes.len(),
+            over: over.unwrap_or_default(),
+            late_max: late.unwrap_or_default(),
+        }
     }
 
     /// Returns the actual request rate per second.
@@ -256,8 +287,16 @@ impl LoadStatistics {
 
 impl std::fmt::Display for LoadStatistics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { requests, over, late_max } = self;
-        write!(f, "{requests} requests over {over:.1?}, {:.1} a second, the latest {late_max:.1?} late", self.rate())
+        let Self {
+            requests,
+            over,
+            late_max,
+        } = self;
+        write!(
+            f,
+            "{requests} requests over {over:.1?}, {:.1} a second, the latest {late_max:.1?} late",
+            self.rate()
+        )
     }
 }
 
@@ -265,7 +304,12 @@ impl std::fmt::Display for LoadStatistics {
 pub fn failures(outcomes: &[Outcome], max: usize) -> Vec<String> {
     let failed = outcomes.iter().filter(|outcome| !outcome.is_good());
     let lines = failed.map(|outcome| match &outcome.response {
-        Ok(response) => format!("{} after {:?}: {}", response.head.start, outcome.took(), response.text().trim()),
+        Ok(response) => format!(
+            "{} after {:?}: {}",
+            response.head.start,
+            outcome.took(),
+            response.text().trim()
+        ),
         Err(broken) => format!("{broken:?} after {:?}", outcome.took()),
     });
     lines.take(max).collect()
@@ -277,7 +321,10 @@ fn send_request(plan: &Plan, connection: &mut Option<RawClient>) -> (Result<Resp
     let (mut raw, reconnected) = match connection.take().map(|mut kept| (kept.state(), kept)) {
         Some((End::Open, kept)) => (kept, false),
         Some((End::Bytes(bytes), _)) => {
-            return (Err(ResponseError::Malformed(format!("{} unexpected bytes", bytes.len()))), false);
+            return (
+                Err(ResponseError::Malformed(format!("{} unexpected bytes", bytes.len()))),
+                false,
+            );
         }
         ended => match plan.connect() {
             Ok(raw) => (raw, ended.is_some()),
@@ -307,7 +354,10 @@ mod tests {
         run_alone(|| {
             let node = TestNode::start("slow");
             node.set_behavior("*", Behavior::delayed(400));
-            let load = Load::start(&Plan { clients: 2, ..Plan::get(node.address(), 200) });
+            let load = Load::start(&Plan {
+                clients: 2,
+                ..Plan::get(node.address(), 200)
+            });
             wait_until("100 responses", || load.count() >= 100);
             let outcomes = load.stop();
             assert_eq!(failures(&outcomes, 5), [""; 0]);
@@ -324,7 +374,10 @@ mod tests {
     fn only_a_connection_closed_during_a_request_fails_the_request() {
         const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let plan = Plan { clients: 1, ..Plan::get(listener.local_addr().unwrap(), 1) };
+        let plan = Plan {
+            clients: 1,
+            ..Plan::get(listener.local_addr().unwrap(), 1)
+        };
         let server = std::thread::spawn(move || {
             // The first connection closes after its response, the second one after the next request.
             for gets_second_request in [false, true] {
@@ -349,7 +402,10 @@ mod tests {
             (Ok(200), true),
             "the client must reconnect before it sends"
         );
-        assert_eq!(status(send_request(&plan, &mut connection)), (Err(ResponseError::Closed), false));
+        assert_eq!(
+            status(send_request(&plan, &mut connection)),
+            (Err(ResponseError::Closed), false)
+        );
         let listener = server.join().unwrap();
         listener.set_nonblocking(true).unwrap();
         assert!(listener.accept().is_err(), "the client must not retry");

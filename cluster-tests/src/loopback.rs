@@ -63,7 +63,13 @@ impl Loopback {
 
     /// Sets the ID and the region of each peer.
     pub fn with_members(self, members: &[(&str, &'static str)]) -> Self {
-        Self { members: members.iter().map(|(id, region)| ((*id).to_owned(), Some(*region))).collect(), ..self }
+        Self {
+            members: members
+                .iter()
+                .map(|(id, region)| ((*id).to_owned(), Some(*region)))
+                .collect(),
+            ..self
+        }
     }
 
     /// Sets the time for which a peer that is told to stop reports that at `/health` before it stops to accept
@@ -115,20 +121,33 @@ impl Loopback {
         };
         // The first message of chitchat: its magic number, version and type, an empty digest, and the cluster's name.
         let request = [&[0x53, 0xb0, 0, 0, 0, 0, 8, 0], cluster.as_bytes()].concat();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
         runtime.block_on(async {
             let (link, mut inboxes) = QuicLink::start(&settings).expect("the link starts");
-            link.send(MessageTarget::Address(self.addresses[peer]), Channel::Gossip, request.into());
+            link.send(
+                MessageTarget::Address(self.addresses[peer]),
+                Channel::Gossip,
+                request.into(),
+            );
             let response = tokio::time::timeout(WAIT_TIMEOUT, inboxes.gossip.recv()).await;
             let response = response.ok().flatten().expect("the peer responds");
-            format!("{:?}", ChitchatMessage::deserialize(&mut &response.bytes[..]).expect("a message of chitchat"))
+            format!(
+                "{:?}",
+                ChitchatMessage::deserialize(&mut &response.bytes[..]).expect("a message of chitchat")
+            )
         })
     }
 
     /// Returns the settings file of a peer with these additional sections, which must not contain `[peer]` or
     /// `[cluster]`.
     pub fn toml(&self, peer: usize, sections: &str) -> String {
-        let region = self.members[peer].1.map(|region| format!("region = {region:?}\n")).unwrap_or_default();
+        let region = self.members[peer]
+            .1
+            .map(|region| format!("region = {region:?}\n"))
+            .unwrap_or_default();
         format!(
             "[peer]\nid = \"{}\"\nannounce = \"{}\"\ndata_dir = {:?}\n{}{region}\
              [cluster]\nlisten = \"{}\"\nseeds = {:?}\npreset = {:?}\nkey_file = {:?}\n{sections}",
@@ -137,7 +156,11 @@ impl Loopback {
             self.data_folder(peer),
             self.peer_lines,
             self.addresses[peer],
-            self.addresses.iter().take(self.seeds).map(ToString::to_string).collect::<Vec<_>>(),
+            self.addresses
+                .iter()
+                .take(self.seeds)
+                .map(ToString::to_string)
+                .collect::<Vec<_>>(),
             self.preset,
             self.folder.path().join("cluster.key"),
         )
@@ -146,7 +169,10 @@ impl Loopback {
     /// Returns the settings with which a program joins the cluster.
     pub fn settings_of_transient_peer(&self) -> String {
         let (seed, key) = (self.addresses[0], self.folder.path().join("cluster.key"));
-        format!("[cluster]\nlisten = '127.0.0.1:0'\nseeds = ['{seed}']\npreset = {:?}\nkey_file = {key:?}", self.preset)
+        format!(
+            "[cluster]\nlisten = '127.0.0.1:0'\nseeds = ['{seed}']\npreset = {:?}\nkey_file = {key:?}",
+            self.preset
+        )
     }
 
     /// Starts a peer from this program without waiting until it is ready, because that may require other peers.
@@ -160,8 +186,11 @@ impl Loopback {
     /// Starts one peer from each program, all with the same sections, and waits until they are ready.
     #[track_caller]
     pub fn start(&self, programs: &[&Path], sections: &str) -> Vec<Peer> {
-        let spawned: Vec<Process> =
-            programs.iter().enumerate().map(|(peer, program)| self.spawn(peer, program, sections)).collect();
+        let spawned: Vec<Process> = programs
+            .iter()
+            .enumerate()
+            .map(|(peer, program)| self.spawn(peer, program, sections))
+            .collect();
         spawned.into_iter().map(Peer::await_ready_of).collect()
     }
 }

@@ -31,12 +31,18 @@ impl MariaDb {
     pub fn start_with(arguments: &[&str]) -> Self {
         let (server, client) = (need::program("mariadbd"), need::program("mariadb"));
         let folder = tempfile::tempdir().expect("can create a temporary folder");
-        let mut own = vec!["--no-defaults".to_owned(), format!("--datadir={}", folder.path().join("data").display())];
+        let mut own = vec![
+            "--no-defaults".to_owned(),
+            format!("--datadir={}", folder.path().join("data").display()),
+        ];
         if rustix::process::geteuid().is_root() {
             own.push("--user=root".to_owned());
         }
         let mut install = Command::new(need::program("mariadb-install-db"));
-        let made = install.args(&own).args(["--auth-root-authentication-method=normal", "--skip-test-db"]).output();
+        let made = install
+            .args(&own)
+            .args(["--auth-root-authentication-method=normal", "--skip-test-db"])
+            .output();
         let made = made.expect("mariadb-install-db runs");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         let address = ports::free();
@@ -44,10 +50,19 @@ impl MariaDb {
             .args(&own)
             .args(arguments)
             .arg(format!("--socket={}", folder.path().join("socket").display()))
-            .args([format!("--bind-address={}", address.ip()), format!("--port={}", address.port())])
+            .args([
+                format!("--bind-address={}", address.ip()),
+                format!("--port={}", address.port()),
+            ])
             .start(folder);
-        process.wait_log("readiness", START_TIMEOUT, |log| log.contains("ready for connections").then_some(()));
-        Self { address, client, process }
+        process.wait_log("readiness", START_TIMEOUT, |log| {
+            log.contains("ready for connections").then_some(())
+        });
+        Self {
+            address,
+            client,
+            process,
+        }
     }
 
     /// Returns the address of the server.
@@ -70,10 +85,20 @@ impl MariaDb {
     #[track_caller]
     pub fn query_at(&self, address: SocketAddr, statements: &str) -> String {
         let mut client = Command::new(&self.client);
-        client.args(["--no-defaults", "--protocol=tcp", "--user=root", "--skip-column-names", "--batch"]);
+        client.args([
+            "--no-defaults",
+            "--protocol=tcp",
+            "--user=root",
+            "--skip-column-names",
+            "--batch",
+        ]);
         client.args([format!("--host={}", address.ip()), format!("--port={}", address.port())]);
         let output = client.arg("--execute").arg(statements).output().expect("mariadb runs");
-        assert!(output.status.success(), "{statements}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{statements}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
     }
 }

@@ -29,7 +29,11 @@ impl Mosquitto {
         let tool = need::program("mosquitto_passwd");
         Self::start_with(|folder| {
             let file = folder.join("passwords");
-            let made = Command::new(tool).args(["-b", "-c"]).arg(&file).args([user, password]).status();
+            let made = Command::new(tool)
+                .args(["-b", "-c"])
+                .arg(&file)
+                .args([user, password])
+                .status();
             assert!(made.expect("mosquitto_passwd runs").success());
             format!("allow_anonymous false\npassword_file {}", file.display())
         })
@@ -52,11 +56,19 @@ impl Mosquitto {
             login_settings(folder.path())
         );
         std::fs::write(&file, configuration).expect("can write to the temporary folder");
-        let mut process = Spawn::new("mosquitto", &program, Signal::TERM).arg("-v").arg("-c").arg(file).start(folder);
+        let mut process = Spawn::new("mosquitto", &program, Signal::TERM)
+            .arg("-v")
+            .arg("-c")
+            .arg(file)
+            .start(folder);
         for port in [address, websockets] {
             process.wait_log("an open port", WAIT_TIMEOUT, |_| TcpStream::connect(port).ok());
         }
-        Self { address, websockets, process }
+        Self {
+            address,
+            websockets,
+            process,
+        }
     }
 
     /// Returns the address for MQTT.
@@ -78,6 +90,13 @@ impl Mosquitto {
 /// Prepares `mosquitto_pub` or `mosquitto_sub` for this broker, with exactly-once delivery.
 pub fn client(program: &str, server: SocketAddr) -> Command {
     let mut command = Command::new(program);
-    command.args(["-h", &server.ip().to_string(), "-p", &server.port().to_string(), "-q", "2"]);
+    command.args([
+        "-h",
+        &server.ip().to_string(),
+        "-p",
+        &server.port().to_string(),
+        "-q",
+        "2",
+    ]);
     command
 }

@@ -27,14 +27,21 @@ pub fn system_tier(reason: &str) {
 pub fn program(name: &str) -> PathBuf {
     system_tier(&format!("needs {name}"));
     find(name).unwrap_or_else(|| {
-        panic!("{name} is missing; install Debian's package {}, or use `.ci/run system`", package_of(name))
+        panic!(
+            "{name} is missing; install Debian's package {}, or use `.ci/run system`",
+            package_of(name)
+        )
     })
 }
 
 fn package_of(program: &str) -> String {
     let packages = std::fs::read_to_string(PACKAGES).expect("can read the list of packages");
-    let line = packages.lines().find(|line| !line.starts_with('#') && line.split(' ').any(|word| word == program));
-    line.and_then(|line| line.split(' ').next()).unwrap_or(program).to_owned()
+    let line = packages
+        .lines()
+        .find(|line| !line.starts_with('#') && line.split(' ').any(|word| word == program));
+    line.and_then(|line| line.split(' ').next())
+        .unwrap_or(program)
+        .to_owned()
 }
 
 /// Finds a program on `PATH` or in the folders of system programs.
@@ -67,8 +74,18 @@ pub fn root() {
 pub fn open_files(count: u64) {
     system_tier("needs thousands of open files");
     let maximum = getrlimit(Resource::Nofile).maximum;
-    assert!(maximum.is_none_or(|maximum| maximum >= count), "this test needs `ulimit -Hn {count}`");
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("a process can raise its soft limit");
+    assert!(
+        maximum.is_none_or(|maximum| maximum >= count),
+        "this test needs `ulimit -Hn {count}`"
+    );
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    )
+    .expect("a process can raise its soft limit");
 }
 
 #[cfg(test)]
@@ -77,7 +94,10 @@ mod tests {
 
     #[test]
     fn a_program_has_its_package() {
-        assert_eq!(["kdig", "nft", "curl"].map(package_of), ["knot-dnsutils", "nftables", "curl"]);
+        assert_eq!(
+            ["kdig", "nft", "curl"].map(package_of),
+            ["knot-dnsutils", "nftables", "curl"]
+        );
     }
 
     #[test]

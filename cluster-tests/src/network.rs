@@ -59,10 +59,17 @@ impl Network {
 
     fn build(hosts: u8) -> Result<Self, String> {
         let switch = Namespace::new()?;
-        switch.run("ip", &["-batch", "-"], "link add name bridge type bridge\nlink set bridge up\n")?;
+        switch.run(
+            "ip",
+            &["-batch", "-"],
+            "link add name bridge type bridge\nlink set bridge up\n",
+        )?;
         let mut built = Vec::new();
         for number in 1..=hosts {
-            let host = Host { namespace: Namespace::new()?, address: Ipv4Addr::new(10, 77, 0, number) };
+            let host = Host {
+                namespace: Namespace::new()?,
+                address: Ipv4Addr::new(10, 77, 0, number),
+            };
             let (port, pid) = (format!("port{number}"), host.namespace.holder.id());
             let plug = format!(
                 "link add name {port} type veth peer name wire netns {pid}\nlink set {port} master bridge up\n"
@@ -73,7 +80,11 @@ impl Network {
             host.namespace.run("ip", &["-batch", "-"], &up)?;
             built.push(host);
         }
-        let network = Self { switch, hosts: built, lost: Mutex::default() };
+        let network = Self {
+            switch,
+            hosts: built,
+            lost: Mutex::default(),
+        };
         network.apply(&BTreeMap::new())?;
         Ok(network)
     }
@@ -106,16 +117,26 @@ impl Network {
 
     /// Disconnects a host from all others, for ARP too, or connects it again. Its interface does not notice.
     pub fn set_plugged(&self, host: usize, is_plugged: bool) {
-        let line = format!("link set port{} {}\n", host + 1, if is_plugged { "master bridge" } else { "nomaster" });
-        self.switch.run("ip", &["-batch", "-"], &line).expect("the switch has the port");
+        let line = format!(
+            "link set port{} {}\n",
+            host + 1,
+            if is_plugged { "master bridge" } else { "nomaster" }
+        );
+        self.switch
+            .run("ip", &["-batch", "-"], &line)
+            .expect("the switch has the port");
     }
 
     /// Limits the rate at which a host sends, in Mbit/s including headers.
     pub fn limit_rate(&self, from: usize, mbit: u32) {
         let rate = format!("{mbit}mbit");
-        let words =
-            ["qdisc", "replace", "dev", "wire", "root", "tbf", "rate", &rate, "burst", "32kb", "latency", "50ms"];
-        self.hosts[from].namespace.run("tc", &words, "").expect("can limit the rate of the host");
+        let words = [
+            "qdisc", "replace", "dev", "wire", "root", "tbf", "rate", &rate, "burst", "32kb", "latency", "50ms",
+        ];
+        self.hosts[from]
+            .namespace
+            .run("tc", &words, "")
+            .expect("can limit the rate of the host");
     }
 
     /// Removes all cuts and packet loss.
@@ -136,7 +157,11 @@ impl Network {
             .map(|((from, to), percent)| {
                 let (from, to) = (self.hosts[*from].address, self.hosts[*to].address);
                 // nft rejects a comparison that is always true.
-                let chance = if *percent < 100 { format!("numgen random mod 100 < {percent}") } else { String::new() };
+                let chance = if *percent < 100 {
+                    format!("numgen random mod 100 < {percent}")
+                } else {
+                    String::new()
+                };
                 format!("ip saddr {from} ip daddr {to} {chance} drop\n")
             })
             .collect();
@@ -169,8 +194,14 @@ impl Host {
     /// Runs `ip` on this host, whose interface is `wire`, and returns its output.
     #[track_caller]
     pub fn ip(&self, arguments: &str) -> String {
-        let output = self.within(|| Command::new("ip").args(arguments.split(' ')).output()).expect("ip runs");
-        assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = self
+            .within(|| Command::new("ip").args(arguments.split(' ')).output())
+            .expect("ip runs");
+        assert!(
+            output.status.success(),
+            "ip {arguments}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -206,7 +237,9 @@ pub fn isolate() -> Isolation {
     // cargo may need the network.
     crate::binary::evenkeel();
     let namespace = Namespace::new().expect("can create a network namespace");
-    namespace.run("ip", &["link", "set", "lo", "up"], "").expect("the namespace has a loopback interface");
+    namespace
+        .run("ip", &["link", "set", "lo", "up"], "")
+        .expect("the namespace has a loopback interface");
     namespace.visit()
 }
 
@@ -240,7 +273,11 @@ impl Namespace {
         let out = holder.stdout.take().expect("the stream is piped");
         let read = BufReader::new(out).read_line(&mut output);
         let namespace = Self { holder };
-        if read.is_ok() && output.trim_end() == READY { Ok(namespace) } else { Err(namespace.into_error()) }
+        if read.is_ok() && output.trim_end() == READY {
+            Ok(namespace)
+        } else {
+            Err(namespace.into_error())
+        }
     }
 
     #[track_caller]
@@ -306,8 +343,14 @@ impl Namespace {
             .spawn()
             .map_err(|error| format!("{program}: {error}"))?;
         // If the program ends before it has read everything, its exit status and error output say why.
-        let _ = child.stdin.take().expect("the stream is piped").write_all(input.as_bytes());
-        let output = child.wait_with_output().map_err(|error| format!("{program}: {error}"))?;
+        let _ = child
+            .stdin
+            .take()
+            .expect("the stream is piped")
+            .write_all(input.as_bytes());
+        let output = child
+            .wait_with_output()
+            .map_err(|error| format!("{program}: {error}"))?;
         let error = || format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
         if output.status.success() { Ok(()) } else { Err(error()) }
     }

@@ -44,8 +44,13 @@ impl Nghttpd {
             None => spawn.arg("--no-tls"),
         }
         .start(folder);
-        process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        Self { address, _process: process }
+        process.wait_log("an open port", WAIT_TIMEOUT, |_| {
+            std::net::TcpStream::connect(address).ok()
+        });
+        Self {
+            address,
+            _process: process,
+        }
     }
 
     /// Returns the address of the node.

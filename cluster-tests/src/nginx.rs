@@ -36,7 +36,10 @@ impl Nginx {
         for (file, length) in [("1k", 1 << 10), ("64k", 64 << 10), ("1m", 1 << 20)] {
             std::fs::write(www.join(file), Pattern::shared().body(length)).expect("can write to the temporary folder");
             // nginx derives the ETag from the modification time. A fixed time gives a file the same ETag on every node.
-            let written = std::fs::File::options().write(true).open(www.join(file)).expect("can open the file");
+            let written = std::fs::File::options()
+                .write(true)
+                .open(www.join(file))
+                .expect("can open the file");
             written
                 .set_modified(UNIX_EPOCH + Duration::from_secs(1_000_000_000))
                 .expect("can set the modification time");
@@ -48,8 +51,12 @@ impl Nginx {
             www.display(),
             www.display(),
         );
-        let mut node = Self { address, process: start(&program, folder, None, &configuration(&server, "")) };
-        node.process.wait_log("an answer", WAIT_TIMEOUT, |_| get_once(address, "/health"));
+        let mut node = Self {
+            address,
+            process: start(&program, folder, None, &configuration(&server, "")),
+        };
+        node.process
+            .wait_log("an answer", WAIT_TIMEOUT, |_| get_once(address, "/health"));
         node
     }
 
@@ -73,15 +80,28 @@ impl Nginx {
                 Some(listener) => (&mut http, http_server(listener)),
                 None => continue,
             };
-            writeln!(text, "upstream {} {{ {} }}\n{proxies}", pool.name, upstream(pool, proxies.contains("location")))
-                .expect("writing to a string cannot fail");
+            writeln!(
+                text,
+                "upstream {} {{ {} }}\n{proxies}",
+                pool.name,
+                upstream(pool, proxies.contains("location"))
+            )
+            .expect("writing to a string cannot fail");
         }
         assert!(
             stream.is_empty() || Path::new(STREAM_MODULE).exists(),
             "nginx without its stream module (libnginx-mod-stream) relays no TCP"
         );
-        let address = settings.listeners.first().expect("the settings contain a listener").listen;
-        Self::start_file(&need::program("nginx"), (&configuration(&http, &stream), address), settings.core)
+        let address = settings
+            .listeners
+            .first()
+            .expect("the settings contain a listener")
+            .listen;
+        Self::start_file(
+            &need::program("nginx"),
+            (&configuration(&http, &stream), address),
+            settings.core,
+        )
     }
 
     /// Starts a server with these lines in its `http` section, which listens at this address.
@@ -98,8 +118,13 @@ impl Nginx {
     /// given. Relative paths are in a temporary folder.
     pub fn start_file(program: &Path, (configuration, address): (&str, SocketAddr), core: Option<usize>) -> Self {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
-        let mut server = Self { address, process: start(program, folder, core, configuration) };
-        server.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
+        let mut server = Self {
+            address,
+            process: start(program, folder, core, configuration),
+        };
+        server.process.wait_log("an open port", WAIT_TIMEOUT, |_| {
+            std::net::TcpStream::connect(address).ok()
+        });
         server
     }
 
@@ -122,7 +147,11 @@ impl Nginx {
 fn upstream(pool: &Pool, keep: bool) -> String {
     let mut text = String::new();
     for node in &pool.nodes {
-        let backup = if node.lines.iter().any(|line| line == "backup = true") { " backup" } else { "" };
+        let backup = if node.lines.iter().any(|line| line == "backup = true") {
+            " backup"
+        } else {
+            ""
+        };
         let _ = write!(text, "server {}{backup} max_fails=1 fail_timeout=1s; ", node.address);
     }
     if keep {
@@ -160,12 +189,20 @@ fn stream_server(listener: &Listener) -> String {
 
 /// Returns the configuration of a single process, so that a kill stops the whole server.
 fn configuration(http: &str, stream: &str) -> String {
-    let module = if stream.is_empty() { String::new() } else { format!("load_module {STREAM_MODULE};") };
+    let module = if stream.is_empty() {
+        String::new()
+    } else {
+        format!("load_module {STREAM_MODULE};")
+    };
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .iter()
         .map(|kind| format!("{kind}_temp_path {kind}; "))
         .collect();
-    let streams = if stream.is_empty() { String::new() } else { format!("stream {{ access_log off; {stream} }}") };
+    let streams = if stream.is_empty() {
+        String::new()
+    } else {
+        format!("stream {{ access_log off; {stream} }}")
+    };
     format!(
         "{module} daemon off; master_process off; pid pid; error_log stderr warn;\n\
          worker_rlimit_nofile 16384; events {{ worker_connections 8192; }}\n\
@@ -175,7 +212,11 @@ fn configuration(http: &str, stream: &str) -> String {
 }
 
 fn start(program: &Path, folder: tempfile::TempDir, core: Option<usize>, configuration: &str) -> Process {
-    let user = if rustix::process::geteuid().is_root() { "user root;" } else { "" };
+    let user = if rustix::process::geteuid().is_root() {
+        "user root;"
+    } else {
+        ""
+    };
     let file: PathBuf = folder.path().join("nginx.conf");
     std::fs::write(&file, format!("{user}\n{configuration}")).expect("can write to the temporary folder");
     Spawn::on_core("nginx", program, Signal::TERM, core)

@@ -33,7 +33,10 @@ pub struct PastNode {
 /// Writes samples of these nodes for the last hour. `data_folder`: the data folder of the peer.
 #[track_caller]
 pub fn write_last_hour(data_folder: &Path, peer: &str, nodes: &[PastNode]) {
-    let settings = HistorySettings { interval: Duration::from_secs(INTERVAL_S.into()), ..HistorySettings::default() };
+    let settings = HistorySettings {
+        interval: Duration::from_secs(INTERVAL_S.into()),
+        ..HistorySettings::default()
+    };
     let peer = peer.parse().expect("the ID of the peer is valid");
     let history = History::new(peer, EventLog::default(), Some((settings, data_folder.join("history"))));
     let runtime = tokio::runtime::Runtime::new().expect("can start a runtime");
@@ -45,8 +48,10 @@ pub fn write_last_hour(data_folder: &Path, peer: &str, nodes: &[PastNode]) {
     let mut rng = fastrand::Rng::with_seed(1);
     for interval in 0..INTERVALS {
         let before = written();
-        let mut samples: Vec<NodeSample> =
-            nodes.iter().map(|node| sample(node, begin_ms + interval * interval_ms, interval, &mut rng)).collect();
+        let mut samples: Vec<NodeSample> = nodes
+            .iter()
+            .map(|node| sample(node, begin_ms + interval * interval_ms, interval, &mut rng))
+            .collect();
         samples.sort_unstable_by(|a, b| a.node.cmp(&b.node));
         history.keep_samples(samples);
         // The history drops what it cannot write soon.
@@ -63,7 +68,11 @@ fn sample(node: &PastNode, at_ms: u64, interval: u64, rng: &mut fastrand::Rng) -
     let wave = (interval as f64 / 17.0).sin() * 0.2 + (interval as f64 / 5.0).sin() * 0.05;
     let rate = node.per_second * (1.0 + wave + 0.1 * rng.f64());
     let response_ms = 22.0 + 14.0 * wave + 4.0 * rng.f64();
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "rates are small and not negative")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "rates are small and not negative"
+    )]
     let requests = (rate * f64::from(INTERVAL_S)) as u64;
     NodeSample {
         node: node.id.parse().expect("the ID is valid"),

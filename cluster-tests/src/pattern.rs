@@ -40,7 +40,11 @@ impl Pattern {
         for part in got.chunks(PERIOD_BYTES) {
             let expected = self.at(at, part.len());
             if part != expected {
-                let inside = part.iter().zip(expected).position(|(got, expected)| got != expected).unwrap_or(0);
+                let inside = part
+                    .iter()
+                    .zip(expected)
+                    .position(|(got, expected)| got != expected)
+                    .unwrap_or(0);
                 return Some(at + inside as u64);
             }
             at += part.len() as u64;
@@ -106,7 +110,11 @@ mod tests {
         assert_eq!(pattern.difference(0, &body), None);
         assert_eq!(pattern.difference(2_000_000, &body[2_000_000..]), None);
         body.remove(1_500_000);
-        assert!(pattern.difference(0, &body).is_some_and(|at| (1_500_000..1_500_020).contains(&at)));
+        assert!(
+            pattern
+                .difference(0, &body)
+                .is_some_and(|at| (1_500_000..1_500_020).contains(&at))
+        );
         let mut digest = Digest::default();
         digest.update(&pattern.body(2_100_000));
         assert_eq!(digest.value(), pattern.digest(2_100_000));

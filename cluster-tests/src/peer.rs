@@ -54,7 +54,10 @@ impl Peer {
     pub fn start_binary(binary: &Path, settings: &Settings) -> Self {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = write_settings(folder.path(), &settings.evenkeel_toml());
-        let spawn = Spawn::on_core("evenkeel", binary, STOP_SIGNAL, settings.core).arg("run").arg("--config").arg(file);
+        let spawn = Spawn::on_core("evenkeel", binary, STOP_SIGNAL, settings.core)
+            .arg("run")
+            .arg("--config")
+            .arg(file);
         Self::run(spawn, folder)
     }
 
@@ -73,8 +76,15 @@ impl Peer {
     pub fn start_file(toml: &str, variables: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = write_settings(folder.path(), toml);
-        let mut spawn = Spawn::new("evenkeel", &binary::evenkeel(), STOP_SIGNAL).arg("run").arg("--config").arg(file);
-        for (name, value) in (!toml.contains("workers")).then_some(&WORKERS).into_iter().chain(variables) {
+        let mut spawn = Spawn::new("evenkeel", &binary::evenkeel(), STOP_SIGNAL)
+            .arg("run")
+            .arg("--config")
+            .arg(file);
+        for (name, value) in (!toml.contains("workers"))
+            .then_some(&WORKERS)
+            .into_iter()
+            .chain(variables)
+        {
             spawn = spawn.env(name, value);
         }
         Self::run(spawn, folder)
@@ -99,8 +109,11 @@ impl Peer {
         });
         let ready_after = began.elapsed();
         let log = process.log();
-        let address =
-            |url: &str| url.split("://").nth(1).and_then(|address| address.trim_end_matches('/').parse().ok());
+        let address = |url: &str| {
+            url.split("://")
+                .nth(1)
+                .and_then(|address| address.trim_end_matches('/').parse().ok())
+        };
         let listeners = log
             .lines()
             .filter_map(|line| line.strip_prefix("listening ")?.split_once(' '))
@@ -110,7 +123,12 @@ impl Peer {
             .lines()
             .find_map(|line| address(line.strip_prefix("api ")?))
             .expect("the peer prints the address of its API");
-        Self { process, listeners, api, ready_after }
+        Self {
+            process,
+            listeners,
+            api,
+            ready_after,
+        }
     }
 
     /// Waits until the peer uses a committed catalog. The first commit needs all electors, so an earlier fault would
@@ -118,14 +136,18 @@ impl Peer {
     #[track_caller]
     pub fn wait_for_first_commit(&self) {
         // The API may need a login.
-        wait::wait_until("a committed catalog", || self.log().contains("Applied a revision of the catalog"));
+        wait::wait_until("a committed catalog", || {
+            self.log().contains("Applied a revision of the catalog")
+        });
     }
 
     /// Returns the address of a listener.
     #[track_caller]
     pub fn listener(&self, name: &str) -> SocketAddr {
         let found = self.listeners.iter().find(|(listener, _)| listener == name);
-        found.unwrap_or_else(|| panic!("no listener {name} in {:?}", self.listeners)).1
+        found
+            .unwrap_or_else(|| panic!("no listener {name} in {:?}", self.listeners))
+            .1
     }
 
     /// Returns the names and addresses of all listeners.
@@ -176,7 +198,9 @@ impl Peer {
     /// Sends `GET path` to the API, which may be down.
     pub fn try_send(&self, path: &str) -> Result<Response, ResponseError> {
         let mut raw = RawClient::try_connect(self.api).map_err(|_| ResponseError::Closed)?;
-        raw.request(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"))
+        raw.request(format!(
+            "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+        ))
     }
 
     /// Returns whether `/health` reports that the peer is shutting down.
@@ -187,7 +211,9 @@ impl Peer {
     /// Returns a failure counter of all listeners together.
     #[track_caller]
     pub fn failures(&self, kind: &str) -> u64 {
-        self.json("/api/health/detailed")["counts"][kind].as_u64().unwrap_or_else(|| panic!("no count {kind}"))
+        self.json("/api/health/detailed")["counts"][kind]
+            .as_u64()
+            .unwrap_or_else(|| panic!("no count {kind}"))
     }
 
     /// Runs `evenkeel explain` with these arguments at this peer, and returns its output and its errors.
@@ -209,10 +235,18 @@ impl Peer {
     /// Runs `evenkeel users` at this peer, with `input` as its standard input.
     pub fn users(&self, arguments: &[&str], input: &str) -> CommandOutput {
         let mut stdin = tempfile::tempfile().expect("can create a temporary file");
-        stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).expect("can write to a temporary file");
+        stdin
+            .write_all(input.as_bytes())
+            .and_then(|()| stdin.rewind())
+            .expect("can write to a temporary file");
         let mut command = Command::new(binary::evenkeel());
         run_to_end(
-            command.arg("users").args(arguments).args(["--api", &self.api().to_string()]).env_clear().stdin(stdin),
+            command
+                .arg("users")
+                .args(arguments)
+                .args(["--api", &self.api().to_string()])
+                .env_clear()
+                .stdin(stdin),
         )
     }
 }
@@ -226,7 +260,11 @@ pub fn evenkeel(arguments: &[&str], variables: &[(&str, &str)]) -> CommandOutput
 fn run_to_end(command: &mut Command) -> CommandOutput {
     let output = command.output().expect("evenkeel runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    CommandOutput { status: output.status, out: text(&output.stdout), err: text(&output.stderr) }
+    CommandOutput {
+        status: output.status,
+        out: text(&output.stdout),
+        err: text(&output.stderr),
+    }
 }
 
 /// Writes `evenkeel.toml` into a folder.

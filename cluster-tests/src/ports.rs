@@ -18,11 +18,17 @@ pub fn free() -> SocketAddr {
     let mut rng = fastrand::Rng::with_seed(seed());
     loop {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, rng.u16(RANGE)));
-        let is_new = TRIED.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port());
+        let is_new = TRIED
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(address.port());
         if !is_new {
             continue;
         }
-        match TcpListener::bind(address).map(drop).and_then(|()| UdpSocket::bind(address)) {
+        match TcpListener::bind(address)
+            .map(drop)
+            .and_then(|()| UdpSocket::bind(address))
+        {
             Ok(_) => return address,
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::AddrInUse, "cannot bind {address}: {error}"),
         }

@@ -48,7 +48,10 @@ impl Postgres {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let data = host.data_folder(&folder);
         let mut initdb = host.command("initdb");
-        initdb.arg("--pgdata").arg(&data).args(["--auth", "trust", "--username", "postgres", "--no-sync"]);
+        initdb
+            .arg("--pgdata")
+            .arg(&data)
+            .args(["--auth", "trust", "--username", "postgres", "--no-sync"]);
         run(initdb.args(["--encoding", "UTF8", "--locale", "C"]));
         Self::serve(host, folder, data, "ready to accept connections")
     }
@@ -77,19 +80,44 @@ impl Postgres {
             .arg(host.programs.join("postgres"))
             .arg("-D")
             .arg(&data)
-            .args(["-h", &address.ip().to_string(), "-p", &address.port().to_string(), "-k", ""])
+            .args([
+                "-h",
+                &address.ip().to_string(),
+                "-p",
+                &address.port().to_string(),
+                "-k",
+                "",
+            ])
             // Keep row versions that clients of a replica still read, so that their queries are not canceled.
-            .args(["-c", "fsync=off", "-c", "shared_buffers=32MB", "-c", "hot_standby_feedback=on"])
+            .args([
+                "-c",
+                "fsync=off",
+                "-c",
+                "shared_buffers=32MB",
+                "-c",
+                "hot_standby_feedback=on",
+            ])
             .start(folder);
         process.wait_log("readiness", START_TIMEOUT, |log| log.contains(ready).then_some(()));
-        Self { address, data, host, process, before: Vec::new() }
+        Self {
+            address,
+            data,
+            host,
+            process,
+            before: Vec::new(),
+        }
     }
 
     /// Restarts the server with its data after a kill.
     pub fn start_again(&mut self) {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
-        let again =
-            Self::serve_at(self.address, self.host.clone(), folder, self.data.clone(), "ready to accept connections");
+        let again = Self::serve_at(
+            self.address,
+            self.host.clone(),
+            folder,
+            self.data.clone(),
+            "ready to accept connections",
+        );
         self.before.push(std::mem::replace(&mut self.process, again.process));
     }
 
@@ -106,7 +134,10 @@ impl Postgres {
     /// Prepares a client program, such as `psql` or `pgbench`, that connects to `server`.
     pub fn client(&self, program: &str, server: SocketAddr) -> Command {
         let mut command = Command::new(self.host.programs.join(program));
-        command.args(at(server)).env("PGSSLMODE", "disable").env("PGCONNECT_TIMEOUT", "10");
+        command
+            .args(at(server))
+            .env("PGSSLMODE", "disable")
+            .env("PGCONNECT_TIMEOUT", "10");
         command
     }
 
@@ -114,7 +145,14 @@ impl Postgres {
     #[track_caller]
     pub fn query(&self, statements: &[&str]) -> String {
         let mut psql = self.client("psql", self.address);
-        psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "--set", "ON_ERROR_STOP=1"]);
+        psql.args([
+            "--no-psqlrc",
+            "--quiet",
+            "--tuples-only",
+            "--no-align",
+            "--set",
+            "ON_ERROR_STOP=1",
+        ]);
         for statement in statements {
             psql.args(["--command", statement]);
         }
@@ -125,8 +163,14 @@ impl Postgres {
     #[track_caller]
     pub fn promote(&self) {
         // Do not wait within the session: it could block the replay that has to finish first.
-        assert_eq!(self.query(&["SELECT pg_promote(false)"]), "t", "the promotion must start");
-        wait_until("the replica to accept writes", || self.query(&["SELECT pg_is_in_recovery()"]) == "f");
+        assert_eq!(
+            self.query(&["SELECT pg_promote(false)"]),
+            "t",
+            "the promotion must start"
+        );
+        wait_until("the replica to accept writes", || {
+            self.query(&["SELECT pg_is_in_recovery()"]) == "f"
+        });
     }
 
     /// Creates a user who must log in with a password (SCRAM) and has the default privileges.
@@ -137,7 +181,10 @@ impl Postgres {
         // The first matching rule applies.
         std::fs::write(&file, format!("host all {user} 127.0.0.1/32 scram-sha-256\n{rules}"))
             .expect("can write the rules of the server");
-        self.query(&[&format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"), "SELECT pg_reload_conf()"]);
+        self.query(&[
+            &format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"),
+            "SELECT pg_reload_conf()",
+        ]);
     }
 
     /// Enables TLS with a certificate of this authority, for clients that ask for it.
@@ -156,27 +203,40 @@ impl Host {
         need::system_tier("needs postgresql");
         let programs = programs().expect("Debian's package postgresql is installed");
         // root may not run the server.
-        let account =
-            rustix::process::geteuid().is_root().then(|| account(ACCOUNT).expect("the account postgres exists"));
+        let account = rustix::process::geteuid()
+            .is_root()
+            .then(|| account(ACCOUNT).expect("the account postgres exists"));
         Self { programs, account }
     }
 
     /// Prepares a program that runs as the account.
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new("setpriv");
-        command.current_dir("/").args(self.identity()).arg(self.programs.join(program));
+        command
+            .current_dir("/")
+            .args(self.identity())
+            .arg(self.programs.join(program));
         command
     }
 
     /// Returns the `setpriv` arguments that select the account.
     fn identity(&self) -> Vec<String> {
-        let Some((user, group)) = self.account else { return Vec::new() };
-        vec![format!("--reuid={user}"), format!("--regid={group}"), "--clear-groups".to_owned()]
+        let Some((user, group)) = self.account else {
+            return Vec::new();
+        };
+        vec![
+            format!("--reuid={user}"),
+            format!("--regid={group}"),
+            "--clear-groups".to_owned(),
+        ]
     }
 
     fn data_folder(&self, folder: &TempDir) -> PathBuf {
         let data = folder.path().join("data");
-        DirBuilder::new().mode(0o700).create(&data).expect("can create a folder in the temporary folder");
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&data)
+            .expect("can create a folder in the temporary folder");
         if self.account.is_some() {
             self.give(&data);
             std::fs::set_permissions(folder.path(), Permissions::from_mode(0o755))
@@ -195,13 +255,21 @@ impl Host {
 
 /// Returns the connection arguments of client programs.
 fn at(server: SocketAddr) -> [String; 3] {
-    [format!("--host={}", server.ip()), format!("--port={}", server.port()), "--username=postgres".to_owned()]
+    [
+        format!("--host={}", server.ip()),
+        format!("--port={}", server.port()),
+        "--username=postgres".to_owned(),
+    ]
 }
 
 #[track_caller]
 fn run(command: &mut Command) -> Output {
     let output = command.output().expect("can run the program");
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{command:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     output
 }
 

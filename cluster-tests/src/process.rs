@@ -73,7 +73,12 @@ impl Spawn {
         for kept in ENVIRONMENT_KEPT {
             command.envs(crate::environment::variable(kept).map(|value| (kept, value)));
         }
-        Self { name: name.into(), command, stop, unread: false }
+        Self {
+            name: name.into(),
+            command,
+            stop,
+            unread: false,
+        }
     }
 
     /// Adds an argument.
@@ -121,7 +126,13 @@ impl Spawn {
             .stderr(err)
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {}: {error}", self.name));
-        Process { name: self.name, child, stop: self.stop, folder: Some(folder), log }
+        Process {
+            name: self.name,
+            child,
+            stop: self.stop,
+            folder: Some(folder),
+            log,
+        }
     }
 }
 
@@ -133,7 +144,10 @@ impl Process {
 
     /// Returns the temporary folder of the process.
     pub fn folder(&self) -> &Path {
-        self.folder.as_ref().expect("the folder exists as long as the process").path()
+        self.folder
+            .as_ref()
+            .expect("the folder exists as long as the process")
+            .path()
     }
 
     /// Returns the output so far.
@@ -195,7 +209,11 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            report::print_error(&format!("--- last lines of the log of {} ---\n{}", self.name, tail(&self.log())));
+            report::print_error(&format!(
+                "--- last lines of the log of {} ---\n{}",
+                self.name,
+                tail(&self.log())
+            ));
             if let Some(folder) = self.folder.take() {
                 report::print_error(&format!("--- files are kept in {} ---", folder.keep().display()));
             }
@@ -215,11 +233,17 @@ impl Drop for Process {
 }
 
 fn send(child: &Child, signal: Signal) -> io::Result<()> {
-    let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+    let pid = i32::try_from(child.id())
+        .ok()
+        .and_then(Pid::from_raw)
+        .ok_or(io::ErrorKind::InvalidInput)?;
     kill_process(pid, signal)?;
     if signal == Signal::STOP {
         // On a busy machine, a thread may still answer a request after the signal was sent.
-        waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+        waitid(
+            WaitId::Pid(pid),
+            WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+        )?;
     }
     Ok(())
 }

@@ -27,7 +27,9 @@ pub fn forget_peak(pid: u32) -> u64 {
 
 fn status_bytes(pid: u32, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is running");
-    let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB")?.parse().ok());
+    let kilobytes = status
+        .lines()
+        .find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB")?.parse().ok());
     kilobytes.map_or_else(|| panic!("no {field} in {status}"), |kilobytes: u64| kilobytes * 1024)
 }
 
@@ -45,15 +47,26 @@ pub fn cpu_time_by_thread(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process is running");
     threads.filter_map(|thread| {
         let thread = thread.ok()?;
-        let nanoseconds = fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
-        Some((thread.file_name().to_str()?.parse().ok()?, Duration::from_nanos(nanoseconds)))
+        let nanoseconds = fs::read_to_string(thread.path().join("schedstat"))
+            .ok()?
+            .split(' ')
+            .next()?
+            .parse()
+            .ok()?;
+        Some((
+            thread.file_name().to_str()?.parse().ok()?,
+            Duration::from_nanos(nanoseconds),
+        ))
     })
 }
 
 /// Returns the CPU time of the threads with this name.
 pub fn cpu_time_of_threads(pid: u32, name: &str) -> Duration {
     let is_named = |id| fs::read_to_string(format!("/proc/{pid}/task/{id}/comm")).is_ok_and(|comm| comm.trim() == name);
-    cpu_time_by_thread(pid).filter(|(id, _)| is_named(*id)).map(|(_, time)| time).sum()
+    cpu_time_by_thread(pid)
+        .filter(|(id, _)| is_named(*id))
+        .map(|(_, time)| time)
+        .sum()
 }
 
 /// Measures the CPU time that the host of a virtual machine gives to others (steal time). Times measured meanwhile say
@@ -67,7 +80,12 @@ impl Stolen {
         let stat = fs::read_to_string("/proc/stat").expect("can read /proc/stat");
         let first = stat.lines().next().unwrap_or_default();
         // proc(5): user, nice, system, idle, iowait, irq, softirq, steal; guests are in the first two.
-        let ticks: Vec<u64> = first.split_whitespace().skip(1).take(8).filter_map(|ticks| ticks.parse().ok()).collect();
+        let ticks: Vec<u64> = first
+            .split_whitespace()
+            .skip(1)
+            .take(8)
+            .filter_map(|ticks| ticks.parse().ok())
+            .collect();
         Self(ticks.get(7).copied().unwrap_or(0), ticks.iter().sum())
     }
 
@@ -81,9 +99,14 @@ impl Stolen {
 /// Returns the bytes received and sent by an interface in the network namespace of the calling thread.
 pub fn interface_bytes(interface: &str) -> (u64, u64) {
     let table = fs::read_to_string("/proc/thread-self/net/dev").expect("can read the table of interfaces");
-    let row = table.lines().find_map(|line| line.trim_start().strip_prefix(interface)?.strip_prefix(':'));
+    let row = table
+        .lines()
+        .find_map(|line| line.trim_start().strip_prefix(interface)?.strip_prefix(':'));
     let row = row.unwrap_or_else(|| panic!("no interface {interface} in {table}"));
-    let columns: Vec<u64> = row.split_whitespace().filter_map(|column| column.parse().ok()).collect();
+    let columns: Vec<u64> = row
+        .split_whitespace()
+        .filter_map(|column| column.parse().ok())
+        .collect();
     (columns[0], columns[8])
 }
 
@@ -114,6 +137,9 @@ mod tests {
         let (peak, after) = (peak_resident_bytes(own), forget_peak(own));
         let grown = |to: u64| to.saturating_sub(before);
         assert!(grown(peak) > BYTES as u64 / 2, "from {before} to {peak}");
-        assert!(grown(after) < BYTES as u64 / 2, "from {before} to {after}: the reset must forget the freed memory");
+        assert!(
+            grown(after) < BYTES as u64 / 2,
+            "from {before} to {after}: the reset must forget the freed memory"
+        );
     }
 }

@@ -16,10 +16,13 @@ const APPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/apps");
 
 /// Starts a program from `apps/` and waits until it prints `ready`.
 pub fn start<A: AsRef<OsStr>>(program: &str, arguments: impl IntoIterator<Item = A>) -> Process {
-    let spawn =
-        Spawn::new(program, &need::installed(PYTHON), Signal::TERM).arg(Path::new(APPS).join(program)).args(arguments);
+    let spawn = Spawn::new(program, &need::installed(PYTHON), Signal::TERM)
+        .arg(Path::new(APPS).join(program))
+        .args(arguments);
     let mut process = spawn.start(tempfile::tempdir().expect("can create a temporary folder"));
-    process.wait_log("readiness", WAIT_TIMEOUT, |log| log.lines().any(|line| line == "ready").then_some(()));
+    process.wait_log("readiness", WAIT_TIMEOUT, |log| {
+        log.lines().any(|line| line == "ready").then_some(())
+    });
     process
 }
 
@@ -35,7 +38,12 @@ pub fn script(text: &str) -> Command {
 pub fn package_file(file: &str) -> PathBuf {
     let environment = need::installed("python");
     // The folder between them has the version in its name.
-    let versions = std::fs::read_dir(environment.join("lib")).into_iter().flatten().flatten();
-    let found = versions.map(|version| version.path().join("site-packages").join(file)).find(|file| file.is_file());
+    let versions = std::fs::read_dir(environment.join("lib"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let found = versions
+        .map(|version| version.path().join("site-packages").join(file))
+        .find(|file| file.is_file());
     found.unwrap_or_else(|| panic!("there is no {file} in target/python; `.ci/run system` installs it"))
 }

@@ -94,7 +94,13 @@ impl RawClient {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(SILENCE_MAX))?;
         stream.set_write_timeout(Some(SILENCE_MAX))?;
-        Ok(Self { stream, tls: None, buffer: vec![0; READ_BYTES].into(), start: 0, end: 0 })
+        Ok(Self {
+            stream,
+            tls: None,
+            buffer: vec![0; READ_BYTES].into(),
+            start: 0,
+            end: 0,
+        })
     }
 
     /// Connects and performs the TLS handshake.
@@ -131,7 +137,9 @@ impl RawClient {
 
     /// Sets the read timeout.
     pub fn set_timeout(&self, timeout: Duration) {
-        self.stream.set_read_timeout(Some(timeout)).expect("the timeout is not zero");
+        self.stream
+            .set_read_timeout(Some(timeout))
+            .expect("the timeout is not zero");
     }
 
     /// Sends all bytes. An error does not always mean that the test failed: a server may close the connection before it
@@ -189,7 +197,13 @@ impl RawClient {
         let framing = head.response_framing(method).map_err(ResponseError::Malformed)?;
         let mut body = Vec::new();
         let trailers = self.body(framing, &mut |part| body.extend_from_slice(part))?;
-        Ok(Response { interim, status: head.status().map_err(ResponseError::Malformed)?, head, body, trailers })
+        Ok(Response {
+            interim,
+            status: head.status().map_err(ResponseError::Malformed)?,
+            head,
+            body,
+            trailers,
+        })
     }
 
     /// Reads informational responses and the head of the final response.
@@ -231,13 +245,19 @@ impl RawClient {
     pub fn body(&mut self, framing: Framing, sink: &mut dyn FnMut(&[u8])) -> Result<Vec<String>, ResponseError> {
         let mut body = Body::new(framing);
         loop {
-            let taken = body.feed(&self.buffer[self.start..self.end], sink).map_err(ResponseError::Malformed)?;
+            let taken = body
+                .feed(&self.buffer[self.start..self.end], sink)
+                .map_err(ResponseError::Malformed)?;
             self.start += taken;
             if body.is_done() {
                 return Ok(body.trailers);
             }
             if !self.fill()? {
-                return if body.may_end() { Ok(body.trailers) } else { Err(ResponseError::Cut) };
+                return if body.may_end() {
+                    Ok(body.trailers)
+                } else {
+                    Err(ResponseError::Cut)
+                };
             }
         }
     }
@@ -245,7 +265,9 @@ impl RawClient {
     /// Reads exactly `length` bytes, as from a tunnel.
     pub fn bytes(&mut self, length: usize) -> Result<Vec<u8>, ResponseError> {
         let mut bytes = Vec::with_capacity(length);
-        self.body(Framing::Counted(length as u64), &mut |part| bytes.extend_from_slice(part))?;
+        self.body(Framing::Counted(length as u64), &mut |part| {
+            bytes.extend_from_slice(part)
+        })?;
         Ok(bytes)
     }
 
@@ -272,9 +294,13 @@ impl RawClient {
         if self.start < self.end {
             return End::Bytes(self.buffer[self.start..self.end].to_vec());
         }
-        self.stream.set_nonblocking(true).expect("can set the mode of the socket");
+        self.stream
+            .set_nonblocking(true)
+            .expect("can set the mode of the socket");
         let end = self.fill_to_end();
-        self.stream.set_nonblocking(false).expect("can set the mode of the socket");
+        self.stream
+            .set_nonblocking(false)
+            .expect("can set the mode of the socket");
         end
     }
 
@@ -328,5 +354,8 @@ impl Response {
 /// Sends a `GET` request on a new connection; returns `None` without a complete response.
 pub fn get_once(from: SocketAddr, path: &str) -> Option<Response> {
     let mut raw = RawClient::try_connect(from).ok()?;
-    raw.request(format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")).ok()
+    raw.request(format!(
+        "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n"
+    ))
+    .ok()
 }

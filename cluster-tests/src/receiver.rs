@@ -39,7 +39,10 @@ impl WebhookServer {
     pub fn start() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("can listen on loopback");
         let address = listener.local_addr().expect("a bound port has an address");
-        let shared = Arc::new(Mutex::new(ServerState { response: (200, "ok".to_owned()), messages: Vec::new() }));
+        let shared = Arc::new(Mutex::new(ServerState {
+            response: (200, "ok".to_owned()),
+            messages: Vec::new(),
+        }));
         let receiver = Self { address, shared };
         let server = receiver.clone();
         std::thread::spawn(move || {
@@ -69,7 +72,10 @@ impl WebhookServer {
     /// Waits for a message for which `fits` returns true.
     #[track_caller]
     pub fn wait(&self, what: &str, fits: impl Fn(&PostedMessage) -> bool) -> PostedMessage {
-        wait_for(what, 3 * WAIT_TIMEOUT, || self.messages().into_iter().find(|message| fits(message))).0
+        wait_for(what, 3 * WAIT_TIMEOUT, || {
+            self.messages().into_iter().find(|message| fits(message))
+        })
+        .0
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, ServerState> {
@@ -86,7 +92,10 @@ impl WebhookServer {
             }
             shared.response.clone()
         };
-        let head = format!("HTTP/1.1 {status} Status\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", text.len());
+        let head = format!(
+            "HTTP/1.1 {status} Status\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
+            text.len()
+        );
         // The client may have disconnected.
         let _ = (&*stream).write_all((head + &text).as_bytes());
     }

@@ -68,26 +68,53 @@ impl Regions {
         let between = namespace();
         let distance = {
             let _there = between.visit();
-            python::start("distance.py", [&loss.to_string(), SECRET, "1-2=40", "1-3=80", "2-3=150"])
+            python::start(
+                "distance.py",
+                [&loss.to_string(), SECRET, "1-2=40", "1-3=80", "2-3=150"],
+            )
         };
         let (mut hosts, mut nodes) = (BTreeMap::new(), BTreeMap::new());
         for (region, r) in REGIONS.into_iter().zip(1..) {
             let router = namespace();
             ip(&between, &format!("link set wan{r} netns {}", router.pid()));
-            let addresses = [format!("198.18.{r}.254"), "10.99.0.254".into(), "10.99.0.11".into(), "10.99.0.12".into()];
-            let addresses = addresses.map(|address| format!("address add {address}/24 dev lan\n")).concat();
+            let addresses = [
+                format!("198.18.{r}.254"),
+                "10.99.0.254".into(),
+                "10.99.0.11".into(),
+                "10.99.0.12".into(),
+            ];
+            let addresses = addresses
+                .map(|address| format!("address add {address}/24 dev lan\n"))
+                .concat();
             // Without an address of its own, a bridge has the lowest one of its ports. Unplugging that port would then
             // disconnect the other host too, until its ARP entries have expired.
-            ip(&router, &format!("link add name lan address 02:00:00:00:00:0{r} type bridge"));
+            ip(
+                &router,
+                &format!("link add name lan address 02:00:00:00:00:0{r} type bridge"),
+            );
             ip(&router, &format!("link set lo up\n{addresses}link set lan up"));
-            ip(&router, &format!("link set wan{r} txqueuelen 5000 up\nroute add default dev wan{r}"));
-            router.within(|| std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")).expect("the router can forward");
+            ip(
+                &router,
+                &format!("link set wan{r} txqueuelen 5000 up\nroute add default dev wan{r}"),
+            );
+            router
+                .within(|| std::fs::write("/proc/sys/net/ipv4/ip_forward", "1"))
+                .expect("the router can forward");
             for n in 1..=2 {
                 let (id, host) = (format!("{region}-{n}"), namespace());
-                ip(&router, &format!("link add name {id} type veth peer name wire netns {}", host.pid()));
+                ip(
+                    &router,
+                    &format!("link add name {id} type veth peer name wire netns {}", host.pid()),
+                );
                 ip(&router, &format!("link set {id} master lan up"));
-                ip(&host, &format!("address add 10.99.0.{n}/24 dev wire\naddress add 198.18.{r}.{n}/24 dev wire"));
-                ip(&host, &format!("link set lo up\nlink set wire up\nroute add default via 198.18.{r}.254"));
+                ip(
+                    &host,
+                    &format!("address add 10.99.0.{n}/24 dev wire\naddress add 198.18.{r}.{n}/24 dev wire"),
+                );
+                ip(
+                    &host,
+                    &format!("link set lo up\nlink set wire up\nroute add default via 198.18.{r}.254"),
+                );
                 hosts.insert(id, host);
                 let name = format!("{region}-n{n}");
                 let node = router.within(|| TestNode::start_at(&name, ([10, 99, 0, 10 + n], 9_000).into()));
@@ -96,7 +123,9 @@ impl Regions {
             hosts.insert(region.to_owned(), router);
         }
         // Use memory instead of a disk if possible, so that slow disks do not affect measured times.
-        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("can create a folder");
+        let folder = tempfile::tempdir_in("/dev/shm")
+            .or_else(|_| tempfile::tempdir())
+            .expect("can create a folder");
         let key = ClusterKey::generate().expect("can generate a cluster key").to_text();
         std::fs::write(folder.path().join("cluster.key"), key.as_bytes()).expect("can write to the temporary folder");
         Self {
@@ -113,11 +142,16 @@ impl Regions {
     /// Takes the public addresses from the peers of a region. Their packets get that of the router.
     pub fn put_behind_nat(&self, region: &str) {
         for id in [1, 2].map(|n| format!("{region}-{n}")) {
-            ip(&self.hosts[&id], "address flush dev wire to 198.18.0.0/16\nroute replace default via 10.99.0.254");
+            ip(
+                &self.hosts[&id],
+                "address flush dev wire to 198.18.0.0/16\nroute replace default via 10.99.0.254",
+            );
         }
         let chain = "type nat hook postrouting priority 100; oifname \"wan*\" masquerade random;";
         let rules = format!("table ip nat {{\nchain out {{ {chain} }}\n}}\n");
-        self.hosts[region].run("nft", &["-f", "-"], &rules).expect("the router accepts the rules");
+        self.hosts[region]
+            .run("nft", &["-f", "-"], &rules)
+            .expect("the router accepts the rules");
     }
 
     /// Makes the NAT of a region forget all of its mappings, as the kernel does with those of a device that goes down.
@@ -133,23 +167,38 @@ impl Regions {
     pub fn block_sent_traffic(&self, id: &str) {
         let rules = "table ip filter {\nchain out {\ntype filter hook output priority 0\n\
             udp sport { 7941, 7951 } drop\nudp dport { 7941, 7951 } drop\n}\n}\n";
-        self.hosts[id].run("nft", &["-f", "-"], rules).expect("the host accepts the rules");
+        self.hosts[id]
+            .run("nft", &["-f", "-"], rules)
+            .expect("the host accepts the rules");
     }
 
     /// Disconnects the host of a peer, or connects it again.
     pub fn set_plugged(&self, id: &str, is_plugged: bool) {
-        ip(&self.hosts[&id[..2]], &format!("link set {id} {}", if is_plugged { "master lan" } else { "nomaster" }));
+        ip(
+            &self.hosts[&id[..2]],
+            &format!("link set {id} {}", if is_plugged { "master lan" } else { "nomaster" }),
+        );
     }
 
     /// Starts peers, and waits for their first leader. The first three are the electors. The function `settings` returns
     /// the further lines of `[peer]` for a peer, and the sections that follow, with the catalog.
     pub fn start(&mut self, ids: &[&str], settings: impl Fn(&str) -> String) {
         let electors = &ids[..ids.len().min(3)];
-        let seeds: Vec<String> =
-            electors.iter().map(|id| format!("198.18.{}.{}:7940", number_of(id), &id[3..])).collect();
+        let seeds: Vec<String> = electors
+            .iter()
+            .map(|id| format!("198.18.{}.{}:7940", number_of(id), &id[3..]))
+            .collect();
         for id in ids {
-            let (region, data, key) = (&id[..2], self.folder.path().join(id), self.folder.path().join("cluster.key"));
-            let advertise = self.advertised.get(*id).map(|ip| format!("advertise = {ip:?}\n")).unwrap_or_default();
+            let (region, data, key) = (
+                &id[..2],
+                self.folder.path().join(id),
+                self.folder.path().join("cluster.key"),
+            );
+            let advertise = self
+                .advertised
+                .get(*id)
+                .map(|ip| format!("advertise = {ip:?}\n"))
+                .unwrap_or_default();
             let toml = format!(
                 "[api]\nlisten = \"127.0.0.1:8080\"\n[cluster]\nlisten = \"0.0.0.0:7940\"\nseeds = {seeds:?}\n\
                  electors = {electors:?}\npreset = \"wan\"\nkey_file = {key:?}\n{advertise}\
@@ -200,7 +249,12 @@ impl Regions {
         let peers = self.json(id, "/api/v1/peers");
         let mut found = BTreeMap::new();
         for peer in peers["items"].as_array().into_iter().flatten() {
-            for path in peer["paths"].as_array().into_iter().flatten().filter(|path| path["direction"] == "out") {
+            for path in peer["paths"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|path| path["direction"] == "out")
+            {
                 let id = peer["id"].as_str().unwrap_or_default().to_owned();
                 *found.entry(id).or_default() += path["connections"].as_u64().unwrap_or_default();
             }
@@ -235,7 +289,8 @@ impl Regions {
     #[track_caller]
     pub fn restart(&mut self, id: &str) {
         let output = self.command(id, "restart");
-        self.successors.extend(self.json(id, "/api/v1/restart")["process"].as_u64());
+        self.successors
+            .extend(self.json(id, "/api/v1/restart")["process"].as_u64());
         assert!(output.status.success(), "{output:?}");
     }
 
@@ -250,20 +305,30 @@ impl Drop for Regions {
         // Only the last process of a peer still has its id for certain, and each earlier one ends by itself.
         for (id, peer) in &self.peers {
             let _there = self.visit(id);
-            let status = peer.try_send("/api/v1/restart").ok().filter(|_| !self.successors.is_empty());
+            let status = peer
+                .try_send("/api/v1/restart")
+                .ok()
+                .filter(|_| !self.successors.is_empty());
             let process = status.and_then(|of| serde_json::from_slice::<Value>(&of.body).ok()?["process"].as_u64());
             let process = process.filter(|process| self.successors.contains(process));
-            let _ = process.and_then(|id| Pid::from_raw(id.try_into().ok()?)).map(|id| kill_process(id, Signal::KILL));
+            let _ = process
+                .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+                .map(|id| kill_process(id, Signal::KILL));
         }
     }
 }
 
 /// Returns the number of the region of a peer.
 fn number_of(id: &str) -> usize {
-    1 + REGIONS.iter().position(|region| id.starts_with(region)).expect("the id begins with its region")
+    1 + REGIONS
+        .iter()
+        .position(|region| id.starts_with(region))
+        .expect("the id begins with its region")
 }
 
 #[track_caller]
 fn ip(namespace: &Namespace, lines: &str) {
-    namespace.run("ip", &["-batch", "-"], &format!("{lines}\n")).unwrap_or_else(|error| panic!("{lines}: {error}"));
+    namespace
+        .run("ip", &["-batch", "-"], &format!("{lines}\n"))
+        .unwrap_or_else(|error| panic!("{lines}: {error}"));
 }

@@ -37,7 +37,9 @@ pub struct Recorded {
 #[track_caller]
 pub fn recorded(file: &str) -> Vec<Recorded> {
     let entries = fs::read_dir(FOLDER).expect("the folder of the releases");
-    let mut folders: Vec<PathBuf> = entries.map(|entry| entry.expect("can read the folder").path()).collect();
+    let mut folders: Vec<PathBuf> = entries
+        .map(|entry| entry.expect("can read the folder").path())
+        .collect();
     folders.sort();
     let with_file = folders.iter().filter(|folder| folder.join(file).is_file());
     let recorded: Vec<Recorded> = with_file.map(|folder| read(folder, file)).collect();
@@ -49,7 +51,10 @@ fn read(folder: &Path, file: &str) -> Recorded {
     let path = folder.join(file);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let data = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    Recorded { release: folder.file_name().unwrap_or_default().to_string_lossy().into_owned(), data }
+    Recorded {
+        release: folder.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+        data,
+    }
 }
 
 /// Returns the name of the release whose data is being written, if any.
@@ -73,9 +78,13 @@ fn write_lines(value: &Value, indent: usize, text: &mut String) {
     const WIDTH: usize = 120;
     let line = value.to_string();
     let (open, close, members): (char, char, Vec<(String, &Value)>) = match value {
-        Value::Object(map) if indent + line.len() > WIDTH => {
-            ('{', '}', map.iter().map(|(name, value)| (format!("{}: ", json!(name)), value)).collect())
-        }
+        Value::Object(map) if indent + line.len() > WIDTH => (
+            '{',
+            '}',
+            map.iter()
+                .map(|(name, value)| (format!("{}: ", json!(name)), value))
+                .collect(),
+        ),
         Value::Array(items) if indent + line.len() > WIDTH => {
             ('[', ']', items.iter().map(|item| (String::new(), item)).collect())
         }
@@ -103,7 +112,9 @@ fn write_lines(value: &Value, indent: usize, text: &mut String) {
 #[track_caller]
 pub fn compare(file: &str, now: &Value, broken: impl Fn(&Value, &Value) -> Vec<String>) {
     record(file, now);
-    let all = recorded(file).into_iter().map(|Recorded { release, data }| (release, broken(&data, now)));
+    let all = recorded(file)
+        .into_iter()
+        .map(|Recorded { release, data }| (release, broken(&data, now)));
     assert_kept(file, all);
 }
 
@@ -119,7 +130,10 @@ pub fn compare_in_time(file: &str, measure: impl Fn() -> Value, broken: impl Fn(
     let began = evenkeel::sys::now();
     loop {
         let now = measure();
-        let found: Vec<_> = all.iter().map(|of| (of.release.clone(), broken(&of.data, &now))).collect();
+        let found: Vec<_> = all
+            .iter()
+            .map(|of| (of.release.clone(), broken(&of.data, &now)))
+            .collect();
         if found.iter().all(|(_, lines)| lines.is_empty()) || began.elapsed() > MEASURE_TIMEOUT {
             return assert_kept(file, found);
         }
@@ -146,10 +160,16 @@ pub fn assert_kept(file: &str, broken: impl IntoIterator<Item = (String, Vec<Str
 #[track_caller]
 pub fn user_with_password(name: &str, password: &str) -> String {
     let mut passwd = Command::new(crate::binary::evenkeel());
-    passwd.args(["passwd", name, "--role", "viewer"]).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
+    passwd
+        .args(["passwd", name, "--role", "viewer"])
+        .env_clear()
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     let mut passwd = passwd.spawn().expect("evenkeel runs");
     let mut typed = passwd.stdin.take().expect("its standard input");
-    typed.write_all(format!("{password}\n").as_bytes()).expect("can write the password");
+    typed
+        .write_all(format!("{password}\n").as_bytes())
+        .expect("can write the password");
     drop(typed);
     String::from_utf8(passwd.wait_with_output().expect("can wait for the command").stdout).expect("the output is UTF-8")
 }
@@ -159,7 +179,9 @@ pub fn changed_entries(released: &Value, now: &Value) -> Vec<String> {
     let entries = released.as_object().expect("entries by their names");
     let changed = entries.iter().filter(|(name, value)| now.get(name) != Some(value));
     let now = |name: &str| now.get(name).map_or_else(|| "gone".to_owned(), Value::to_string);
-    changed.map(|(name, value)| format!("{name}: was {value} and is {}", now(name))).collect()
+    changed
+        .map(|(name, value)| format!("{name}: was {value} and is {}", now(name)))
+        .collect()
 }
 
 /// Returns a document with the name of its type in the place of each value: `{"id": "string", "ports": ["integer"]}`.
@@ -173,7 +195,10 @@ pub fn shape(document: &Value) -> Value {
         Value::Number(_) => "integer".into(),
         Value::String(_) => "string".into(),
         Value::Array(items) => items.iter().map(shape).reduce(merge).into_iter().collect(),
-        Value::Object(members) => members.iter().map(|(name, value)| (name.clone(), shape(value))).collect(),
+        Value::Object(members) => members
+            .iter()
+            .map(|(name, value)| (name.clone(), shape(value)))
+            .collect(),
     }
 }
 
@@ -224,14 +249,23 @@ mod tests {
         let data = json!({ "short": [1, 2], "long": { "text": "x".repeat(200), "none": null, "empty": {} } });
         let mut text = String::new();
         write_lines(&data, 0, &mut text);
-        assert_eq!(serde_json::from_str::<Value>(&text).expect("the text is valid JSON"), data);
-        assert!(text.lines().count() > 4 && text.contains("\n  \"short\": [1,2]"), "{text}");
+        assert_eq!(
+            serde_json::from_str::<Value>(&text).expect("the text is valid JSON"),
+            data
+        );
+        assert!(
+            text.lines().count() > 4 && text.contains("\n  \"short\": [1,2]"),
+            "{text}"
+        );
     }
 
     #[test]
     fn broken_shape_accepts_only_added_fields() {
         let released = shape(&json!({ "items": [{ "id": "a", "lag": null }, { "id": "b", "lag": 1 }], "next": null }));
-        assert_eq!(released, json!({ "items": [{ "id": "string", "lag": "integer" }], "next": "null" }));
+        assert_eq!(
+            released,
+            json!({ "items": [{ "id": "string", "lag": "integer" }], "next": "null" })
+        );
         let same = json!({ "items": [{ "id": "a", "lag": 2, "new": true }], "next": "b" });
         assert_eq!(broken_shape("", &released, &shape(&same)), [""; 0]);
         let other = json!({ "items": [{ "id": 7, "lag": null }] });

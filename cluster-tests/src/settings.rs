@@ -93,7 +93,11 @@ impl Settings {
 
     /// Adds a line to the last listener.
     pub fn listener_line(mut self, line: impl Into<String>) -> Self {
-        self.listeners.last_mut().expect("a listener was added").lines.push(line.into());
+        self.listeners
+            .last_mut()
+            .expect("a listener was added")
+            .lines
+            .push(line.into());
         self
     }
 
@@ -130,13 +134,22 @@ impl Settings {
         self.peer.iter().for_each(|line| add(line));
         add("[api]\nlisten = \"127.0.0.1:0\"");
         for listener in &self.listeners {
-            let Listener { name, listen, protocol, pool, lines, tls } = listener;
+            let Listener {
+                name,
+                listen,
+                protocol,
+                pool,
+                lines,
+                tls,
+            } = listener;
             add(&format!(
                 "[[listener]]\nname = {name:?}\nlisten = \"{listen}\"\nprotocol = {protocol:?}\npool = {pool:?}"
             ));
             lines.iter().for_each(|line| add(line));
             if let Some(file) = tls {
-                add(&format!("[listener.tls]\ncertificates = {{ certificate_file = {file:?} }}"));
+                add(&format!(
+                    "[listener.tls]\ncertificates = {{ certificate_file = {file:?} }}"
+                ));
             }
         }
         for pool in &self.pools {
@@ -146,7 +159,10 @@ impl Settings {
             }
             pool.lines.iter().for_each(|line| add(line));
             for node in &pool.nodes {
-                add(&format!("[[pool.node]]\nid = {:?}\naddress = {:?}", node.id, node.address));
+                add(&format!(
+                    "[[pool.node]]\nid = {:?}\naddress = {:?}",
+                    node.id, node.address
+                ));
                 node.lines.iter().for_each(|line| add(line));
             }
         }
@@ -157,7 +173,12 @@ impl Settings {
 impl Pool {
     /// Creates a pool with default settings.
     pub fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), health: None, lines: Vec::new(), nodes: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            health: None,
+            lines: Vec::new(),
+            nodes: Vec::new(),
+        }
     }
 
     /// Disables health checks.
@@ -197,7 +218,11 @@ impl Pool {
     pub fn node(mut self, address: &str, lines: &[&str]) -> Self {
         let id = format!("{}-{}", self.name, self.nodes.len() + 1);
         let lines = lines.iter().map(|&line| line.to_owned()).collect();
-        self.nodes.push(Node { id, address: address.to_owned(), lines });
+        self.nodes.push(Node {
+            id,
+            address: address.to_owned(),
+            lines,
+        });
         self
     }
 

@@ -28,7 +28,11 @@ impl StabilityCheck {
             let lines = cluster.log(peer).lines().count();
             (procfs::forget_peak(cluster.peer(peer).pid()), lines)
         });
-        Self { before: before.collect(), began: sys::now(), checks: 0 }
+        Self {
+            before: before.collect(),
+            began: sys::now(),
+            checks: 0,
+        }
     }
 
     /// Checks that every peer sees exactly the running peers, all of them alive, and every node up.
@@ -42,8 +46,9 @@ impl StabilityCheck {
                 .expect("the response contains a list")
                 .iter()
                 .filter(|row| !row["id"].is_null());
-            let seen: Vec<(&str, &str)> =
-                named.map(|row| (row["id"].as_str().unwrap_or("?"), row["state"].as_str().unwrap_or("?"))).collect();
+            let seen: Vec<(&str, &str)> = named
+                .map(|row| (row["id"].as_str().unwrap_or("?"), row["state"].as_str().unwrap_or("?")))
+                .collect();
             let ids: Vec<String> = running.iter().map(|&peer| cluster.id(peer)).collect();
             let expected: Vec<(&str, &str)> = ids.iter().map(|id| (id.as_str(), "alive")).collect();
             assert_eq!(seen, expected, "at {} after {:?}", cluster.id(by), self.began.elapsed());
@@ -59,7 +64,11 @@ impl StabilityCheck {
     pub fn finish(mut self, cluster: &mut Cluster, bytes: u64) {
         self.check(cluster);
         let minutes = u32::try_from(self.began.elapsed().as_secs() / 60).unwrap_or(u32::MAX) + 1;
-        let ids: Vec<String> = cluster.running().iter().map(|&peer| format!("peer={} ", cluster.id(peer))).collect();
+        let ids: Vec<String> = cluster
+            .running()
+            .iter()
+            .map(|&peer| format!("peer={} ", cluster.id(peer)))
+            .collect();
         for (at, peer) in cluster.running().into_iter().enumerate() {
             let (resident, lines) = self.before[at];
             let peak = procfs::peak_resident_bytes(cluster.peer(peer).pid());
@@ -68,7 +77,10 @@ impl StabilityCheck {
                 &format!("memory of {id}, at the start and at most"),
                 format!("{} MiB, {} MiB", resident >> 20, peak >> 20),
             );
-            assert!(peak.saturating_sub(resident) <= bytes, "{id} grew from {resident} to {peak}");
+            assert!(
+                peak.saturating_sub(resident) <= bytes,
+                "{id} grew from {resident} to {peak}"
+            );
             let log = cluster.log(peer);
             let mut kinds: BTreeMap<String, u32> = BTreeMap::new();
             for line in log.lines().skip(lines) {
@@ -80,11 +92,17 @@ impl StabilityCheck {
                 assert!(*count <= LINES_PER_MINUTE * minutes, "{id} wrote {count} times: {kind}");
             }
             let children = cluster.json(peer, "/api/health/detailed")["children"].clone();
-            let quiet =
-                children.as_array().expect("the response contains a list").iter().all(|child| child["restarts"] == 0);
+            let quiet = children
+                .as_array()
+                .expect("the response contains a list")
+                .iter()
+                .all(|child| child["restarts"] == 0);
             assert!(quiet, "{id}: {children}");
         }
-        report::figure("checks of the whole cluster", format!("{} in {:?}", self.checks, self.began.elapsed()));
+        report::figure(
+            "checks of the whole cluster",
+            format!("{} in {:?}", self.checks, self.began.elapsed()),
+        );
     }
 
     /// Checks the cluster repeatedly until `is_over` returns true.
@@ -99,8 +117,20 @@ impl StabilityCheck {
 
 /// Returns whether a log line reports an unexpected event. Events of peers outside the cluster are expected.
 fn is_unexpected(line: &str, ids: &[String]) -> bool {
-    let of_peers = ["peer is dead", "peer is suspect", "lost the link", "because it is stopping", "does not respond"];
-    let always = ["node is down", "panicked", "the loop of gossip ended", "Component failed", "Component restarted"];
+    let of_peers = [
+        "peer is dead",
+        "peer is suspect",
+        "lost the link",
+        "because it is stopping",
+        "does not respond",
+    ];
+    let always = [
+        "node is down",
+        "panicked",
+        "the loop of gossip ended",
+        "Component failed",
+        "Component restarted",
+    ];
     always.iter().any(|bad| line.contains(bad))
         || of_peers.iter().any(|bad| line.contains(bad)) && ids.iter().any(|id| format!("{line} ").contains(id))
 }
@@ -108,5 +138,10 @@ fn is_unexpected(line: &str, ids: &[String]) -> bool {
 /// Returns a log line without its time and numbers, so that similar lines are equal.
 fn kind(line: &str) -> String {
     let message = line.split_once(' ').map_or(line, |(_, message)| message);
-    message.chars().filter(|c| !c.is_ascii_digit()).collect::<String>().trim().to_owned()
+    message
+        .chars()
+        .filter(|c| !c.is_ascii_digit())
+        .collect::<String>()
+        .trim()
+        .to_owned()
 }

@@ -40,11 +40,17 @@ impl Turn {
     fn wait_for(places: usize) -> Self {
         let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let is_full = |running: &mut Running| running.taken + places > PLACES;
-        let mut running = RELEASED.wait_while(running, is_full).unwrap_or_else(PoisonError::into_inner);
+        let mut running = RELEASED
+            .wait_while(running, is_full)
+            .unwrap_or_else(PoisonError::into_inner);
         let began_beside_another = running.taken > 0;
         running.taken += places;
         running.begun += 1;
-        Self { places, began_beside_another, number: running.begun }
+        Self {
+            places,
+            began_beside_another,
+            number: running.begun,
+        }
     }
 
     /// Returns whether another test ran at any time during this turn.
@@ -76,7 +82,10 @@ fn run(mut places: usize, test: impl Fn()) {
         let (turn, watch) = (Turn::wait_for(places), Watch::begin());
         places = PLACES;
         test();
-        watch.end().or_else(|| turn.was_beside_another().then(|| "another test ran beside it".to_owned()))
+        watch.end().or_else(|| {
+            turn.was_beside_another()
+                .then(|| "another test ran beside it".to_owned())
+        })
     };
     repeat_while_too_slow(run_in_turn, record_repeat);
 }
@@ -85,10 +94,17 @@ fn run(mut places: usize, test: impl Fn()) {
 fn repeat_while_too_slow(mut test: impl FnMut() -> Option<String>, on_repeat: fn(&str)) {
     for run in 1..=RUNS_MAX {
         let mut disturbance = None;
-        let Err(too_slow) = time_limit::collect(|| disturbance = test()) else { return };
-        let Some(why) = disturbance.filter(|_| run < RUNS_MAX) else { panic!("{too_slow}") };
+        let Err(too_slow) = time_limit::collect(|| disturbance = test()) else {
+            return;
+        };
+        let Some(why) = disturbance.filter(|_| run < RUNS_MAX) else {
+            panic!("{too_slow}")
+        };
         let thread = thread::current();
-        on_repeat(&format!("{} runs again, alone, because {why}: {too_slow}", thread.name().unwrap_or_default()));
+        on_repeat(&format!(
+            "{} runs again, alone, because {why}: {too_slow}",
+            thread.name().unwrap_or_default()
+        ));
     }
 }
 
@@ -98,7 +114,8 @@ fn record_repeat(text: &str) {
     if let Some(path) = environment::variable("EVENKEEL_TEST_REPEATS") {
         let line = format!("{:.500}\n", text.replace('\n', " "));
         let file = fs::File::options().append(true).create(true).open(path);
-        file.and_then(|mut file| file.write_all(line.as_bytes())).expect("can write the list of repeats");
+        file.and_then(|mut file| file.write_all(line.as_bytes()))
+            .expect("can write the list of repeats");
     }
 }
 
@@ -117,7 +134,10 @@ mod tests {
             test(runs);
             is_disturbed.then(String::new)
         };
-        (catch_unwind(AssertUnwindSafe(|| repeat_while_too_slow(counted, |_| {}))).is_ok(), runs)
+        (
+            catch_unwind(AssertUnwindSafe(|| repeat_while_too_slow(counted, |_| {}))).is_ok(),
+            runs,
+        )
     }
 
     #[test]

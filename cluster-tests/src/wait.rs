@@ -38,7 +38,10 @@ pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) -> Duration {
 pub async fn wait_until_async(what: &str, mut holds: impl FnMut() -> bool) {
     let began = sys::now();
     while !holds() {
-        assert!(began.elapsed() < WAIT_TIMEOUT, "waited {WAIT_TIMEOUT:?} in vain for {what}");
+        assert!(
+            began.elapsed() < WAIT_TIMEOUT,
+            "waited {WAIT_TIMEOUT:?} in vain for {what}"
+        );
         pause_async(poll_interval(began.elapsed())).await;
     }
 }

@@ -29,8 +29,14 @@ impl WebApp {
             .arg(PROGRAM)
             .args([name, &address.ip().to_string(), &address.port().to_string()])
             .start(tempfile::tempdir().expect("can create a temporary folder"));
-        process.wait_log("readiness", WAIT_TIMEOUT, |log| log.lines().any(|line| line == "ready").then_some(()));
-        Self { name: name.to_owned(), address, process }
+        process.wait_log("readiness", WAIT_TIMEOUT, |log| {
+            log.lines().any(|line| line == "ready").then_some(())
+        });
+        Self {
+            name: name.to_owned(),
+            address,
+            process,
+        }
     }
 
     /// Starts an app for each name.
@@ -52,7 +58,9 @@ impl WebApp {
     #[track_caller]
     pub fn set_status(&self, path: &str, status: u16) {
         let request = format!("PUT /order/{status}{path} HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n");
-        let response = RawClient::connect(self.address).request(request).expect("the app accepts a new status");
+        let response = RawClient::connect(self.address)
+            .request(request)
+            .expect("the app accepts a new status");
         assert_eq!(response.status, 200, "{path}");
     }
 

@@ -41,13 +41,21 @@ impl WebSocket {
             // The accept value for the key in the request, from the example in RFC 6455 section 1.3.
             return Err(ResponseError::Malformed(format!("{head:?} opens no WebSocket")));
         }
-        Ok(Response { interim, status, head, body, trailers: Vec::new() })
+        Ok(Response {
+            interim,
+            status,
+            head,
+            body,
+            trailers: Vec::new(),
+        })
     }
 
     /// Sends a text message and returns the next message.
     #[track_caller]
     pub fn exchange_text(&mut self, text: &str) -> String {
-        let reply = self.exchange(TEXT, text.as_bytes()).unwrap_or_else(|error| panic!("{text}: {error:?}"));
+        let reply = self
+            .exchange(TEXT, text.as_bytes())
+            .unwrap_or_else(|error| panic!("{text}: {error:?}"));
         String::from_utf8_lossy(&reply).into_owned()
     }
 

@@ -57,7 +57,10 @@ pub(crate) fn document() -> Value {
         .iter()
         .map(|(status, description)| {
             let content = json!({ "application/json": { "schema": { "$ref": "#/components/schemas/Refusal" } } });
-            (status.to_string(), json!({ "description": description, "content": content }))
+            (
+                status.to_string(),
+                json!({ "description": description, "content": content }),
+            )
         })
         .collect();
     json!({
@@ -90,7 +93,9 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
         |name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string", "minLength": 1 } }),
     );
     let in_query = endpoint.layout().query.clone().into_iter().map(|(name, mut schema)| {
-        let description = schema.as_object_mut().and_then(|schema| schema.shift_remove("description"));
+        let description = schema
+            .as_object_mut()
+            .and_then(|schema| schema.shift_remove("description"));
         let description = description.unwrap_or_else(|| "".into());
         json!({ "name": name, "in": "query", "description": description, "schema": schema })
     });
@@ -99,9 +104,15 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
         content[stream_type] = json!({ "schema": { "type": "string" } });
     }
     let result = json!({ "description": "The result of the request.", "content": content });
-    let mut statuses: JsonObject = route.statuses.iter().map(|status| (status.to_string(), result.clone())).collect();
+    let mut statuses: JsonObject = route
+        .statuses
+        .iter()
+        .map(|status| (status.to_string(), result.clone()))
+        .collect();
     for status in error_statuses(route) {
-        statuses.entry(status.to_string()).or_insert(json!({ "$ref": format!("#/components/responses/{status}") }));
+        statuses
+            .entry(status.to_string())
+            .or_insert(json!({ "$ref": format!("#/components/responses/{status}") }));
     }
     let mut shown = json!({
         "summary": endpoint.summary,
@@ -114,7 +125,9 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
     if let Some(mut schema) = layout.body {
         if !layout.is_whole_body {
             let reference = json!({ "$ref": format!("#/components/schemas/{}", endpoint.input_name) });
-            requests.definitions_mut().insert(endpoint.input_name.to_string(), replace(&mut schema, reference));
+            requests
+                .definitions_mut()
+                .insert(endpoint.input_name.to_string(), replace(&mut schema, reference));
         }
         shown["requestBody"] =
             json!({ "required": layout.needs_body, "content": { "application/json": { "schema": schema } } });
@@ -130,7 +143,10 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
 const REFUSALS: [(u16, &str); 13] = [
     (400, "The path, the query or a header of the request is invalid."),
     (401, "Authentication with a password or token is required."),
-    (403, "The role of the user is not sufficient, or the host or origin of the request is not allowed."),
+    (
+        403,
+        "The role of the user is not sufficient, or the host or origin of the request is not allowed.",
+    ),
     (404, "The path or the resource does not exist."),
     (405, "The path does not support this method."),
     (408, "The request body did not arrive in time. Nothing was changed."),
@@ -138,9 +154,15 @@ const REFUSALS: [(u16, &str); 13] = [
     (412, "The condition in `If-Match` or `If-None-Match` is not met."),
     (413, "The request body is too large."),
     (422, "The request body is invalid. Nothing was changed."),
-    (429, "Too many failed logins; the message names the limit, and `Retry-After` the seconds to wait."),
+    (
+        429,
+        "Too many failed logins; the message names the limit, and `Retry-After` the seconds to wait.",
+    ),
     (500, "Internal error; see the log of the peer."),
-    (503, "Temporarily unavailable: there is no leader, or the peer is overloaded."),
+    (
+        503,
+        "Temporarily unavailable: there is no leader, or the peer is overloaded.",
+    ),
 ];
 
 /// Returns the error statuses that an operation can have.
@@ -153,12 +175,18 @@ fn error_statuses(route: &ApiRoute) -> impl Iterator<Item = u16> + use<> {
         408 | 409 | 412 | 413 | 422 => !is_read,
         _ => false,
     };
-    REFUSALS.into_iter().map(|(status, _)| status).filter(move |status| may_be(*status))
+    REFUSALS
+        .into_iter()
+        .map(|(status, _)| status)
+        .filter(move |status| may_be(*status))
 }
 
 /// Returns the tag of an API path, which groups the operations in the OpenAPI document.
 fn tag(path: &str) -> &str {
-    let rest = path.strip_prefix("/api/v1/").or_else(|| path.strip_prefix("/api/")).unwrap_or(path);
+    let rest = path
+        .strip_prefix("/api/v1/")
+        .or_else(|| path.strip_prefix("/api/"))
+        .unwrap_or(path);
     rest.trim_start_matches('/').split('/').next().unwrap_or_default()
 }
 
@@ -198,7 +226,9 @@ mod tests {
             match value {
                 Value::Object(map) => {
                     if let Some(Value::String(reference)) = map.get("$ref") {
-                        let pointer = reference.strip_prefix('#').expect("the reference is within this document");
+                        let pointer = reference
+                            .strip_prefix('#')
+                            .expect("the reference is within this document");
                         assert!(root.pointer(pointer).is_some(), "{reference}");
                         *count += 1;
                     }
@@ -222,7 +252,11 @@ mod tests {
             ("/api/v1/nodes/{node}", "put", "Create or replace a node"),
             ("/api/v1/regions/{region}", "delete", "Delete a region"),
             ("/api/v1/servers", "get", "List servers, as defined in the catalog"),
-            ("/api/v1/routes/{route}", "get", "Get a route, as defined in the catalog"),
+            (
+                "/api/v1/routes/{route}",
+                "get",
+                "Get a route, as defined in the catalog",
+            ),
         ] {
             assert_eq!(document["paths"][path][method]["summary"], summary, "{method} {path}");
         }
@@ -232,8 +266,14 @@ mod tests {
     fn the_limit_of_a_node_is_not_compared_with_the_connections_of_all_peers() {
         let document = document();
         let description = |field: &str| &document["components"]["schemas"]["Node"]["properties"][field]["description"];
-        assert_eq!(description("connections"), "Active requests and connections of all peers.");
-        assert_eq!(description("max_connections"), "Maximum number of active requests and connections of each peer.");
+        assert_eq!(
+            description("connections"),
+            "Active requests and connections of all peers."
+        );
+        assert_eq!(
+            description("max_connections"),
+            "Maximum number of active requests and connections of each peer."
+        );
     }
 
     #[tokio::test]
@@ -243,15 +283,25 @@ mod tests {
             let path = endpoint.route.path.replace(['{', '}'], "");
             let request = Request::get(format!("{path}?zzzzz=1")).header(header::HOST, "localhost");
             let request = request.body(axum::body::Body::empty()).unwrap();
-            let response = router(handles(), gate(UserList::default())).oneshot(request).await.unwrap();
+            let response = router(handles(), gate(UserList::default()))
+                .oneshot(request)
+                .await
+                .unwrap();
             let body = response.into_body().collect().await.unwrap().to_bytes();
             let error: Value = serde_json::from_slice(&body).unwrap();
             assert_eq!(error["error"]["code"], "unknown_query", "{path}: {error}");
             let hint = error["error"]["hint"].as_str().unwrap();
-            let accepted = hint.strip_prefix("Query parameters of this path: ").filter(|names| *names != "none");
+            let accepted = hint
+                .strip_prefix("Query parameters of this path: ")
+                .filter(|names| *names != "none");
             let accepted: BTreeSet<&str> = accepted.map(|names| names.split(", ").collect()).unwrap_or_default();
-            let parameters = document["paths"][endpoint.route.path]["get"]["parameters"].as_array().unwrap().iter();
-            let documented = parameters.filter(|of| of["in"] == "query").map(|of| of["name"].as_str().unwrap());
+            let parameters = document["paths"][endpoint.route.path]["get"]["parameters"]
+                .as_array()
+                .unwrap()
+                .iter();
+            let documented = parameters
+                .filter(|of| of["in"] == "query")
+                .map(|of| of["name"].as_str().unwrap());
             let documented: BTreeSet<&str> = documented.collect();
             assert_eq!(documented, accepted, "{path}");
         }
@@ -260,7 +310,10 @@ mod tests {
     #[test]
     fn every_operation_of_version_1_outside_compat_has_a_typed_response() {
         let document = document();
-        let of_compat: Vec<_> = crate::api::compat::endpoints().iter().map(|endpoint| endpoint.route.path).collect();
+        let of_compat: Vec<_> = crate::api::compat::endpoints()
+            .iter()
+            .map(|endpoint| endpoint.route.path)
+            .collect();
         let mut count = 0;
         for route in public_endpoints().map(|endpoint| endpoint.route) {
             if !route.path.starts_with("/api/v1/") || of_compat.contains(&route.path) {
@@ -268,7 +321,9 @@ mod tests {
             }
             let responses = &document["paths"][route.path][route.method.as_str().to_lowercase()]["responses"];
             let reference = &responses[route.statuses[0].to_string()]["content"]["application/json"]["schema"]["$ref"];
-            let schema = reference.as_str().and_then(|reference| document.pointer(&reference[1..]));
+            let schema = reference
+                .as_str()
+                .and_then(|reference| document.pointer(&reference[1..]));
             let is_typed = |schema: &Value| {
                 schema["anyOf"].is_array() || schema["properties"].as_object().is_some_and(|of| !of.is_empty())
             };
@@ -281,7 +336,11 @@ mod tests {
     #[test]
     fn no_schema_gets_a_number_because_another_one_has_its_name() {
         let schemas = document()["components"]["schemas"].take();
-        let numbered = schemas.as_object().unwrap().keys().filter(|name| name.ends_with(|c: char| c.is_ascii_digit()));
+        let numbered = schemas
+            .as_object()
+            .unwrap()
+            .keys()
+            .filter(|name| name.ends_with(|c: char| c.is_ascii_digit()));
         assert_eq!(Vec::from_iter(numbered), Vec::<&String>::new());
     }
 }

@@ -47,5 +47,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 
 /// Returns the operations that exist at the address of the API.
 pub(crate) fn public_endpoints() -> impl Iterator<Item = Endpoint> {
-    endpoints().into_iter().filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket)
+    endpoints()
+        .into_iter()
+        .filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket)
 }

@@ -13,6 +13,9 @@ pub(super) fn user_section(name: &UserName, role: UserRole) -> String {
 /// Parses the name of an API user.
 pub(super) fn parse_user_name(text: &str) -> Result<UserName, CliError> {
     text.parse().map_err(|error| {
-        CliError::new(format_args!("Invalid user name {text:?}: {error}"), "Example of a valid name: ada")
+        CliError::new(
+            format_args!("Invalid user name {text:?}: {error}"),
+            "Example of a valid name: ada",
+        )
     })
 }

@@ -56,27 +56,36 @@ pub(super) fn parse(args: Vec<OsString>) -> Result<CommandLine, clap::Error> {
     let first = args.get(1).and_then(|word| word.to_str()).map(str::to_owned);
     let (watch_tip, is_run) = (watch_tip(&args), first.as_deref() == Some("run"));
     let is_long_help = args.iter().any(|arg| arg == "--help" || arg == "help");
-    let mut matches = help::with_groups(command(), is_long_help).try_get_matches_from(args).map_err(|error| {
-        let mut error = with_usage_of_help(explain_number_error(error));
-        let tip = watch_tip.or_else(|| settings_file_tip(&error).filter(|_| is_run));
-        if let Some(tip) = tip.filter(|_| error.kind() == ErrorKind::UnknownArgument) {
-            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-        }
-        if let Some(tip) = first.as_deref().and_then(help::tip_for_guess) {
-            error.remove(ContextKind::SuggestedSubcommand);
-            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-        }
-        error
-    })?;
+    let mut matches = help::with_groups(command(), is_long_help)
+        .try_get_matches_from(args)
+        .map_err(|error| {
+            let mut error = with_usage_of_help(explain_number_error(error));
+            let tip = watch_tip.or_else(|| settings_file_tip(&error).filter(|_| is_run));
+            if let Some(tip) = tip.filter(|_| error.kind() == ErrorKind::UnknownArgument) {
+                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+            }
+            if let Some(tip) = first.as_deref().and_then(help::tip_for_guess) {
+                error.remove(ContextKind::SuggestedSubcommand);
+                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+            }
+            error
+        })?;
     let name = name_of_command(&matches);
     let args = CommandLineArgs::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command()))?;
     let watch = args.watch.map(|seconds| Duration::from_secs(seconds.into()));
     if watch.is_some() && !WATCHABLE.contains(&name.as_str()) {
-        let message = format!("`evenkeel {name}` does not support --watch. It works with: {}", WATCHABLE.join(", "));
+        let message = format!(
+            "`evenkeel {name}` does not support --watch. It works with: {}",
+            WATCHABLE.join(", ")
+        );
         return Err(command().error(ErrorKind::ArgumentConflict, message));
     }
     let color = args.no_color.is_none_or(|value| value.is_empty()) && std::io::stdout().is_terminal();
-    Ok(CommandLine { command: args.command, watch, color })
+    Ok(CommandLine {
+        command: args.command,
+        watch,
+        color,
+    })
 }
 
 /// Returns the tip for `--watch 5`, which parses `5` as an argument of its own.
@@ -104,13 +113,18 @@ fn explain_number_error(error: clap::Error) -> clap::Error {
     else {
         return error;
     };
-    clap::Error::raw(ErrorKind::ValueValidation, format!("invalid value '{value}' for '{argument}': {reason}\n"))
+    clap::Error::raw(
+        ErrorKind::ValueValidation,
+        format!("invalid value '{value}' for '{argument}': {reason}\n"),
+    )
 }
 
 /// Replaces the usage in a command-line error with that of `--help`. The original lists each option that has a value,
 /// even one from the environment, as if it were required.
 fn with_usage_of_help(mut error: clap::Error) -> clap::Error {
-    let Some(usage) = error.get(ContextKind::Usage).map(ToString::to_string) else { return error };
+    let Some(usage) = error.get(ContextKind::Usage).map(ToString::to_string) else {
+        return error;
+    };
     // The usage begins with the names of the program and the command, such as `Usage: evenkeel catalog diff`.
     let mut words = usage.split_whitespace().skip(1);
     let mut command = command().bin_name(words.next().unwrap_or("evenkeel").to_owned());
@@ -136,7 +150,10 @@ fn name_of_command(matches: &ArgMatches) -> String {
 /// Returns the definition of all commands.
 pub(super) fn command() -> clap::Command {
     let command = CommandLineArgs::command();
-    let watch = command.get_arguments().find(|argument| argument.get_id() == "watch").cloned();
+    let watch = command
+        .get_arguments()
+        .find(|argument| argument.get_id() == "watch")
+        .cloned();
     match watch {
         Some(watch) => command.mut_subcommands(|within| add_watch(within, "", &watch)),
         None => command,
@@ -149,7 +166,9 @@ fn add_watch(command: clap::Command, parent: &str, watch: &Arg) -> clap::Command
     let name = format!("{parent}{}", command.get_name());
     let own = watch.clone().hide(!WATCHABLE.contains(&name.as_str()));
     let parent = format!("{name} ");
-    command.arg(own).mut_subcommands(|within| add_watch(within, &parent, watch))
+    command
+        .arg(own)
+        .mut_subcommands(|within| add_watch(within, &parent, watch))
 }
 
 /// A load balancer whose instances, called peers, form one cluster.
@@ -159,7 +178,14 @@ struct CommandLineArgs {
     #[command(subcommand)]
     command: Command,
     /// Disable colors, as the environment variable NO_COLOR does
-    #[arg(long, env = "NO_COLOR", hide_env = true, global = true, num_args = 0, default_missing_value = "1")]
+    #[arg(
+        long,
+        env = "NO_COLOR",
+        hide_env = true,
+        global = true,
+        num_args = 0,
+        default_missing_value = "1"
+    )]
     no_color: Option<OsString>,
     /// Refresh the output every 2 seconds, or every SECONDS, until Ctrl-C
     #[arg(long, value_name = "SECONDS", global = true, hide = true, num_args = 0..=1, require_equals = true,
@@ -202,12 +228,24 @@ mod tests {
     fn examples_in_help_can_be_copied() {
         fn check(command: &clap::Command, seen: &mut usize) {
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            for example in help.replace("\\\n", " ").lines().filter(|line| line.starts_with("  evenkeel ")) {
+            for example in help
+                .replace("\\\n", " ")
+                .lines()
+                .filter(|line| line.starts_with("  evenkeel "))
+            {
                 // Text in quotes is one word.
                 let parts = example.split('\'').enumerate();
-                let parts = parts.map(|(at, part)| if at % 2 == 1 { part.replace(' ', "_") } else { part.to_owned() });
+                let parts = parts.map(|(at, part)| {
+                    if at % 2 == 1 {
+                        part.replace(' ', "_")
+                    } else {
+                        part.to_owned()
+                    }
+                });
                 let words: String = parts.collect();
-                let words = words.split_whitespace().take_while(|word| !word.starts_with(['#', '|']));
+                let words = words
+                    .split_whitespace()
+                    .take_while(|word| !word.starts_with(['#', '|']));
                 if let Err(error) = parse(words.map(OsString::from).collect()) {
                     panic!("{example}\n{error}");
                 }
@@ -222,16 +260,33 @@ mod tests {
 
     #[test]
     fn the_short_help_fits_on_one_screen_and_guesses_lead_to_their_command() {
-        let output = |line: &str| parse(line.split(' ').map(OsString::from).collect()).unwrap_err().to_string();
+        let output = |line: &str| {
+            parse(line.split(' ').map(OsString::from).collect())
+                .unwrap_err()
+                .to_string()
+        };
         for line in ["evenkeel", "evenkeel -h"] {
             let help = output(line);
-            assert!(help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 100), "{help}");
-            assert!(help.contains("Every day:\n  health ") && help.contains(" dashboard-setup "), "{help}");
+            assert!(
+                help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 100),
+                "{help}"
+            );
+            assert!(
+                help.contains("Every day:\n  health ") && help.contains(" dashboard-setup "),
+                "{help}"
+            );
         }
         assert!(output("evenkeel --help").contains("\n  dashboard-setup  Create a certificate"));
-        for (guess, command) in [("logs", "requests"), ("undo", "catalog rollback"), ("certs", "certificates")] {
+        for (guess, command) in [
+            ("logs", "requests"),
+            ("undo", "catalog rollback"),
+            ("certs", "certificates"),
+        ] {
             let error = output(&format!("evenkeel {guess} -f"));
-            assert!(error.contains(&format!("`evenkeel {command}")) && !error.contains("similar"), "{error}");
+            assert!(
+                error.contains(&format!("`evenkeel {command}")) && !error.contains("similar"),
+                "{error}"
+            );
         }
     }
 
@@ -254,7 +309,10 @@ mod tests {
         };
         for line in ["evenkeel run lb.toml", "evenkeel run --id ams-1 lb.toml"] {
             let text = error(line);
-            assert!(text.contains("tip: to use this settings file, write --config lb.toml\n"), "{text}");
+            assert!(
+                text.contains("tip: to use this settings file, write --config lb.toml\n"),
+                "{text}"
+            );
         }
         for line in ["evenkeel run --confg lb.toml", "evenkeel nodes web"] {
             let text = error(line);
@@ -265,7 +323,10 @@ mod tests {
     #[test]
     fn help_lists_watch_exactly_where_it_works() {
         fn check(command: &clap::Command, parent: &str, seen: &mut Vec<String>) {
-            for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
+            for subcommand in command
+                .get_subcommands()
+                .filter(|subcommand| subcommand.get_name() != "help")
+            {
                 let name = format!("{parent}{}", subcommand.get_name());
                 let watch = subcommand.get_arguments().find(|argument| argument.get_id() == "watch");
                 let watch = watch.unwrap_or_else(|| panic!("{name} does not parse --watch"));
@@ -290,10 +351,17 @@ mod tests {
         ] {
             assert_eq!(parse(line).unwrap().watch, Some(Duration::from_secs(seconds)), "{line}");
         }
-        for line in ["evenkeel drain web-1 --watch", "evenkeel failover restore eu --watch", "evenkeel --watch demo"] {
+        for line in [
+            "evenkeel drain web-1 --watch",
+            "evenkeel failover restore eu --watch",
+            "evenkeel --watch demo",
+        ] {
             let error = parse(line).unwrap_err();
             assert_eq!(usage_exit_code(&error), USAGE, "{line}");
-            assert!(error.to_string().contains("does not support --watch"), "{line}: {error}");
+            assert!(
+                error.to_string().contains("does not support --watch"),
+                "{line}: {error}"
+            );
         }
     }
 
@@ -311,13 +379,25 @@ mod tests {
     fn usage_errors_list_only_required_arguments() {
         for (line, usage) in [
             ("evenkeel drain --api 127.0.0.1:1", "evenkeel drain [OPTIONS] <NODE>"),
-            ("evenkeel catalog diff --api 127.0.0.1:1 --json", "evenkeel catalog diff [OPTIONS] <FILE>"),
-            ("/usr/bin/evenkeel-2 drain --user ada", "evenkeel-2 drain [OPTIONS] <NODE>"),
+            (
+                "evenkeel catalog diff --api 127.0.0.1:1 --json",
+                "evenkeel catalog diff [OPTIONS] <FILE>",
+            ),
+            (
+                "/usr/bin/evenkeel-2 drain --user ada",
+                "evenkeel-2 drain [OPTIONS] <NODE>",
+            ),
             ("evenkeel --wach", "evenkeel [OPTIONS] <COMMAND>"),
         ] {
-            let error = parse(line.split_whitespace().map(OsString::from).collect()).unwrap_err().to_string();
+            let error = parse(line.split_whitespace().map(OsString::from).collect())
+                .unwrap_err()
+                .to_string();
             let line_of_usage = error.lines().find(|line| line.starts_with("Usage: "));
-            assert_eq!(line_of_usage, Some(format!("Usage: {usage}").as_str()), "{line}: {error}");
+            assert_eq!(
+                line_of_usage,
+                Some(format!("Usage: {usage}").as_str()),
+                "{line}: {error}"
+            );
         }
     }
 
@@ -328,23 +408,39 @@ mod tests {
             ("explain", "<URL|--listener <NAME>|--server-name <NAME>|--dns <NAME>>"),
         ] {
             let line = format!("evenkeel {command}");
-            let error = parse(line.split(' ').map(OsString::from).collect()).unwrap_err().to_string();
+            let error = parse(line.split(' ').map(OsString::from).collect())
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(&format!("not provided:\n  {alternatives}\n")), "{error}");
-            assert!(error.contains(&format!("Usage: {line} [OPTIONS] {alternatives}\n")), "{error}");
+            assert!(
+                error.contains(&format!("Usage: {line} [OPTIONS] {alternatives}\n")),
+                "{error}"
+            );
         }
     }
 
     #[test]
     fn usage_errors_exit_with_64_and_help_and_version_with_0() {
         let code = |line: &str| {
-            parse(line.split_whitespace().map(OsString::from).collect()).err().map(|error| usage_exit_code(&error))
+            parse(line.split_whitespace().map(OsString::from).collect())
+                .err()
+                .map(|error| usage_exit_code(&error))
         };
-        for line in
-            ["evenkeel", "evenkeel fly", "evenkeel check", "evenkeel run --confg x", "evenkeel nodes --api ftp://x"]
-        {
+        for line in [
+            "evenkeel",
+            "evenkeel fly",
+            "evenkeel check",
+            "evenkeel run --confg x",
+            "evenkeel nodes --api ftp://x",
+        ] {
             assert_eq!(code(line), Some(64), "{line}");
         }
-        for line in ["evenkeel --help", "evenkeel --version", "evenkeel run --help", "evenkeel help demo"] {
+        for line in [
+            "evenkeel --help",
+            "evenkeel --version",
+            "evenkeel run --help",
+            "evenkeel help demo",
+        ] {
             assert_eq!(code(line), Some(0), "{line}");
         }
         assert_eq!(code("evenkeel demo --no-input"), None);

@@ -60,10 +60,15 @@ pub(super) fn check(args: &CheckArgs, color: bool) -> Result<(), CliError> {
         writeln!(out, "{}", values_table(&loaded.values, color))?;
     }
     let catalog = &loaded.settings.peer.catalog;
-    for record in
-        catalog.acme().iter().flat_map(|acme| catalog.certificates().iter().flat_map(|of| of.dns_records(acme)))
+    for record in catalog
+        .acme()
+        .iter()
+        .flat_map(|acme| catalog.certificates().iter().flat_map(|of| of.dns_records(acme)))
     {
-        writeln!(out, "A certificate needs [dns] on the peers, and this DNS record: {record}")?;
+        writeln!(
+            out,
+            "A certificate needs [dns] on the peers, and this DNS record: {record}"
+        )?;
     }
     Ok(write!(out, "{}", summary(&file, kind, &loaded.settings.peer))?)
 }
@@ -121,7 +126,15 @@ fn values_table(values: &[Setting], color: bool) -> String {
 
 /// Escapes control characters in a text from a settings file, because they could move the cursor of the terminal.
 fn escape_control(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    text.chars()
+        .map(|c| {
+            if c.is_control() {
+                c.escape_default().to_string()
+            } else {
+                c.to_string()
+            }
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -132,7 +145,10 @@ mod tests {
     const REGION: (&str, &str) = ("REGIONAL_ENDPOINTS", "us:https://us.example.com");
 
     fn load_settings(environment: &[(&str, &str)]) -> Result<LoadedSettings, SettingsError> {
-        let flags = SettingsFlags { id: Some("ams-1".to_owned()), ..SettingsFlags::default() };
+        let flags = SettingsFlags {
+            id: Some("ams-1".to_owned()),
+            ..SettingsFlags::default()
+        };
         config::load(&SettingsSources {
             environment: environment.iter().copied().collect(),
             flags,
@@ -154,7 +170,11 @@ mod tests {
         assert_eq!(names(&invalid), names(&valid));
         assert_eq!((&invalid["ok"], &invalid["values"]), (&json!(false), &Value::Null));
         let fault = &invalid["faults"][0];
-        assert_eq!(names(fault), ["origin", "key", "found", "wrong", "allowed", "hint"], "no field is missing");
+        assert_eq!(
+            names(fault),
+            ["origin", "key", "found", "wrong", "allowed", "hint"],
+            "no field is missing"
+        );
         assert_eq!(fault["origin"], json!({"from": "environment", "name": "LOG_LEVEL"}));
     }
 
@@ -172,17 +192,26 @@ mod tests {
         };
         assert_eq!(value("peer.id")["origin"], json!({"from": "flag", "name": "--id"}));
         assert_eq!(value("log.level")["value"], "\"debug\"");
-        assert_eq!(value("log.level")["origin"], json!({"from": "environment", "name": "EVENKEEL_LOG_LEVEL"}));
+        assert_eq!(
+            value("log.level")["origin"],
+            json!({"from": "environment", "name": "EVENKEEL_LOG_LEVEL"})
+        );
         assert_eq!(value("log.format")["origin"], json!({"from": "default"}));
 
         let table = values_table(&settings.unwrap().values, false);
         let row = |key: &str| {
-            let line = table.lines().find(|line| line.starts_with(key)).unwrap_or_else(|| panic!("{key}: {table}"));
+            let line = table
+                .lines()
+                .find(|line| line.starts_with(key))
+                .unwrap_or_else(|| panic!("{key}: {table}"));
             line.split_whitespace().map(str::to_owned).collect::<Vec<_>>()
         };
         assert_eq!(row("SETTING"), ["SETTING", "VALUE", "ORIGIN"]);
         assert_eq!(row("peer.id"), ["peer.id", "\"ams-1\"", "flag", "--id"]);
-        assert_eq!(row("log.level"), ["log.level", "\"debug\"", "environment", "EVENKEEL_LOG_LEVEL"]);
+        assert_eq!(
+            row("log.level"),
+            ["log.level", "\"debug\"", "environment", "EVENKEEL_LOG_LEVEL"]
+        );
     }
 
     #[test]

@@ -47,7 +47,10 @@ pub(super) fn dashboard_setup(args: &DashboardSetupArgs) -> Result<(), CliError>
         ["api.pem", "api.key", "admin.password", "admin.hash"].map(|name| folder.join(name));
     if !certificate.exists() {
         let (certificate_pem, key_pem) = self_signed_certificate(&args.names).map_err(|error| {
-            CliError::new(format_args!("Cannot create the certificate: {error}"), "Check the values of --name.")
+            CliError::new(
+                format_args!("Cannot create the certificate: {error}"),
+                "Check the values of --name.",
+            )
         })?;
         for (file, pem) in [(&key, key_pem.as_str()), (&certificate, &certificate_pem)] {
             secret_file::create(file, pem.trim_end()).map_err(|error| write_error(file, &error))?;
@@ -77,11 +80,16 @@ pub(super) fn dashboard_setup(args: &DashboardSetupArgs) -> Result<(), CliError>
 fn self_signed_certificate(names: &[String]) -> Result<(String, Zeroizing<String>), rcgen::Error> {
     let now = jiff::Timestamp::try_from(sys::wall_now()).unwrap_or_default();
     let year = i32::from(now.to_zoned(jiff::tz::TimeZone::UTC).year());
-    let missing = LOOPBACK_NAMES.map(str::to_owned).into_iter().filter(|name| !names.contains(name));
+    let missing = LOOPBACK_NAMES
+        .map(str::to_owned)
+        .into_iter()
+        .filter(|name| !names.contains(name));
     let mut parameters = CertificateParams::new(names.iter().cloned().chain(missing).collect::<Vec<_>>())?;
     parameters.distinguished_name.push(DnType::CommonName, "Evenkeel");
-    (parameters.not_before, parameters.not_after) =
-        (date_time_ymd(year - 1, 12, 31), date_time_ymd(year + VALID_YEARS, 12, 31));
+    (parameters.not_before, parameters.not_after) = (
+        date_time_ymd(year - 1, 12, 31),
+        date_time_ymd(year + VALID_YEARS, 12, 31),
+    );
     let key = KeyPair::generate()?;
     Ok((parameters.self_signed(&key)?.pem(), Zeroizing::new(key.serialize_pem())))
 }

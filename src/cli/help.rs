@@ -4,11 +4,23 @@ use clap::Command;
 
 /// The commands by their job. The first group has those of every day.
 const GROUPS: [(&str, &str); 6] = [
-    ("Every day", "health sites requests top apply deploy maintenance drain undrain users backup"),
-    ("Find a cause", "status nodes pools explain check-node events alerts history report speed-test"),
-    ("Change", "catalog restore certificates bans addresses failover rebalance"),
+    (
+        "Every day",
+        "health sites requests top apply deploy maintenance drain undrain users backup",
+    ),
+    (
+        "Find a cause",
+        "status nodes pools explain check-node events alerts history report speed-test",
+    ),
+    (
+        "Change",
+        "catalog restore certificates bans addresses failover rebalance",
+    ),
     ("Cluster", "invite join leave peers leader electors restart"),
-    ("Set up", "demo run check keygen passwd token dashboard-setup context completions man"),
+    (
+        "Set up",
+        "demo run check keygen passwd token dashboard-setup context completions man",
+    ),
     ("Programs", "api register endpoints forecast"),
 ];
 
@@ -22,18 +34,39 @@ const GUESSES: [(&str, &str); 14] = [
         "undo revert rollback",
         "`evenkeel catalog history` lists the changes, and `evenkeel catalog rollback REVISION` returns to one",
     ),
-    ("reload", "a peer reloads its settings file by itself; `evenkeel apply FILE` changes sites, pools and routes"),
-    ("config routes show export dump", "`evenkeel catalog show --toml` prints the sites, pools and routes in use"),
-    ("diff plan", "`evenkeel catalog diff FILE` shows what `apply` would change"),
-    ("validate test configtest lint", "`evenkeel check FILE` lists the errors of a settings file"),
+    (
+        "reload",
+        "a peer reloads its settings file by itself; `evenkeel apply FILE` changes sites, pools and routes",
+    ),
+    (
+        "config routes show export dump",
+        "`evenkeel catalog show --toml` prints the sites, pools and routes in use",
+    ),
+    (
+        "diff plan",
+        "`evenkeel catalog diff FILE` shows what `apply` would change",
+    ),
+    (
+        "validate test configtest lint",
+        "`evenkeel check FILE` lists the errors of a settings file",
+    ),
     ("hosts domains list ls", "`evenkeel sites` lists the sites"),
-    ("servers backends upstreams", "`evenkeel nodes` lists the servers that get requests"),
-    ("rollout release update", "`evenkeel deploy POOL -- COMMAND` updates the nodes of a pool"),
+    (
+        "servers backends upstreams",
+        "`evenkeel nodes` lists the servers that get requests",
+    ),
+    (
+        "rollout release update",
+        "`evenkeel deploy POOL -- COMMAND` updates the nodes of a pool",
+    ),
     (
         "disable cordon enable uncordon",
         "`evenkeel drain NODE` takes a node out of service, and `evenkeel undrain NODE` brings it back",
     ),
-    ("cert certs tls ssl acme", "`evenkeel certificates` lists the certificates"),
+    (
+        "cert certs tls ssl acme",
+        "`evenkeel certificates` lists the certificates",
+    ),
     (
         "block unblock ban unban",
         "`evenkeel bans add ADDRESS` bans a client, and `evenkeel bans remove ADDRESS` ends that",
@@ -42,12 +75,18 @@ const GUESSES: [(&str, &str); 14] = [
         "dashboard ui",
         "the dashboard is at http://127.0.0.1:8080/; `dashboard` in a [[site]] gives it an address for others",
     ),
-    ("cluster members", "`evenkeel peers` lists the peers, and `evenkeel invite` lets more machines join"),
+    (
+        "cluster members",
+        "`evenkeel peers` lists the peers, and `evenkeel invite` lets more machines join",
+    ),
 ];
 
 /// Returns what to do instead of a command that does not exist.
 pub(super) fn tip_for_guess(word: &str) -> Option<&'static str> {
-    GUESSES.iter().find(|(words, _)| words.split(' ').any(|guess| guess == word)).map(|(_, tip)| *tip)
+    GUESSES
+        .iter()
+        .find(|(words, _)| words.split(' ').any(|guess| guess == word))
+        .map(|(_, tip)| *tip)
 }
 
 /// Lists the commands of the program in groups. The short help fits on one screen, and the long one describes each
@@ -60,12 +99,18 @@ pub(super) fn with_groups(program: Command, is_long: bool) -> Command {
         format!("{title}:\n{}\n", commands(names).map(line).collect::<String>())
     };
     let name = |(title, names): &(&str, &'static str)| {
-        format!("  {title:<width$} {}\n", Vec::from_iter(commands(names).map(Command::get_name)).join(" "))
+        format!(
+            "  {title:<width$} {}\n",
+            Vec::from_iter(commands(names).map(Command::get_name)).join(" ")
+        )
     };
     let [first, others @ ..] = &GROUPS;
     let rest = match is_long {
         true => others.iter().map(describe).collect::<String>() + "Options:\n{options}{after-help}",
-        false => format!("More, which --help describes:\n{}", others.iter().map(name).collect::<String>()),
+        false => format!(
+            "More, which --help describes:\n{}",
+            others.iter().map(name).collect::<String>()
+        ),
     };
     let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}{rest}", describe(first));
     program.help_template(template)

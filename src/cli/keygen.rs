@@ -42,8 +42,16 @@ pub(super) fn keygen(args: &KeygenArgs) -> Result<(), CliError> {
     // An existing file is never overwritten, because a cluster may use its key.
     secret_file::create(file, &key.to_text()).map_err(|error| write_error(file, &error))?;
     let mut out = io::stdout().lock();
-    writeln!(out, "{} contains a new cluster key with fingerprint {}", file.display(), key.fingerprint())?;
-    writeln!(out, "Copy the file to every peer, and set key_file in section [cluster], or use --key-file.")?;
+    writeln!(
+        out,
+        "{} contains a new cluster key with fingerprint {}",
+        file.display(),
+        key.fingerprint()
+    )?;
+    writeln!(
+        out,
+        "Copy the file to every peer, and set key_file in section [cluster], or use --key-file."
+    )?;
     Ok(())
 }
 
@@ -57,11 +65,18 @@ fn check_existing_key(file: &Path) -> Result<(), CliError> {
     })?;
     let invalid = |error: &dyn fmt::Display| {
         let hint = "Choose another file name, or remove the file.";
-        CliError::new(format_args!("{} does not contain a valid cluster key: {error}", file.display()), hint)
+        CliError::new(
+            format_args!("{} does not contain a valid cluster key: {error}", file.display()),
+            hint,
+        )
     };
     let text = decode_text(&bytes).map_err(|error| invalid(&error))?;
     KeyRing::parse(&text).map_err(|error| invalid(&error))?;
-    Ok(writeln!(io::stdout().lock(), "{} already contains a cluster key; it was not changed", file.display())?)
+    Ok(writeln!(
+        io::stdout().lock(),
+        "{} already contains a cluster key; it was not changed",
+        file.display()
+    )?)
 }
 
 fn write_error(file: &Path, error: &io::Error) -> CliError {
@@ -79,16 +94,27 @@ mod tests {
     fn an_existing_file_is_never_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("cluster.key");
-        let args = KeygenArgs { file: Some(file.clone()), if_missing: false };
+        let args = KeygenArgs {
+            file: Some(file.clone()),
+            if_missing: false,
+        };
         keygen(&args).unwrap();
         let text = fs::read_to_string(&file).unwrap();
         KeyRing::parse(&text).unwrap();
 
-        let Err(CliError::Failed { message, hint }) = keygen(&args) else { panic!("the file was overwritten") };
-        assert!(message.contains("Cannot write") && hint.contains("Choose another file name"), "{message}: {hint}");
+        let Err(CliError::Failed { message, hint }) = keygen(&args) else {
+            panic!("the file was overwritten")
+        };
+        assert!(
+            message.contains("Cannot write") && hint.contains("Choose another file name"),
+            "{message}: {hint}"
+        );
         assert_eq!(fs::read_to_string(&file).unwrap(), text);
 
-        let again = KeygenArgs { if_missing: true, ..args };
+        let again = KeygenArgs {
+            if_missing: true,
+            ..args
+        };
         keygen(&again).unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), text);
         fs::write(&file, "no key").unwrap();

@@ -25,17 +25,28 @@ pub(super) fn man(args: &ManualArgs) -> Result<(), CliError> {
     let mut command = command();
     command.build();
     let pages = write_pages(folder, &command, "evenkeel").map_err(|error| {
-        CliError::new(format_args!("Cannot write to {}: {error}", folder.display()), "Use an existing folder.")
+        CliError::new(
+            format_args!("Cannot write to {}: {error}", folder.display()),
+            "Use an existing folder.",
+        )
     })?;
-    Ok(writeln!(io::stdout().lock(), "{pages} manual pages written to {}", folder.display())?)
+    Ok(writeln!(
+        io::stdout().lock(),
+        "{pages} manual pages written to {}",
+        folder.display()
+    )?)
 }
 
 /// Writes a manual page for a command and each of its subcommands, and returns their number.
 fn write_pages(folder: &Path, command: &Command, name: &str) -> io::Result<usize> {
     let mut text = Vec::new();
-    clap_mangen::Man::new(command.clone().display_name(name.to_owned())).title(name).render(&mut text)?;
+    clap_mangen::Man::new(command.clone().display_name(name.to_owned()))
+        .title(name)
+        .render(&mut text)?;
     std::fs::write(folder.join(format!("{name}.1")), text)?;
-    let within = command.get_subcommands().filter(|within| !within.is_hide_set() && within.get_name() != "help");
+    let within = command
+        .get_subcommands()
+        .filter(|within| !within.is_hide_set() && within.get_name() != "help");
     within
         .map(|within| write_pages(folder, within, &format!("{name}-{}", within.get_name())))
         .try_fold(1, |sum, pages| Ok(sum + pages?))

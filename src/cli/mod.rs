@@ -33,7 +33,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     if crate::process::is_launcher(&args) {
         return crate::process::run_launcher(&args);
     }
-    let program = args.first().map_or("evenkeel".into(), |program| program.to_string_lossy().into_owned());
+    let program = args
+        .first()
+        .map_or("evenkeel".into(), |program| program.to_string_lossy().into_owned());
     let cli = match args::parse(args) {
         Ok(cli) => cli,
         Err(message) => {

@@ -49,7 +49,9 @@ mod tests {
     fn flags_of_run_are_parsed() {
         let line = "evenkeel run --config a.toml --id ams-1 --api-listen 127.0.0.1:1 --log-level debug";
         let parsed = args::parse(line.split_whitespace().map(Into::into).collect()).unwrap();
-        let Command::Run(run) = parsed.command else { panic!("the command was not parsed") };
+        let Command::Run(run) = parsed.command else {
+            panic!("the command was not parsed")
+        };
         assert_eq!(run.config, Some(PathBuf::from("a.toml")));
         let overrides = run.over_file;
         assert_eq!(overrides.id.as_deref(), Some("ams-1"));
@@ -60,11 +62,24 @@ mod tests {
 
     #[test]
     fn the_example_of_regional_endpoints_in_the_help_is_valid() {
-        let example = RUN_HELP.lines().find_map(|line| line.trim().strip_prefix("REGIONAL_ENDPOINTS=")).unwrap();
+        let example = RUN_HELP
+            .lines()
+            .find_map(|line| line.trim().strip_prefix("REGIONAL_ENDPOINTS="))
+            .unwrap();
         let value = example.split_once(" evenkeel run").unwrap().0;
         let environment = [("REGIONAL_ENDPOINTS", value)].into_iter().collect();
-        let loaded = config::load(&SettingsSources { environment, ..SettingsSources::default() }).unwrap();
-        let nodes = loaded.settings.peer.catalog.nodes().map(|(_, node)| node.address.to_string()).collect::<Vec<_>>();
+        let loaded = config::load(&SettingsSources {
+            environment,
+            ..SettingsSources::default()
+        })
+        .unwrap();
+        let nodes = loaded
+            .settings
+            .peer
+            .catalog
+            .nodes()
+            .map(|(_, node)| node.address.to_string())
+            .collect::<Vec<_>>();
         assert_eq!(nodes, ["https://us.example.com:443"]);
     }
 }

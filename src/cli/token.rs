@@ -42,7 +42,10 @@ pub(super) struct TokenArgs {
 pub(super) fn token(args: &TokenArgs) -> Result<(), CliError> {
     let name = parse_user_name(&args.name)?;
     if args.pool.is_some() && args.role != UserRole::Register {
-        return Err(CliError::new("Only the role register has a pool", "Add --role register, or remove --pool."));
+        return Err(CliError::new(
+            "Only the role register has a pool",
+            "Add --role register, or remove --pool.",
+        ));
     }
     if let Some(expires) = &args.expires {
         check_expiry(expires, sys::wall_now_ms())?;
@@ -54,10 +57,21 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), CliError> {
         let message = format!("Cannot write {}: {error}", file.display());
         CliError::new(message, secret_file::hint(&error, if_exists))
     })?;
-    let expires = args.expires.as_ref().map(|at| format!("expires = {at:?}\n")).unwrap_or_default();
+    let expires = args
+        .expires
+        .as_ref()
+        .map(|at| format!("expires = {at:?}\n"))
+        .unwrap_or_default();
     let section = user_section(&name, args.role);
-    let pool = args.pool.as_ref().map(|pool| format!("pool = \"{pool}\"\n")).unwrap_or_default();
-    Ok(write!(io::stdout().lock(), "{section}{pool}token_sha256 = \"{hash}\"\n{expires}")?)
+    let pool = args
+        .pool
+        .as_ref()
+        .map(|pool| format!("pool = \"{pool}\"\n"))
+        .unwrap_or_default();
+    Ok(write!(
+        io::stdout().lock(),
+        "{section}{pool}token_sha256 = \"{hash}\"\n{expires}"
+    )?)
 }
 
 /// Rejects the expiry time of a token if the settings would reject it, or if it has passed.

@@ -62,7 +62,11 @@ impl PeerContext {
     /// Creates the context of a peer without a link. Also returns the other end of [`Self::view_events`].
     pub fn new(own: Member, applied: AppliedCatalog) -> (Self, mpsc::Receiver<view::Event>) {
         let state = StateCell::new(own.clone(), applied);
-        let view = view::first_view(&state.load().applied.catalog, Arc::new(Members::alone(own.clone())), sys::now());
+        let view = view::first_view(
+            &state.load().applied.catalog,
+            Arc::new(Members::alone(own.clone())),
+            sys::now(),
+        );
         let (view_events, view_queue) = mpsc::channel(VIEW_EVENTS_MAX);
         let context = Self {
             failed_requests: FailedRequests::new(&state.load().applied.catalog),
@@ -106,7 +110,17 @@ impl PeerContext {
             if !is_living || !request.query().ok()?.may_be_relayed() {
                 return None;
             }
-            context.call_any(&Relayed { from: &context.own.id, to: &peer, request: &request }, limit).await?.ok()
+            context
+                .call_any(
+                    &Relayed {
+                        from: &context.own.id,
+                        to: &peer,
+                        request: &request,
+                    },
+                    limit,
+                )
+                .await?
+                .ok()
         }
     }
 
@@ -119,7 +133,12 @@ impl PeerContext {
         let link = self.link.as_ref()?;
         // Gossip notices a partition before the link does. A request that is sent into one has an unknown outcome.
         let (mut peers, state) = (link.known().peers, self.state.load());
-        let is_failing = |id: &PeerId| state.peers.iter().any(|row| row.id == *id && row.state != PeerState::Alive);
+        let is_failing = |id: &PeerId| {
+            state
+                .peers
+                .iter()
+                .any(|row| row.id == *id && row.state != PeerState::Alive)
+        };
         peers.retain(|peer| peer.state == LinkState::Up && !is_failing(&peer.id));
         let first = Rng::new().below(peers.len().max(1));
         for peer in peers.iter().cycle().skip(first).take(FORWARDERS_MAX.min(peers.len())) {
@@ -171,7 +190,10 @@ impl PeerContext {
     ) -> Responses<C::Response> {
         let rows = Arc::clone(&self.state.load().peers);
         let mut calls = self.call_each(request, living_peers(&rows).filter(|peer| is_asked(peer)), limit);
-        let mut all: Vec<_> = missing_peers(&rows).filter(|peer| is_asked(peer)).map(|id| (id.clone(), None)).collect();
+        let mut all: Vec<_> = missing_peers(&rows)
+            .filter(|peer| is_asked(peer))
+            .map(|id| (id.clone(), None))
+            .collect();
         if is_asked(&self.own.id) {
             all.push((self.own.id.clone(), own_response.await));
         }
@@ -179,14 +201,25 @@ impl PeerContext {
             all.extend(called);
         }
         all.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        let missing = all.iter().filter(|(_, response)| response.is_none()).map(|(peer, _)| peer.clone()).collect();
-        (all.into_iter().filter_map(|(peer, response)| Some((peer, response?))).collect(), missing)
+        let missing = all
+            .iter()
+            .filter(|(_, response)| response.is_none())
+            .map(|(peer, _)| peer.clone())
+            .collect();
+        (
+            all.into_iter()
+                .filter_map(|(peer, response)| Some((peer, response?)))
+                .collect(),
+            missing,
+        )
     }
 }
 
 /// Returns the peers that are alive or only suspected to be dead, and so can respond to a request.
 pub fn living_peers(rows: &[PeerRow]) -> impl Iterator<Item = &PeerId> {
-    rows.iter().filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect)).map(|row| &row.id)
+    rows.iter()
+        .filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect))
+        .map(|row| &row.id)
 }
 
 /// Returns the peers that cannot respond to a request, and may still serve clients.
@@ -213,6 +246,9 @@ mod tests {
             row("restarting", PeerState::Dead, [true, true]),
             row("stopped", PeerState::Dead, [true, false]),
         ];
-        assert_eq!(missing_peers(&rows).map(PeerId::as_str).collect::<Vec<_>>(), ["crashed", "restarting"]);
+        assert_eq!(
+            missing_peers(&rows).map(PeerId::as_str).collect::<Vec<_>>(),
+            ["crashed", "restarting"]
+        );
     }
 }

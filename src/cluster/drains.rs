@@ -32,7 +32,11 @@ impl PeerCall for DrainStateRequest {
     }
 
     fn read_response(response: QueryResponse) -> Option<Self::Response> {
-        if let QueryResponse::Drain(seen) = response { Some(seen) } else { None }
+        if let QueryResponse::Drain(seen) = response {
+            Some(seen)
+        } else {
+            None
+        }
     }
 }
 
@@ -66,11 +70,15 @@ impl PeerContext {
     /// Asks all peers at the same time for the state of a node's drain. Peers that were shut down are left out.
     pub async fn query_drain_states(&self, node: &NodeId) -> Vec<(PeerId, PeerDrain)> {
         let here = async { Some(self.local_drain_status(node)) };
-        let (answers, missing) =
-            self.call_all(&DrainStateRequest(node.clone()), |_| true, RESPONSE_TIMEOUT, here).await;
-        let answers = answers.into_iter().map(|(peer, seen)| (peer, PeerDrain::from_status(seen)));
-        let mut by_peer: Vec<_> =
-            answers.chain(missing.into_iter().map(|peer| (peer, PeerDrain::NoResponse))).collect();
+        let (answers, missing) = self
+            .call_all(&DrainStateRequest(node.clone()), |_| true, RESPONSE_TIMEOUT, here)
+            .await;
+        let answers = answers
+            .into_iter()
+            .map(|(peer, seen)| (peer, PeerDrain::from_status(seen)));
+        let mut by_peer: Vec<_> = answers
+            .chain(missing.into_iter().map(|peer| (peer, PeerDrain::NoResponse)))
+            .collect();
         by_peer.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         by_peer
     }
@@ -78,7 +86,11 @@ impl PeerContext {
     /// Returns the number of requests and connections that each peer still has at a draining node. `None`: the peer may
     /// send new ones.
     pub async fn drain_left(&self, node: &NodeId) -> Vec<(PeerId, Option<DrainProgress>)> {
-        self.query_drain_states(node).await.into_iter().map(|(peer, drain)| (peer, drain.left())).collect()
+        self.query_drain_states(node)
+            .await
+            .into_iter()
+            .map(|(peer, drain)| (peer, drain.left()))
+            .collect()
     }
 
     /// Returns the state of a node's drain at this peer; `None`: the peer has not applied the drain, or it does not
@@ -89,7 +101,10 @@ impl PeerContext {
         if self.readiness.check() == Err(NotReadyError::Starting) && is_ordinary() {
             return None;
         }
-        self.view.load().node(node).and_then(|(_, node)| node.drain_seen(sys::now()))
+        self.view
+            .load()
+            .node(node)
+            .and_then(|(_, node)| node.drain_seen(sys::now()))
     }
 }
 
@@ -106,7 +121,11 @@ pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
             for (node, key, begun) in &drains {
                 let peers_reported = reported.entry((*key, *begun)).or_default();
                 let state = context.state.load();
-                let living = state.peers.iter().filter(|row| row.state == PeerState::Alive).map(|row| &row.id);
+                let living = state
+                    .peers
+                    .iter()
+                    .filter(|row| row.state == PeerState::Alive)
+                    .map(|row| &row.id);
                 let peers = living.filter(|peer| !peers_reported.contains(*peer));
                 let calls = context.call_each(&DrainStateRequest(node.clone()), peers, RESPONSE_TIMEOUT);
                 calls_by_node.push((*key, *begun, calls));
@@ -120,10 +139,17 @@ pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
                     reported.entry((node, begun)).or_default().insert(peer);
                     let since = sys::now().checked_sub(Duration::from_millis(seen.passed_ms));
                     let Some(since) = since else { continue };
-                    let _ = context.view_events.send(view::Event::DrainKnown { node, begun, since }).await;
+                    let _ = context
+                        .view_events
+                        .send(view::Event::DrainKnown { node, begun, since })
+                        .await;
                 }
             }
-            let pause = if drains.is_empty() { Duration::MAX } else { QUERY_INTERVAL };
+            let pause = if drains.is_empty() {
+                Duration::MAX
+            } else {
+                QUERY_INTERVAL
+            };
             let _ = timeout(pause, catalogs.changed()).await;
         }
     })
@@ -132,7 +158,9 @@ pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
 fn drains_with_deadline(view: &ViewCell) -> Vec<(NodeId, NodeKey, Revision)> {
     let view = view.load();
     let nodes = view.pools().flat_map(|pool| &pool.nodes);
-    nodes.filter_map(|node| Some((node.node.id.clone(), node.key, node.timed_drain_revision()?))).collect()
+    nodes
+        .filter_map(|node| Some((node.node.id.clone(), node.key, node.timed_drain_revision()?)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -147,11 +175,17 @@ mod tests {
     #[test]
     fn a_peer_has_not_applied_a_drain_before_it_accepts_connections() {
         let mut node = Node::new("web-1".parse().unwrap(), "192.0.2.1:80".parse().unwrap());
-        node.admin = AdminState::Draining { begun: Revision::ZERO, timeout: None };
+        node.admin = AdminState::Draining {
+            begun: Revision::ZERO,
+            timeout: None,
+        };
         let id = node.id.clone();
         let mut pool = Pool::new("web".parse().unwrap());
         pool.nodes.push(node);
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let catalog = Arc::new(Catalog::new(vec![pool]).unwrap());
         let (context, _) = PeerContext::new(own, AppliedCatalog::from_file(Arc::default(), catalog));
         let readiness = &context.readiness;

@@ -62,7 +62,11 @@ impl Readiness {
     /// Waits until the peer is ready, or shuts down before it was ready.
     pub async fn settled(&self) {
         // This cannot fail, because `self` has the sender.
-        let _ = self.0.subscribe().wait_for(|stage| *stage != ReadinessStage::Starting).await;
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|stage| *stage != ReadinessStage::Starting)
+            .await;
     }
 
     /// Returns `Ok` if the start is complete and the peer is not shutting down.

@@ -32,21 +32,32 @@ impl SavedFile {
         }
         let read = self.file(folder).read().map_err(|error| error.to_string());
         let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|error| error.to_string());
-        read.and_then(|bytes| bytes.map_or(Ok(T::default()), parse)).unwrap_or_else(|error| {
-            tracing::warn!(error, "Cannot read {} in the data folder. {}", self.name, self.if_lost);
-            T::default()
-        })
+        read.and_then(|bytes| bytes.map_or(Ok(T::default()), parse))
+            .unwrap_or_else(|error| {
+                tracing::warn!(error, "Cannot read {} in the data folder. {}", self.name, self.if_lost);
+                T::default()
+            })
     }
 
     /// Returns the time of the last write, in milliseconds since 1970. Blocks.
     pub fn saved_ms(self, folder: &DataFolder) -> Option<u64> {
-        let modified = self.file(folder).path().metadata().and_then(|metadata| metadata.modified()).ok()?;
+        let modified = self
+            .file(folder)
+            .path()
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()?;
         modified.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
     }
 
     /// Returns the writer of the file for a value that changes.
     pub fn writer<T>(self, folder: &DataFolder, value: watch::Receiver<Arc<T>>) -> FileWriter<T> {
-        FileWriter { file: self, folder: folder.clone(), value, turn: Arc::default() }
+        FileWriter {
+            file: self,
+            folder: folder.clone(),
+            value,
+            turn: Arc::default(),
+        }
     }
 
     /// Returns a child with this name that writes the file whenever the value changes.
@@ -64,7 +75,11 @@ impl SavedFile {
     /// Replaces the file unless it has the same content. Blocks.
     fn write(self, folder: &DataFolder, value: &impl Serialize) -> Result<(), DurableError> {
         let (file, text) = (self.file(folder), serde_json::to_vec(value).unwrap_or_default());
-        if file.read().is_ok_and(|saved| saved.as_ref() == Some(&text)) { Ok(()) } else { file.replace(&text) }
+        if file.read().is_ok_and(|saved| saved.as_ref() == Some(&text)) {
+            Ok(())
+        } else {
+            file.replace(&text)
+        }
     }
 }
 
@@ -115,7 +130,12 @@ mod tests {
     use super::*;
     use crate::supervise::{ChildStatusBoard, Supervisor};
 
-    const FILE: SavedFile = SavedFile { name: "numbers.json", bytes_max: 64, pause: Duration::ZERO, if_lost: "" };
+    const FILE: SavedFile = SavedFile {
+        name: "numbers.json",
+        bytes_max: 64,
+        pause: Duration::ZERO,
+        if_lost: "",
+    };
 
     #[tokio::test(start_paused = true)]
     async fn a_value_is_saved_when_the_disk_works_again_and_a_damaged_file_is_ignored() {
@@ -125,7 +145,9 @@ mod tests {
         let obstacle = temporary.path().join("numbers.json.new");
         std::fs::create_dir(&obstacle).unwrap();
         let (sender, value) = watch::channel(Arc::new(Vec::<u8>::new()));
-        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
+        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1))
+            .await
+            .unwrap();
         supervisor.add(FILE.child("numbers", &folder, value)).await.unwrap();
         sender.send_replace(Arc::new(vec![1, 2]));
         sleep(WRITE_AGAIN_AFTER / 2).await;

@@ -74,10 +74,18 @@ impl State {
     pub(crate) fn apply_catalog(&mut self, applied: AppliedCatalog) {
         self.agreed = Arc::clone(&applied.catalog);
         let whole = self.discovered.add_to(&self.agreed, applied.managed());
-        let whole = whole.as_ref().unwrap_or(&self.agreed).for_peer(self.members.own()).or(whole);
+        let whole = whole
+            .as_ref()
+            .unwrap_or(&self.agreed)
+            .for_peer(self.members.own())
+            .or(whole);
         let whole = whole.map_or_else(|| Arc::clone(&self.agreed), Arc::new);
         // Most revisions change only alerts or plans, and the other parts then have nothing to do.
-        let catalog = if whole == self.applied.catalog { Arc::clone(&self.applied.catalog) } else { whole };
+        let catalog = if whole == self.applied.catalog {
+            Arc::clone(&self.applied.catalog)
+        } else {
+            whole
+        };
         self.applied = Arc::new(AppliedCatalog { catalog, ..applied });
     }
 
@@ -86,14 +94,22 @@ impl State {
         let has_changed = discovered != *self.discovered;
         if has_changed {
             self.discovered = Arc::new(discovered);
-            self.apply_catalog(AppliedCatalog { catalog: Arc::clone(&self.agreed), ..(*self.applied).clone() });
+            self.apply_catalog(AppliedCatalog {
+                catalog: Arc::clone(&self.agreed),
+                ..(*self.applied).clone()
+            });
         }
         has_changed
     }
 
     /// Returns whether a pool exists only because programs have registered in it.
     pub fn is_made_by_programs(&self, pool: &PoolName) -> bool {
-        self.agreed.pool(pool).is_none() && self.discovered.routes.iter().all(|of| of.then.pools().all(|of| of != pool))
+        self.agreed.pool(pool).is_none()
+            && self
+                .discovered
+                .routes
+                .iter()
+                .all(|of| of.then.pools().all(|of| of != pool))
     }
 
     /// Returns the guard for the connections that the catalog makes this peer open.
@@ -112,7 +128,12 @@ impl State {
 
     /// Returns the peers that are gone without a shutdown.
     pub fn lost_peers(&self, now: Instant) -> BTreeSet<PeerId> {
-        lost_peers(&self.peers, self.election.electors.as_ref(), &self.members.own().id, now)
+        lost_peers(
+            &self.peers,
+            self.election.electors.as_ref(),
+            &self.members.own().id,
+            now,
+        )
     }
 
     /// Returns true if this peer has not applied the newest committed catalog, and would decide by outdated data.
@@ -127,8 +148,14 @@ impl State {
             return None;
         }
         let key = NodeKey::of_placement(&node.id, &node.address, node.server.as_ref());
-        let own = self.report.speeds.get(&key).map(|speed| (&self.members.own().id, *speed));
-        own.into_iter().chain(self.speeds.of(key)).max_by_key(|(_, speed)| speed.at_s)
+        let own = self
+            .report
+            .speeds
+            .get(&key)
+            .map(|speed| (&self.members.own().id, *speed));
+        own.into_iter()
+            .chain(self.speeds.of(key))
+            .max_by_key(|(_, speed)| speed.at_s)
     }
 }
 
@@ -188,7 +215,10 @@ impl StateCell {
     pub async fn wait_for(&self, holds: impl Fn(&State) -> bool) -> Arc<State> {
         let mut states = self.subscribe();
         // This cannot fail, because `self` has the sender.
-        let found = states.wait_for(|state| holds(state)).await.map(|state| Arc::clone(&state));
+        let found = states
+            .wait_for(|state| holds(state))
+            .await
+            .map(|state| Arc::clone(&state));
         found.unwrap_or_else(|_| self.load())
     }
 }

@@ -42,11 +42,18 @@ impl Part for ViewPart {
     type Event = Event;
 
     async fn start(context: PeerContext, memory: Self::Setup) -> Result<Self, String> {
-        Ok(Self { context, memory: memory.lock_owned().await })
+        Ok(Self {
+            context,
+            memory: memory.lock_owned().await,
+        })
     }
 
     fn on_wake(&mut self, step: &mut Step<Event>) {
-        let ViewMemory { writer, catalog, members } = &mut *self.memory;
+        let ViewMemory {
+            writer,
+            catalog,
+            members,
+        } = &mut *self.memory;
         if follow(catalog, &step.state.applied.catalog) {
             self.context.failed_requests.follow_catalog(catalog);
             writer.add(Event::Catalog(Arc::clone(catalog)), step.now);
@@ -83,13 +90,17 @@ mod tests {
     fn catalog() -> Catalog {
         let mut pool = Pool::new("p".parse().unwrap());
         for id in ["a", "b"] {
-            pool.nodes.push(Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap()));
+            pool.nodes
+                .push(Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap()));
         }
         Catalog::new(vec![pool]).unwrap()
     }
 
     fn observed(id: &str, vote: Health) -> Event {
-        let observation = Observation { vote: Some(vote), ..Observation::default() };
+        let observation = Observation {
+            vote: Some(vote),
+            ..Observation::default()
+        };
         let node = NodeKey::of(&id.parse().unwrap(), &"192.0.2.1:80".parse().unwrap());
         Event::Observed { node, observation }
     }
@@ -110,9 +121,14 @@ mod tests {
     }
 
     async fn start() -> (PeerContext, Supervisor) {
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let (context, queue) = PeerContext::new(own, AppliedCatalog::from_file(Arc::default(), Arc::new(catalog())));
-        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
+        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1))
+            .await
+            .unwrap();
         supervisor.add(view_child(&context, queue)).await.unwrap();
         (context, supervisor)
     }
@@ -129,7 +145,12 @@ mod tests {
         events.send(observed("b", Health::Degraded)).await.unwrap();
         wait_until(cell, "b is degraded", |view| verdict_of(view, "b") == Verdict::Degraded).await;
         assert_eq!(verdict_of(&cell.load(), "a"), Verdict::Up);
-        let events_kept: Vec<String> = context.events.all().iter().map(|event| event.happened.to_string()).collect();
+        let events_kept: Vec<String> = context
+            .events
+            .all()
+            .iter()
+            .map(|event| event.happened.to_string())
+            .collect();
         assert_eq!(events_kept, ["node b is degraded, it was unknown: own says degraded"]);
 
         supervisor.stop().await;
@@ -144,7 +165,9 @@ mod tests {
         (&mut waiting).await;
         waiting.keep_waiting();
         events.send(observed("a", Health::Up)).await.unwrap();
-        tokio::time::timeout(Duration::from_secs(10), &mut waiting).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(10), &mut waiting)
+            .await
+            .unwrap();
         supervisor.stop().await;
     }
 
@@ -164,7 +187,11 @@ mod tests {
         }
         events.send(observed("b", Health::Up)).await.unwrap();
         wait_until(cell, "b is up", |view| verdict_of(view, "b") == Verdict::Up).await;
-        assert_eq!(verdict_of(&cell.load(), "a"), Verdict::Down, "the last event determines the verdict");
+        assert_eq!(
+            verdict_of(&cell.load(), "a"),
+            Verdict::Down,
+            "the last event determines the verdict"
+        );
         assert!(views <= started.elapsed().as_millis() / 10 + 2, "{views} views");
         supervisor.stop().await;
     }
@@ -173,16 +200,29 @@ mod tests {
     async fn in_flight_requests_of_other_peers_count_while_those_peers_live() {
         let (context, supervisor) = start().await;
         let (events, cell) = (&context.view_events, &context.view);
-        let member = |id: &str| Member { id: id.parse().unwrap(), region: RegionName::default() };
+        let member = |id: &str| Member {
+            id: id.parse().unwrap(),
+            region: RegionName::default(),
+        };
         let both = Members::new(member("own"), [member("b")]);
         let key = cell.load().node(&"a".parse::<NodeId>().unwrap()).unwrap().1.key;
-        let load = Event::Load { observer: member("b").id, at: sys::now(), in_flight: vec![(key, 1_000)] };
+        let load = Event::Load {
+            observer: member("b").id,
+            at: sys::now(),
+            in_flight: vec![(key, 1_000)],
+        };
         context.state.update(|state| state.members = Arc::new(both));
         events.send(load).await.unwrap();
-        let elsewhere = |view: &View| view.pools().map(|pool| pool.nodes[0].live.in_flight_elsewhere()).sum::<u32>();
+        let elsewhere = |view: &View| {
+            view.pools()
+                .map(|pool| pool.nodes[0].live.in_flight_elsewhere())
+                .sum::<u32>()
+        };
         wait_until(cell, "the load of b is counted", |view| elsewhere(view) > 0).await;
         // The load of a dead peer is removed at once.
-        context.state.update(|state| state.members = Arc::new(Members::alone(member("own"))));
+        context
+            .state
+            .update(|state| state.members = Arc::new(Members::alone(member("own"))));
         wait_until(cell, "no load of other peers is counted", |view| elsewhere(view) == 0).await;
         supervisor.stop().await;
     }

@@ -22,14 +22,24 @@ pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSec
     }
     for listener in &traffic.listeners {
         let key = format!("listener \"{}\" listen", listener.name);
-        if let Some(why) = used.iter().find_map(|(other, owner)| conflict_reason(listener.address, *other, owner)) {
+        if let Some(why) = used
+            .iter()
+            .find_map(|(other, owner)| conflict_reason(listener.address, *other, owner))
+        {
             let hint = "give one of them another port; sites on one port are told apart by routes with when.host";
             reader.error(&key, why, hint);
         }
-        used.push((listener.address, format!("listener \"{}\" ({})", listener.name, reader.origin(&key))));
+        used.push((
+            listener.address,
+            format!("listener \"{}\" ({})", listener.name, reader.origin(&key)),
+        ));
     }
     // The DNS server needs the TCP port too. Beside an IPv4 address in its list, `[::]` accepts only IPv6.
-    let of_dns = traffic.dns.as_ref().map(|dns| dns.listen.as_slice()).unwrap_or_default();
+    let of_dns = traffic
+        .dns
+        .as_ref()
+        .map(|dns| dns.listen.as_slice())
+        .unwrap_or_default();
     let is_only_v6 = |address: &SocketAddr| {
         address.is_ipv6() && of_dns.iter().any(|own| own.is_ipv4() && own.port() == address.port())
     };
@@ -38,7 +48,11 @@ pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSec
             |other: &SocketAddr| this.is_ipv4() != other.is_ipv4() && (is_only_v6(this) || is_only_v6(other));
         let mut others = used.iter().filter(|(other, _)| !is_separate(other));
         if let Some(why) = others.find_map(|(other, owner)| conflict_reason(*this, *other, owner)) {
-            reader.error("dns.listen", format!("{this}: {why}"), "remove it, or choose another address or port");
+            reader.error(
+                "dns.listen",
+                format!("{this}: {why}"),
+                "remove it, or choose another address or port",
+            );
         }
         used.push((*this, "this list".to_owned()));
     }
@@ -48,8 +62,16 @@ pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSec
 /// Warns of sockets at an address that the machine does not have, and of floating addresses at which nothing listens.
 pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, machine: &MachineDefaults) {
     let Settings { peer, api, .. } = settings;
-    let listeners = peer.proxy.listeners.iter().map(|of| (format!("listener \"{}\" listen", of.name), of.address));
-    let of_dns = peer.dns.iter().flat_map(|dns| &dns.listen).map(|address| ("dns.listen".to_owned(), *address));
+    let listeners = peer
+        .proxy
+        .listeners
+        .iter()
+        .map(|of| (format!("listener \"{}\" listen", of.name), of.address));
+    let of_dns = peer
+        .dns
+        .iter()
+        .flat_map(|dns| &dns.listen)
+        .map(|address| ("dns.listen".to_owned(), *address));
     let mut sockets: Vec<(String, SocketAddr)> = listeners.chain(of_dns).collect();
     for floating in &peer.addresses {
         if !sockets.iter().any(|(_, bound)| receives_at(bound.ip(), floating.ip())) {
@@ -61,7 +83,11 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
     if let ListenAddress::Ip(address) = api.listen() {
         sockets.push(("api.listen".to_owned(), *address));
     }
-    sockets.extend(peer.cluster.as_ref().map(|cluster| ("cluster.listen".to_owned(), cluster.listen)));
+    sockets.extend(
+        peer.cluster
+            .as_ref()
+            .map(|cluster| ("cluster.listen".to_owned(), cluster.listen)),
+    );
     for (key, ip) in sockets.iter().map(|(key, address)| (key, address.ip().to_canonical())) {
         if (machine.lacks_address)(ip) && peer.addresses.iter().all(|floating| floating.ip() != ip) {
             let message = format!(
@@ -75,7 +101,12 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
 
 /// Reports nodes with the address of a listener of this peer, because requests to them would come back to the peer.
 fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) {
-    for (pool, node) in traffic.catalog.pools.iter().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node))) {
+    for (pool, node) in traffic
+        .catalog
+        .pools
+        .iter()
+        .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
+    {
         let targets = connect_addresses(&node.address);
         let leads_back = |listener: &&ListenerSettings| {
             targets.iter().any(|to| receives(listener.address, *to)) && !is_next_listener(traffic, pool, listener)
@@ -93,7 +124,12 @@ fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) 
 /// Returns true if a pool hands connections to an HTTP listener on purpose: both use the PROXY protocol, and only `tcp`
 /// listeners use the pool, so that nothing can return to it. A `tcp` listener shares its port with HTTPS in this way.
 fn is_next_listener(traffic: &TrafficSections, pool: &Pool, listener: &ListenerSettings) -> bool {
-    let http = || traffic.listeners.iter().filter(|listener| matches!(listener.protocol, Protocol::Http(_)));
+    let http = || {
+        traffic
+            .listeners
+            .iter()
+            .filter(|listener| matches!(listener.protocol, Protocol::Http(_)))
+    };
     let leads_from_http = |Route { when, then, .. }: &Route| {
         let has_node = pool.nodes.iter().any(|node| then.node() == Some(&node.id));
         (when.listeners.is_empty() || http().any(|of| when.listeners.contains(&of.name)))
@@ -189,7 +225,9 @@ mod tests {
             ("127.0.0.1:80", "localhost.example:80", false),
         ] {
             let address: NodeAddress = node.parse().unwrap();
-            let found = connect_addresses(&address).into_iter().any(|target| receives(at(listen), target));
+            let found = connect_addresses(&address)
+                .into_iter()
+                .any(|target| receives(at(listen), target));
             assert_eq!(found, reaches_listener, "{listen} {node}");
         }
     }

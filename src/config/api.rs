@@ -25,9 +25,9 @@ const LISTEN: Text<ListenAddress> =
         "an IP address and a port, \"127.0.0.1:8080\" (port 0: any free port), or a socket, \
      \"unix:/run/evenkeel/api.sock\"",
         |text| match text.strip_prefix("unix:") {
-            Some(path) if path.len() > SOCKET_PATH_BYTES_MAX => {
-                Err(ValueError::new(format!("the path of a socket can have at most {SOCKET_PATH_BYTES_MAX} bytes")))
-            }
+            Some(path) if path.len() > SOCKET_PATH_BYTES_MAX => Err(ValueError::new(format!(
+                "the path of a socket can have at most {SOCKET_PATH_BYTES_MAX} bytes"
+            ))),
             Some(path) if path.starts_with('/') => Ok(ListenAddress::Unix(Arc::from(Path::new(path)))),
             Some(_) => Err(ValueError::new("the path of a socket must be absolute")
                 .with_hint("write \"unix:/run/evenkeel/api.sock\"")),
@@ -54,8 +54,11 @@ section! {
     }
 }
 
-const ROLE_WITHOUT_USERS: Choice<UserRole> =
-    Choice::new(&[("viewer", UserRole::Viewer), ("operator", UserRole::Operator), ("admin", UserRole::Admin)]);
+const ROLE_WITHOUT_USERS: Choice<UserRole> = Choice::new(&[
+    ("viewer", UserRole::Viewer),
+    ("operator", UserRole::Operator),
+    ("admin", UserRole::Admin),
+]);
 
 section! {
     /// The keys of `[api.without_users]`. With a section of their own, the settings of the package have no `[api]`, so
@@ -68,13 +71,21 @@ section! {
 }
 
 pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<ApiSettings> {
-    let ApiKeys { listen, tls, user, without_users } = ApiKeys::read(s)?;
+    let ApiKeys {
+        listen,
+        tls,
+        user,
+        without_users,
+    } = ApiKeys::read(s)?;
     if let ListenAddress::Unix(socket) = &listen
         && let Some(obstacle) = Obstacle::check_new_entry(socket)
     {
         obstacle.warn(s, "listen", "the peer does not start");
     }
-    if tls.as_ref().is_some_and(|tls| tls.server.certificates().next().is_none()) {
+    if tls
+        .as_ref()
+        .is_some_and(|tls| tls.server.certificates().next().is_none())
+    {
         let hint = "write certificates = { certificate_file = \"api.pem\", key_file = \"api.key\" }";
         return s.reject("tls.certificates", "it is missing", hint);
     }
@@ -97,7 +108,10 @@ pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<ApiSettings> {
 }
 
 const PASSWORD: Text<PasswordHash> = Text::secret("an Argon2id hash, as printed by `evenkeel passwd`", parse_text);
-const TOKEN: Text<TokenHash> = Text::secret("the SHA-256 hash of a token, as printed by `evenkeel token`", parse_text);
+const TOKEN: Text<TokenHash> = Text::secret(
+    "the SHA-256 hash of a token, as printed by `evenkeel token`",
+    parse_text,
+);
 
 const MOMENT: Text<SystemTime> = Text::new(
     "a date, \"2027-06-01\" (begins at 00:00 UTC), or a time, \"2027-06-01T12:00:00Z\"",
@@ -108,7 +122,10 @@ const MOMENT: Text<SystemTime> = Text::new(
 /// Parses a time, or a date, which stands for 00:00 UTC on that day.
 pub(crate) fn parse_time_or_date(text: &str) -> Option<SystemTime> {
     let of_day = |day: jiff::civil::Date| day.to_zoned(jiff::tz::TimeZone::UTC).ok().map(|at| at.timestamp());
-    let at = text.parse::<jiff::Timestamp>().ok().or_else(|| text.parse().ok().and_then(of_day));
+    let at = text
+        .parse::<jiff::Timestamp>()
+        .ok()
+        .or_else(|| text.parse().ok().and_then(of_day));
     at.map(SystemTime::from)
 }
 
@@ -148,7 +165,12 @@ pub(super) fn read_user(s: &mut SectionReader<'_>) -> Option<User> {
     let keys = UserKeys::read(s)?;
     let hint = "write one of password_hash, password_hash_file, token_sha256 and token_sha256_file; `evenkeel passwd` \
         and `evenkeel token` print the values";
-    let credential = match (keys.password_hash, keys.password_hash_file, keys.token_sha256, keys.token_sha256_file) {
+    let credential = match (
+        keys.password_hash,
+        keys.password_hash_file,
+        keys.token_sha256,
+        keys.token_sha256_file,
+    ) {
         (Some(hash), None, None, None) => Credential::Password(hash),
         (None, Some(file), None, None) => {
             Credential::Password(NamedFile::new("password_hash_file", &file).parse_first_line(s, parse_text)?)
@@ -161,12 +183,27 @@ pub(super) fn read_user(s: &mut SectionReader<'_>) -> Option<User> {
         _ => return s.reject("", "the user has more than one password or token", hint),
     };
     if keys.expires.is_some_and(|at| at <= sys::wall_now()) {
-        s.warn("expires", format!("this time has passed, so {} cannot log in anymore", keys.name));
+        s.warn(
+            "expires",
+            format!("this time has passed, so {} cannot log in anymore", keys.name),
+        );
     }
-    let registers =
-        (keys.role == UserRole::Register).then_some(RegisterScope { pool: keys.pool, ranges: keys.addresses });
+    let registers = (keys.role == UserRole::Register).then_some(RegisterScope {
+        pool: keys.pool,
+        ranges: keys.addresses,
+    });
     if registers.is_some() && matches!(credential, Credential::Password(_)) {
-        return s.reject("role", "this role needs a token", "create one with `evenkeel token --role register`");
+        return s.reject(
+            "role",
+            "this role needs a token",
+            "create one with `evenkeel token --role register`",
+        );
     }
-    Some(User { name: keys.name, role: keys.role, credential, expires_at: keys.expires, registers })
+    Some(User {
+        name: keys.name,
+        role: keys.role,
+        credential,
+        expires_at: keys.expires,
+        registers,
+    })
 }

@@ -71,12 +71,20 @@ impl ApiSettings {
             ListenAddress::Unix(_) if tls.is_some() => return Err(InsecureSettingsError::TlsOfSocket),
             ListenAddress::Ip(_) | ListenAddress::Unix(_) => {}
         }
-        Ok(Self { listen, tls, access, ..Self::default() })
+        Ok(Self {
+            listen,
+            tls,
+            access,
+            ..Self::default()
+        })
     }
 
     /// Returns these settings with another role for the clients of an API that has no users.
     pub(crate) fn with_role_without_users(self, role_without_users: UserRole) -> Self {
-        Self { role_without_users, ..self }
+        Self {
+            role_without_users,
+            ..self
+        }
     }
 
     /// Returns the role of all clients while the API has no users. It does not apply at the command socket.
@@ -87,7 +95,10 @@ impl ApiSettings {
     /// Creates settings for this port on loopback, without users: every client on the machine has full access. Port 0
     /// selects a free port.
     pub fn of_loopback(port: u16) -> Self {
-        Self { listen: ListenAddress::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port))), ..Self::default() }
+        Self {
+            listen: ListenAddress::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
+            ..Self::default()
+        }
     }
 
     /// Returns these settings with the address of `other`, or an error if they would expose the API there.

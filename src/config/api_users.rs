@@ -26,18 +26,29 @@ pub enum UserRole {
 
 impl UserRole {
     /// All roles with their names.
-    pub const ALL: [(&'static str, Self); 4] =
-        [("viewer", Self::Viewer), ("operator", Self::Operator), ("admin", Self::Admin), ("register", Self::Register)];
+    pub const ALL: [(&'static str, Self); 4] = [
+        ("viewer", Self::Viewer),
+        ("operator", Self::Operator),
+        ("admin", Self::Admin),
+        ("register", Self::Register),
+    ];
 
     /// Returns true if this role may do what needs another one. A registration changes where traffic goes, like a
     /// change of the catalog.
     pub fn includes(self, needed: Self) -> bool {
-        if needed == Self::Register { matches!(self, Self::Register | Self::Admin) } else { self >= needed }
+        if needed == Self::Register {
+            matches!(self, Self::Register | Self::Admin)
+        } else {
+            self >= needed
+        }
     }
 
     /// Returns the name of the role.
     pub fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, role)| *role == self).map_or("", |(name, _)| name)
+        Self::ALL
+            .iter()
+            .find(|(_, role)| *role == self)
+            .map_or("", |(name, _)| name)
     }
 }
 

@@ -63,8 +63,11 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
     let mut root = parse_toml(&shown, &text)?;
 
     let mut errors = DocumentError::default();
-    let names: Vec<&str> =
-        descriptions().iter().map(|section| section.name.as_str()).filter(|name| !name.contains('.')).collect();
+    let names: Vec<&str> = descriptions()
+        .iter()
+        .map(|section| section.name.as_str())
+        .filter(|name| !name.contains('.'))
+        .collect();
     for (key, value) in root.0.iter().filter(|(key, _)| !names.contains(&key.as_str())) {
         let hint = find_nearest(key, names.iter().copied())
             .map_or_else(|| CATALOG.to_owned(), |meant| format!("did you mean {meant}?"));
@@ -83,28 +86,60 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
     check_sites(reader, &root, &sites)?;
     let desired = catalog_document(&root)?;
     if desired.is_empty() {
-        let fault = DocumentFault::new(ValueOrigin::File { path: shown, line: 0 }, "", "the file has no catalog part");
-        return Err(fault.with_hint(format!("{CATALOG}; add a [[site]] or a [[pool]]")).into());
+        let fault = DocumentFault::new(
+            ValueOrigin::File { path: shown, line: 0 },
+            "",
+            "the file has no catalog part",
+        );
+        return Err(fault
+            .with_hint(format!("{CATALOG}; add a [[site]] or a [[pool]]"))
+            .into());
     }
-    Ok(CatalogSections { desired, sites, skipped })
+    Ok(CatalogSections {
+        desired,
+        sites,
+        skipped,
+    })
 }
 
 /// Returns the errors in the sites of a document with their long forms. The peer does not know their lines.
 fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePlaces) -> Result<(), DocumentError> {
-    let parts: DocumentTable = PARTS.iter().filter_map(|part| Some((*part, root.get(part)?.clone()))).collect();
+    let parts: DocumentTable = PARTS
+        .iter()
+        .filter_map(|part| Some((*part, root.get(part)?.clone())))
+        .collect();
     reader.read(&parts, ValueOrigin::Default, CatalogParts::read);
-    for reference in reader.broken_references().iter().filter(|reference| reference.targets == ["pool"]) {
+    for reference in reader
+        .broken_references()
+        .iter()
+        .filter(|reference| reference.targets == ["pool"])
+    {
         reader.report_reference(reference);
     }
     sites.reword_errors(&mut reader.faults);
-    let faults: Vec<_> = reader.faults.faults.into_iter().filter(|fault| fault.key.starts_with("site")).collect();
-    if faults.is_empty() { Ok(()) } else { Err(DocumentError { faults, ..DocumentError::default() }.sort_by_origin()) }
+    let faults: Vec<_> = reader
+        .faults
+        .faults
+        .into_iter()
+        .filter(|fault| fault.key.starts_with("site"))
+        .collect();
+    if faults.is_empty() {
+        Ok(())
+    } else {
+        Err(DocumentError {
+            faults,
+            ..DocumentError::default()
+        }
+        .sort_by_origin())
+    }
 }
 
 /// Returns the catalog sections of a document as JSON. Fails if one of their values is not valid TOML.
 pub(super) fn catalog_document(root: &DocumentTable) -> Result<JsonObject, DocumentError> {
     let parts = PARTS.iter().filter_map(|part| Some((*part, root.get(part)?)));
-    parts.map(|(part, value)| Ok((part.to_owned(), value.to_json()?))).collect()
+    parts
+        .map(|(part, value)| Ok((part.to_owned(), value.to_json()?)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -115,7 +150,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("evenkeel.toml");
         std::fs::write(&path, text).unwrap();
-        read_catalog_sections(&path).map(|sections| sections.desired).map_err(|faults| faults.to_string())
+        read_catalog_sections(&path)
+            .map(|sections| sections.desired)
+            .map_err(|faults| faults.to_string())
     }
 
     #[test]
@@ -123,13 +160,18 @@ mod tests {
         let text =
             "[cluster]\nlisten = \"10.0.0.1:7940\"\nkey_file = \"/nowhere\"\n[[pool]]\nname = \"web\"\nretries = 3";
         let desired = read_sections(text).unwrap();
-        assert_eq!(serde_json::Value::Object(desired), serde_json::json!({"pool": [{"name": "web", "retries": 3}]}));
+        assert_eq!(
+            serde_json::Value::Object(desired),
+            serde_json::json!({"pool": [{"name": "web", "retries": 3}]})
+        );
     }
 
     #[test]
     fn a_missing_file_is_named() {
         let folder = tempfile::tempdir().unwrap();
-        let error = read_catalog_sections(&folder.path().join("catalog.toml")).unwrap_err().to_string();
+        let error = read_catalog_sections(&folder.path().join("catalog.toml"))
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains("catalog.toml\n    wrong:   there is no such file\n    hint:    check the path"),
             "{error}"
@@ -140,7 +182,10 @@ mod tests {
     #[test]
     fn misspelled_and_missing_catalog_sections_are_errors() {
         let errors = read_sections("[[pol]]\nname = \"web\"").unwrap_err();
-        assert!(errors.contains("line 1: pol") && errors.contains("did you mean pool?"), "{errors}");
+        assert!(
+            errors.contains("line 1: pol") && errors.contains("did you mean pool?"),
+            "{errors}"
+        );
         let errors = read_sections("[peer]\nid = \"ams-1\"").unwrap_err();
         assert!(errors.contains("no catalog part"), "{errors}");
         let errors = read_sections("[[pool]]\nname = web").unwrap_err();

@@ -10,21 +10,31 @@ use super::finding::MissingPart;
 use crate::peer::PeerSettings;
 
 /// Places where package managers and `geoipupdate` store the free database with countries.
-const USUAL_DATABASES: [&str; 2] = ["/var/lib/GeoIP/GeoLite2-Country.mmdb", "/usr/share/GeoIP/GeoLite2-Country.mmdb"];
+const USUAL_DATABASES: [&str; 2] = [
+    "/var/lib/GeoIP/GeoLite2-Country.mmdb",
+    "/usr/share/GeoIP/GeoLite2-Country.mmdb",
+];
 
 /// Finds settings for the regions of clients that have no effect.
 pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
     let mut found = Vec::new();
     let mut is_told_by_proxies = false;
     for listener in &peer.proxy.listeners {
-        let Protocol::Http(http) = &listener.protocol else { continue };
+        let Protocol::Http(http) = &listener.protocol else {
+            continue;
+        };
         if http.region_header.is_none() {
             continue;
         }
         if listener.trusted_proxies.is_empty() {
             let message = "it has no effect, because only trusted proxies may send it; write trusted_proxies = \
                            [\"10.0.0.0/8\"], with the addresses of your proxies";
-            found.push(MissingPart::new("listener", listener.name.as_str(), "region_header", message));
+            found.push(MissingPart::new(
+                "listener",
+                listener.name.as_str(),
+                "region_header",
+                message,
+            ));
         } else {
             is_told_by_proxies = true;
         }
@@ -48,10 +58,22 @@ fn find_missing_database(peer: &PeerSettings) -> Option<MissingPart> {
     if peer.geo.is_some() || !locates_clients {
         return None;
     }
-    let region = peer.catalog.regions().iter().find(|region| is_located_by_country(region))?;
-    let key = if region.countries.is_empty() { "continents" } else { "countries" };
+    let region = peer
+        .catalog
+        .regions()
+        .iter()
+        .find(|region| is_located_by_country(region))?;
+    let key = if region.countries.is_empty() {
+        "continents"
+    } else {
+        "countries"
+    };
     let installed = USUAL_DATABASES.into_iter().find(|file| Path::new(file).exists());
-    let install = if installed.is_some() { "" } else { "install a database, for example with geoipupdate, and " };
+    let install = if installed.is_some() {
+        ""
+    } else {
+        "install a database, for example with geoipupdate, and "
+    };
     let message = format!(
         "this peer cannot tell in which country a client is, because this file has no [geoip]; {install}add [geoip] \
          with file = \"{}\"",

@@ -31,7 +31,10 @@ pub(super) const VARIABLES: [(&str, &str, &str); 9] = [
 ];
 
 pub(super) fn variable_names() -> impl Iterator<Item = &'static str> {
-    VARIABLES.into_iter().map(|(name, ..)| name).chain([REGIONAL_ENDPOINTS, BALANCER_ENABLED])
+    VARIABLES
+        .into_iter()
+        .map(|(name, ..)| name)
+        .chain([REGIONAL_ENDPOINTS, BALANCER_ENABLED])
 }
 
 /// Returns the value of a variable. A comment after the value is removed: `.env` files have some
@@ -39,7 +42,10 @@ pub(super) fn variable_names() -> impl Iterator<Item = &'static str> {
 fn read_text<'e>(environment: &'e Environment, name: &str) -> Option<&'e str> {
     let text = environment.get(name)?;
     let is_comment = |(at, _): &(usize, &str)| text[..*at].ends_with(char::is_whitespace);
-    let end = text.match_indices('#').find(is_comment).map_or(text.len(), |(at, _)| at);
+    let end = text
+        .match_indices('#')
+        .find(is_comment)
+        .map_or(text.len(), |(at, _)| at);
     Some(text[..end].trim()).filter(|text| !text.is_empty())
 }
 
@@ -54,7 +60,9 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, envir
         add_regional_endpoints(reader, root, text);
     }
     for (name, section, key) in VARIABLES {
-        let Some(text) = read_text(environment, name) else { continue };
+        let Some(text) = read_text(environment, name) else {
+            continue;
+        };
         let value = match parse_variable(name, section, key, text) {
             Ok(value) => value,
             Err(errors) => {
@@ -97,7 +105,9 @@ fn parse_variable(name: &str, section: &str, key: &str, text: &str) -> Result<Do
     for fault in &mut reader.faults.faults {
         (fault.key, fault.found) = (name.to_owned(), Some(shorten(text)));
         if [NODE_STRATEGY, REGION_STRATEGY].contains(&name) {
-            fault.hint.get_or_insert_with(|| format!("{NODE_STRATEGY} selects a node, and {REGION_STRATEGY} a region"));
+            fault
+                .hint
+                .get_or_insert_with(|| format!("{NODE_STRATEGY} selects a node, and {REGION_STRATEGY} a region"));
         }
     }
     Err(reader.faults)
@@ -129,7 +139,9 @@ fn add_regional_endpoints(reader: &mut DocumentReader, root: &mut DocumentTable,
             }
         }
     }
-    let origin = ValueOrigin::Environment { name: REGIONAL_ENDPOINTS.to_owned() };
+    let origin = ValueOrigin::Environment {
+        name: REGIONAL_ENDPOINTS.to_owned(),
+    };
     let mut add = |list: &str, element: Value, is_wanted: fn(&[DocumentValue]) -> bool| {
         if root.get(list).is_none() {
             root.set(list, ValueContent::List(Vec::new()).at(&origin));
@@ -140,8 +152,16 @@ fn add_regional_endpoints(reader: &mut DocumentReader, root: &mut DocumentTable,
             list.push(ValueContent::from_json(&element, &origin).at(&origin));
         }
     };
-    add("pool", json!({"name": "regions", "host": "node", "node": nodes}), |_| true);
-    add("listener", json!({"name": "regions", "listen": "127.0.0.1:8000", "pool": "regions"}), <[_]>::is_empty);
+    add(
+        "pool",
+        json!({"name": "regions", "host": "node", "node": nodes}),
+        |_| true,
+    );
+    add(
+        "listener",
+        json!({"name": "regions", "listen": "127.0.0.1:8000", "pool": "regions"}),
+        <[_]>::is_empty,
+    );
 }
 
 /// Parses the node of a region, which must not have one of the `earlier` ones.
@@ -149,7 +169,10 @@ fn parse_regional_node(part: &str, earlier: &[Value]) -> Result<Value, String> {
     let parts = part.split_once(':').filter(|(_, address)| !address.starts_with("//"));
     let (region, address) = parts.ok_or("it is not a region and an address with a colon between them")?;
     let region: RegionName = region.trim().parse().map_err(|error| format!("the region: {error}"))?;
-    let address: NodeAddress = address.trim().parse().map_err(|error| format!("the address: {error}"))?;
+    let address: NodeAddress = address
+        .trim()
+        .parse()
+        .map_err(|error| format!("the address: {error}"))?;
     if earlier.iter().any(|node| node["region"] == region.as_str()) {
         return Err("it contains this region twice".to_owned());
     }
@@ -164,7 +187,10 @@ pub(super) fn warn_of_confused_strategies(reader: &mut DocumentReader, pools: &[
         .any(|pool| pool.scaling.is_some() || pool.nodes.iter().any(|node| node.region != pool.nodes[0].region));
     let (name, message) = if is_set(REGION_STRATEGY) && !has_regions && !pools.is_empty() {
         let cause = "it has no effect: it selects a region, and no pool has nodes in several";
-        (REGION_STRATEGY, format!("{cause}; to select a node, set {NODE_STRATEGY}"))
+        (
+            REGION_STRATEGY,
+            format!("{cause}; to select a node, set {NODE_STRATEGY}"),
+        )
     } else if is_set(NODE_STRATEGY)
         && !is_set(REGION_STRATEGY)
         && is_set(REGIONAL_ENDPOINTS)
@@ -172,7 +198,10 @@ pub(super) fn warn_of_confused_strategies(reader: &mut DocumentReader, pools: &[
         && pools.len() == 1
     {
         let cause = format!("it selects a node in a region, and {REGIONAL_ENDPOINTS} has one for each region");
-        (NODE_STRATEGY, format!("{cause}; to select a region, set {REGION_STRATEGY}"))
+        (
+            NODE_STRATEGY,
+            format!("{cause}; to select a region, set {REGION_STRATEGY}"),
+        )
     } else {
         return;
     };

@@ -17,8 +17,10 @@ pub(super) fn complete(reader: &mut DocumentReader, dns: &mut DnsSettings, liste
     if reader.is_written(KEY) {
         return;
     }
-    dns.public_addresses =
-        find_public_addresses(listeners.iter().map(|listener| listener.address.ip()), sys::outgoing_address);
+    dns.public_addresses = find_public_addresses(
+        listeners.iter().map(|listener| listener.address.ip()),
+        sys::outgoing_address,
+    );
     let names_peers = dns.names.iter().any(|name| name.pool.is_none());
     if dns.public_addresses.is_empty() && names_peers {
         let message = "no answer names this peer, because it has no listener with a known address; write the address \
@@ -45,9 +47,10 @@ fn find_public_addresses(
         let reached = match address {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => [outgoing_address(address), None],
             // It includes all IPv4 addresses.
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => {
-                [outgoing_address(Ipv4Addr::UNSPECIFIED.into()), outgoing_address(address)]
-            }
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => [
+                outgoing_address(Ipv4Addr::UNSPECIFIED.into()),
+                outgoing_address(address),
+            ],
             _ => [Some(address.to_canonical()), None],
         };
         for address in reached.into_iter().flatten() {
@@ -80,7 +83,12 @@ mod tests {
     }
 
     fn settings(dns: &str) -> DnsSettings {
-        load(dns).unwrap_or_else(|error| panic!("{error}")).settings.peer.dns.expect("the section exists")
+        load(dns)
+            .unwrap_or_else(|error| panic!("{error}"))
+            .settings
+            .peer
+            .dns
+            .expect("the section exists")
     }
 
     #[test]
@@ -91,7 +99,10 @@ mod tests {
         assert_eq!(dns.listen, ["[::]:53".parse().unwrap()]);
         assert_eq!(dns.public_addresses, ["203.0.113.10".parse::<IpAddr>().unwrap()]);
         let name = &dns.names[0];
-        assert_eq!((name.name.as_str(), name.ttl.as_secs(), name.count.get()), ("edge.example.com", 20, 2));
+        assert_eq!(
+            (name.name.as_str(), name.ttl.as_secs(), name.count.get()),
+            ("edge.example.com", 20, 2)
+        );
         assert_eq!(load("").unwrap().settings.peer.dns, None);
     }
 
@@ -100,7 +111,11 @@ mod tests {
         let warns = |dns: &str| {
             let text = format!("{dns}\n[[dns.name]]\nname = \"a.example\"\n[[pool]]\nname = \"web\"");
             let loaded = load_text(&text, &SettingsSources::default());
-            loaded.unwrap().warnings.iter().any(|warning| warning.message.starts_with("no answer names this peer"))
+            loaded
+                .unwrap()
+                .warnings
+                .iter()
+                .any(|warning| warning.message.starts_with("no answer names this peer"))
         };
         assert!(warns("[dns]"), "there is no listener");
         assert!(!warns("[dns]\npublic_addresses = []") && !warns("[dns]\npublic_addresses = \"192.0.2.1\""));
@@ -109,30 +124,64 @@ mod tests {
     #[test]
     fn addresses_may_be_one_text_or_a_list() {
         let name = "[[dns.name]]\nname = \"a.example\"\npool = \"web\"";
-        let one = settings(&format!("[dns]\nlisten = \"127.0.0.1\"\npublic_addresses = \"192.0.2.1\"\n{name}"));
-        assert_eq!((one.listen[0].port(), one.public_addresses.len(), one.names[0].count.get()), (53, 1, 1));
-        let two = settings(&format!("[dns]\nlisten = [\"127.0.0.1:5353\", \"::1\"]\npublic_addresses = []\n{name}"));
-        assert_eq!((two.listen[0].port(), two.listen[1].port(), two.public_addresses.len()), (5_353, 53, 0));
+        let one = settings(&format!(
+            "[dns]\nlisten = \"127.0.0.1\"\npublic_addresses = \"192.0.2.1\"\n{name}"
+        ));
+        assert_eq!(
+            (
+                one.listen[0].port(),
+                one.public_addresses.len(),
+                one.names[0].count.get()
+            ),
+            (53, 1, 1)
+        );
+        let two = settings(&format!(
+            "[dns]\nlisten = [\"127.0.0.1:5353\", \"::1\"]\npublic_addresses = []\n{name}"
+        ));
+        assert_eq!(
+            (two.listen[0].port(), two.listen[1].port(), two.public_addresses.len()),
+            (5_353, 53, 0)
+        );
         let none = load("[dns]\nlisten = []").unwrap();
-        assert_eq!((none.warnings, none.settings.peer.dns.unwrap().listen), (Vec::new(), Vec::new()));
+        assert_eq!(
+            (none.warnings, none.settings.peer.dns.unwrap().listen),
+            (Vec::new(), Vec::new())
+        );
     }
 
     #[test]
     fn an_address_that_is_in_use_is_rejected() {
         let name = "[[dns.name]]\nname = \"a.example\"\npool = \"web\"";
-        let with = |listen: &str| load(&format!("api.listen = \"127.0.0.1:8080\"\n[dns]\nlisten = {listen}\n{name}"));
-        for listen in ["[\"::\", \"0.0.0.0\"]", "[\"127.0.0.1\", \"127.0.0.2\"]", "[\"[::]:8080\", \"127.0.0.2:8080\"]"]
-        {
+        let with = |listen: &str| {
+            load(&format!(
+                "api.listen = \"127.0.0.1:8080\"\n[dns]\nlisten = {listen}\n{name}"
+            ))
+        };
+        for listen in [
+            "[\"::\", \"0.0.0.0\"]",
+            "[\"127.0.0.1\", \"127.0.0.2\"]",
+            "[\"[::]:8080\", \"127.0.0.2:8080\"]",
+        ] {
             with(listen).unwrap_or_else(|error| panic!("{listen}: {error}"));
         }
         for (listen, reason) in [
-            ("[\"0.0.0.0\", \"127.0.0.1\"]", "this list already uses 0.0.0.0:53, which includes this address"),
+            (
+                "[\"0.0.0.0\", \"127.0.0.1\"]",
+                "this list already uses 0.0.0.0:53, which includes this address",
+            ),
             ("[\"127.0.0.1\", \"127.0.0.1\"]", "this list already uses this address"),
-            ("\"0.0.0.0:8080\"", "it includes 127.0.0.1:8080, which the API (api.listen) already uses"),
+            (
+                "\"0.0.0.0:8080\"",
+                "it includes 127.0.0.1:8080, which the API (api.listen) already uses",
+            ),
             ("\"203.0.113.10:80\"", "listener \"web\" (settings line"),
         ] {
             let errors = with(listen).unwrap_err().faults;
-            assert_eq!((errors.count(), errors.faults[0].key.as_str()), (1, "dns.listen"), "{errors}");
+            assert_eq!(
+                (errors.count(), errors.faults[0].key.as_str()),
+                (1, "dns.listen"),
+                "{errors}"
+            );
             assert!(errors.to_string().contains(reason), "{errors}");
         }
     }
@@ -144,10 +193,19 @@ mod tests {
             ("[dns]\npublic_addresses = \"192.0.2.1:80\"", "without a port"),
             ("[dns]\npublic_addresses = \"0.0.0.0\"", "clients cannot connect to it"),
             ("[[dns.name]]\nname = \"*.example\"", "list every name"),
-            ("[[dns.name]]\nname = \"a.example\"\npool = \"wbe\"", "did you mean \"web\"?"),
-            ("[[dns.name]]\nname = \"a.example\"\nttl = 300", "write \"300s\" for seconds"),
+            (
+                "[[dns.name]]\nname = \"a.example\"\npool = \"wbe\"",
+                "did you mean \"web\"?",
+            ),
+            (
+                "[[dns.name]]\nname = \"a.example\"\nttl = 300",
+                "write \"300s\" for seconds",
+            ),
             ("[[dns.name]]\nname = \"a.example\"\ncount = 9", "it is more than 8"),
-            ("[[dns.name]]\nname = \"a.example\"\n[[dns.name]]\nname = \"A.example\"", "a.example is defined twice"),
+            (
+                "[[dns.name]]\nname = \"a.example\"\n[[dns.name]]\nname = \"A.example\"",
+                "a.example is defined twice",
+            ),
         ] {
             let error = load(dns).unwrap_err().to_string();
             assert!(error.contains(message), "{dns}:\n{error}");
@@ -156,18 +214,33 @@ mod tests {
 
     #[test]
     fn a_listener_on_all_addresses_is_reached_at_that_of_the_machine() {
-        let own = |family: IpAddr| Some(if family.is_ipv4() { "10.0.0.5" } else { "2001:db8::5" }.parse().unwrap());
+        let own = |family: IpAddr| {
+            Some(
+                if family.is_ipv4() { "10.0.0.5" } else { "2001:db8::5" }
+                    .parse()
+                    .unwrap(),
+            )
+        };
         let found = |listening: &[&str]| {
             let listening = listening.iter().map(|address| address.parse().unwrap());
-            find_public_addresses(listening, own).iter().map(ToString::to_string).collect::<Vec<_>>()
+            find_public_addresses(listening, own)
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
         };
         assert_eq!(found(&["0.0.0.0", "0.0.0.0"]), ["10.0.0.5"]);
         assert_eq!(found(&["::"]), ["10.0.0.5", "2001:db8::5"]);
         assert_eq!(found(&["192.0.2.1", "::"]), ["192.0.2.1", "10.0.0.5", "2001:db8::5"]);
         assert_eq!(found(&[]), [""; 0]);
         assert!(
-            ["10.0.0.5", "fd00::1", "127.0.0.1", "fe80::1"].iter().all(|address| is_private(address.parse().unwrap()))
+            ["10.0.0.5", "fd00::1", "127.0.0.1", "fe80::1"]
+                .iter()
+                .all(|address| is_private(address.parse().unwrap()))
         );
-        assert!(!["203.0.113.1", "2001:db8::1"].iter().any(|address| is_private(address.parse().unwrap())));
+        assert!(
+            !["203.0.113.1", "2001:db8::1"]
+                .iter()
+                .any(|address| is_private(address.parse().unwrap()))
+        );
     }
 }

@@ -10,7 +10,11 @@ use evenkeel_core::settings::{Bool, OneOf, SectionReader, SettingType, duration,
 use evenkeel_core::sys::command::Program;
 use evenkeel_driver::{DriverSettings, ExecSettings};
 
-const TYPE: OneOf = OneOf(if cfg!(feature = "docker") { &["exec", "docker"] } else { &["exec"] });
+const TYPE: OneOf = OneOf(if cfg!(feature = "docker") {
+    &["exec", "docker"]
+} else {
+    &["exec"]
+});
 const EXEC: &str = "type = \"exec\"";
 
 section! {
@@ -44,16 +48,41 @@ section! {
 
 /// Reads a driver. `data_dir` is the data folder of the peer.
 pub(super) fn read_driver(s: &mut SectionReader<'_>, data_dir: &Path) -> Option<(DriverName, DriverSettings)> {
-    let DriverKeys { name, kind, command, environment, timeout, probes, locates, docker } = DriverKeys::read(s)?;
+    let DriverKeys {
+        name,
+        kind,
+        command,
+        environment,
+        timeout,
+        probes,
+        locates,
+        docker,
+    } = DriverKeys::read(s)?;
     if name.as_str() == FailoverDriver::STATIC {
-        s.error("name", "this name is reserved for moves without a driver", "choose another name");
+        s.error(
+            "name",
+            "this name is reserved for moves without a driver",
+            "choose another name",
+        );
     }
     if kind == "docker" {
         return Some((name, docker?));
     }
-    let program = Program { command, environment, timeout };
+    let program = Program {
+        command,
+        environment,
+        timeout,
+    };
     program.check(s);
-    Some((name, DriverSettings::Exec(ExecSettings { program, probes, locates, folder: data_dir.join("driver/exec") })))
+    Some((
+        name,
+        DriverSettings::Exec(ExecSettings {
+            program,
+            probes,
+            locates,
+            folder: data_dir.join("driver/exec"),
+        }),
+    ))
 }
 
 /// Reads the keys for containers, which have this command and environment.
@@ -67,7 +96,11 @@ fn read_docker(
     use evenkeel_driver::DockerSettings;
 
     let settings = DockerSettings::read(s)?;
-    let settings = DockerSettings { command: command?, environment: environment?, ..settings };
+    let settings = DockerSettings {
+        command: command?,
+        environment: environment?,
+        ..settings
+    };
     if !s.is_checking() {
         return Some(None);
     }

@@ -14,7 +14,11 @@ pub(super) const STANDARD_INPUT: &str = "standard input";
 /// Reads a settings file. If it does not exist, the hint says how to create it: `creation`.
 pub(super) fn read_file(path: &Path, creation: &str) -> Result<String, DocumentError> {
     let name = path.display().to_string();
-    let missing_hint = if path.exists() { String::new() } else { missing_hint(path, creation) };
+    let missing_hint = if path.exists() {
+        String::new()
+    } else {
+        missing_hint(path, creation)
+    };
 
     let mut bytes = Vec::new();
     read_bounded(path, SETTINGS_FILE_BYTES_MAX, &mut bytes, &missing_hint)
@@ -26,7 +30,10 @@ pub(super) fn read_file(path: &Path, creation: &str) -> Result<String, DocumentE
 /// Reads settings from the standard input. It may be a socket, which cannot be opened as `/dev/stdin`.
 pub(super) fn read_standard_input() -> Result<String, DocumentError> {
     let mut bytes = Vec::new();
-    let why = match io::stdin().take(SETTINGS_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes) {
+    let why = match io::stdin()
+        .take(SETTINGS_FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)
+    {
         Ok(0) => "it is empty".to_owned(),
         Ok(length) if length > SETTINGS_FILE_BYTES_MAX => format!("it is larger than {SETTINGS_FILE_BYTES_MAX} bytes"),
         Ok(_) => return decode(STANDARD_INPUT, &bytes),
@@ -38,8 +45,14 @@ pub(super) fn read_standard_input() -> Result<String, DocumentError> {
 }
 
 fn to_error(file: &str, line: usize, ValueError { why, hint }: ValueError) -> DocumentError {
-    let origin = ValueOrigin::File { path: file.into(), line: u32::try_from(line).unwrap_or(u32::MAX) };
-    DocumentError::from(DocumentFault { hint, ..DocumentFault::new(origin, "", why) })
+    let origin = ValueOrigin::File {
+        path: file.into(),
+        line: u32::try_from(line).unwrap_or(u32::MAX),
+    };
+    DocumentError::from(DocumentFault {
+        hint,
+        ..DocumentFault::new(origin, "", why)
+    })
 }
 
 fn decode(file: &str, bytes: &[u8]) -> Result<String, DocumentError> {
@@ -48,7 +61,11 @@ fn decode(file: &str, bytes: &[u8]) -> Result<String, DocumentError> {
             TextError::Utf8 { line } => (line, "the text is not valid UTF-8 from here on"),
             TextError::UnmarkedUtf16 => (0, "the text looks like UTF-16 without a byte order mark"),
         };
-        to_error(file, line, ValueError::new(why).with_hint("save it as plain text in UTF-8"))
+        to_error(
+            file,
+            line,
+            ValueError::new(why).with_hint("save it as plain text in UTF-8"),
+        )
     })
 }
 
@@ -56,15 +73,20 @@ fn decode(file: &str, bytes: &[u8]) -> Result<String, DocumentError> {
 fn missing_hint(path: &Path, creation: &str) -> String {
     /// Maximum number of files in the folder whose names are compared with the missing one.
     const NAMES_MAX: usize = 1_000;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let folder = path
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
     let Ok(entries) = std::fs::read_dir(folder) else {
         return format!(
             "the folder {} does not exist either, or cannot be read",
             shorten(&folder.display().to_string())
         );
     };
-    let mut names: Vec<String> =
-        entries.take(NAMES_MAX).filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
+    let mut names: Vec<String> = entries
+        .take(NAMES_MAX)
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .collect();
     names.sort_unstable();
     let file_name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     match find_nearest(file_name, names.iter().map(String::as_str)) {

@@ -11,6 +11,9 @@ pub(super) struct MissingPart {
 impl MissingPart {
     /// Creates the description of a setting in the section `[[section]]` with this name.
     pub(super) fn new(section: &str, name: &str, key: &str, message: impl Into<String>) -> Self {
-        Self { key: format!("{section} \"{name}\" {key}"), message: message.into() }
+        Self {
+            key: format!("{section} \"{name}\" {key}"),
+            message: message.into(),
+        }
     }
 }

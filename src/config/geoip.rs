@@ -40,12 +40,29 @@ mod tests {
         let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/src/core/geo/fixture.mmdb");
         let load = |file: &str| {
             let text = format!("{POOL}[geoip]\nfile = {file:?}\n");
-            read_text(crate::config::FileKind::Settings, "evenkeel.toml", &text, None, &SettingsSources::default())
+            read_text(
+                crate::config::FileKind::Settings,
+                "evenkeel.toml",
+                &text,
+                None,
+                &SettingsSources::default(),
+            )
         };
-        let geo = load(fixture).unwrap_or_else(|error| panic!("{error}")).settings.peer.geo.expect("a GeoIP database");
+        let geo = load(fixture)
+            .unwrap_or_else(|error| panic!("{error}"))
+            .settings
+            .peer
+            .geo
+            .expect("a GeoIP database");
         assert_eq!(geo.type_and_build_time().0, "Test-Country");
-        let errors = load("/nowhere.mmdb").expect_err("the file does not exist").faults.to_string();
-        assert!(errors.contains("geoip.file") && errors.contains("there is no such file"), "{errors}");
+        let errors = load("/nowhere.mmdb")
+            .expect_err("the file does not exist")
+            .faults
+            .to_string();
+        assert!(
+            errors.contains("geoip.file") && errors.contains("there is no such file"),
+            "{errors}"
+        );
         let errors = load(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"))
             .expect_err("the file is not a database")
             .faults

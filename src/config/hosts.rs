@@ -31,7 +31,11 @@ impl Entrance<'_> {
         let listeners = Vec::from_iter(self.listener.map(|listener| listener.name.clone()));
         let is_named = when.listeners.is_empty() || listeners.iter().all(|name| when.listeners.contains(name));
         (is_named && when.scheme.is_none_or(|scheme| scheme == self.scheme)).then(|| Conditions {
-            listeners: if listeners.is_empty() { when.listeners.clone() } else { listeners },
+            listeners: if listeners.is_empty() {
+                when.listeners.clone()
+            } else {
+                listeners
+            },
             scheme: Some(self.scheme),
             hosts: vec![host.clone()],
             server_names: Vec::from_iter(self.scheme.is_secure().then(|| host.clone())),
@@ -54,20 +58,37 @@ struct Hosts<'p> {
 pub(super) fn warn_of_hosts(reader: &mut DocumentReader, peer: &PeerSettings, table: &Table) {
     let Ok(other_host) = OTHER_HOST.parse() else { return };
     let listeners = &peer.proxy.listeners;
-    let of_http = listeners.iter().filter(|listener| matches!(listener.protocol, Protocol::Http(_))).map(Some);
+    let of_http = listeners
+        .iter()
+        .filter(|listener| matches!(listener.protocol, Protocol::Http(_)))
+        .map(Some);
     let entrances = of_http
         .chain(listeners.is_empty().then_some(None))
         .flat_map(|listener| [Scheme::Http, Scheme::Https].map(|scheme| Entrance { listener, scheme }))
         .filter(|of| of.listener.is_none_or(|listener| listener.may_have_scheme(of.scheme)));
     let routes = table.entries().iter().map(|entry| &entry.route).collect();
-    let hosts = Hosts { peer, catalog: &peer.catalog, routes, entrances: entrances.collect(), other_host };
+    let hosts = Hosts {
+        peer,
+        catalog: &peer.catalog,
+        routes,
+        entrances: entrances.collect(),
+        other_host,
+    };
     let mut warn = |route: &Route, message| reader.warn(&format!("route \"{}\"", route.name), message);
 
     let search = EndSearch::new(table);
-    for (position, route) in hosts.routes.iter().enumerate().filter(|(_, route)| is_protecting(route)) {
+    for (position, route) in hosts
+        .routes
+        .iter()
+        .enumerate()
+        .filter(|(_, route)| is_protecting(route))
+    {
         let message = hosts.describe_open_pool(&search, position);
         if !search.has_steps_left() {
-            warn(route, "there are too many routes to check whether other hosts avoid this and later logins".into());
+            warn(
+                route,
+                "there are too many routes to check whether other hosts avoid this and later logins".into(),
+            );
             break;
         }
         message.into_iter().for_each(|message| warn(route, message));
@@ -81,13 +102,21 @@ pub(super) fn warn_of_hosts(reader: &mut DocumentReader, peer: &PeerSettings, ta
     if !hosts.routes.iter().any(|route| is_redirect_to_https(route)) {
         return;
     }
-    for route in hosts.routes.iter().filter(|route| !matches!(route.then.end, Some(FinalAction::Refuse(_)))) {
-        let mut names = named_hosts(&route.when).into_iter().filter(|host| !host.as_str().contains('*'));
+    for route in hosts
+        .routes
+        .iter()
+        .filter(|route| !matches!(route.then.end, Some(FinalAction::Refuse(_))))
+    {
+        let mut names = named_hosts(&route.when)
+            .into_iter()
+            .filter(|host| !host.as_str().contains('*'));
         let message = names.find_map(|host| {
             let is_redirected = seen.insert(host) && hosts.is_redirected(&search, host);
             is_redirected.then(|| peer.describe_missing_certificate(&peer.catalog, host.as_str()))?
         });
-        message.into_iter().for_each(|message| warn(route, format!("clients are redirected to HTTPS, but {message}")));
+        message
+            .into_iter()
+            .for_each(|message| warn(route, format!("clients are redirected to HTTPS, but {message}")));
     }
 }
 
@@ -95,25 +124,50 @@ impl<'p> Hosts<'p> {
     /// Describes a way on which requests for another host reach a pool that the route at this position protects.
     fn describe_open_pool(&self, search: &EndSearch<'p>, position: usize) -> Option<String> {
         // The requests for a dashboard reach no pool.
-        let when = &Some(&self.routes[position]).filter(|route| route.then.dashboard.is_none())?.when;
+        let when = &Some(&self.routes[position])
+            .filter(|route| route.then.dashboard.is_none())?
+            .when;
         let own = named_hosts(when);
         // A route before the login ends the search for routes, so the login is not meant for its pool.
         let is_behind =
             |end: Option<&Route>| end.is_none_or(|end| self.routes[position..].iter().any(|of| ptr::eq(*of, end)));
         let mut protected = HashSet::new();
-        for (&entrance, host) in self.entrances.iter().flat_map(|of| own.iter().map(move |host| (of, *host))) {
-            let ends = entrance.restrict(when, host).map(|when| search.find(&when, |_| false)).unwrap_or_default();
-            protected
-                .extend(ends.into_iter().filter(|end| is_behind(*end)).filter_map(|end| self.pool_at(entrance, end)));
+        for (&entrance, host) in self
+            .entrances
+            .iter()
+            .flat_map(|of| own.iter().map(move |host| (of, *host)))
+        {
+            let ends = entrance
+                .restrict(when, host)
+                .map(|when| search.find(&when, |_| false))
+                .unwrap_or_default();
+            protected.extend(
+                ends.into_iter()
+                    .filter(|end| is_behind(*end))
+                    .filter_map(|end| self.pool_at(entrance, end)),
+            );
         }
         let leads_there = |route: &&&Route| self.pool_of(route).is_some_and(|pool| protected.contains(&Some(pool)));
-        let named = self.routes.iter().filter(leads_there).flat_map(|route| named_hosts(&route.when));
+        let named = self
+            .routes
+            .iter()
+            .filter(leads_there)
+            .flat_map(|route| named_hosts(&route.when));
         let is_own = |host: &HostPattern| {
-            own.iter().any(|own| matches_pattern(own.as_str().as_bytes(), host.as_str().as_bytes(), true))
+            own.iter()
+                .any(|own| matches_pattern(own.as_str().as_bytes(), host.as_str().as_bytes(), true))
         };
-        let any_host = Conditions { any: Vec::new(), listeners: Vec::new(), ..when.clone() };
-        [&self.other_host].into_iter().chain(named).filter(|host| !own.is_empty() && !is_own(host)).find_map(|host| {
-            self.entrances.iter().find_map(|&entrance| {
+        let any_host = Conditions {
+            any: Vec::new(),
+            listeners: Vec::new(),
+            ..when.clone()
+        };
+        [&self.other_host]
+            .into_iter()
+            .chain(named)
+            .filter(|host| !own.is_empty() && !is_own(host))
+            .find_map(|host| {
+                self.entrances.iter().find_map(|&entrance| {
                 let mut ends = search.find(&entrance.restrict(&any_host, host)?, is_protecting).into_iter();
                 let (end, pool) =
                     ends.find_map(|end| Some((end, self.pool_at(entrance, end).filter(|of| protected.contains(of))?)))?;
@@ -129,49 +183,74 @@ impl<'p> Hosts<'p> {
                      route leads to, or require the login for the other hosts too"
                 ))
             })
-        })
+            })
     }
 
     /// Returns the pool that gets the requests at an end; `Some(None)`: that of a listener which is not known.
     fn pool_at(&self, entrance: Entrance<'p>, end: Option<&'p Route>) -> Option<Option<&'p PoolName>> {
         let of_listener = entrance.listener.map(|listener| &listener.pool);
-        end.map_or(Some(of_listener).filter(|pool| !pool.is_some_and(PoolName::is_none)), |route| {
-            self.pool_of(route).map(Some)
-        })
+        end.map_or(
+            Some(of_listener).filter(|pool| !pool.is_some_and(PoolName::is_none)),
+            |route| self.pool_of(route).map(Some),
+        )
     }
 
     /// Returns the pool to which a route forwards.
     fn pool_of(&self, route: &'p Route) -> Option<&'p PoolName> {
-        let Some(FinalAction::Forward(Forward { to, .. })) = &route.then.end else { return None };
+        let Some(FinalAction::Forward(Forward { to, .. })) = &route.then.end else {
+            return None;
+        };
         match to {
             ForwardTarget::Pool(pool) => Some(pool),
-            ForwardTarget::Node { node, .. } => {
-                self.catalog.nodes().find(|(_, of)| of.id == *node).map(|(pool, _)| &pool.name)
-            }
+            ForwardTarget::Node { node, .. } => self
+                .catalog
+                .nodes()
+                .find(|(_, of)| of.id == *node)
+                .map(|(pool, _)| &pool.name),
         }
     }
 
     /// Returns the final routes that the requests for a host may reach at an entrance.
     fn find_ends(&self, search: &EndSearch<'p>, entrance: Entrance<'_>, host: &HostPattern) -> Vec<Option<&'p Route>> {
-        entrance.restrict(&Conditions::default(), host).map(|when| search.find(&when, |_| false)).unwrap_or_default()
+        entrance
+            .restrict(&Conditions::default(), host)
+            .map(|when| search.find(&when, |_| false))
+            .unwrap_or_default()
     }
 
     /// Returns a route that comes before those of labels and leaves them no requests, if containers may have labels.
     fn find_route_that_hides_labels(&self, search: &EndSearch<'p>) -> Option<&'p Route> {
-        let reads_labels = self.peer.sources.iter().any(|source| source.source(&self.peer.id).kind() == "docker");
+        let reads_labels = self
+            .peer
+            .sources
+            .iter()
+            .any(|source| source.source(&self.peer.id).kind() == "docker");
         if !reads_labels && !self.routes.iter().any(|route| is_route_of_label(route)) {
             return None;
         }
         let last_end = |&entrance| self.find_ends(search, entrance, &self.other_host).pop().flatten();
-        let hiding = self.entrances.iter().map(|of| last_end(of).filter(|route| route.priority < u16::MAX));
-        hiding.collect::<Option<Vec<_>>>()?.into_iter().find(|route| !is_redirect_to_https(route))
+        let hiding = self
+            .entrances
+            .iter()
+            .map(|of| last_end(of).filter(|route| route.priority < u16::MAX));
+        hiding
+            .collect::<Option<Vec<_>>>()?
+            .into_iter()
+            .find(|route| !is_redirect_to_https(route))
     }
 
     /// Returns true if requests for a host may be redirected to HTTPS at this peer, and not at a proxy before it.
     fn is_redirected(&self, search: &EndSearch<'p>, host: &HostPattern) -> bool {
         let is_direct = |of: &&Entrance<'_>| of.listener.is_none_or(|listener| listener.trusted_proxies.is_empty());
-        let plain = self.entrances.iter().filter(|of| !of.scheme.is_secure()).filter(is_direct);
-        plain.flat_map(|&entrance| self.find_ends(search, entrance, host)).flatten().any(is_redirect_to_https)
+        let plain = self
+            .entrances
+            .iter()
+            .filter(|of| !of.scheme.is_secure())
+            .filter(is_direct);
+        plain
+            .flat_map(|&entrance| self.find_ends(search, entrance, host))
+            .flatten()
+            .any(is_redirect_to_https)
     }
 }
 
@@ -184,11 +263,15 @@ pub(super) fn is_protecting(route: &Route) -> bool {
 fn is_redirect_to_https(route: &Route) -> bool {
     use TemplateSegment::{Text, Variable};
     use TemplateVariable::{Authority, Host};
-    let Some(FinalAction::Redirect(redirect)) = &route.then.end else { return false };
+    let Some(FinalAction::Redirect(redirect)) = &route.then.end else {
+        return false;
+    };
     match redirect.to.pieces() {
         [Text(scheme), Variable(Host | Authority), ..] => &**scheme == "https://",
         [Text(url), ..] => {
-            let host = url.strip_prefix("https://").and_then(|rest| rest.split(['/', ':']).next());
+            let host = url
+                .strip_prefix("https://")
+                .and_then(|rest| rest.split(['/', ':']).next());
             matches!(&route.when.hosts[..], [only] if host == Some(only.as_str()))
         }
         _ => false,
@@ -197,5 +280,9 @@ fn is_redirect_to_https(route: &Route) -> bool {
 
 /// Returns the hosts and server names of which a request must have one.
 fn named_hosts(when: &Conditions) -> Vec<&HostPattern> {
-    when.hosts.iter().chain(&when.server_names).chain(when.any.iter().flat_map(named_hosts)).collect()
+    when.hosts
+        .iter()
+        .chain(&when.server_names)
+        .chain(when.any.iter().flat_map(named_hosts))
+        .collect()
 }

@@ -24,19 +24,34 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
 
 /// Finds routes whose file for missing files is missing too. Reads the disk.
 pub(super) fn find_missing_fallbacks(peer: &PeerSettings) -> impl Iterator<Item = MissingPart> {
-    peer.catalog.routes().iter().filter(|route| route.enabled).filter_map(|route| {
-        let Some(FinalAction::Files(files)) = &route.then.end else { return None };
-        let message = describe_missing_fallback(peer, files)?;
-        Some(MissingPart::new("route", route.name.as_str(), "then.files.fallback", message))
-    })
+    peer.catalog
+        .routes()
+        .iter()
+        .filter(|route| route.enabled)
+        .filter_map(|route| {
+            let Some(FinalAction::Files(files)) = &route.then.end else {
+                return None;
+            };
+            let message = describe_missing_fallback(peer, files)?;
+            Some(MissingPart::new(
+                "route",
+                route.name.as_str(),
+                "then.files.fallback",
+                message,
+            ))
+        })
 }
 
 /// Finds TLS listeners for which neither a file nor the catalog in this file has a certificate. One without a pool is
 /// only waiting for the first site with HTTPS.
 fn find_listeners_without_certificates(peer: &PeerSettings) -> impl Iterator<Item = MissingPart> {
     let orders_none = peer.follow_file && peer.catalog.certificates().is_empty();
-    let has_none =
-        |listener: &&ListenerSettings| listener.tls.iter().any(|tls| tls.server.certificates().next().is_none());
+    let has_none = |listener: &&ListenerSettings| {
+        listener
+            .tls
+            .iter()
+            .any(|tls| tls.server.certificates().next().is_none())
+    };
     let with_pool = peer.proxy.listeners.iter().filter(|listener| !listener.pool.is_none());
     with_pool.filter(has_none).filter(move |_| orders_none).map(|listener| {
         let message =
@@ -46,10 +61,13 @@ fn find_listeners_without_certificates(peer: &PeerSettings) -> impl Iterator<Ite
 }
 
 fn http_listeners(peer: &PeerSettings) -> impl Iterator<Item = (&ListenerSettings, &HttpSettings)> {
-    peer.proxy.listeners.iter().filter_map(|listener| match &listener.protocol {
-        Protocol::Http(http) => Some((listener, http)),
-        Protocol::Tcp(_) | Protocol::Proxy(_) => None,
-    })
+    peer.proxy
+        .listeners
+        .iter()
+        .filter_map(|listener| match &listener.protocol {
+            Protocol::Http(http) => Some((listener, http)),
+            Protocol::Tcp(_) | Protocol::Proxy(_) => None,
+        })
 }
 
 /// Finds health paths that always respond with 503, because the pool of their listener has no nodes. If the file does
@@ -72,7 +90,10 @@ fn find_health_paths_without_nodes(peer: &PeerSettings) -> Vec<MissingPart> {
         );
         MissingPart::new("listener", listener.name.as_str(), "health_path", message)
     };
-    with_path.filter(|(listener, _)| lacks_nodes(listener)).map(describe).collect()
+    with_path
+        .filter(|(listener, _)| lacks_nodes(listener))
+        .map(describe)
+        .collect()
 }
 
 /// Finds actions of a route that need a feature which no listener has.
@@ -80,12 +101,27 @@ fn find_missing_features(peer: &PeerSettings, route: &Route) -> Vec<MissingPart>
     let mut found = Vec::new();
     if route.then.compression == Some(true) && http_listeners(peer).all(|(_, http)| http.compression.is_none()) {
         let message = "it has no effect, because no listener has `compression`; add [listener.compression]";
-        found.push(MissingPart::new("route", route.name.as_str(), "then.compression", message));
+        found.push(MissingPart::new(
+            "route",
+            route.name.as_str(),
+            "then.compression",
+            message,
+        ));
     }
-    if route.then.access_log == Some(true) && peer.proxy.listeners.iter().all(|listener| listener.access_log.is_none())
+    if route.then.access_log == Some(true)
+        && peer
+            .proxy
+            .listeners
+            .iter()
+            .all(|listener| listener.access_log.is_none())
     {
         let message = "it has no effect, because no listener has an access log; add [listener.access_log]";
-        found.push(MissingPart::new("route", route.name.as_str(), "then.access_log", message));
+        found.push(MissingPart::new(
+            "route",
+            route.name.as_str(),
+            "then.access_log",
+            message,
+        ));
     }
     found
 }
@@ -113,7 +149,9 @@ fn find_http_actions_for_tcp(peer: &PeerSettings, route: &Route) -> Vec<MissingP
                           remove it";
     let others = then.http_keys().map(|key| (key, without_effect));
     let found = response.map(|key| (key, closing)).into_iter().chain(others);
-    found.map(|(key, message)| MissingPart::new("route", route.name.as_str(), key, message)).collect()
+    found
+        .map(|(key, message)| MissingPart::new("route", route.name.as_str(), key, message))
+        .collect()
 }
 
 /// Describes a missing file that a route sends in place of others; `None` if it exists, or if its folder is missing.
@@ -123,6 +161,10 @@ fn describe_missing_fallback(peer: &PeerSettings, files: &StaticFiles) -> Option
     let (_, http) = http_listeners(peer).next()?;
     let root: &Path = &http.folders.iter().find(|folder| folder.name == files.folder)?.root;
     let file = root.join(path.trim_start_matches('/'));
-    (root.is_dir() && !file.exists())
-        .then(|| format!("there is no file {}, so requests for missing files get 404; create it", file.display()))
+    (root.is_dir() && !file.exists()).then(|| {
+        format!(
+            "there is no file {}, so requests for missing files get 404; create it",
+            file.display()
+        )
+    })
 }

@@ -59,6 +59,10 @@ impl std::error::Error for SettingsError {}
 
 impl From<DocumentError> for SettingsError {
     fn from(faults: DocumentError) -> Self {
-        Self { faults, warnings: Vec::new(), files: BTreeSet::new() }
+        Self {
+            faults,
+            warnings: Vec::new(),
+            files: BTreeSet::new(),
+        }
     }
 }

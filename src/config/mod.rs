@@ -79,7 +79,11 @@ pub(crate) fn load_as(kind: FileKind, sources: &SettingsSources) -> Result<Loade
         return read_text(FileKind::Settings, "no settings file", "", None, sources);
     };
     let text = file::read_file(path, traffic::MINIMAL_FILE).map_err(|mut errors| {
-        for hint in errors.faults.iter_mut().filter_map(|fault| fault.hint.as_mut()).filter(|_| sources.file.is_none())
+        for hint in errors
+            .faults
+            .iter_mut()
+            .filter_map(|fault| fault.hint.as_mut())
+            .filter(|_| sources.file.is_none())
         {
             hint.insert_str(0, &format!("{} is set to this path; ", sources::FILE_VARIABLE));
         }
@@ -99,13 +103,19 @@ pub(crate) type BuilderValue = (&'static str, &'static str, String);
 /// Loads the settings of a peer that a program builds. Without a value for `peer.data_dir`, it has no data folder.
 pub(crate) fn load_for_builder(text: &str, values: &[BuilderValue]) -> Result<LoadedSettings, SettingsError> {
     let state = StateFolder::Own(PathBuf::new());
-    let machine = MachineDefaults { state, ..MachineDefaults::of_process(&Environment::default()) };
+    let machine = MachineDefaults {
+        state,
+        ..MachineDefaults::of_process(&Environment::default())
+    };
     read_with_values(
         FileKind::Settings,
         "settings",
         text,
         None,
-        &SettingsSources { machine, ..Default::default() },
+        &SettingsSources {
+            machine,
+            ..Default::default()
+        },
         values,
     )
 }
@@ -137,8 +147,9 @@ fn read_with_values(
     let parts = OptionalParts::from_document(&root);
     let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
-    let sections =
-        reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| FileSections::read(s, &sources.machine, parts));
+    let sections = reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| {
+        FileSections::read(s, &sources.machine, parts)
+    });
     let follows_file = sections.as_ref().is_none_or(FileSections::follows_file);
     references::report_broken_references(&mut reader, kind, parts.has_cluster, follows_file);
     let settings =
@@ -159,8 +170,17 @@ fn read_with_values(
     }
     sites.reword_errors(&mut reader.faults);
     match settings {
-        Some(settings) => Ok(LoadedSettings { settings, warnings, values: reader.settings, files: reader.files }),
-        None => Err(SettingsError { faults: reader.faults.sort_by_origin(), warnings, files: reader.files }),
+        Some(settings) => Ok(LoadedSettings {
+            settings,
+            warnings,
+            values: reader.settings,
+            files: reader.files,
+        }),
+        None => Err(SettingsError {
+            faults: reader.faults.sort_by_origin(),
+            warnings,
+            files: reader.files,
+        }),
     }
 }
 

@@ -13,7 +13,12 @@ use crate::peer::PeerSettings;
 /// Finds pools whose requests must stay in a region, if another server may get the address of a node and the health
 /// check would not notice it.
 pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
-    let strict: BTreeSet<&PoolName> = peer.catalog.routes().iter().filter_map(pool_with_strict_regions).collect();
+    let strict: BTreeSet<&PoolName> = peer
+        .catalog
+        .routes()
+        .iter()
+        .filter_map(pool_with_strict_regions)
+        .collect();
     // A command may compare the ID itself.
     let is_compared = |pool: &Pool| {
         pool.checks.identify_nodes() || pool.checks.iter().any(|check| matches!(check.kind, CheckKind::Exec(_)))
@@ -31,13 +36,21 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
         );
         Some(MissingPart::new("pool", pool.name.as_str(), "health", message))
     };
-    peer.catalog.pools().iter().filter(|pool| !is_compared(pool)).filter_map(describe).collect()
+    peer.catalog
+        .pools()
+        .iter()
+        .filter(|pool| !is_compared(pool))
+        .filter_map(describe)
+        .collect()
 }
 
 /// Returns the pool of a route that allows no other regions than its own.
 fn pool_with_strict_regions(route: &Route) -> Option<&PoolName> {
-    let FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), regions: Some(regions), .. }) =
-        route.then.end.as_ref()?
+    let FinalAction::Forward(Forward {
+        to: ForwardTarget::Pool(pool),
+        regions: Some(regions),
+        ..
+    }) = route.then.end.as_ref()?
     else {
         return None;
     };
@@ -52,19 +65,27 @@ fn find_only_region<'p>(pool: &'p Pool, peer: &PeerSettings) -> Option<&'p Regio
     let only = regions.first().filter(|_| regions.len() == 1)?;
     let mut others = peer.catalog.pools().iter();
     let is_elsewhere = |other: &Pool| !regions_of(other).is_subset(&regions);
-    others.any(|other| drivers_of(other).any(|of| of == driver) && is_elsewhere(other)).then_some(*only)
+    others
+        .any(|other| drivers_of(other).any(|of| of == driver) && is_elsewhere(other))
+        .then_some(*only)
 }
 
 /// Returns the regions in which a pool has nodes, or in which scaling may start them.
 fn regions_of(pool: &Pool) -> BTreeSet<&RegionName> {
     let scaled = pool.scaling.as_ref().and_then(|scaling| scaling.regions.as_ref());
-    pool.nodes.iter().filter_map(|node| node.region.as_ref()).chain(scaled.into_iter().flatten()).collect()
+    pool.nodes
+        .iter()
+        .filter_map(|node| node.region.as_ref())
+        .chain(scaled.into_iter().flatten())
+        .collect()
 }
 
 /// Returns the drivers that move and start the nodes of a pool.
 fn drivers_of(pool: &Pool) -> impl Iterator<Item = &DriverName> {
     let moved = pool.failover.as_ref().and_then(|failover| failover.by.driver());
-    moved.into_iter().chain(pool.scaling.as_ref().map(|scaling| &scaling.driver))
+    moved
+        .into_iter()
+        .chain(pool.scaling.as_ref().map(|scaling| &scaling.driver))
 }
 
 /// Returns the reason why another server may get the address of a node, and another way to prevent wrong requests than
@@ -78,7 +99,10 @@ fn find_address_reuse_reason(pool: &Pool, peer: &PeerSettings) -> Option<(String
             ". Or let the program support the action `locate`, and set locates = true for the driver",
         ));
     }
-    let named = pool.nodes.iter().find(|node| !node.address.tls && node.address.literal().is_none())?;
+    let named = pool
+        .nodes
+        .iter()
+        .find(|node| !node.address.tls && node.address.literal().is_none())?;
     Some((format!("the address of node \"{}\" is a host name", named.id), ""))
 }
 

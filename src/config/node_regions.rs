@@ -14,7 +14,9 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
         found.extend(find_regions_of_route(peer, route));
     }
     for pool in peer.catalog.pools().iter().filter(|pool| !pool.nodes.is_empty()) {
-        let Some(regions) = regions_with_nodes(peer, pool) else { continue };
+        let Some(regions) = regions_with_nodes(peer, pool) else {
+            continue;
+        };
         for region in pool.strategies.keys().filter(|region| !regions.contains(region)) {
             let message = format!(
                 "the strategy for region \"{region}\" is not used, because the pool has no node there; write region = \
@@ -28,31 +30,53 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
 
 /// Finds the pools that have one address in two regions. Unless both are private, a peer reaches the wrong machine.
 pub(super) fn find_shared_addresses(peer: &PeerSettings) -> Vec<MissingPart> {
-    let is_open = |node: &Node| !node.region.as_ref().is_some_and(|region| peer.catalog.is_private(region));
+    let is_open = |node: &Node| {
+        !node
+            .region
+            .as_ref()
+            .is_some_and(|region| peer.catalog.is_private(region))
+    };
     let find = |pool: &Pool| {
         let mut seen = HashMap::new();
-        let mut pairs = pool.nodes.iter().filter_map(|node| Some((seen.insert(&node.address, node)?, node)));
+        let mut pairs = pool
+            .nodes
+            .iter()
+            .filter_map(|node| Some((seen.insert(&node.address, node)?, node)));
         let (first, node) = pairs.find(|(a, b)| a.region != b.region && (is_open(a) || is_open(b)))?;
         let message = format!(
             "node \"{}\" in another region has the same address, so a peer may reach the wrong machine; correct the \
              address, or write private = true in a [[region]] for both regions",
             first.id
         );
-        Some(MissingPart::new("pool", pool.name.as_str(), &format!("node \"{}\" address", node.id), message))
+        Some(MissingPart::new(
+            "pool",
+            pool.name.as_str(),
+            &format!("node \"{}\" address", node.id),
+            message,
+        ))
     };
     peer.catalog.pools().iter().filter_map(find).collect()
 }
 
 /// Finds the regions to which a route sends requests although the pool has no nodes there.
 fn find_regions_of_route(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
-    let Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(name), regions: Some(choice), .. })) =
-        &route.then.end
+    let Some(FinalAction::Forward(Forward {
+        to: ForwardTarget::Pool(name),
+        regions: Some(choice),
+        ..
+    })) = &route.then.end
     else {
         return Vec::new();
     };
     let pool = peer.catalog.pool(name).filter(|pool| !pool.nodes.is_empty());
-    let Some(regions) = pool.and_then(|pool| regions_with_nodes(peer, pool)) else { return Vec::new() };
-    let missing: Vec<&RegionName> = choice.prefer.iter().filter(|region| !regions.contains(region)).collect();
+    let Some(regions) = pool.and_then(|pool| regions_with_nodes(peer, pool)) else {
+        return Vec::new();
+    };
+    let missing: Vec<&RegionName> = choice
+        .prefer
+        .iter()
+        .filter(|region| !regions.contains(region))
+        .collect();
     let consequence = if choice.strict && missing.len() == choice.prefer.len() {
         "these requests get 503"
     } else {
@@ -73,6 +97,10 @@ fn find_regions_of_route(peer: &PeerSettings, route: &Route) -> Vec<MissingPart>
 fn regions_with_nodes<'p>(peer: &'p PeerSettings, pool: &'p Pool) -> Option<BTreeSet<&'p RegionName>> {
     let own = peer.cluster.is_none().then_some(&peer.region);
     let of_nodes = pool.nodes.iter().map(|node| node.region.as_ref().or(own));
-    let scaled = pool.scaling.iter().filter_map(|scaling| scaling.regions.as_ref()).flatten();
+    let scaled = pool
+        .scaling
+        .iter()
+        .filter_map(|scaling| scaling.regions.as_ref())
+        .flatten();
     of_nodes.chain(scaled.map(Some)).collect()
 }

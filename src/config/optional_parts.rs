@@ -29,7 +29,11 @@ fn is_enabled(root: &DocumentTable, section: &str, keys: &[&str]) -> bool {
     let Some(section) = root.get(section) else { return false };
     // `--seeds ""` names no peer to join.
     let counts = |key: &str, text: &str| key != "seeds" || text.split(',').any(|seed| !seed.trim().is_empty());
-    let is_set =
-        |key: &&str| section.as_table().and_then(|table| table.text(key)).is_some_and(|text| counts(key, text));
+    let is_set = |key: &&str| {
+        section
+            .as_table()
+            .and_then(|table| table.text(key))
+            .is_some_and(|text| counts(key, text))
+    };
     section.origin.is_document() || keys.iter().any(is_set)
 }

@@ -16,28 +16,48 @@ use super::sources::{Environment, FILE_VARIABLE, SettingsSources};
 /// Returns the environment variables that set a key of a section, the weakest first. Keys in lists have none, nor have
 /// those of `[alerts]`, which are the same for all peers, and of `[geoip]`.
 pub(super) fn variables_of(section: &str, key: &str) -> Vec<String> {
-    let is_within =
-        |outer: &str| section.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
-    let lists = descriptions().iter().filter(|of| of.header.starts_with("[[")).map(|of| of.name.as_str());
+    let is_within = |outer: &str| {
+        section
+            .strip_prefix(outer)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    let lists = descriptions()
+        .iter()
+        .filter(|of| of.header.starts_with("[["))
+        .map(|of| of.name.as_str());
     if lists.chain(["alerts", "geoip"]).any(is_within) {
         return Vec::new();
     }
     let own = format!("EVENKEEL_{}_{key}", section.replace('.', "_")).to_ascii_uppercase();
-    if own == "EVENKEEL_LOG_LEVEL" { vec!["LOG_LEVEL".to_owned(), own] } else { vec![own] }
+    if own == "EVENKEEL_LOG_LEVEL" {
+        vec!["LOG_LEVEL".to_owned(), own]
+    } else {
+        vec![own]
+    }
 }
 
 /// Sets the keys of the document `root` that have a variable or a flag, and reports unknown variables.
 pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sources: &SettingsSources) {
     let mut known = BTreeSet::from([FILE_VARIABLE.to_owned()]);
-    for (section, key) in
-        descriptions().iter().flat_map(|section| section.keys.iter().map(|key| (&section.name, key.name)))
+    for (section, key) in descriptions()
+        .iter()
+        .flat_map(|section| section.keys.iter().map(|key| (&section.name, key.name)))
     {
         let variables = variables_of(section, key);
-        let of_variables = variables
-            .iter()
-            .map(|name| (ValueOrigin::Environment { name: name.clone() }, sources.environment.get(name)));
-        let of_flag = sources.flags.get(section, key).map(|(name, text)| (ValueOrigin::Flag { name }, text));
-        for (origin, text) in of_variables.chain(of_flag).filter_map(|(origin, text)| Some((origin, text?))) {
+        let of_variables = variables.iter().map(|name| {
+            (
+                ValueOrigin::Environment { name: name.clone() },
+                sources.environment.get(name),
+            )
+        });
+        let of_flag = sources
+            .flags
+            .get(section, key)
+            .map(|(name, text)| (ValueOrigin::Flag { name }, text));
+        for (origin, text) in of_variables
+            .chain(of_flag)
+            .filter_map(|(origin, text)| Some((origin, text?)))
+        {
             for table in root.tables_at(&section.split('.').collect::<Vec<_>>(), &origin) {
                 table.set(key, ValueContent::Word(text.to_owned()).at(&origin));
             }
@@ -51,7 +71,10 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sourc
 
 /// Sets the keys for which a program has called a method of the builder, if there is such a program.
 pub(super) fn apply_builder_values(root: &mut DocumentTable, values: &[BuilderValue]) {
-    let origin = ValueOrigin::File { path: "Peer::builder".into(), line: 0 };
+    let origin = ValueOrigin::File {
+        path: "Peer::builder".into(),
+        line: 0,
+    };
     for (section, key, text) in values {
         // With this section, the peer needs neither a listener nor a pool.
         root.tables_at(&["catalog"], &origin);
@@ -67,23 +90,32 @@ pub(super) fn variable_fault(name: &str, why: impl Into<String>) -> DocumentFaul
 }
 
 fn report_unknown_variables(reader: &mut DocumentReader, environment: &Environment, known: &BTreeSet<String>) {
-    for name in environment.names().filter(|name| is_for_peer(name) && !known.contains(*name)) {
+    for name in environment
+        .names()
+        .filter(|name| is_for_peer(name) && !known.contains(*name))
+    {
         // The value is not shown, because it may be a secret under a misspelled name.
         let fault = variable_fault(name, "there is no such setting");
         let is_of_list = ["LISTENER", "POOL", "REGION", "SERVER", "ROUTE"]
             .iter()
             .any(|list| name.trim_start_matches("EVENKEEL_").starts_with(list));
-        reader.faults.push(match find_nearest(name, known.iter().map(String::as_str)) {
-            _ if is_of_list => {
-                fault.with_hint("listeners, pools, regions, servers and routes can only be set in the settings file")
-            }
-            Some(meant) => fault.with_hint(format!("did you mean {meant}?")),
-            None => fault.with_allowed(known.iter().cloned().collect::<Vec<_>>().join(", ")),
-        });
+        reader
+            .faults
+            .push(match find_nearest(name, known.iter().map(String::as_str)) {
+                _ if is_of_list => fault
+                    .with_hint("listeners, pools, regions, servers and routes can only be set in the settings file"),
+                Some(meant) => fault.with_hint(format!("did you mean {meant}?")),
+                None => fault.with_allowed(known.iter().cloned().collect::<Vec<_>>().join(", ")),
+            });
     }
-    for name in environment.unreadable().filter(|name| is_for_peer(name) || known.contains(*name)) {
+    for name in environment
+        .unreadable()
+        .filter(|name| is_for_peer(name) || known.contains(*name))
+    {
         let fault = variable_fault(name, "its value is not UTF-8");
-        reader.faults.push(fault.with_hint("set it to a valid value, or remove it"));
+        reader
+            .faults
+            .push(fault.with_hint("set it to a valid value, or remove it"));
     }
 }
 
@@ -95,7 +127,9 @@ fn is_for_peer(name: &str) -> bool {
     if name == PREDECESSOR_VARIABLE {
         return false;
     }
-    let Some(rest) = name.strip_prefix("EVENKEEL_") else { return false };
+    let Some(rest) = name.strip_prefix("EVENKEEL_") else {
+        return false;
+    };
     let of_client = VARIABLES.contains(&rest);
     let of_tests = rest == "SOAK" || rest.starts_with("TEST_");
     let port_of_service =
@@ -105,18 +139,31 @@ fn is_for_peer(name: &str) -> bool {
 }
 
 /// Names of the environment variables for commands that send requests to a peer, without the prefix `EVENKEEL_`.
-pub(super) const VARIABLES: [&str; 8] =
-    ["API", "CONTEXT", "USER", "PASSWORD", "PASSWORD_FILE", "TOKEN", "TOKEN_FILE", "CA_FILE"];
+pub(super) const VARIABLES: [&str; 8] = [
+    "API",
+    "CONTEXT",
+    "USER",
+    "PASSWORD",
+    "PASSWORD_FILE",
+    "TOKEN",
+    "TOKEN_FILE",
+    "CA_FILE",
+];
 
 /// Returns the name of the user who runs this process, from the environment.
 pub(crate) fn os_user_name() -> Option<String> {
     let environment = Environment::of_process();
-    environment.get("LOGNAME").or_else(|| environment.get("USER")).map(str::to_owned)
+    environment
+        .get("LOGNAME")
+        .or_else(|| environment.get("USER"))
+        .map(str::to_owned)
 }
 
 /// Returns a secret from the environment variable `EVENKEEL_` + `name`.
 pub(crate) fn secret_variable(name: &str) -> Option<Zeroizing<String>> {
-    Environment::of_process().get(&format!("EVENKEEL_{name}")).map(|secret| Zeroizing::new(secret.to_owned()))
+    Environment::of_process()
+        .get(&format!("EVENKEEL_{name}"))
+        .map(|secret| Zeroizing::new(secret.to_owned()))
 }
 
 /// Returns the path of a file in this user's configuration folder (XDG Base Directory Specification); `None` if there
@@ -124,7 +171,12 @@ pub(crate) fn secret_variable(name: &str) -> Option<Zeroizing<String>> {
 pub(crate) fn user_file_path(name: &str) -> Option<PathBuf> {
     let environment = Environment::of_process();
     // Relative paths must be ignored.
-    let absolute = |name: &str| environment.get(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let absolute = |name: &str| {
+        environment
+            .get(name)
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute())
+    };
     let folder = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")))?;
     Some(folder.join("evenkeel").join(name))
 }

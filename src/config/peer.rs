@@ -14,8 +14,11 @@ use evenkeel_core::sys::Obstacle;
 use super::optional_parts::OptionalParts;
 use super::sources::MachineDefaults;
 
-const SOCKET_OR_FOLDER: Text<PathBuf> =
-    Text::new("the absolute path of a socket or folder", ABSOLUTE_FOLDER.parse, FOLDER.show);
+const SOCKET_OR_FOLDER: Text<PathBuf> = Text::new(
+    "the absolute path of a socket or folder",
+    ABSOLUTE_FOLDER.parse,
+    FOLDER.show,
+);
 
 /// The default of `data_dir`, as the reference describes it.
 const DATA_DIR_DEFAULT: &str = "`$STATE_DIRECTORY`; else `/var/lib/evenkeel/<id>`, if it is writable; else `<id>` in \

@@ -123,11 +123,18 @@ pub(super) fn read_receivers(s: &mut SectionReader<'_>) -> Option<Receivers> {
         return s.reject("webhook", why, "remove some");
     }
     let webhooks: BTreeMap<_, _> = webhook.into_iter().collect();
-    for CommandKeys { name, .. } in command.iter().filter(|command| webhooks.contains_key(command.name.as_str())) {
+    for CommandKeys { name, .. } in command
+        .iter()
+        .filter(|command| webhooks.contains_key(command.name.as_str()))
+    {
         let why = format!("a webhook and a command have the name {name}");
-        s.reader.error(&format!("command \"{name}\" name"), why, "rename one of them");
+        s.reader
+            .error(&format!("command \"{name}\" name"), why, "rename one of them");
     }
-    Some(Receivers { webhooks, commands: command.into_iter().map(|keys| (keys.name, keys.program)).collect() })
+    Some(Receivers {
+        webhooks,
+        commands: command.into_iter().map(|keys| (keys.name, keys.program)).collect(),
+    })
 }
 
 fn read_webhook(s: &mut SectionReader<'_>) -> Option<(ReceiverName, Webhook)> {
@@ -154,8 +161,21 @@ fn read_webhook(s: &mut SectionReader<'_>) -> Option<(ReceiverName, Webhook)> {
             read_template,
         )?),
     };
-    let url = if keys.format == "alertmanager" { url?.with_api(ALERTMANAGER_API) } else { url? };
-    Some((keys.name, Webhook { url, headers: keys.headers, tls: keys.tls, timeout: keys.timeout, format }))
+    let url = if keys.format == "alertmanager" {
+        url?.with_api(ALERTMANAGER_API)
+    } else {
+        url?
+    };
+    Some((
+        keys.name,
+        Webhook {
+            url,
+            headers: keys.headers,
+            tls: keys.tls,
+            timeout: keys.timeout,
+            format,
+        },
+    ))
 }
 
 /// Returns a value that is in the file which `file_key` names, or in that key without `_file`. Exactly one of the two
@@ -171,10 +191,16 @@ fn value_or_file<T>(
     match (value, path) {
         (Some(value), None) => Some(value),
         (None, Some(path)) => read(s, NamedFile::new(file_key, &path)),
-        (Some(_), Some(_)) => s.reject(file_key, format!("it cannot be combined with {key}"), "remove one of them"),
-        (None, None) => {
-            s.reject(key, "it is missing", &format!("add it, or set {file_key} to a file that contains it"))
-        }
+        (Some(_), Some(_)) => s.reject(
+            file_key,
+            format!("it cannot be combined with {key}"),
+            "remove one of them",
+        ),
+        (None, None) => s.reject(
+            key,
+            "it is missing",
+            &format!("add it, or set {file_key} to a file that contains it"),
+        ),
     }
 }
 

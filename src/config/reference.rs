@@ -17,13 +17,22 @@ const INHERITED: &str = include_str!("reference_compat.md");
 /// Generates `docs/reference/settings.md`, a page in Markdown with all settings.
 pub(super) fn reference() -> String {
     let mut page = HEAD.replace("NAME_CHARACTERS", &show_signs(NAME_CHARACTERS));
-    for SectionDescription { name, header, doc, keys, .. } in descriptions() {
+    for SectionDescription {
+        name,
+        header,
+        doc,
+        keys,
+        ..
+    } in descriptions()
+    {
         page += &format!(
             "\n## `{header}`\n\n{doc}\n\n| key | allowed | default | what it does |\n| --- | --- | --- | --- |\n"
         );
         for key in keys {
-            let (allowed, default) =
-                (format_cell(&key.allowed.replace(NAME_ALLOWED, "a name")), format_cell(&key.default));
+            let (allowed, default) = (
+                format_cell(&key.allowed.replace(NAME_ALLOWED, "a name")),
+                format_cell(&key.default),
+            );
             let description = format_description(name, key).replace('|', "\\|");
             page += &format!("| `{}` | {allowed} | {default} | {description} |\n", key.name);
         }
@@ -42,9 +51,13 @@ fn format_description(section: &str, key: &KeyDescription) -> String {
     if let Some((flag, _)) = SettingsFlags::default().get(section, key.name) {
         text += &format!(" Flag: `{flag}`.");
     }
-    let of_others = VARIABLES.iter().filter(|(_, of, name)| *of == section && *name == key.name);
-    let variables =
-        variables_of(section, key.name).into_iter().rev().chain(of_others.map(|(name, ..)| (*name).to_owned()));
+    let of_others = VARIABLES
+        .iter()
+        .filter(|(_, of, name)| *of == section && *name == key.name);
+    let variables = variables_of(section, key.name)
+        .into_iter()
+        .rev()
+        .chain(of_others.map(|(name, ..)| (*name).to_owned()));
     let names: Vec<String> = variables.map(|name| format!("`{name}`")).collect();
     if !names.is_empty() {
         text += &format!(" Environment: {}.", names.join(", "));
@@ -68,7 +81,13 @@ fn format_cell(text: &str) -> String {
 
 /// Formats the punctuation marks in a list of allowed characters as code: ` _ ` becomes `` `_` ``.
 fn show_signs(characters: &str) -> String {
-    let show = |word: &str| if matches!(word, "." | "_" | "-") { format!("`{word}`") } else { word.to_owned() };
+    let show = |word: &str| {
+        if matches!(word, "." | "_" | "-") {
+            format!("`{word}`")
+        } else {
+            word.to_owned()
+        }
+    };
     characters.split(' ').map(show).collect::<Vec<_>>().join(" ")
 }
 
@@ -77,7 +96,10 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "writes the page instead of comparing it, on request")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "writes the page instead of comparing it, on request"
+    )]
     fn the_settings_reference_matches_the_code() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/settings.md");
         if std::env::var("EVENKEEL_TEST_WRITE_DOCS").is_ok() {

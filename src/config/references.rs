@@ -10,16 +10,28 @@ use crate::peer::PeerSettings;
 
 /// The sections that have an effect only if the catalog uses them, each with the warning if it does not.
 const USED_BY_CATALOG: [(&str, &str); 6] = [
-    ("webhook", "no alert is sent to it; add its name to `notify` in [alerts]"),
+    (
+        "webhook",
+        "no alert is sent to it; add its name to `notify` in [alerts]",
+    ),
     (
         "command",
         "nothing runs it; add its name to `notify` in [alerts], to a health check of type \"exec\", to an \
          [[address]] or to a [[discover]]",
     ),
-    ("driver", "no pool uses it; write its name in failover.driver or scaling.driver of a [[pool]]"),
+    (
+        "driver",
+        "no pool uses it; write its name in failover.driver or scaling.driver of a [[pool]]",
+    ),
     ("tls", "no pool uses it; write its name in `tls` of a [[pool]]"),
-    ("oidc", "nobody logs in there; write its name in then.login.oidc of a [[route]]"),
-    ("files", "its files are not served; write its name in then.files.folder of a [[route]]"),
+    (
+        "oidc",
+        "nobody logs in there; write its name in then.login.oidc of a [[route]]",
+    ),
+    (
+        "files",
+        "its files are not served; write its name in then.files.folder of a [[route]]",
+    ),
 ];
 
 /// Reports the references to sections that this file does not have. Those from the catalog to sections of a peer are
@@ -64,7 +76,10 @@ pub(super) fn report_broken_references(
             }
         };
         let (sections, name) = (reference.targets.join("]] or [["), &reference.name);
-        let similar = reader.suggest_name(&reference).map(|hint| format!("; {hint}")).unwrap_or_default();
+        let similar = reader
+            .suggest_name(&reference)
+            .map(|hint| format!("; {hint}"))
+            .unwrap_or_default();
         let message = format!("this file has no [[{sections}]] with the name \"{name}\", so {consequence}{similar}");
         reader.warn_at(reference.origin, &reference.key, message);
     }
@@ -73,7 +88,12 @@ pub(super) fn report_broken_references(
 /// Warns of sections that nothing uses. `is_embedded`: a program may call any pool.
 pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &PeerSettings, is_embedded: bool) {
     let (pools, nodes) = (reader.referenced_in("pool"), reader.referenced_in("pool.node"));
-    for pool in peer.catalog.pools().iter().filter(|pool| !is_embedded && !pools.contains(pool.name.as_str())) {
+    for pool in peer
+        .catalog
+        .pools()
+        .iter()
+        .filter(|pool| !is_embedded && !pools.contains(pool.name.as_str()))
+    {
         if !pool.nodes.iter().any(|node| nodes.contains(node.id.as_str())) {
             let message = "no listener or route uses this pool, so its nodes are only checked";
             reader.warn(&format!("pool \"{}\"", pool.name), message);

@@ -19,12 +19,18 @@ pub(super) fn warn_of_unmatched_requests(
     routes: &[Route],
     table: &Table,
 ) {
-    let is_http =
-        |name: &ListenerName| listeners.iter().any(|of| of.name == *name && matches!(of.protocol, Protocol::Http(_)));
+    let is_http = |name: &ListenerName| {
+        listeners
+            .iter()
+            .any(|of| of.name == *name && matches!(of.protocol, Protocol::Http(_)))
+    };
     let found: HashMap<&RouteName, UnreachableReason<'_>> =
         table.find_unreachable(|name| !is_http(name)).into_iter().collect();
     let paths: HashSet<&str> = routes.iter().flat_map(|route| route.when.all_paths()).collect();
-    let passthrough: Vec<&Route> = routes.iter().filter(|route| route.enabled && route.then.is_passthrough()).collect();
+    let passthrough: Vec<&Route> = routes
+        .iter()
+        .filter(|route| route.enabled && route.then.is_passthrough())
+        .collect();
     let search = EndSearch::new(table);
     // Routes of the catalog may take the host of a label on purpose.
     for route in routes.iter().filter(|route| !is_route_of_label(route)) {
@@ -52,9 +58,15 @@ pub(super) fn warn_of_unmatched_requests(
 
 /// Warns of routes that name only listeners which this peer does not have. In a file, these are broken references.
 pub(super) fn warn_of_unknown_listeners(reader: &mut DocumentReader, listeners: &[ListenerSettings], routes: &[Route]) {
-    let has_none = |route: &&Route| listeners.iter().all(|listener| !route.when.listeners.contains(&listener.name));
+    let has_none = |route: &&Route| {
+        listeners
+            .iter()
+            .all(|listener| !route.when.listeners.contains(&listener.name))
+    };
     for route in routes.iter().filter(|route| route.enabled).filter(has_none) {
-        let Some(name) = route.when.listeners.first() else { continue };
+        let Some(name) = route.when.listeners.first() else {
+            continue;
+        };
         let message = format!("it never matches at this peer, which has no listener \"{name}\"; check `listener`");
         reader.warn(&format!("route \"{}\"", route.name), message);
     }
@@ -66,14 +78,27 @@ fn describe_covering_routes(reader: &DocumentReader, route: &Route, takers: &[&R
         ValueOrigin::Catalog => name,
         origin => format!("{name} ({origin})"),
     };
-    let named: Vec<String> = takers.iter().map(|taker| with_origin(format!("route \"{}\"", taker.name))).collect();
-    let (come, them) =
-        if named.len() == 1 { ("comes first and takes", "that route") } else { ("come first and take", "them") };
+    let named: Vec<String> = takers
+        .iter()
+        .map(|taker| with_origin(format!("route \"{}\"", taker.name)))
+        .collect();
+    let (come, them) = if named.len() == 1 {
+        ("comes first and takes", "that route")
+    } else {
+        ("come first and take", "them")
+    };
     if route.site.is_some() {
-        return format!("{} {come} all of its requests; give {them} priority = 65535", named.join(" and "));
+        return format!(
+            "{} {come} all of its requests; give {them} priority = 65535",
+            named.join(" and ")
+        );
     }
     let is_before = takers.iter().any(|taker| taker.priority < route.priority);
-    let hint = if is_before { "give it a lower `priority` than" } else { "write it before" };
+    let hint = if is_before {
+        "give it a lower `priority` than"
+    } else {
+        "write it before"
+    };
     format!("{} {come} all of its requests; {hint} {them}", named.join(" and "))
 }
 
@@ -85,7 +110,10 @@ fn describe_bypass(route: &Route, search: &EndSearch<'_>, is_http: impl Fn(&List
         return None;
     }
     let serves = |of: &Route| matches!(of.then.end, Some(FinalAction::Forward(_) | FinalAction::Files(_)));
-    let earlier = search.find_bypasses(route).into_iter().find(|of| serves(of) && has_requests(of))?;
+    let earlier = search
+        .find_bypasses(route)
+        .into_iter()
+        .find(|of| serves(of) && has_requests(of))?;
     Some(format!(
         "route \"{}\" comes first and serves some of its requests without this protection; give the protection a \
          lower `priority` than that route, or exclude these requests with `not`",
@@ -97,8 +125,10 @@ fn describe_bypass(route: &Route, search: &EndSearch<'_>, is_http: impl Fn(&List
 fn listeners_of_route<'l>(route: &Route, listeners: &'l [ListenerSettings]) -> Option<Vec<&'l ListenerSettings>> {
     let named = &route.when.listeners;
     let is_known = |name: &ListenerName| listeners.iter().any(|listener| listener.name == *name);
-    let meant: Vec<_> =
-        listeners.iter().filter(|listener| named.is_empty() || named.contains(&listener.name)).collect();
+    let meant: Vec<_> = listeners
+        .iter()
+        .filter(|listener| named.is_empty() || named.contains(&listener.name))
+        .collect();
     (route.enabled && !meant.is_empty() && named.iter().all(is_known)).then_some(meant)
 }
 
@@ -179,7 +209,10 @@ fn describe_passed_through_host(route: &Route, passthrough: &[&Route]) -> Option
         let is_name = |name: &HostPattern| matches_pattern(name.as_str().as_bytes(), host.as_str().as_bytes(), true);
         other.when.listeners.is_empty() && other.when.not.is_empty() && other.when.server_names.iter().any(is_name)
     };
-    let mut hosts = when.hosts.iter().filter(|_| route.enabled && when.scheme != Some(Scheme::Http));
+    let mut hosts = when
+        .hosts
+        .iter()
+        .filter(|_| route.enabled && when.scheme != Some(Scheme::Http));
     let (host, other) = hosts.find_map(|host| Some((host, passthrough.iter().find(|other| takes(other, host))?)))?;
     Some(format!(
         "it gets no HTTPS requests for {host}, because route \"{}\" passes them through; add not = {{ server_name = \
@@ -192,11 +225,18 @@ fn describe_passed_through_host(route: &Route, passthrough: &[&Route]) -> Option
 /// routes also name `/api` or `/api/*`, it is meant as it is. Patterns and regular expressions are not considered.
 fn describe_missing_wildcard(route: &Route, all: &HashSet<&str>) -> Option<String> {
     let is_meant = |path: &str| all.contains(path) || all.contains(format!("{path}/*").as_str());
-    let is_plain = |path: &str| path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
-    let is_incomplete =
-        |path: &&str| path.strip_suffix('/').is_some_and(|path| !path.is_empty() && is_plain(path) && !is_meant(path));
+    let is_plain = |path: &str| {
+        path.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte))
+    };
+    let is_incomplete = |path: &&str| {
+        path.strip_suffix('/')
+            .is_some_and(|path| !path.is_empty() && is_plain(path) && !is_meant(path))
+    };
     let path = route.when.all_paths().into_iter().find(is_incomplete)?;
-    Some(format!("path \"{path}\" does not match the paths below it; write \"{path}*\""))
+    Some(format!(
+        "path \"{path}\" does not match the paths below it; write \"{path}*\""
+    ))
 }
 
 /// Returns true if the routes in `table` handle everything that a listener accepts, so that its pool gets nothing.

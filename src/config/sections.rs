@@ -92,16 +92,38 @@ impl FileSections {
 
 /// Returns the pools that get their nodes from sources or by registration.
 fn pools_with_source<'a>(api: Option<&'a ApiSettings>, sources: &'a [SourceSettings]) -> Vec<&'a PoolName> {
-    let registering = api.into_iter().flat_map(|api| api.access().users()).filter_map(|user| user.registers.as_ref());
-    sources.iter().flat_map(SourceSettings::pools).chain(registering.map(|scope| &scope.pool)).collect()
+    let registering = api
+        .into_iter()
+        .flat_map(|api| api.access().users())
+        .filter_map(|user| user.registers.as_ref());
+    sources
+        .iter()
+        .flat_map(SourceSettings::pools)
+        .chain(registering.map(|scope| &scope.pool))
+        .collect()
 }
 
 impl FileSections {
     /// Builds the settings, unless the document has errors. `desired` is its catalog as JSON.
     pub(in crate::config) fn build(self, reader: &mut DocumentReader, desired: Map<String, Value>) -> Option<Settings> {
-        let Self { peer, api, log, traces, upstream, cluster, traffic, history, .. } = self;
+        let Self {
+            peer,
+            api,
+            log,
+            traces,
+            upstream,
+            cluster,
+            traffic,
+            history,
+            ..
+        } = self;
         let mut seen = BTreeSet::new();
-        for source in self.discover.iter().map(|of| of.source(&peer.id)).filter(|of| !seen.insert(of.clone())) {
+        for source in self
+            .discover
+            .iter()
+            .map(|of| of.source(&peer.id))
+            .filter(|of| !seen.insert(of.clone()))
+        {
             reader.error("discover", format!("two sections read {source}"), "join them into one");
         }
         if peer.data_dir.as_os_str().is_empty() && !self.driver.is_empty() {

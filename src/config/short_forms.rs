@@ -17,9 +17,18 @@ pub(super) fn expand(root: &mut DocumentTable) {
     root.tables_mut("pool").into_iter().for_each(expand_nodes);
     let to_listener = |table: &mut DocumentTable| {
         let [name, pool, protocol] = ["name", "pool", "protocol"].map(|key| table.text(key).unwrap_or_default());
-        ListenerPool { name: name.to_owned(), pool: pool.to_owned(), is_tcp: matches!(protocol, "tcp" | "proxy") }
+        ListenerPool {
+            name: name.to_owned(),
+            pool: pool.to_owned(),
+            is_tcp: matches!(protocol, "tcp" | "proxy"),
+        }
     };
-    let listeners: Vec<_> = root.tables_mut("listener").into_iter().take(LISTENERS_MAX).map(to_listener).collect();
+    let listeners: Vec<_> = root
+        .tables_mut("listener")
+        .into_iter()
+        .take(LISTENERS_MAX)
+        .map(to_listener)
+        .collect();
     for route in root.tables_mut("route") {
         add_pool_of_listeners(route, &listeners);
     }
@@ -30,18 +39,33 @@ pub(super) fn expand(root: &mut DocumentTable) {
 fn expand_nodes(pool: &mut DocumentTable) {
     // With tables in it, it stays as an unknown key, whose hint shows both forms.
     let is_short = |(key, value): &(String, DocumentValue)| {
-        let has_lists =
-            |regions: &DocumentTable| regions.0.iter().all(|(_, of)| matches!(of.content, ValueContent::List(_)));
+        let has_lists = |regions: &DocumentTable| {
+            regions
+                .0
+                .iter()
+                .all(|(_, of)| matches!(of.content, ValueContent::List(_)))
+        };
         let has_no_tables = || value.elements().iter().all(|element| element.as_table().is_none());
         key == "nodes" && value.as_table().map_or_else(has_no_tables, has_lists)
     };
-    let Some(at) = pool.0.iter().position(is_short) else { return };
+    let Some(at) = pool.0.iter().position(is_short) else {
+        return;
+    };
     let (_, addresses) = pool.0.remove(at);
-    let name = pool.text("name").filter(|name| name.parse::<PoolName>().is_ok()).unwrap_or("pool");
+    let name = pool
+        .text("name")
+        .filter(|name| name.parse::<PoolName>().is_ok())
+        .unwrap_or("pool");
     let to_node = |region: Option<&str>, address: &DocumentValue| {
         let prefix = region.map_or_else(|| name.to_owned(), |region| format!("{name}-{region}"));
-        let id = node_id(&prefix, address.content.as_text().unwrap_or(&address.content.to_string()));
-        let keys = [("id", ValueContent::Text(id).at(&address.origin)), ("address", address.clone())];
+        let id = node_id(
+            &prefix,
+            address.content.as_text().unwrap_or(&address.content.to_string()),
+        );
+        let keys = [
+            ("id", ValueContent::Text(id).at(&address.origin)),
+            ("address", address.clone()),
+        ];
         let region = region.map(|region| ("region", ValueContent::from(region).at(&address.origin)));
         ValueContent::Table(keys.into_iter().chain(region).collect()).at(&address.origin)
     };
@@ -51,7 +75,11 @@ fn expand_nodes(pool: &mut DocumentTable) {
             .iter()
             .flat_map(|(region, list)| list.elements().iter().map(|of| to_node(Some(region), of)))
             .collect(),
-        None => addresses.elements().iter().map(|address| to_node(None, address)).collect(),
+        None => addresses
+            .elements()
+            .iter()
+            .map(|address| to_node(None, address))
+            .collect(),
     };
     match pool.get_mut("node").map(|value| &mut value.content) {
         Some(ValueContent::List(long)) => drop(long.splice(0..0, nodes)),
@@ -77,25 +105,40 @@ fn node_id(pool: &str, address: &str) -> String {
 pub(super) fn generated_name(text: &str, source: &str, is_ambiguous: bool) -> String {
     /// Number of hexadecimal digits that tell names apart which are otherwise equal.
     const HASH_DIGITS: usize = 8;
-    let mut name = text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c), "-");
+    let mut name = text
+        .to_ascii_lowercase()
+        .replace(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c), "-");
     if name.len() <= ID_BYTES_MAX && !is_ambiguous {
         return name;
     }
     name.truncate(ID_BYTES_MAX - 1 - HASH_DIGITS);
-    format!("{name}-{:0HASH_DIGITS$x}", xxhash_rust::xxh3::xxh3_64(source.as_bytes()) >> 32)
+    format!(
+        "{name}-{:0HASH_DIGITS$x}",
+        xxhash_rust::xxh3::xxh3_64(source.as_bytes()) >> 32
+    )
 }
 
 /// Adds `pool` to a route that has only `then.region`, if all of its listeners have the same pool.
 fn add_pool_of_listeners(route: &mut DocumentTable, listeners: &[ListenerPool]) -> Option<()> {
     let then = route.get("then")?.as_table()?;
-    let region = then.get("region").filter(|_| FinalAction::KEYS.iter().all(|key| then.get(key).is_none()))?;
-    let find = |name: &DocumentValue| listeners.iter().find(|of| Some(of.name.as_str()) == name.content.as_text());
+    let region = then
+        .get("region")
+        .filter(|_| FinalAction::KEYS.iter().all(|key| then.get(key).is_none()))?;
+    let find = |name: &DocumentValue| {
+        listeners
+            .iter()
+            .find(|of| Some(of.name.as_str()) == name.content.as_text())
+    };
     let meant: Vec<&ListenerPool> = match route.get("when").and_then(|when| when.as_table()?.get("listener")) {
         Some(names) => names.elements().iter().map(find).collect::<Option<_>>()?,
         None => listeners.iter().filter(|listener| !listener.is_tcp).collect(),
     };
-    let pool: PoolName =
-        meant.first().filter(|first| meant.iter().all(|of| of.pool == first.pool))?.pool.parse().ok()?;
+    let pool: PoolName = meant
+        .first()
+        .filter(|first| meant.iter().all(|of| of.pool == first.pool))?
+        .pool
+        .parse()
+        .ok()?;
     let value = ValueContent::from(pool.as_str()).at(&region.origin);
     route.tables_mut("then").pop()?.set("pool", value);
     Some(())

@@ -32,8 +32,16 @@ pub(super) fn find_skipped_sections(root: &DocumentTable) -> Vec<SkippedSection>
             let key = name.map_or_else(|| key.clone(), |name| format!("{key} {name:?}"));
 
             skipped.push(SkippedSection {
-                warning: Warning { origin: section.origin.clone(), key, message: MESSAGE.to_owned() },
-                unless_listener: if is_whole_settings { name.map(str::to_owned) } else { None },
+                warning: Warning {
+                    origin: section.origin.clone(),
+                    key,
+                    message: MESSAGE.to_owned(),
+                },
+                unless_listener: if is_whole_settings {
+                    name.map(str::to_owned)
+                } else {
+                    None
+                },
             });
         }
     }

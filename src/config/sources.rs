@@ -31,12 +31,19 @@ impl SettingsSources {
     pub fn of_process(file: Option<PathBuf>, flags: SettingsFlags) -> Self {
         let environment = Environment::of_process();
         let machine = MachineDefaults::of_process(&environment);
-        Self { file, environment, flags, machine }
+        Self {
+            file,
+            environment,
+            flags,
+            machine,
+        }
     }
 
     /// Returns the path of the settings file, if there is one.
     pub fn file(&self) -> Option<&Path> {
-        self.file.as_deref().or_else(|| self.environment.get(FILE_VARIABLE).map(Path::new))
+        self.file
+            .as_deref()
+            .or_else(|| self.environment.get(FILE_VARIABLE).map(Path::new))
     }
 }
 
@@ -95,7 +102,9 @@ pub struct Environment {
 /// Leaves out the variables, because any of them may be a secret.
 impl fmt::Debug for Environment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Environment").field("variables", &self.values.len()).finish_non_exhaustive()
+        f.debug_struct("Environment")
+            .field("variables", &self.values.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -120,12 +129,18 @@ impl Environment {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.values
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
     }
 
     /// Returns the names of all environment variables that are set, in alphabetical order.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.values.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name.as_str())
+        self.values
+            .iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(name, _)| name.as_str())
     }
 
     /// Returns the names of environment variables whose values are not UTF-8.
@@ -136,8 +151,14 @@ impl Environment {
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Environment {
     fn from_iter<I: IntoIterator<Item = (N, V)>>(variables: I) -> Self {
-        let values = variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        Self { values, unreadable: BTreeSet::new() }
+        let values = variables
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
+        Self {
+            values,
+            unreadable: BTreeSet::new(),
+        }
     }
 }
 
@@ -193,7 +214,13 @@ fn peer_id_from_host_name(host_name: &str) -> PeerId {
     let made: String = label
         .chars()
         .map(|c| c.to_ascii_lowercase())
-        .map(|c| if c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' { c } else { '-' })
+        .map(|c| {
+            if c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' {
+                c
+            } else {
+                '-'
+            }
+        })
         .take(evenkeel_core::model::bounds::ID_BYTES_MAX)
         .collect();
     let made = made.trim_matches(['-', '_']);
@@ -219,7 +246,9 @@ impl StateFolder {
     /// true if a folder can be written or created.
     pub(super) fn from_environment(environment: &Environment, is_writable: impl Fn(&Path) -> bool) -> Self {
         // systemd separates several folders with colons. The first one belongs to the service.
-        let own = environment.get("STATE_DIRECTORY").and_then(|folders| folders.split(':').find(|of| !of.is_empty()));
+        let own = environment
+            .get("STATE_DIRECTORY")
+            .and_then(|folders| folders.split(':').find(|of| !of.is_empty()));
         if let Some(own) = own {
             return Self::Own(PathBuf::from(own));
         }
@@ -227,7 +256,12 @@ impl StateFolder {
             return Self::Shared(PathBuf::from(OF_MACHINE));
         }
         // Relative paths must be ignored (XDG Base Directory Specification).
-        let absolute = |name: &str| environment.get(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let absolute = |name: &str| {
+            environment
+                .get(name)
+                .map(PathBuf::from)
+                .filter(|path| path.is_absolute())
+        };
         let of_user = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
         of_user.map_or(Self::Beside, |of_user| Self::Shared(of_user.join("evenkeel")))
     }
@@ -264,11 +298,19 @@ mod tests {
     fn the_first_suitable_state_folder_is_used() {
         let user = [("XDG_STATE_HOME", "/home/a/state"), ("HOME", "/home/a")];
         for (variables, is_writable, expected) in [
-            (&[("STATE_DIRECTORY", "/var/lib/ek:/var/lib/other"), user[0]][..], true, "/var/lib/ek"),
+            (
+                &[("STATE_DIRECTORY", "/var/lib/ek:/var/lib/other"), user[0]][..],
+                true,
+                "/var/lib/ek",
+            ),
             (&user[..], true, "/var/lib/evenkeel/ams-1"),
             (&user[..], false, "/home/a/state/evenkeel/ams-1"),
             (&user[1..], false, "/home/a/.local/state/evenkeel/ams-1"),
-            (&[("XDG_STATE_HOME", "relative"), user[1]][..], false, "/home/a/.local/state/evenkeel/ams-1"),
+            (
+                &[("XDG_STATE_HOME", "relative"), user[1]][..],
+                false,
+                "/home/a/.local/state/evenkeel/ams-1",
+            ),
             (&[("STATE_DIRECTORY", ":"), ("HOME", "")][..], false, "evenkeel-ams-1"),
         ] {
             let environment: Environment = variables.iter().copied().collect();

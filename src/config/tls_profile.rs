@@ -37,9 +37,19 @@ section! {
 }
 
 pub(super) fn read_profile(s: &mut SectionReader<'_>) -> Option<TlsProfile> {
-    let ProfileKeys { name, ca_file, certificate_file, key_file, server_name } = ProfileKeys::read(s)?;
+    let ProfileKeys {
+        name,
+        ca_file,
+        certificate_file,
+        key_file,
+        server_name,
+    } = ProfileKeys::read(s)?;
     if key_file.is_some() && certificate_file.is_none() {
-        s.error("key_file", "there is no certificate for this key", "add certificate_file, or remove key_file");
+        s.error(
+            "key_file",
+            "there is no certificate for this key",
+            "add certificate_file, or remove key_file",
+        );
     }
     // A file that cannot be read is reported, so the profile is not used.
     let authorities = ca_file.and_then(|file| read_authorities(s, &file));
@@ -47,8 +57,16 @@ pub(super) fn read_profile(s: &mut SectionReader<'_>) -> Option<TlsProfile> {
         certificate_file.and_then(|file| read_certificates(s, &file, key_file.as_deref(), Certificate::from_pem));
     let found = found.unwrap_or_default();
     if found.len() > 1 {
-        let message = format!("it contains {} certificates; only the first one is sent to nodes", found.len());
+        let message = format!(
+            "it contains {} certificates; only the first one is sent to nodes",
+            found.len()
+        );
         s.warn("certificate_file", message);
     }
-    Some(TlsProfile { name, authorities, certificate: found.into_iter().next(), server_name })
+    Some(TlsProfile {
+        name,
+        authorities,
+        certificate: found.into_iter().next(),
+        server_name,
+    })
 }

@@ -91,7 +91,10 @@ impl TrafficSections {
     /// Reports listeners with a PostgreSQL role whose pool has no check that can tell a primary from a replica.
     fn report_roles_without_check(&self, reader: &mut DocumentReader) {
         for listener in self.listeners.iter().filter(|listener| listener.role().is_some()) {
-            let Some(pool) = self.pool(&listener.pool).filter(|pool| pool.checks.postgres().is_none()) else {
+            let Some(pool) = self
+                .pool(&listener.pool)
+                .filter(|pool| pool.checks.postgres().is_none())
+            else {
                 continue;
             };
             let (name, kind) = (&pool.name, pool.checks.first().kind.name());
@@ -106,7 +109,11 @@ impl TrafficSections {
     /// Returns true if the listeners of a pool need none of its nodes, because the routes in `table` handle everything
     /// that they accept. Without such a listener, or with a DNS name for the pool, the nodes are needed.
     fn routes_cover_pool(&self, table: &Table, pool: &PoolName) -> bool {
-        let mut listeners = self.listeners.iter().filter(|listener| listener.pool == *pool).peekable();
+        let mut listeners = self
+            .listeners
+            .iter()
+            .filter(|listener| listener.pool == *pool)
+            .peekable();
         let mut names = self.dns.iter().flat_map(|dns| &dns.names);
         listeners.peek().is_some()
             && listeners.all(|listener| routes::cover_listener(table, listener))

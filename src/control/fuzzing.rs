@@ -5,7 +5,11 @@ use evenkeel_testing::Target;
 use crate::dns::fuzzing::{check_query, sample_queries};
 
 /// All decoders under test.
-pub const TARGETS: [Target; 1] = [Target { name: "dns_query", run: check_query, samples: sample_queries }];
+pub const TARGETS: [Target; 1] = [Target {
+    name: "dns_query",
+    run: check_query,
+    samples: sample_queries,
+}];
 
 #[cfg(test)]
 #[test]

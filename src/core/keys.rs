@@ -53,7 +53,11 @@ impl ClusterKey {
     fn loopback(cluster: &ClusterName) -> Self {
         let mut key = Self(Zeroizing::new([0; 32]));
         let no_secret = Salt::new(HKDF_SHA256, SALT).extract(b"loopback, no secret");
-        expand(&no_secret, &[b"cluster ", cluster.as_str().as_bytes()], key.0.as_mut_slice());
+        expand(
+            &no_secret,
+            &[b"cluster ", cluster.as_str().as_bytes()],
+            key.0.as_mut_slice(),
+        );
         key
     }
 
@@ -238,10 +242,17 @@ impl ResetSecret {
     /// Derives the secrets of one peer from a secret that outlives the process.
     pub fn derive(secret: &Prk, id: &PeerId) -> Self {
         let mut reset = Zeroizing::new([0; 32]);
-        expand(secret, &[b"stateless reset ", id.as_str().as_bytes()], reset.as_mut_slice());
+        expand(
+            secret,
+            &[b"stateless reset ", id.as_str().as_bytes()],
+            reset.as_mut_slice(),
+        );
         let mut connection_id = [0; 8];
         expand(secret, &[b"connection id ", id.as_str().as_bytes()], &mut connection_id);
-        let secret = Self { reset, connection_id: u64::from_be_bytes(connection_id) };
+        let secret = Self {
+            reset,
+            connection_id: u64::from_be_bytes(connection_id),
+        };
         connection_id.zeroize();
         secret
     }
@@ -283,7 +294,10 @@ mod tests {
         let generated = ClusterKey::generate().unwrap();
         assert_eq!(generated.to_text().parse::<ClusterKey>().unwrap(), generated);
         assert_ne!(ClusterKey::generate().unwrap(), generated);
-        assert_eq!(key(0).to_text().as_str(), "evenkeel-key-1:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
+        assert_eq!(
+            key(0).to_text().as_str(),
+            "evenkeel-key-1:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
+        );
     }
 
     #[test]
@@ -299,9 +313,18 @@ mod tests {
     fn derived_values_are_the_same_in_all_versions() {
         assert_eq!(key(1).fingerprint().to_string(), "381a-af0f-418c-fc23");
         let secret = key(1).derive_reset_secret(&"ams-1".parse().unwrap());
-        assert_eq!(secret.connection_id, key(1).derive_reset_secret(&"ams-1".parse().unwrap()).connection_id);
-        assert_ne!(secret.connection_id, key(1).derive_reset_secret(&"ams-2".parse().unwrap()).connection_id);
-        assert_ne!(secret.reset, key(2).derive_reset_secret(&"ams-1".parse().unwrap()).reset);
+        assert_eq!(
+            secret.connection_id,
+            key(1).derive_reset_secret(&"ams-1".parse().unwrap()).connection_id
+        );
+        assert_ne!(
+            secret.connection_id,
+            key(1).derive_reset_secret(&"ams-2".parse().unwrap()).connection_id
+        );
+        assert_ne!(
+            secret.reset,
+            key(2).derive_reset_secret(&"ams-1".parse().unwrap()).reset
+        );
         assert_ne!(key(1).cookie_key(), key(1).authority_seed());
     }
 
@@ -324,8 +347,14 @@ mod tests {
             (valid[..valid.len() - 1].to_owned(), line(1, KeyError::Bytes)),
             (format!("{}A", *valid), line(1, KeyError::Bytes)),
             (format!("{}=", *valid), line(1, KeyError::Bytes)),
-            (format!("{}\n#\n{}", *valid, *valid), Err(KeyFileError::Repeated { line: 3, first: 1 })),
-            ((1..=9).map(|byte| format!("{}\n", *key(byte).to_text())).collect(), Err(KeyFileError::TooMany)),
+            (
+                format!("{}\n#\n{}", *valid, *valid),
+                Err(KeyFileError::Repeated { line: 3, first: 1 }),
+            ),
+            (
+                (1..=9).map(|byte| format!("{}\n", *key(byte).to_text())).collect(),
+                Err(KeyFileError::TooMany),
+            ),
             ("#".repeat(KEY_FILE_BYTES_MAX + 1), Err(KeyFileError::TooLong)),
         ] {
             assert_eq!(KeyRing::parse(&text), expected, "{text}");

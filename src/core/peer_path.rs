@@ -91,14 +91,20 @@ impl Carrier {
         node: NodeKey,
         timeout: Duration,
     ) -> Result<(Arc<Self>, Box<dyn CarriedStream>), CarryError> {
-        let carrier = Arc::new(Self { path: path.ok_or(CarryError::NoPath)?, refusal: OnceLock::new() });
+        let carrier = Arc::new(Self {
+            path: path.ok_or(CarryError::NoPath)?,
+            refusal: OnceLock::new(),
+        });
         let stream = Arc::clone(&carrier.path).open(node, timeout, Arc::clone(&carrier))?;
         Ok((carrier, stream))
     }
 
     /// Returns the reason why the stream has failed; `None` if the node has ended it after it was connected.
     pub fn error(&self) -> Option<CarryError> {
-        self.refusal.get().copied().or_else(|| self.path.is_lost().then_some(CarryError::Lost))
+        self.refusal
+            .get()
+            .copied()
+            .or_else(|| self.path.is_lost().then_some(CarryError::Lost))
     }
 }
 

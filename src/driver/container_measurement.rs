@@ -78,8 +78,19 @@ impl MeasurementRequest {
     /// Returns the command that measures: `curl`, with a shell if the number of bytes must be limited. Values from the
     /// settings are separate arguments and never part of the script.
     pub fn command(&self) -> Vec<String> {
-        let Self { what, server, path, at, bytes, within_s } = self;
-        let size = if *what == MeasurementKind::Upload { "size_upload" } else { "size_download" };
+        let Self {
+            what,
+            server,
+            path,
+            at,
+            bytes,
+            within_s,
+        } = self;
+        let size = if *what == MeasurementKind::Upload {
+            "size_upload"
+        } else {
+            "size_download"
+        };
         let write_out = format!(
             "%{{stderr}}\\n{WORD} %{{time_namelookup}} %{{time_connect}} %{{time_pretransfer}} \
                 %{{time_starttransfer}} %{{time_total}} %{{{size}}} %{{http_code}}\\n"
@@ -88,7 +99,15 @@ impl MeasurementRequest {
         let url = format!("{scheme}://{}{path}", server.authority());
         // curl must ignore its configuration file and the proxy settings of the image, and must not expand patterns in
         // the URL.
-        let mut curl = vec!["curl", "--disable", "--silent", "--show-error", "--globoff", "--noproxy", "*"];
+        let mut curl = vec![
+            "curl",
+            "--disable",
+            "--silent",
+            "--show-error",
+            "--globoff",
+            "--noproxy",
+            "*",
+        ];
         // Without this, curl would wait for `100 Continue`, which some servers never send.
         curl.extend([
             "--proto",
@@ -119,9 +138,9 @@ impl MeasurementRequest {
             }
             // curl ends the download when `head` closes the pipe.
             MeasurementKind::Download => shell(format!("\"$@\" | head -c {bytes} > /dev/null")),
-            MeasurementKind::Upload => {
-                shell(format!("head -c {bytes} /dev/zero | \"$@\" --request POST --upload-file - --output /dev/null"))
-            }
+            MeasurementKind::Upload => shell(format!(
+                "head -c {bytes} /dev/zero | \"$@\" --request POST --upload-file - --output /dev/null"
+            )),
         }
     }
 
@@ -129,8 +148,10 @@ impl MeasurementRequest {
     pub fn read(&self, command_output: &str) -> Result<MeasurementResult, String> {
         let line = command_output.lines().find_map(|line| line.trim().strip_prefix(WORD));
         let last_line = |without: &str| {
-            let mut lines =
-                command_output.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(WORD));
+            let mut lines = command_output
+                .lines()
+                .map(str::trim)
+                .filter(|line| !line.is_empty() && !line.starts_with(WORD));
             lines.next_back().unwrap_or(without).to_owned()
         };
         let Some(line) = line else {
@@ -139,17 +160,30 @@ impl MeasurementRequest {
                 last_line("nothing")
             ));
         };
-        let mut numbers =
-            line.split_ascii_whitespace().map_while(|number| number.replace(',', ".").parse::<f64>().ok());
-        let mut number = || numbers.next().ok_or_else(|| format!("unexpected output of curl: {line:?}"));
+        let mut numbers = line
+            .split_ascii_whitespace()
+            .map_while(|number| number.replace(',', ".").parse::<f64>().ok());
+        let mut number = || {
+            numbers
+                .next()
+                .ok_or_else(|| format!("unexpected output of curl: {line:?}"))
+        };
         let (resolved, connected, ready, first_byte) = (number()?, number()?, number()?, number()?);
         let (end, bytes, status) = (number()?, number()?, number()?);
         let is_cut = command_output.contains(TIMED_OUT);
         if connected <= 0.0 {
             let is_the_way = is_cut || command_output.contains(NOT_CONNECTED);
-            return Err(if is_the_way { NO_CONNECTION.to_owned() } else { last_line("curl did not connect") });
+            return Err(if is_the_way {
+                NO_CONNECTION.to_owned()
+            } else {
+                last_line("curl did not connect")
+            });
         }
-        let transfer_start = if self.what == MeasurementKind::Upload { ready } else { first_byte };
+        let transfer_start = if self.what == MeasurementKind::Upload {
+            ready
+        } else {
+            first_byte
+        };
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
@@ -175,20 +209,47 @@ mod tests {
 
     fn measure(kind: MeasurementKind, server: &str, path: &str) -> MeasurementRequest {
         let (server, at) = (server.parse().unwrap(), "2001:db8::1".parse().unwrap());
-        MeasurementRequest { what: kind, server, path: path.to_owned(), at, bytes: 1_000, within_s: 5 }
+        MeasurementRequest {
+            what: kind,
+            server,
+            path: path.to_owned(),
+            at,
+            bytes: 1_000,
+            within_s: 5,
+        }
     }
 
     #[test]
     fn an_untrusted_path_is_a_single_argument_of_the_command() {
-        for kind in [MeasurementKind::Latency, MeasurementKind::Download, MeasurementKind::Upload] {
+        for kind in [
+            MeasurementKind::Latency,
+            MeasurementKind::Download,
+            MeasurementKind::Upload,
+        ] {
             let command = measure(kind, "a.example:80", "/$(reboot)'; reboot").command();
-            assert!(command.iter().any(|word| word.ends_with("/$(reboot)'; reboot")), "{command:?}");
-            assert!(command.contains(&"a.example:80:[2001:db8::1]".to_owned()), "{command:?}");
-            assert_eq!(command.iter().filter(|word| word.contains("reboot")).count(), 1, "{command:?}");
+            assert!(
+                command.iter().any(|word| word.ends_with("/$(reboot)'; reboot")),
+                "{command:?}"
+            );
+            assert!(
+                command.contains(&"a.example:80:[2001:db8::1]".to_owned()),
+                "{command:?}"
+            );
+            assert_eq!(
+                command.iter().filter(|word| word.contains("reboot")).count(),
+                1,
+                "{command:?}"
+            );
         }
         let of_ip = measure(MeasurementKind::Latency, "https://[2001:db8::1]:443", "/").command();
-        assert!(!of_ip.contains(&"--resolve".to_owned()), "an IP address needs no --resolve: {of_ip:?}");
-        assert!(of_ip.iter().any(|word| word.starts_with("https://[2001:db8::1]")), "{of_ip:?}");
+        assert!(
+            !of_ip.contains(&"--resolve".to_owned()),
+            "an IP address needs no --resolve: {of_ip:?}"
+        );
+        assert!(
+            of_ip.iter().any(|word| word.starts_with("https://[2001:db8::1]")),
+            "{of_ip:?}"
+        );
     }
 
     #[test]
@@ -201,16 +262,28 @@ mod tests {
         let measured = down.read(&output).unwrap();
         assert!((measured.connect_ms - 20.0).abs() < 1e-6 && (measured.moved_ms - 400.0).abs() < 1e-6);
         assert!((up.read(&output).unwrap().moved_ms - 490.0).abs() < 1e-6);
-        assert_eq!((measured.bytes, measured.status, measured.is_cut), (1_000_000, 200, false));
+        assert_eq!(
+            (measured.bytes, measured.status, measured.is_cut),
+            (1_000_000, 200, false)
+        );
         let cut = format!("{READ_NO_MORE} Failure writing output\n{WORD} 0.001 0.021 0.031 0.121 0.521 900 200\n");
-        assert_eq!((down.read(&cut).unwrap().bytes, up.read(&cut).unwrap().bytes), (1_000, 900));
+        assert_eq!(
+            (down.read(&cut).unwrap().bytes, up.read(&cut).unwrap().bytes),
+            (1_000, 900)
+        );
         let none = format!("{WORD} 0 0 0 0 5.0 0 000");
         for why in [NOT_CONNECTED, TIMED_OUT] {
             assert_eq!(down.read(&format!("{none}\n{why} because")).unwrap_err(), NO_CONNECTION);
         }
         // This error is not about the connection.
-        assert!(down.read(&format!("{none}\ncurl: (49) no such form")).unwrap_err().contains("no such form"));
-        let error = down.read("exec: \"curl\": executable file not found in $PATH").unwrap_err();
+        assert!(
+            down.read(&format!("{none}\ncurl: (49) no such form"))
+                .unwrap_err()
+                .contains("no such form")
+        );
+        let error = down
+            .read("exec: \"curl\": executable file not found in $PATH")
+            .unwrap_err();
         assert!(error.contains("need curl") && error.contains("not found"), "{error}");
     }
 }

@@ -49,9 +49,14 @@ struct DriverReport {
 impl DriverQueries {
     /// Queries all drivers concurrently.
     pub(crate) async fn query_all(&self, drivers: &Drivers) -> DriverList {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|name, _| drivers.contains_key(name));
-        let running: Vec<_> =
-            drivers.iter().map(|(name, driver)| (name, self.get_or_start_query(name, driver))).collect();
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|name, _| drivers.contains_key(name));
+        let running: Vec<_> = drivers
+            .iter()
+            .map(|(name, driver)| (name, self.get_or_start_query(name, driver)))
+            .collect();
         let mut left = NODES_DESCRIBED_MAX;
         let mut described = Vec::with_capacity(running.len());
         for (name, query) in running {
@@ -93,11 +98,22 @@ impl DriverQueries {
         let (sender, report) = watch::channel(None);
         let queried = Arc::clone(driver);
         tokio::spawn(async move {
-            let nodes = timeout(DESCRIBE_TIMEOUT, queried.usage()).await.unwrap_or_else(|_| Err(timeout_error()));
+            let nodes = timeout(DESCRIBE_TIMEOUT, queried.usage())
+                .await
+                .unwrap_or_else(|_| Err(timeout_error()));
             sender.send_replace(Some(DriverReport { at: sys::now(), nodes }));
         });
-        let max_wait = if failed_before.is_some() { FAILING_WAITED_FOR } else { DESCRIBE_TIMEOUT };
-        let query = DriverQuery { of: Arc::clone(driver), report, until: now + max_wait, failed_before };
+        let max_wait = if failed_before.is_some() {
+            FAILING_WAITED_FOR
+        } else {
+            DESCRIBE_TIMEOUT
+        };
+        let query = DriverQuery {
+            of: Arc::clone(driver),
+            report,
+            until: now + max_wait,
+            failed_before,
+        };
         queries.insert(name.clone(), query.clone());
         query
     }
@@ -106,8 +122,12 @@ impl DriverQueries {
 impl DriverQuery {
     async fn wait_for_result(mut self, name: &DriverName) -> DriverStatus {
         let nodes = match timeout_at(self.until.into(), self.report.wait_for(Option::is_some)).await {
-            Ok(Ok(report)) => report.as_ref().map_or_else(|| Err(timeout_error()), |report| report.nodes.clone()),
-            Ok(Err(_)) => Err(EffectError::new("the driver failed unexpectedly (panic); see the log of the peer")),
+            Ok(Ok(report)) => report
+                .as_ref()
+                .map_or_else(|| Err(timeout_error()), |report| report.nodes.clone()),
+            Ok(Err(_)) => Err(EffectError::new(
+                "the driver failed unexpectedly (panic); see the log of the peer",
+            )),
             Err(_) => Err(self.failed_before.unwrap_or_else(timeout_error)),
         };
         let (nodes, failing) = match nodes {
@@ -115,12 +135,21 @@ impl DriverQuery {
             Err(EffectError { why }) => (Vec::new(), Some(sanitize_line(&why))),
         };
         let (cannot_locate, ignores_regions) = (!self.of.can_locate(), self.of.ignores_regions());
-        DriverStatus { name: name.clone(), nodes, failing, cannot_locate, ignores_regions }
+        DriverStatus {
+            name: name.clone(),
+            nodes,
+            failing,
+            cannot_locate,
+            ignores_regions,
+        }
     }
 }
 
 fn timeout_error() -> EffectError {
-    EffectError::new(format!("the driver did not list its nodes within {} s", DESCRIBE_TIMEOUT.as_secs()))
+    EffectError::new(format!(
+        "the driver did not list its nodes within {} s",
+        DESCRIBE_TIMEOUT.as_secs()
+    ))
 }
 
 #[cfg(test)]
@@ -150,7 +179,10 @@ mod tests {
         }
 
         async fn usage(&self) -> Result<Vec<NodeUsage>, EffectError> {
-            let number = self.queries.fetch_add(1, Ordering::Relaxed).min(self.responses.len() - 1);
+            let number = self
+                .queries
+                .fetch_add(1, Ordering::Relaxed)
+                .min(self.responses.len() - 1);
             let (after_ms, result) = self.responses[number];
             sleep(Duration::from_millis(after_ms)).await;
             result.map(|node| vec![usage(node)]).map_err(EffectError::new)
@@ -158,7 +190,10 @@ mod tests {
     }
 
     fn driver(responses: &[FakeResponse]) -> Arc<FakeDriver> {
-        Arc::new(FakeDriver { responses: responses.to_vec(), queries: AtomicUsize::new(0) })
+        Arc::new(FakeDriver {
+            responses: responses.to_vec(),
+            queries: AtomicUsize::new(0),
+        })
     }
 
     fn usage(node: &str) -> NodeUsage {
@@ -172,7 +207,9 @@ mod tests {
     }
 
     fn drivers<const N: usize>(engines: [(&str, &Arc<FakeDriver>); N]) -> Drivers {
-        engines.map(|(name, driver)| (name.parse().unwrap(), Arc::clone(driver) as Arc<dyn Driver>)).into()
+        engines
+            .map(|(name, driver)| (name.parse().unwrap(), Arc::clone(driver) as Arc<dyn Driver>))
+            .into()
     }
 
     #[tokio::test(start_paused = true)]
@@ -213,7 +250,11 @@ mod tests {
             sleep(Duration::from_millis(700)).await;
             let queried_at = sys::now();
             let response = driver_queries.query_all(&drivers).await.drivers;
-            assert!(sys::now() - queried_at <= FAILING_WAITED_FOR, "{:?}", sys::now() - queried_at);
+            assert!(
+                sys::now() - queried_at <= FAILING_WAITED_FOR,
+                "{:?}",
+                sys::now() - queried_at
+            );
             assert_eq!(response[2].nodes, [usage("web-1")]);
             assert_eq!(
                 (response[0].failing.as_deref(), response[1].failing.as_deref()),
@@ -235,6 +276,9 @@ mod tests {
             "the driver list must not wait for a driver that failed before"
         );
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(driver_queries.query_driver(&name, &driver).await.nodes, [usage("web-1")]);
+        assert_eq!(
+            driver_queries.query_driver(&name, &driver).await.nodes,
+            [usage("web-1")]
+        );
     }
 }

@@ -31,7 +31,14 @@ pub enum DriverAction {
 
 impl DriverAction {
     /// All actions.
-    pub const ALL: [Self; 6] = [Self::Probe, Self::Switch, Self::Finish, Self::Undo, Self::Start, Self::Stop];
+    pub const ALL: [Self; 6] = [
+        Self::Probe,
+        Self::Switch,
+        Self::Finish,
+        Self::Undo,
+        Self::Start,
+        Self::Stop,
+    ];
 
     /// Returns the name of the action, as in JSON.
     pub fn name(self) -> &'static str {
@@ -78,9 +85,27 @@ impl Effect {
     /// Returns true if this text is part of a name or an address in the effect. These are public, so the text is not a
     /// secret.
     pub(crate) fn is_public_text(&self, text: &str) -> bool {
-        let Self { intent, node: EffectNode { id, pool, region, address }, from, to, .. } = self;
-        let servers = [from, to].into_iter().flatten().flat_map(|server| [server.id.as_str(), server.address.as_str()]);
-        let names = [id.as_str(), pool.as_str(), region.as_str()].into_iter().chain(address.as_deref()).chain(servers);
+        let Self {
+            intent,
+            node:
+                EffectNode {
+                    id,
+                    pool,
+                    region,
+                    address,
+                },
+            from,
+            to,
+            ..
+        } = self;
+        let servers = [from, to]
+            .into_iter()
+            .flatten()
+            .flat_map(|server| [server.id.as_str(), server.address.as_str()]);
+        let names = [id.as_str(), pool.as_str(), region.as_str()]
+            .into_iter()
+            .chain(address.as_deref())
+            .chain(servers);
         names.into_iter().any(|name| name.contains(text)) || intent.to_string() == text
     }
 }

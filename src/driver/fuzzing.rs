@@ -9,8 +9,16 @@ use super::order::{ExecutorRequest, ExecutorResponse};
 
 /// All decoders under test.
 pub const TARGETS: [Target; 2] = [
-    Target { name: "fence", run: fuzz_fence, samples: seed_fences },
-    Target { name: "order", run: fuzz_request, samples: seed_requests },
+    Target {
+        name: "fence",
+        run: fuzz_fence,
+        samples: seed_fences,
+    },
+    Target {
+        name: "order",
+        run: fuzz_request,
+        samples: seed_requests,
+    },
 ];
 
 fn node_id() -> NodeId {
@@ -23,7 +31,10 @@ fn fence_with_results() -> Fence {
     for (action, outcome) in [
         (
             DriverAction::Switch,
-            Ok(EffectResult { address: Some("10.0.0.2:51820".to_owned()), note: "moved".to_owned() }),
+            Ok(EffectResult {
+                address: Some("10.0.0.2:51820".to_owned()),
+                note: "moved".to_owned(),
+            }),
         ),
         (DriverAction::Undo, Err(EffectError::new("the hypervisor said no"))),
     ] {
@@ -37,7 +48,10 @@ fn fuzz_fence(bytes: &[u8]) {
     // The bytes are tested as they are, and with a valid header.
     for file in [bytes.to_vec(), Fence::add_header(bytes).unwrap_or_default()] {
         if let Ok(fence) = Fence::decode(&node_id(), &file) {
-            assert_eq!(Fence::decode(&node_id(), &fence.encode().expect("a decoded fence can be encoded")), Ok(fence));
+            assert_eq!(
+                Fence::decode(&node_id(), &fence.encode().expect("a decoded fence can be encoded")),
+                Ok(fence)
+            );
         }
     }
 }

@@ -25,13 +25,19 @@ impl DriverSettings {
     pub fn engine_socket(&self) -> Option<&Path> {
         match self {
             #[cfg(feature = "docker")]
-            Self::Docker(DockerSettings { engine: EngineAddress::Socket(path), .. }) => Some(path),
+            Self::Docker(DockerSettings {
+                engine: EngineAddress::Socket(path),
+                ..
+            }) => Some(path),
             _ => None,
         }
     }
 
     /// Creates the driver. Its containers get labels of `owner`. Returns an error if the settings are invalid.
-    #[cfg_attr(not(feature = "docker"), expect(unused_variables, reason = "commands have no containers"))]
+    #[cfg_attr(
+        not(feature = "docker"),
+        expect(unused_variables, reason = "commands have no containers")
+    )]
     pub fn into_driver(self, owner: &ContainerOwner, guard: Arc<ProbeGuard>) -> Result<Arc<dyn Driver>, String> {
         Ok(match self {
             Self::Exec(settings) => Arc::new(Exec::new(settings).with_probe_guard(guard)),
@@ -70,15 +76,28 @@ mod tests {
             environment: BTreeMap::new(),
             timeout: Duration::from_secs(60),
         };
-        let exec = ExecSettings { program, probes: false, locates: false, folder: folder.path().to_owned() };
+        let exec = ExecSettings {
+            program,
+            probes: false,
+            locates: false,
+            folder: folder.path().to_owned(),
+        };
 
         let camera = TcpListener::bind("127.0.0.1:0").unwrap();
         camera.set_nonblocking(true).unwrap();
         let address = format!("localhost:{}", camera.local_addr().unwrap().port());
-        let probe = Effect { to: Some(server("camera", &address)), ..effect((2, 7), DriverAction::Probe) };
+        let probe = Effect {
+            to: Some(server("camera", &address)),
+            ..effect((2, 7), DriverAction::Probe)
+        };
 
-        for settings in [DriverSettings::Exec(exec), DriverSettings::Docker(DockerSettings::of_image("app", 8000))] {
-            let driver = settings.into_driver(&owner, Arc::new(|_, _| Err("not listed".to_owned()))).unwrap();
+        for settings in [
+            DriverSettings::Exec(exec),
+            DriverSettings::Docker(DockerSettings::of_image("app", 8000)),
+        ] {
+            let driver = settings
+                .into_driver(&owner, Arc::new(|_, _| Err("not listed".to_owned())))
+                .unwrap();
 
             assert_eq!(driver.act(&probe).await.unwrap().note, "not probed: not listed");
             assert!(camera.accept().is_err(), "{driver:?} has connected");

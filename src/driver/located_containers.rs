@@ -71,7 +71,11 @@ impl LocatedContainers {
             return true;
         }
         let is_within = |since: Option<Instant>, time| since.is_some_and(|at| now.saturating_duration_since(at) < time);
-        let ConnectionHistory { unbroken_since, was_broken, refused_at: _ } = signs.connection;
+        let ConnectionHistory {
+            unbroken_since,
+            was_broken,
+            refused_at: _,
+        } = signs.connection;
         let failed_at_outage = was_located && is_within(container.failed, FAILURE_COUNTS_FOR);
         let is_watched = unbroken_since.is_some();
         if signs.is_gone || was_broken || failed_at_outage || signs.is_failing && !is_watched {
@@ -88,12 +92,16 @@ impl LocatedContainers {
 
     /// Returns true if the container has not restarted since a driver located it.
     pub fn has_not_restarted(&self, node: NodeKey) -> bool {
-        self.0.get(&node).is_some_and(|container| container.knowledge == Knowledge::Unchanged)
+        self.0
+            .get(&node)
+            .is_some_and(|container| container.knowledge == Knowledge::Unchanged)
     }
 
     /// Returns true if this peer has not seen a driver locate the container, nor a sign of a restart.
     pub fn is_unknown(&self, node: NodeKey) -> bool {
-        self.0.get(&node).is_none_or(|container| container.knowledge == Knowledge::None)
+        self.0
+            .get(&node)
+            .is_none_or(|container| container.knowledge == Knowledge::None)
     }
 
     /// Forgets the containers of all other nodes.
@@ -113,11 +121,23 @@ mod tests {
         is_gone: false,
         is_unchanged_elsewhere: false,
         is_failing: false,
-        connection: ConnectionHistory { unbroken_since: None, was_broken: false, refused_at: None },
+        connection: ConnectionHistory {
+            unbroken_since: None,
+            was_broken: false,
+            refused_at: None,
+        },
     };
-    const OUTAGE: ContainerSigns = ContainerSigns { is_located: false, ..LOCATED };
-    const BROKEN: ContainerSigns =
-        ContainerSigns { connection: ConnectionHistory { was_broken: true, ..OUTAGE.connection }, ..OUTAGE };
+    const OUTAGE: ContainerSigns = ContainerSigns {
+        is_located: false,
+        ..LOCATED
+    };
+    const BROKEN: ContainerSigns = ContainerSigns {
+        connection: ConnectionHistory {
+            was_broken: true,
+            ..OUTAGE.connection
+        },
+        ..OUTAGE
+    };
 
     fn node() -> NodeKey {
         NodeKey::from_bytes([1; 6])
@@ -135,37 +155,83 @@ mod tests {
 
     #[test]
     fn an_address_stays_valid_without_a_driver_until_a_sign_of_a_restart() {
-        let failing = ContainerSigns { is_failing: true, ..OUTAGE };
-        let gone = ContainerSigns { is_gone: true, ..OUTAGE };
-        assert_eq!(run(&[(0, LOCATED), (1, OUTAGE), (9_999, OUTAGE)]), [true, true, true], "as during an upgrade");
+        let failing = ContainerSigns {
+            is_failing: true,
+            ..OUTAGE
+        };
+        let gone = ContainerSigns {
+            is_gone: true,
+            ..OUTAGE
+        };
+        assert_eq!(
+            run(&[(0, LOCATED), (1, OUTAGE), (9_999, OUTAGE)]),
+            [true, true, true],
+            "as during an upgrade"
+        );
         for sign in [BROKEN, failing, gone] {
-            let steps = [(0, LOCATED), (30, OUTAGE), (30, sign), (9_999, OUTAGE), (1, LOCATED), (30, OUTAGE)];
+            let steps = [
+                (0, LOCATED),
+                (30, OUTAGE),
+                (30, sign),
+                (9_999, OUTAGE),
+                (1, LOCATED),
+                (30, OUTAGE),
+            ];
             assert_eq!(run(&steps), [true, true, false, false, true, true], "{sign:?}");
         }
-        let watched = ConnectionHistory { unbroken_since: Some(sys::now()), ..ConnectionHistory::default() };
-        let busy = ContainerSigns { connection: watched, ..failing };
-        assert_eq!(run(&[(0, LOCATED), (1, OUTAGE), (9, busy)]), [true, true, true], "its connection still works");
+        let watched = ConnectionHistory {
+            unbroken_since: Some(sys::now()),
+            ..ConnectionHistory::default()
+        };
+        let busy = ContainerSigns {
+            connection: watched,
+            ..failing
+        };
+        assert_eq!(
+            run(&[(0, LOCATED), (1, OUTAGE), (9, busy)]),
+            [true, true, true],
+            "its connection still works"
+        );
     }
 
     #[test]
     fn a_failure_shortly_before_an_outage_is_a_sign_of_a_restart() {
-        let failing = ContainerSigns { is_failing: true, ..LOCATED };
+        let failing = ContainerSigns {
+            is_failing: true,
+            ..LOCATED
+        };
         assert_eq!(run(&[(0, failing), (9, OUTAGE)]), [true, false]);
-        assert_eq!(run(&[(0, failing), (10, OUTAGE)]), [true, true], "the driver has located it since");
+        assert_eq!(
+            run(&[(0, failing), (10, OUTAGE)]),
+            [true, true],
+            "the driver has located it since"
+        );
     }
 
     #[test]
     fn a_new_peer_relies_on_the_knowledge_of_others_until_it_has_its_own() {
         let start = sys::now();
-        let elsewhere = ContainerSigns { is_unchanged_elsewhere: true, ..OUTAGE };
+        let elsewhere = ContainerSigns {
+            is_unchanged_elsewhere: true,
+            ..OUTAGE
+        };
         assert_eq!(run(&[(0, OUTAGE), (99, elsewhere), (1, OUTAGE)]), [false, true, false]);
 
-        let unbroken = ConnectionHistory { unbroken_since: Some(start), ..ConnectionHistory::default() };
-        let connected = ContainerSigns { connection: unbroken, ..elsewhere };
+        let unbroken = ConnectionHistory {
+            unbroken_since: Some(start),
+            ..ConnectionHistory::default()
+        };
+        let connected = ContainerSigns {
+            connection: unbroken,
+            ..elsewhere
+        };
         let mut memory = LocatedContainers::default();
         let mut apply = |after: Duration, signs| memory.update_and_check_address(node(), signs, start + after);
         assert!(!apply(Duration::ZERO, BROKEN) && !apply(Duration::from_secs(1), elsewhere));
-        assert!(!apply(Duration::from_secs(14), connected), "the other peer may not have noticed the restart yet");
+        assert!(
+            !apply(Duration::from_secs(14), connected),
+            "the other peer may not have noticed the restart yet"
+        );
         assert!(apply(PROOF_TIME, connected) && apply(PROOF_TIME, OUTAGE));
         assert!(memory.has_not_restarted(node()));
         memory.retain(|_| false);

@@ -152,7 +152,10 @@ impl ContainerLocations {
         if own.iter().any(|own| own.location.is_reachable_at(address)) {
             return Some(ContainerPresence::Here);
         }
-        let was_here = own.iter().flat_map(|own| &own.before).any(|before| before.owns_address(address));
+        let was_here = own
+            .iter()
+            .flat_map(|own| &own.before)
+            .any(|before| before.owns_address(address));
         let is_taken = || !own.iter().any(|own| own.shares_network) && self.is_used_by_other_node(node, address);
         (was_here || is_taken()).then_some(ContainerPresence::Gone)
     }
@@ -160,24 +163,37 @@ impl ContainerLocations {
     /// Returns true if an engine that responds has a container of the node at this address.
     pub fn is_located(&self, node: &NodeId, address: SocketAddr) -> bool {
         let own = self.0.get(node);
-        own.is_some_and(|own| own.iter().any(|own| own.is_current && own.location.is_reachable_at(address)))
+        own.is_some_and(|own| {
+            own.iter()
+                .any(|own| own.is_current && own.location.is_reachable_at(address))
+        })
     }
 
     /// Returns when a driver that looks only at intervals last began to look and found the node at this address.
     pub fn located_at(&self, node: &NodeId, address: SocketAddr) -> Option<Instant> {
-        let own = self.0.get(node)?.iter().filter(|own| own.location.is_reachable_at(address));
+        let own = self
+            .0
+            .get(node)?
+            .iter()
+            .filter(|own| own.location.is_reachable_at(address));
         own.filter_map(|own| own.located_at).max()
     }
 
     /// Returns the nodes of drivers that look for them only at intervals, by their addresses.
     pub fn polled_nodes(&self) -> BTreeMap<SocketAddr, &NodeId> {
         let polled = self.0.values().flatten().filter(|own| own.located_at.is_some());
-        polled.flat_map(|own| own.location.published.iter().map(|address| (*address, &own.node))).collect()
+        polled
+            .flat_map(|own| own.location.published.iter().map(|address| (*address, &own.node)))
+            .collect()
     }
 
     /// Returns true if exactly this address belongs to the container of another node.
     fn is_used_by_other_node(&self, node: &NodeId, address: SocketAddr) -> bool {
-        let mut others = self.0.iter().filter(|(candidate, _)| *candidate != node).flat_map(|(_, all)| all);
+        let mut others = self
+            .0
+            .iter()
+            .filter(|(candidate, _)| *candidate != node)
+            .flat_map(|(_, all)| all);
         others.any(|candidate| candidate.location.owns_address(address))
     }
 }
@@ -187,7 +203,11 @@ mod tests {
     use super::*;
 
     fn network(ip: &str, prefix: u8, gateway: &str) -> NetworkAddress {
-        NetworkAddress { ip: ip.parse().unwrap(), prefix, gateway: gateway.parse().ok() }
+        NetworkAddress {
+            ip: ip.parse().unwrap(),
+            prefix,
+            gateway: gateway.parse().ok(),
+        }
     }
 
     fn at(address: &str) -> SocketAddr {
@@ -196,8 +216,14 @@ mod tests {
 
     #[test]
     fn an_address_follows_its_container_only_within_its_networks() {
-        let networks = vec![network("172.18.0.3", 16, "172.18.0.1"), network("fd00:7::3", 64, "fd00:7::1")];
-        let location = ContainerAddresses { networks, published: Vec::new() };
+        let networks = vec![
+            network("172.18.0.3", 16, "172.18.0.1"),
+            network("fd00:7::3", 64, "fd00:7::1"),
+        ];
+        let location = ContainerAddresses {
+            networks,
+            published: Vec::new(),
+        };
         for (before, now) in [
             ("172.18.0.2:8000", Some("172.18.0.3:8000")),
             ("172.18.200.9:3128", Some("172.18.0.3:3128")),
@@ -212,13 +238,19 @@ mod tests {
                 assert_eq!(location.find_new_address(at(before), is_given), now.map(at), "{before}");
             }
         }
-        assert_eq!(ContainerAddresses::default().find_new_address(at("172.18.0.2:80"), true), None);
+        assert_eq!(
+            ContainerAddresses::default().find_new_address(at("172.18.0.2:80"), true),
+            None
+        );
     }
 
     #[test]
     fn a_published_port_is_followed_only_if_the_driver_reported_it() {
         let networks = vec![network("172.18.0.3", 16, "172.18.0.1")];
-        let location = ContainerAddresses { networks, published: vec![at("10.0.0.7:32801"), at("0.0.0.0:9000")] };
+        let location = ContainerAddresses {
+            networks,
+            published: vec![at("10.0.0.7:32801"), at("0.0.0.0:9000")],
+        };
         for (before, is_given, now) in [
             ("10.0.0.7:32800", true, Some("10.0.0.7:32801")),
             ("10.0.0.7:32800", false, None),
@@ -228,18 +260,28 @@ mod tests {
         ] {
             assert_eq!(location.find_new_address(at(before), is_given), now.map(at), "{before}");
         }
-        let only = |address: &str| ContainerAddresses { networks: Vec::new(), published: vec![at(address)] };
+        let only = |address: &str| ContainerAddresses {
+            networks: Vec::new(),
+            published: vec![at(address)],
+        };
         for (now, is_given, expected) in [
             ("10.0.0.9:3128", true, Some("10.0.0.9:3128")),
             ("10.0.0.9:3128", false, None),
             ("0.0.0.0:3128", true, None),
         ] {
-            assert_eq!(only(now).find_new_address(at("10.0.0.7:80"), is_given), expected.map(at), "{now}");
+            assert_eq!(
+                only(now).find_new_address(at("10.0.0.7:80"), is_given),
+                expected.map(at),
+                "{now}"
+            );
         }
     }
 
     fn located(ip: &str, published: &str) -> ContainerAddresses {
-        ContainerAddresses { networks: vec![network(ip, 16, "172.18.0.1")], published: vec![at(published)] }
+        ContainerAddresses {
+            networks: vec![network(ip, 16, "172.18.0.1")],
+            published: vec![at(published)],
+        }
     }
 
     fn placed(node: &str, location: ContainerAddresses) -> ContainerLocation {
@@ -255,7 +297,10 @@ mod tests {
     }
 
     fn ended(node: &str, before: ContainerAddresses) -> ContainerLocation {
-        ContainerLocation { before: vec![before], ..placed(node, ContainerAddresses::default()) }
+        ContainerLocation {
+            before: vec![before],
+            ..placed(node, ContainerAddresses::default())
+        }
     }
 
     /// Returns whether node `fr` is at this address.
@@ -285,18 +330,46 @@ mod tests {
             assert_eq!(presence(&both, address), expected, "{address}");
         }
         let one_ended = [ended("fr", fr()), placed("de", de())];
-        assert_eq!((presence(&one_ended, "172.18.0.2:8000"), presence(&one_ended, "10.0.0.7:32800")), (GONE, GONE));
-        assert_eq!((presence(&one_ended, "172.18.0.3:8000"), presence(&one_ended, "192.0.2.1:8000")), (GONE, None));
-        let restarted = [ContainerLocation { before: vec![fr()], ..placed("fr", de()) }];
-        assert_eq!((presence(&restarted, "10.0.0.7:32801"), presence(&restarted, "172.18.0.2:8000")), (HERE, GONE));
-        assert_eq!(presence(&both[1..], "172.18.0.3:8000"), None, "the node has no known container");
+        assert_eq!(
+            (
+                presence(&one_ended, "172.18.0.2:8000"),
+                presence(&one_ended, "10.0.0.7:32800")
+            ),
+            (GONE, GONE)
+        );
+        assert_eq!(
+            (
+                presence(&one_ended, "172.18.0.3:8000"),
+                presence(&one_ended, "192.0.2.1:8000")
+            ),
+            (GONE, None)
+        );
+        let restarted = [ContainerLocation {
+            before: vec![fr()],
+            ..placed("fr", de())
+        }];
+        assert_eq!(
+            (
+                presence(&restarted, "10.0.0.7:32801"),
+                presence(&restarted, "172.18.0.2:8000")
+            ),
+            (HERE, GONE)
+        );
+        assert_eq!(
+            presence(&both[1..], "172.18.0.3:8000"),
+            None,
+            "the node has no known container"
+        );
 
         let is_located = |container: ContainerLocation, address: &str| {
             ContainerLocations::from_iter([container]).is_located(&"fr".parse().unwrap(), at(address))
         };
         assert!(is_located(placed("fr", fr()), "172.18.0.2:8000"));
         assert!(!is_located(placed("fr", fr()), "172.18.0.3:8000") && !is_located(placed("de", fr()), "172.18.0.2:80"));
-        let outdated = ContainerLocation { is_current: false, ..placed("fr", fr()) };
+        let outdated = ContainerLocation {
+            is_current: false,
+            ..placed("fr", fr())
+        };
         assert!(!is_located(outdated, "172.18.0.2:8000"), "the engine does not respond");
     }
 
@@ -309,7 +382,10 @@ mod tests {
             None,
             "the node may run on another machine now"
         );
-        let shared = ContainerLocation { shares_network: true, ..placed("fr", ContainerAddresses::default()) };
+        let shared = ContainerLocation {
+            shares_network: true,
+            ..placed("fr", ContainerAddresses::default())
+        };
         let vpn = placed("vpn", located("172.18.0.2", "10.0.0.7:32800"));
         assert_eq!(presence(&[shared, vpn.clone()], "172.18.0.2:1080"), None);
         assert_eq!(

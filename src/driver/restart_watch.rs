@@ -82,7 +82,8 @@ impl RestartWatch {
     /// Watches the containers of these nodes, and no others.
     pub fn set_nodes(&mut self, nodes: &BTreeMap<NodeKey, SocketAddr>) {
         self.containers.retain(|node, _| nodes.contains_key(node));
-        self.count.store(u32::try_from(nodes.len()).unwrap_or(u32::MAX), Relaxed);
+        self.count
+            .store(u32::try_from(nodes.len()).unwrap_or(u32::MAX), Relaxed);
         for (node, address) in nodes {
             let address = *address;
             self.containers.entry(*node).or_insert_with(|| {
@@ -95,14 +96,19 @@ impl RestartWatch {
                     sleep(connection_interval(count.load(Relaxed)) * u32::from(last) / 256).await;
                     watch_container(address, &history, &count, &broken).await;
                 });
-                WatchedContainer { history, task: task.abort_handle() }
+                WatchedContainer {
+                    history,
+                    task: task.abort_handle(),
+                }
             });
         }
     }
 
     /// Returns what the connections to the container of a node have shown since the last call.
     pub fn take_history(&self, node: NodeKey) -> ConnectionHistory {
-        let Some(watched) = self.containers.get(&node) else { return ConnectionHistory::default() };
+        let Some(watched) = self.containers.get(&node) else {
+            return ConnectionHistory::default();
+        };
         let mut history = lock(&watched.history);
         let taken = *history;
         history.was_broken = false;
@@ -131,20 +137,34 @@ impl ConnectionHistory {
         let at = match contact {
             Contact::Accepted(at) => at,
             Contact::Refused(at) => {
-                *self = Self { unbroken_since: None, was_broken: true, refused_at: Some(at) };
+                *self = Self {
+                    unbroken_since: None,
+                    was_broken: true,
+                    refused_at: Some(at),
+                };
                 *last = None;
                 return true;
             }
             Contact::Closed => {
-                *self = Self { unbroken_since: None, was_broken: true, ..*self };
+                *self = Self {
+                    unbroken_since: None,
+                    was_broken: true,
+                    ..*self
+                };
                 *last = None;
                 return true;
             }
             Contact::Unknown => return false,
         };
-        let is_late = last.replace(at).is_some_and(|last| at.saturating_duration_since(last) > pause_max);
+        let is_late = last
+            .replace(at)
+            .is_some_and(|last| at.saturating_duration_since(last) > pause_max);
         if is_late {
-            *self = Self { unbroken_since: Some(at), was_broken: true, ..*self };
+            *self = Self {
+                unbroken_since: Some(at),
+                was_broken: true,
+                ..*self
+            };
         }
         self.unbroken_since.get_or_insert(at);
         is_late
@@ -191,23 +211,43 @@ mod tests {
     fn a_refused_connection_or_a_pause_may_hide_a_restart() {
         let (start, pause_max) = (sys::now(), 600 * MS);
         let (mut history, mut last) = (ConnectionHistory::default(), None);
-        let mut apply = |contact| (history.record_contact(contact, &mut last, pause_max), history.unbroken_since);
+        let mut apply = |contact| {
+            (
+                history.record_contact(contact, &mut last, pause_max),
+                history.unbroken_since,
+            )
+        };
         let accepted = |ms: u32| Contact::Accepted(start + ms * MS);
         assert_eq!(apply(accepted(0)), (false, Some(start)));
         assert_eq!(apply(accepted(600)), (false, Some(start)));
-        assert_eq!(apply(Contact::Unknown), (false, Some(start)), "this peer has no free port, for example");
+        assert_eq!(
+            apply(Contact::Unknown),
+            (false, Some(start)),
+            "this peer has no free port, for example"
+        );
         assert_eq!(apply(accepted(1_200)), (false, Some(start)));
         let late = start + 1_801 * MS;
-        assert_eq!(apply(accepted(1_801)), (true, Some(late)), "the peer was paused, and did not see the container");
+        assert_eq!(
+            apply(accepted(1_801)),
+            (true, Some(late)),
+            "the peer was paused, and did not see the container"
+        );
         assert_eq!(apply(Contact::Refused(start + 2_000 * MS)), (true, None));
         assert_eq!(apply(accepted(9_000)), (false, Some(start + 9_000 * MS)));
         assert!(history.record_contact(Contact::Closed, &mut last, pause_max));
-        assert_eq!(history.refused_at, Some(start + 2_000 * MS), "a full server is still there");
+        assert_eq!(
+            history.refused_at,
+            Some(start + 2_000 * MS),
+            "a full server is still there"
+        );
     }
 
     #[test]
     fn many_containers_get_no_more_connections_than_the_limit() {
-        assert_eq!((connection_interval(0), connection_interval(100)), (INTERVAL_MIN, INTERVAL_MIN));
+        assert_eq!(
+            (connection_interval(0), connection_interval(100)),
+            (INTERVAL_MIN, INTERVAL_MIN)
+        );
         assert_eq!(connection_interval(1_000), 2_500 * MS);
     }
 
@@ -221,7 +261,11 @@ mod tests {
         watch.set_nodes(&[(node, address)].into());
         for _ in 0..3 {
             let (mut connection, _) = listener.accept().await.unwrap();
-            assert_eq!(connection.read(&mut [0; 1]).await.unwrap(), 0, "the peer closes the connection");
+            assert_eq!(
+                connection.read(&mut [0; 1]).await.unwrap(),
+                0,
+                "the peer closes the connection"
+            );
         }
         assert!(watch.take_history(node).unbroken_since.is_some());
 

@@ -32,7 +32,10 @@ enum ProbeOutcome {
 impl ServerProber {
     /// Creates a prober that may connect to any address.
     pub(crate) fn new(names: NameResolver) -> Self {
-        Self { names, guard: Arc::new(|_, _| Ok(())) }
+        Self {
+            names,
+            guard: Arc::new(|_, _| Ok(())),
+        }
     }
 
     pub(crate) fn set_guard(&mut self, guard: Arc<ProbeGuard>) {
@@ -45,13 +48,20 @@ impl ServerProber {
         server: Option<&EffectServer>,
         limit: Duration,
     ) -> Result<EffectResult, EffectError> {
-        let pass = |note: &str| Ok(EffectResult { address: None, note: sanitize_line(note) });
+        let pass = |note: &str| {
+            Ok(EffectResult {
+                address: None,
+                note: sanitize_line(note),
+            })
+        };
         let Some(EffectServer { id, address, .. }) = server else {
             return pass("not probed: the plan has no server");
         };
 
         let failure = |reason: &dyn Display| {
-            EffectError::new(sanitize_line(&format!("cannot connect to server {id} at {address}: {reason}")))
+            EffectError::new(sanitize_line(&format!(
+                "cannot connect to server {id} at {address}: {reason}"
+            )))
         };
         let parsed: ServerAddress = address.parse().map_err(|error| failure(&error))?;
         let Some(port) = parsed.port else {

@@ -73,7 +73,11 @@ pub struct NoUsersError;
 impl Peer {
     /// Begins the settings of a peer. No two running peers of a cluster may have the same id.
     pub fn builder(id: impl Into<String>) -> PeerBuilder {
-        PeerBuilder { values: Vec::new(), text: String::new() }.set("peer", "id", id)
+        PeerBuilder {
+            values: Vec::new(),
+            text: String::new(),
+        }
+        .set("peer", "id", id)
     }
 
     /// Returns what [`PeerBuilder::start`] has found to be probably wrong. The log has the same texts.
@@ -85,7 +89,11 @@ impl Peer {
     /// clients log in as the `[[api.user]]` of the settings, so serve it over TLS. Failed logins count for each client
     /// if the server provides `ConnectInfo<SocketAddr>`, and else for all together.
     pub fn api_router(&self) -> Result<Router, NoUsersError> {
-        if self.api().is_open() { Err(NoUsersError) } else { Ok(router_for_program(self.handles(), self.api())) }
+        if self.api().is_open() {
+            Err(NoUsersError)
+        } else {
+            Ok(router_for_program(self.handles(), self.api()))
+        }
     }
 }
 
@@ -103,7 +111,15 @@ impl PeerBuilder {
 
     /// Sets the addresses or host names of peers to contact first, each with a port (`cluster.seeds`).
     pub fn seeds(self, seeds: impl IntoIterator<Item: Display>) -> Self {
-        self.set("cluster", "seeds", seeds.into_iter().map(|seed| seed.to_string()).collect::<Vec<_>>().join(","))
+        self.set(
+            "cluster",
+            "seeds",
+            seeds
+                .into_iter()
+                .map(|seed| seed.to_string())
+                .collect::<Vec<_>>()
+                .join(","),
+        )
     }
 
     /// Sets the file with the cluster key (`cluster.key_file`). A program that has the key is an administrator of the
@@ -125,7 +141,10 @@ impl PeerBuilder {
 
     /// Sets the text of a settings file, for all other keys. The other methods override it.
     pub fn settings(self, toml: impl Into<String>) -> Self {
-        Self { text: toml.into(), ..self }
+        Self {
+            text: toml.into(),
+            ..self
+        }
     }
 
     /// Starts the peer on threads of its own, and waits until it knows its cluster. If no seed responds within five
@@ -138,13 +157,28 @@ impl PeerBuilder {
         let other = preset_of_others(&peer).filter(|preset| Some(*preset) != own && !is_set(&loaded, "cluster.preset"));
         if let Some(preset) = other.filter(|_| loaded.settings.peer.is_transient()) {
             peer.stop().await;
-            loaded.settings.peer.cluster.iter_mut().for_each(|cluster| cluster.preset = preset);
+            loaded
+                .settings
+                .peer
+                .cluster
+                .iter_mut()
+                .for_each(|cluster| cluster.preset = preset);
             (peer, warning) = start_and_join(&loaded).await?;
         }
         wait_for_catalog(&peer).await;
         let warning = warning.or_else(|| lacks_ordinary_peer(&peer).then_some(NO_ORDINARY_PEER));
-        let (origin, key) = (ValueOrigin::File { path: "Peer::builder".into(), line: 0 }, "cluster.seeds".to_owned());
-        loaded.warnings.extend(warning.map(|message| Warning { origin, key, message: message.to_owned() }));
+        let (origin, key) = (
+            ValueOrigin::File {
+                path: "Peer::builder".into(),
+                line: 0,
+            },
+            "cluster.seeds".to_owned(),
+        );
+        loaded.warnings.extend(warning.map(|message| Warning {
+            origin,
+            key,
+            message: message.to_owned(),
+        }));
         loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         peer.warnings = loaded.warnings;
         Ok(peer)
@@ -171,7 +205,9 @@ impl PeerBuilder {
 /// Leaves out the text, which may have passwords.
 impl fmt::Debug for PeerBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerBuilder").field("values", &self.values).finish_non_exhaustive()
+        f.debug_struct("PeerBuilder")
+            .field("values", &self.values)
+            .finish_non_exhaustive()
     }
 }
 
@@ -181,7 +217,10 @@ const NO_ORDINARY_PEER: &str = "no seed has a data folder, so there will be no l
     programs can register and call each other; for both, add a peer with a data folder";
 
 fn is_set(loaded: &LoadedSettings, key: &str) -> bool {
-    loaded.values.iter().any(|value| value.key == key && value.origin.is_document())
+    loaded
+        .values
+        .iter()
+        .any(|value| value.key == key && value.origin.is_document())
 }
 
 /// Starts a peer, and waits until it has met another one. Also returns a warning if it has not.
@@ -196,11 +235,18 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
         true => BoundSockets::bind(&settings, &mut SharedSockets::default())?,
         false => BoundSockets::bind_without_api(&settings)?,
     };
-    let seeds = settings.peer.cluster.as_ref().map(|cluster| cluster.seeds.clone()).unwrap_or_default();
+    let seeds = settings
+        .peer
+        .cluster
+        .as_ref()
+        .map(|cluster| cluster.seeds.clone())
+        .unwrap_or_default();
     let peer = start_on(settings, sockets, ready(())).await?;
     peer.api().set_shown_settings(loaded.values.clone());
     let has_others = |of: &&ClusterHandles| seeds.iter().any(|seed| *seed != Seed::Address(of.advertise));
-    let Some(cluster) = peer.handles().cluster.as_ref().filter(has_others) else { return Ok((peer, None)) };
+    let Some(cluster) = peer.handles().cluster.as_ref().filter(has_others) else {
+        return Ok((peer, None));
+    };
     let (link, deadline) = (Arc::clone(&cluster.link), sys::now() + JOIN_TIMEOUT);
     loop {
         let (state, links) = (peer.handles().state(), link.known());
@@ -216,7 +262,10 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
         match links.refusals.first().filter(|_| is_final && linked().next().is_none()) {
             Some(refusal) => {
                 peer.stop().await;
-                return Err(JoinError::Refused { address: refusal.address, reason: refusal.reason.hint() });
+                return Err(JoinError::Refused {
+                    address: refusal.address,
+                    reason: refusal.reason.hint(),
+                });
             }
             None if sys::now() >= deadline => return Ok((peer, Some(NO_RESPONSE))),
             None => sleep(LOOK_INTERVAL).await,
@@ -228,7 +277,12 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
 fn preset_of_others(peer: &Peer) -> Option<Preset> {
     let state = peer.handles().state();
     let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
-    Some(living.filter_map(|row| row.setup).min_by_key(|setup| setup.is_transient)?.preset)
+    Some(
+        living
+            .filter_map(|row| row.setup)
+            .min_by_key(|setup| setup.is_transient)?
+            .preset,
+    )
 }
 
 /// Waits until a peer is ready, and has the catalog of a cluster that has one: it has the settings of the pools.

@@ -23,14 +23,23 @@ pub(crate) struct Goodbye {
 impl Goodbye {
     /// Returns the guard for a peer; `None`: it has a data folder, or no cluster.
     pub(crate) fn of(peer: &Peer) -> Option<Self> {
-        let cluster = peer.handles().cluster.as_ref().filter(|_| peer.handles().data_folder.is_none())?;
-        Some(Self { link: Arc::downgrade(&cluster.link), runtime: peer.runtime().clone() })
+        let cluster = peer
+            .handles()
+            .cluster
+            .as_ref()
+            .filter(|_| peer.handles().data_folder.is_none())?;
+        Some(Self {
+            link: Arc::downgrade(&cluster.link),
+            runtime: peer.runtime().clone(),
+        })
     }
 }
 
 impl Drop for Goodbye {
     fn drop(&mut self) {
-        let Some(link) = self.link.upgrade().filter(|_| !thread::panicking()) else { return };
+        let Some(link) = self.link.upgrade().filter(|_| !thread::panicking()) else {
+            return;
+        };
         let (done, is_done) = sync_channel(1);
         // If the peer has stopped, its runtime drops the task at once.
         self.runtime.spawn(async move {

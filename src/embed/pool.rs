@@ -30,7 +30,9 @@ pub struct Pool {
 /// Leaves out the state of the peer, which is large and has secrets.
 impl fmt::Debug for Pool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pool").field("target", &self.target).finish_non_exhaustive()
+        f.debug_struct("Pool")
+            .field("target", &self.target)
+            .finish_non_exhaustive()
     }
 }
 
@@ -52,8 +54,16 @@ impl Peer {
     /// Returns the pool with this name. It need not exist yet.
     pub fn pool(&self, name: &str) -> Pool {
         let pool = name.parse().map_err(|error: IdError| error.to_string());
-        let target = CallTarget { caller: Arc::clone(&self.caller), pool, session: None };
-        Pool { target, view: self.handles().view.clone(), runtime: self.peer().runtime().clone() }
+        let target = CallTarget {
+            caller: Arc::clone(&self.caller),
+            pool,
+            session: None,
+        };
+        Pool {
+            target,
+            view: self.handles().view.clone(),
+            runtime: self.peer().runtime().clone(),
+        }
     }
 }
 
@@ -86,13 +96,23 @@ impl Pool {
 
     /// Returns a stream with all nodes of the pool, sorted by id: now, and after each change. It ends with the peer.
     pub fn nodes(&self) -> impl Stream<Item = Result<Vec<PoolNode>, SkippedError>> + Send + Unpin + use<> {
-        let ((lists, receiver), view, name) =
-            (broadcast::channel(LISTS_MAX), self.view.clone(), self.target.pool.clone());
+        let ((lists, receiver), view, name) = (
+            broadcast::channel(LISTS_MAX),
+            self.view.clone(),
+            self.target.pool.clone(),
+        );
         self.runtime.spawn(async move {
             let (mut changes, mut last) = (view.changes(), None);
             while lists.receiver_count() > 0 {
-                let pool = name.as_ref().ok().and_then(|name| view.read(|view| view.pool(name).cloned()));
-                let mut nodes: Vec<_> = pool.iter().flat_map(|pool| &pool.nodes).map(|node| describe(node)).collect();
+                let pool = name
+                    .as_ref()
+                    .ok()
+                    .and_then(|name| view.read(|view| view.pool(name).cloned()));
+                let mut nodes: Vec<_> = pool
+                    .iter()
+                    .flat_map(|pool| &pool.nodes)
+                    .map(|node| describe(node))
+                    .collect();
                 nodes.sort_unstable_by(|a, b| a.id.cmp(&b.id));
                 if last.replace(nodes.clone()).as_ref() != Some(&nodes) {
                     let _ = lists.send(nodes);
@@ -110,5 +130,10 @@ impl Pool {
 
 fn describe(of: &NodeView) -> PoolNode {
     let (id, address, region) = (of.node.id.clone(), of.node.address.clone(), of.node.region.clone());
-    PoolNode { id, address, region, is_usable: of.is_usable() }
+    PoolNode {
+        id,
+        address,
+        region,
+        is_usable: of.is_usable(),
+    }
 }

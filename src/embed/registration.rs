@@ -54,7 +54,13 @@ impl Peer {
     /// Offers a TCP port of this program as a node of a pool. The pool need not be in the catalog.
     pub fn register(&self, pool: impl Into<String>, port: u16) -> RegistrationBuilder<'_> {
         let address = SocketAddr::new(self.handles().ip(), port);
-        RegistrationBuilder { peer: self, pool: pool.into(), address, is_http2: false, is_ready: None }
+        RegistrationBuilder {
+            peer: self,
+            pool: pool.into(),
+            address,
+            is_http2: false,
+            is_ready: None,
+        }
     }
 }
 
@@ -67,24 +73,46 @@ impl RegistrationBuilder<'_> {
 
     /// Sets the IP address of the service. Default: the one at which other peers reach this one.
     pub fn address(self, ip: impl Into<IpAddr>) -> Self {
-        Self { address: SocketAddr::new(ip.into(), self.address.port()), ..self }
+        Self {
+            address: SocketAddr::new(ip.into(), self.address.port()),
+            ..self
+        }
     }
 
     /// Sets a function that says whether the service is ready for requests. It is called twice a second on a thread of
     /// its own, so it may block. If it panics or takes more than two seconds, the service is not ready.
     pub fn ready_when(self, is_ready: impl FnMut() -> bool + Send + 'static) -> Self {
-        Self { is_ready: Some(Box::new(is_ready)), ..self }
+        Self {
+            is_ready: Some(Box::new(is_ready)),
+            ..self
+        }
     }
 
     fn register(self) -> Result<Registration, RegisterError> {
-        let Self { peer, pool, address, is_http2, is_ready } = self;
+        let Self {
+            peer,
+            pool,
+            address,
+            is_http2,
+            is_ready,
+        } = self;
         let invalid = |why: &dyn fmt::Display| RegisterError::Invalid(why.to_string());
-        let pool = pool.parse().map_err(|error| invalid(&format_args!("the name of its pool is invalid: {error}")))?;
+        let pool = pool
+            .parse()
+            .map_err(|error| invalid(&format_args!("the name of its pool is invalid: {error}")))?;
         if address.port() == 0 {
-            return Err(invalid(&"its port is 0; bind the socket first, and pass the port of its `local_addr`"));
+            return Err(invalid(
+                &"its port is 0; bind the socket first, and pass the port of its `local_addr`",
+            ));
         }
         let (service, discovery) = (
-            OwnService { pool, address, is_http2, is_ready: is_ready.is_none(), is_draining: false },
+            OwnService {
+                pool,
+                address,
+                is_http2,
+                is_ready: is_ready.is_none(),
+                is_draining: false,
+            },
             peer.handles().discovery.clone(),
         );
         let id = discovery.service_id(&service).map_err(|error| invalid(&error))?;
@@ -94,7 +122,12 @@ impl RegistrationBuilder<'_> {
             return Err(RegisterError::Duplicate(id));
         }
         let (alive, is_alive) = sync_channel(0);
-        let state = LeaseState { discovery, service, ready_until: None, _alive: alive };
+        let state = LeaseState {
+            discovery,
+            service,
+            ready_until: None,
+            _alive: alive,
+        };
         let (state, drain_time) = (Mutex::new(Some(state)), peer.peer().drain_time());
         let registration = Registration(Arc::new(ServiceLease { id, drain_time, state }));
         registration.0.renew(|_| ()).map_err(|error| invalid(&error))?;
@@ -107,8 +140,9 @@ impl RegistrationBuilder<'_> {
                     let is_ready = catch_unwind(AssertUnwindSafe(&mut is_ready)).unwrap_or(false)
                         && asked.elapsed() <= ANSWER_TIME_MAX;
                     let answer = (is_ready, Some(sys::now() + INTERVAL + ANSWER_TIME_MAX));
-                    let _ =
-                        lease.upgrade().map(|lease| lease.renew(|of| (of.service.is_ready, of.ready_until) = answer));
+                    let _ = lease
+                        .upgrade()
+                        .map(|lease| lease.renew(|of| (of.service.is_ready, of.ready_until) = answer));
                     if is_alive.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
                         return;
                     }
@@ -137,7 +171,9 @@ impl IntoFuture for RegistrationBuilder<'_> {
 
 impl fmt::Debug for RegistrationBuilder<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RegistrationBuilder").field("pool", &self.pool).finish_non_exhaustive()
+        f.debug_struct("RegistrationBuilder")
+            .field("pool", &self.pool)
+            .finish_non_exhaustive()
     }
 }
 
@@ -148,7 +184,9 @@ pub struct Registration(Arc<ServiceLease>);
 /// Leaves out the state of the peer, which is large and has secrets.
 impl fmt::Debug for Registration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Registration").field("id", &self.0.id).finish_non_exhaustive()
+        f.debug_struct("Registration")
+            .field("id", &self.0.id)
+            .finish_non_exhaustive()
     }
 }
 
@@ -162,7 +200,9 @@ impl Registration {
     /// that takes longer than `peer.drain` of the settings, by default 30 s. Keep serving until it returns.
     pub async fn drain(self) -> bool {
         let lease = &self.0;
-        let Some(discovery) = lock(&lease.state).as_ref().map(|state| state.discovery.clone()) else { return true };
+        let Some(discovery) = lock(&lease.state).as_ref().map(|state| state.discovery.clone()) else {
+            return true;
+        };
         let is_drained = async {
             while lease.renew(|state| state.service.is_draining = true) == Ok(true)
                 && discovery.active_requests(&lease.id).await != Some(0)
@@ -191,8 +231,10 @@ pub(crate) struct Registrations(Mutex<Vec<Weak<ServiceLease>>>);
 impl Registrations {
     /// Drains all registrations at the same time. Returns true if all requests finished in time.
     pub(crate) async fn drain_and_end_all(&self) -> bool {
-        let drains: JoinSet<bool> =
-            lock(&self.0).iter().filter_map(|of| Some(Registration(of.upgrade()?).drain())).collect();
+        let drains: JoinSet<bool> = lock(&self.0)
+            .iter()
+            .filter_map(|of| Some(Registration(of.upgrade()?).drain()))
+            .collect();
         drains.join_all().await.into_iter().all(|is_drained| is_drained)
     }
 }

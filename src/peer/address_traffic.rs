@@ -21,23 +21,40 @@ pub(super) struct AddressTraffic {
 
 impl ListenerAccess for AddressTraffic {
     fn service(&self, address: IpAddr) -> Service {
-        let Handles { listeners, dns, view, .. } = &self.handles;
+        let Handles {
+            listeners, dns, view, ..
+        } = &self.handles;
         let (listeners, view) = (listeners.now(), view.load());
         let receives = |bound: &SocketAddr| sys::receives_at(bound.ip(), address);
         let listeners = || listeners.iter().filter(|listener| receives(&listener.address));
         let is_served = listeners().next().is_some() || dns.iter().any(|dns| dns.addresses.iter().any(receives));
         // Failed requests do not count: only the holder has any, so the address would move back and forth.
-        let usable = view.pools().filter(|of| of.nodes.iter().any(|node| node.is_usable() && !node.is_out_of_reach()));
+        let usable = view
+            .pools()
+            .filter(|of| of.nodes.iter().any(|node| node.is_usable() && !node.is_out_of_reach()));
         let count = || u16::try_from(usable.count()).unwrap_or(u16::MAX);
         Service {
             usable_pools: (is_served && self.handles.ready().is_ok()).then(count),
-            connections: listeners().map(|listener| listener.counts.connections_total.load(Relaxed)).sum(),
+            connections: listeners()
+                .map(|listener| listener.counts.connections_total.load(Relaxed))
+                .sum(),
         }
     }
 
-    fn vacate(&self, Vacating { closes_connections, paused, moved }: &Vacating) {
+    fn vacate(
+        &self,
+        Vacating {
+            closes_connections,
+            paused,
+            moved,
+        }: &Vacating,
+    ) {
         self.moved_addresses.send_replace(moved.clone());
-        let next = if *closes_connections { TrafficPhase::Vacating } else { TrafficPhase::Serving };
+        let next = if *closes_connections {
+            TrafficPhase::Vacating
+        } else {
+            TrafficPhase::Serving
+        };
         self.phase.send_if_modified(|phase| {
             matches!(phase, TrafficPhase::Serving | TrafficPhase::Vacating) && std::mem::replace(phase, next) != next
         });

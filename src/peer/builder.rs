@@ -74,14 +74,28 @@ impl<'p> PartBuilder<'p> {
         resources: &'p PeerResources,
         cluster: Option<&'p ClusterLink>,
     ) -> Self {
-        let PeerResources { context, saved, tls, .. } = resources;
+        let PeerResources {
+            context, saved, tls, ..
+        } = resources;
         let drivers = create_drivers(settings.drivers.clone(), context, &saved.folder);
         let executor = Executor::new(drivers, saved.folder.create_subfolder(DRIVER_FOLDER), Rng::new());
         let containers = ContainerEngines::new(context, executor.clone());
         // Without a cluster, the peer's own ID serves as a unique name.
-        let cluster_name = settings.cluster.as_ref().map_or(settings.id.as_str(), |cluster| cluster.name.as_str());
+        let cluster_name = settings
+            .cluster
+            .as_ref()
+            .map_or(settings.id.as_str(), |cluster| cluster.name.as_str());
         let notifier = Notifier::new(settings.receivers.clone(), tls.clone()).with_cluster_name(cluster_name);
-        Self { settings, resources, context, cluster, executor, containers, notifier, children: Vec::new() }
+        Self {
+            settings,
+            resources,
+            context,
+            cluster,
+            executor,
+            containers,
+            notifier,
+            children: Vec::new(),
+        }
     }
 
     pub(super) fn into_children(self) -> Vec<ChildSpec> {
@@ -95,7 +109,8 @@ impl<'p> PartBuilder<'p> {
 
     /// Returns the address of this peer in its cluster.
     fn advertised_ip(&self) -> Option<IpAddr> {
-        self.cluster.map(|cluster| cluster.handles.advertise.ip().to_canonical())
+        self.cluster
+            .map(|cluster| cluster.handles.advertise.ip().to_canonical())
     }
 
     /// Adds the only writer of the view, the snapshot of all nodes from which requests pick one.
@@ -107,8 +122,14 @@ impl<'p> PartBuilder<'p> {
     pub(super) fn election(&mut self, messages: mpsc::Receiver<ReceivedMessage>) -> mpsc::Sender<ElectionRequest> {
         let cluster = self.settings.cluster.as_ref();
         let timing = ElectionTiming::from_preset(cluster.map_or(Preset::Local, |cluster| cluster.preset));
-        let timing = cluster.and_then(|cluster| timing.with_timeout(cluster.election_timeout?)).unwrap_or(timing);
-        let timing = if self.settings.catalog.pools().is_empty() { timing.yielding_first_election() } else { timing };
+        let timing = cluster
+            .and_then(|cluster| timing.with_timeout(cluster.election_timeout?))
+            .unwrap_or(timing);
+        let timing = if self.settings.catalog.pools().is_empty() {
+            timing.yielding_first_election()
+        } else {
+            timing
+        };
         let (elector, child) = election_child(self.context, timing, Arc::clone(&self.resources.saved.store), messages);
         self.children.push(child);
         elector
@@ -116,10 +137,17 @@ impl<'p> PartBuilder<'p> {
 
     /// Adds the catalog, on which the electors agree, and what applies the one in the settings file.
     pub(super) fn catalog(&mut self, elector: mpsc::Sender<ElectionRequest>) -> (CatalogHandle, CatalogFile) {
-        let PeerSettings { cluster, desired, follow_file, .. } = self.settings;
+        let PeerSettings {
+            cluster,
+            desired,
+            follow_file,
+            ..
+        } = self.settings;
         let setup = CatalogSetup {
             desired: Arc::clone(desired),
-            default_electors: cluster.as_ref().is_none_or(|cluster| cluster.founders == Founders::Seeds),
+            default_electors: cluster
+                .as_ref()
+                .is_none_or(|cluster| cluster.founders == Founders::Seeds),
             file_first: *follow_file && cluster.is_none(),
             elector,
             store: Arc::clone(&self.resources.saved.store),
@@ -128,7 +156,8 @@ impl<'p> PartBuilder<'p> {
         let (catalog, child) = CatalogHandle::new(self.context, setup);
         let file = CatalogFile::new(catalog.clone(), desired, *follow_file);
         self.children.extend([child].into_iter().chain(file.child()));
-        self.children.extend(cluster.as_ref().map(|cluster| catalog.electors_child(&cluster.seeds)));
+        self.children
+            .extend(cluster.as_ref().map(|cluster| catalog.electors_child(&cluster.seeds)));
         (catalog, file)
     }
 
@@ -164,16 +193,25 @@ impl<'p> PartBuilder<'p> {
 
     /// Adds the limits of all peers together, the bans, and the lists of clients.
     pub(super) fn limits(&mut self, secrets: &Secrets) -> LimitsHandle {
-        let PeerResources { saved, listeners, tls, .. } = self.resources;
-        let own = self.advertised_ip().into_iter().chain(self.settings.addresses.iter().map(FloatingAddress::ip));
+        let PeerResources {
+            saved, listeners, tls, ..
+        } = self.resources;
+        let own = self
+            .advertised_ip()
+            .into_iter()
+            .chain(self.settings.addresses.iter().map(FloatingAddress::ip));
         let (own, listeners): (Vec<Cidr>, _) = (own.map(Cidr::from).collect(), listeners.subscribe());
         let protected = Arc::new(move || {
             let listeners = Arc::clone(&listeners.borrow());
             let proxies = listeners.iter().flat_map(|open| &open.listener.trusted_proxies);
             proxies.chain(&own).copied().collect()
         });
-        let (handle, children) =
-            LimitsHandle::new(secrets, protected, (&self.settings.lists, tls), (&saved.folder, saved.clients.clone()));
+        let (handle, children) = LimitsHandle::new(
+            secrets,
+            protected,
+            (&self.settings.lists, tls),
+            (&saved.folder, saved.clients.clone()),
+        );
         self.children.extend(children);
         handle
     }
@@ -208,7 +246,14 @@ impl<'p> PartBuilder<'p> {
             tls: self.resources.tls.clone(),
             containers: self.containers.clone(),
             history: self.resources.history.clone(),
-            listens: Arc::new(move || listeners.now().iter().map(|listener| listener.address).chain(api).collect()),
+            listens: Arc::new(move || {
+                listeners
+                    .now()
+                    .iter()
+                    .map(|listener| listener.address)
+                    .chain(api)
+                    .collect()
+            }),
         };
         let (handle, child) = speed_test_child(catalog, setup, messages);
         self.children.push(child);
@@ -228,7 +273,12 @@ impl<'p> PartBuilder<'p> {
         certificates: &CertificateHandle,
         discovery: &DiscoveryHandle,
     ) -> AlertHandle {
-        let PeerResources { saved, history, listeners, .. } = self.resources;
+        let PeerResources {
+            saved,
+            history,
+            listeners,
+            ..
+        } = self.resources;
         let (ordered, sources, listeners) = (certificates.clone(), discovery.clone(), listeners.subscribe_display());
         let handle = AlertHandle {
             failover: failover.clone(),
@@ -238,7 +288,9 @@ impl<'p> PartBuilder<'p> {
             history: history.clone(),
             writer_pools: Arc::new(move || {
                 let listeners = listeners.now();
-                let writers = listeners.iter().filter(|listener| listener.role == Some(ListenerRole::Writer));
+                let writers = listeners
+                    .iter()
+                    .filter(|listener| listener.role == Some(ListenerRole::Writer));
                 writers.map(|listener| listener.pool.clone()).collect()
             }),
             certificates: CertificateList::default(),
@@ -254,7 +306,9 @@ impl<'p> PartBuilder<'p> {
         &mut self,
         hints: mpsc::Receiver<ReceivedMessage>,
     ) -> (CheckBackend, mpsc::Sender<TrafficFailure>) {
-        let PeerResources { context, saved, tls, .. } = self.resources;
+        let PeerResources {
+            context, saved, tls, ..
+        } = self.resources;
         let checker = CheckBackend::Nodes(NodeChecker {
             tls: tls.clone(),
             containers: Arc::new(self.containers.clone()),
@@ -266,18 +320,45 @@ impl<'p> PartBuilder<'p> {
             address_problems_child(context, self.executor.clone(), Arc::clone(&saved.containers));
         let (saved_names, names) = watch::channel(Arc::clone(&saved.names));
         let setup = HealthSetup::new(context, checker.clone(), Rng::new());
-        let (suspects, checks) = health_child(context, HealthSetup { address_problems, saved_names, ..setup }, hints);
-        self.children.extend([addresses, HOST_ADDRESSES.child("host-names", &saved.folder, names), checks]);
+        let (suspects, checks) = health_child(
+            context,
+            HealthSetup {
+                address_problems,
+                saved_names,
+                ..setup
+            },
+            hints,
+        );
+        self.children.extend([
+            addresses,
+            HOST_ADDRESSES.child("host-names", &saved.folder, names),
+            checks,
+        ]);
         let view = || context.view.clone();
-        self.children.extend([outliers_child(context), dead_nodes_child(view()), role_changes_child(context)]);
-        self.children.extend(self.cluster.map(|_| far_regions_child(view(), checker.clone())));
+        self.children.extend([
+            outliers_child(context),
+            dead_nodes_child(view()),
+            role_changes_child(context),
+        ]);
+        self.children
+            .extend(self.cluster.map(|_| far_regions_child(view(), checker.clone())));
         (checker, suspects)
     }
 
     /// Adds the gossip by which peers find each other and share what they know of the nodes.
     pub(super) fn gossip(&mut self, messages: mpsc::Receiver<ReceivedMessage>) {
-        let Some((cluster, of_cluster)) = self.cluster.zip(self.settings.cluster.as_ref()) else { return };
-        let ClusterHandles { name, preset, advertise, api, link, gossip: counts, .. } = cluster.handles.clone();
+        let Some((cluster, of_cluster)) = self.cluster.zip(self.settings.cluster.as_ref()) else {
+            return;
+        };
+        let ClusterHandles {
+            name,
+            preset,
+            advertise,
+            api,
+            link,
+            gossip: counts,
+            ..
+        } = cluster.handles.clone();
         let (saved, has_pools) = (&self.resources.saved, !self.settings.catalog.pools().is_empty());
         let is_transient = self.settings.is_transient();
         let electors = saved.electors.values().map(|of| gossip::Seed::Address(of.address));
@@ -287,7 +368,12 @@ impl<'p> PartBuilder<'p> {
             region: self.settings.region.clone(),
             advertise,
             api,
-            public_addresses: self.settings.dns.as_ref().map(|dns| dns.public_addresses.clone()).unwrap_or_default(),
+            public_addresses: self
+                .settings
+                .dns
+                .as_ref()
+                .map(|dns| dns.public_addresses.clone())
+                .unwrap_or_default(),
             setup: gossip::PeerSetup {
                 preset,
                 has_pools,
@@ -299,23 +385,36 @@ impl<'p> PartBuilder<'p> {
         };
         let (inbox, incarnations) = (Arc::new(Mutex::new(messages)), cluster.incarnations.clone());
         self.children.extend([
-            gossip_child(self.context, GossipSetup { settings, link, inbox, counts, incarnations }),
+            gossip_child(
+                self.context,
+                GossipSetup {
+                    settings,
+                    link,
+                    inbox,
+                    counts,
+                    incarnations,
+                },
+            ),
             drain_start_times_child(self.context),
         ]);
         let founding = || founding_child(self.context, &of_cluster.founders, &of_cluster.seeds, advertise);
         self.children.extend((!is_transient).then(founding));
-        self.children.extend(saved_electors::children(self.context, &saved.folder, &saved.electors));
+        self.children
+            .extend(saved_electors::children(self.context, &saved.folder, &saved.electors));
     }
 
     /// Adds the paths for traffic through other peers.
     pub(super) fn paths(&mut self) {
         let paths = self.cluster.and_then(|cluster| cluster.handles.paths.clone());
-        self.children.extend(paths.map(|paths| paths_child(self.context, paths)));
+        self.children
+            .extend(paths.map(|paths| paths_child(self.context, paths)));
     }
 
     /// Adds what fills the history with events and samples.
     pub(super) fn history(&mut self) -> ClusterEventRecorder {
-        let incarnation = self.cluster.map_or_else(sys::wall_now_ms, |cluster| cluster.handles.incarnation);
+        let incarnation = self
+            .cluster
+            .map_or_else(sys::wall_now_ms, |cluster| cluster.handles.incarnation);
         let recorder = ClusterEventRecorder::new(self.context, incarnation);
         self.children.extend(recorder.children(&self.resources.history));
         recorder
@@ -329,13 +428,26 @@ impl<'p> PartBuilder<'p> {
         users: &UsersHandle,
         suspects: mpsc::Sender<TrafficFailure>,
     ) -> DataPlane {
-        let PeerResources { context, listeners, tls, .. } = self.resources;
+        let PeerResources {
+            context,
+            listeners,
+            tls,
+            ..
+        } = self.resources;
         let (data, workers) = DataPlane::new(self.settings, self.resources, &limits.limiter, &users.logins, suspects);
         self.children.extend(workers);
-        self.children.push(missing_pools_child(listeners.subscribe_display(), context.view.clone()));
-        let cookies = || cookie_key_child(secrets.clone(), data.own_cookie_key.subscribe(), data.cookie_keys.clone());
+        self.children
+            .push(missing_pools_child(listeners.subscribe_display(), context.view.clone()));
+        let cookies = || {
+            cookie_key_child(
+                secrets.clone(),
+                data.own_cookie_key.subscribe(),
+                data.cookie_keys.clone(),
+            )
+        };
         self.children.extend(self.cluster.is_some().then(cookies));
-        self.children.push(missing_profiles_child(tls.clone(), context.view.clone()));
+        self.children
+            .push(missing_profiles_child(tls.clone(), context.view.clone()));
         data
     }
 
@@ -348,28 +460,46 @@ impl<'p> PartBuilder<'p> {
     ) -> Option<PeerDns> {
         let (sockets, settings) = (sockets?, watch::Sender::new(Arc::new(self.settings.dns.clone()?)));
         let (distances, distances_child) = region_distances_child(self.context, speed.clone());
-        let sources = DnsSources { settings: settings.subscribe(), context: self.context.clone(), distances };
+        let sources = DnsSources {
+            settings: settings.subscribe(),
+            context: self.context.clone(),
+            distances,
+        };
         let server = DnsServer::new(sockets, sources, data.geo.clone());
-        let dns = PeerDns { handle: server.handle(), sockets: server.sockets(), settings };
-        let child =
-            ChildSpec::task("dns", (server, self.context.readiness.clone()), |(server, readiness)| async move {
+        let dns = PeerDns {
+            handle: server.handle(),
+            sockets: server.sockets(),
+            settings,
+        };
+        let child = ChildSpec::task(
+            "dns",
+            (server, self.context.readiness.clone()),
+            |(server, readiness)| async move {
                 readiness.settled().await;
                 server.run().await;
-            });
+            },
+        );
         self.children.extend(distances_child.into_iter().chain([child]));
         Some(dns)
     }
 
     /// Adds the part that answers the requests of other peers.
     pub(super) fn peer_requests(&mut self, handles: &Handles, requests: mpsc::Receiver<PeerRequest>) {
-        self.children.extend(self.cluster.map(|_| peer_requests_child(handles, requests)));
+        self.children
+            .extend(self.cluster.map(|_| peer_requests_child(handles, requests)));
     }
 
     pub(super) fn floating_addresses(&mut self, handles: &Handles, data: &DataPlane) {
         let (listeners, phase) = (self.resources.listeners.clone(), data.phase.clone());
         let moved_addresses = data.moved_addresses.clone();
-        let traffic = AddressTraffic { handles: handles.clone(), listeners, phase, moved_addresses };
-        self.children.extend(handles.addresses.child(self.context, Arc::new(traffic)));
+        let traffic = AddressTraffic {
+            handles: handles.clone(),
+            listeners,
+            phase,
+            moved_addresses,
+        };
+        self.children
+            .extend(handles.addresses.child(self.context, Arc::new(traffic)));
     }
 }
 
@@ -378,7 +508,9 @@ fn describe_listeners(listeners: &Listeners) -> ListenerFacts {
     for listener in listeners.iter().map(|open| &open.listener) {
         facts.has_http |= listener.tls.is_none() && matches!(listener.protocol, Protocol::Http(_));
         facts.has_tls |= listener.tls.is_some();
-        facts.certificates.extend(listener.tls.iter().flat_map(|tls| tls.server.certificates()).cloned());
+        facts
+            .certificates
+            .extend(listener.tls.iter().flat_map(|tls| tls.server.certificates()).cloned());
     }
     facts
 }
@@ -392,11 +524,19 @@ pub(super) fn create_drivers(
 ) -> BTreeMap<DriverName, Arc<dyn Driver>> {
     let state = context.state.clone();
     let cluster = Arc::new(move || state.load().election.cluster);
-    let owner = ContainerOwner { peer: context.own.id.clone(), folder: locate_folder(folder.path()), cluster };
+    let owner = ContainerOwner {
+        peer: context.own.id.clone(),
+        folder: locate_folder(folder.path()),
+        cluster,
+    };
 
     let state = context.state.clone();
     let guard: Arc<ProbeGuard> = Arc::new(move |host, address| {
-        state.load().connection_guard().check(host, address).map_err(|error| error.to_string())
+        state
+            .load()
+            .connection_guard()
+            .check(host, address)
+            .map_err(|error| error.to_string())
     });
 
     let made = drivers.into_iter().filter_map(|(name, kind)| match kind.into_driver(&owner, Arc::clone(&guard)) {

@@ -30,14 +30,22 @@ impl Handles {
     ) -> (Vec<(PeerId, ManualCheckReport)>, Vec<PeerId>) {
         let is_elsewhere = from == CheckOrigin::Here && filter.selects_carried(&self.view.load());
         let from = if is_elsewhere { CheckOrigin::Observers } else { from };
-        let filter = NodeFilter { observed: from == CheckOrigin::Observers, ..filter };
+        let filter = NodeFilter {
+            observed: from == CheckOrigin::Observers,
+            ..filter
+        };
         let is_asked = |id: &PeerId| match &from {
             CheckOrigin::Here => *id == self.id,
             CheckOrigin::Peer(peer) => peer == id,
             CheckOrigin::Observers => true,
         };
-        let here =
-            async { Some(ManualChecker::new(self.checker.clone()).check_nodes(&self.view.load(), &filter).await) };
+        let here = async {
+            Some(
+                ManualChecker::new(self.checker.clone())
+                    .check_nodes(&self.view.load(), &filter)
+                    .await,
+            )
+        };
         self.context().call_all(&filter, is_asked, RESPONSE_TIMEOUT, here).await
     }
 }

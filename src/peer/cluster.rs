@@ -31,13 +31,26 @@ impl ClusterLink {
         settings: &PeerSettings,
         api: &str,
     ) -> Result<(Option<Self>, Inboxes), PeerStartError> {
-        let Some(ClusterSettings { name, listen, advertise, preset, trust, protocols, .. }) = settings.cluster.clone()
+        let Some(ClusterSettings {
+            name,
+            listen,
+            advertise,
+            preset,
+            trust,
+            protocols,
+            ..
+        }) = settings.cluster.clone()
         else {
             return Ok((None, Inboxes::closed()));
         };
         let incarnations = Incarnations::new();
         let (id, region, incarnation) = (settings.id.clone(), settings.region.clone(), incarnations.next());
-        let own = link::PeerIdentity { cluster: name.clone(), id, region, incarnation };
+        let own = link::PeerIdentity {
+            cluster: name.clone(),
+            id,
+            region,
+            incarnation,
+        };
         let timing = match preset {
             Preset::Local => LinkTiming::LOCAL,
             Preset::Lan => LinkTiming::LAN,
@@ -50,7 +63,14 @@ impl ClusterLink {
                 (Arc::new(link), None, listen, inboxes)
             }
             None => {
-                let settings = LinkSettings { own, listen, advertise, trust, timing, protocols };
+                let settings = LinkSettings {
+                    own,
+                    listen,
+                    advertise,
+                    trust,
+                    timing,
+                    protocols,
+                };
                 let started = runtime.spawn(async move { QuicLink::start(&settings) }).await;
                 let (link, inboxes) = started.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
                 let (advertise, link) = (link.advertised(), Arc::new(link));
@@ -58,9 +78,22 @@ impl ClusterLink {
             }
         };
         let (api, gossip) = (api.to_owned(), Arc::default());
-        let paths =
-            settings.cluster.as_ref().filter(|_| quic.is_some()).map(|of| create_paths(settings, of, incarnation));
-        let handles = ClusterHandles { name, preset, advertise, api, incarnation, link, quic, paths, gossip };
+        let paths = settings
+            .cluster
+            .as_ref()
+            .filter(|_| quic.is_some())
+            .map(|of| create_paths(settings, of, incarnation));
+        let handles = ClusterHandles {
+            name,
+            preset,
+            advertise,
+            api,
+            incarnation,
+            link,
+            quic,
+            paths,
+            gossip,
+        };
         Ok((Some(Self { handles, incarnations }), inboxes))
     }
 }

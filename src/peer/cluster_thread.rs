@@ -25,13 +25,27 @@ impl ClusterThread {
     /// Starts the cluster thread, and on it a supervisor that writes the status of each child to `board`.
     pub(super) async fn start(board: ChildStatusBoard) -> Result<(Self, Supervisor), PeerStartError> {
         let (alive, is_alive) = oneshot::channel::<()>();
-        let supervisor = async { Supervisor::start(board, Rng::new()).await.map_err(|error| error.to_string()) };
+        let supervisor = async {
+            Supervisor::start(board, Rng::new())
+                .await
+                .map_err(|error| error.to_string())
+        };
         if is_simulated() {
             let supervisor = supervisor.await.map_err(PeerStartError::Supervisor)?;
-            return Ok((Self { alive, runtime: runtime::Handle::current(), thread: None }, supervisor));
+            return Ok((
+                Self {
+                    alive,
+                    runtime: runtime::Handle::current(),
+                    thread: None,
+                },
+                supervisor,
+            ));
         }
         let (started, has_started) = oneshot::channel();
-        let runtime = runtime::Builder::new_current_thread().enable_all().on_thread_start(sys::reset_priority).build();
+        let runtime = runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_start(sys::reset_priority)
+            .build();
         let runtime = runtime.map_err(PeerStartError::Thread)?;
         let handle = runtime.handle().clone();
         let (ended, has_ended) = oneshot::channel::<()>();
@@ -49,7 +63,11 @@ impl ClusterThread {
             .map_err(PeerStartError::Thread)?;
         let supervisor = has_started.await.unwrap_or_else(|_| Err("its thread ended".to_owned()));
         Ok((
-            Self { alive, runtime: handle, thread: Some((thread, has_ended)) },
+            Self {
+                alive,
+                runtime: handle,
+                thread: Some((thread, has_ended)),
+            },
             supervisor.map_err(PeerStartError::Supervisor)?,
         ))
     }

@@ -38,7 +38,10 @@ impl ControlPlane {
             // The others must not wait for it.
             state.report.is_restarting &= !state.report.has_left_cluster;
         });
-        let timing = self.cluster.as_ref().map(|cluster| GossipTiming::from_preset(cluster.handles.preset));
+        let timing = self
+            .cluster
+            .as_ref()
+            .map(|cluster| GossipTiming::from_preset(cluster.handles.preset));
         sleep(timing.map_or(Duration::ZERO, |timing| timing.interval * 2))
     }
 

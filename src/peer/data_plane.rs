@@ -83,7 +83,14 @@ impl DataPlane {
     /// Creates the data plane and its workers, which accept connections after [`DataPlaneOpener::open`].
     pub(super) fn new(
         settings: &PeerSettings,
-        PeerResources { context, listeners, traces, tls, saved, .. }: &PeerResources,
+        PeerResources {
+            context,
+            listeners,
+            traces,
+            tls,
+            saved,
+            ..
+        }: &PeerResources,
         limiter: &Arc<Limiter>,
         logins: &Arc<Logins>,
         suspects: mpsc::Sender<TrafficFailure>,
@@ -128,18 +135,33 @@ impl DataPlane {
             relieved: Arc::clone(&plane.relieved),
         };
         let needs_none = settings.is_transient() && plane.settings.listeners.is_empty();
-        let count = if needs_none || sys::simulation::is_simulated() { 0 } else { plane.settings.workers.get() };
-        (plane, (0..count).map(|index| worker_child(index, shared.clone())).collect())
+        let count = if needs_none || sys::simulation::is_simulated() {
+            0
+        } else {
+            plane.settings.workers.get()
+        };
+        (
+            plane,
+            (0..count).map(|index| worker_child(index, shared.clone())).collect(),
+        )
     }
 
     /// Returns the means to let the workers accept connections.
     pub(super) fn opener(&self) -> DataPlaneOpener {
-        DataPlaneOpener { phase: self.phase.clone(), listeners: self.listeners.clone() }
+        DataPlaneOpener {
+            phase: self.phase.clone(),
+            listeners: self.listeners.clone(),
+        }
     }
 
     /// Returns the explainer, which says how the peer would handle a given request.
     pub(super) fn explainer(&self, context: &PeerContext) -> Explainer {
-        let Self { cookie_keys, geo, limiter, .. } = self;
+        let Self {
+            cookie_keys,
+            geo,
+            limiter,
+            ..
+        } = self;
         let beside = ExplainContext {
             cookie_keys: cookie_keys.clone(),
             geo: geo.clone(),
@@ -188,7 +210,9 @@ impl DataPlane {
         }
         self.listeners.close();
         self.phase.send_replace(TrafficPhase::Draining);
-        let finished = self.wait_workers_ended(drains_until.saturating_duration_since(sys::now())).await;
+        let finished = self
+            .wait_workers_ended(drains_until.saturating_duration_since(sys::now()))
+            .await;
         self.close_and_flush(finished).await
     }
 
@@ -248,12 +272,24 @@ fn worker_child(index: usize, shared: WorkerContext) -> ChildSpec {
 /// peer.
 fn peer_addresses(settings: &PeerSettings, context: &PeerContext) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
     let public = settings.dns.iter().flat_map(|dns| dns.public_addresses.iter().copied());
-    let advertised = settings.cluster.as_ref().and_then(|cluster| cluster.advertise).map(|address| address.get().ip());
-    let own: Vec<IpAddr> = settings.addresses.iter().map(FloatingAddress::ip).chain(public).chain(advertised).collect();
+    let advertised = settings
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.advertise)
+        .map(|address| address.get().ip());
+    let own: Vec<IpAddr> = settings
+        .addresses
+        .iter()
+        .map(FloatingAddress::ip)
+        .chain(public)
+        .chain(advertised)
+        .collect();
     let state = context.state.clone();
     Arc::new(move |ip| {
         let peers = Arc::clone(&state.load().peers);
         own.contains(&ip)
-            || peers.iter().any(|peer| peer.address.ip().to_canonical() == ip || peer.public_addresses.contains(&ip))
+            || peers
+                .iter()
+                .any(|peer| peer.address.ip().to_canonical() == ip || peer.public_addresses.contains(&ip))
     })
 }

@@ -12,7 +12,10 @@ use evenkeel_core::view::ViewCell;
 pub(crate) fn count_active_requests(view: &ViewCell) -> Vec<(NodeId, u32)> {
     let view = view.load();
     let nodes = view.pools().flat_map(|pool| &pool.nodes);
-    nodes.map(|node| (node.node.id.clone(), node.live.in_flight())).filter(|(_, count)| *count > 0).collect()
+    nodes
+        .map(|node| (node.node.id.clone(), node.live.in_flight()))
+        .filter(|(_, count)| *count > 0)
+        .collect()
 }
 
 /// The requests and connections that an earlier peer still has, which the nodes of the current one show. Dropping it
@@ -27,13 +30,18 @@ pub(crate) struct EarlierRequests {
 impl EarlierRequests {
     /// Starts without requests. `view`: the view of the current peer.
     pub(crate) fn new(view: ViewCell) -> Self {
-        Self { view, counted: Vec::new() }
+        Self {
+            view,
+            counted: Vec::new(),
+        }
     }
 
     /// Sets the numbers of requests and connections. Nodes that are missing have none.
     pub(crate) fn set(&mut self, requests: &[(NodeId, u32)]) {
         let view = self.view.load();
-        let nodes = requests.iter().filter_map(|(id, count)| Some((Arc::clone(&view.node(id)?.1.live), *count)));
+        let nodes = requests
+            .iter()
+            .filter_map(|(id, count)| Some((Arc::clone(&view.node(id)?.1.live), *count)));
         let before = mem::replace(&mut self.counted, nodes.collect());
         // They are added first, so that no drain appears complete in between.
         for (node, count) in &self.counted {

@@ -62,7 +62,9 @@ impl Handles {
             NextStart::Delete => write_request(&folder, ""),
         };
         spawn_blocking(save).await.map_err(io::Error::other)??;
-        self.context().state.update(|state| state.report.has_left_cluster = next == NextStart::Delete);
+        self.context()
+            .state
+            .update(|state| state.report.has_left_cluster = next == NextStart::Delete);
         Ok(())
     }
 }
@@ -92,7 +94,9 @@ pub(super) fn prepare_folder(folder: &DataFolder, cluster: Option<&ClusterSettin
 
 /// Does what a command has asked for. The request stays until all is done, so that the next start continues.
 fn execute_request(folder: &Path, cluster: Option<&ClusterSettings>) -> io::Result<()> {
-    let Some(request) = request_file(folder).read().map_err(io::Error::other)? else { return Ok(()) };
+    let Some(request) = request_file(folder).read().map_err(io::Error::other)? else {
+        return Ok(());
+    };
     let copy = String::from_utf8_lossy(&request);
     let existing = OF_THE_CLUSTER.iter().filter(|name| folder.join(name).exists());
     if copy.starts_with(COPY_PREFIX) && cluster.is_some_and(|of| of.founders == Founders::Nobody) {
@@ -125,7 +129,10 @@ fn is_unused(folder: &DataFolder) -> bool {
     // A change that is accepted but not committed counts too: its author may have been told that it is done.
     let mut entries = ballot.accepted.iter().chain(&ballot.committed).peekable();
     let is_untouched = |hash| {
-        let body = store.read(hash).ok().and_then(|value| CatalogBody::parse(&value.body).ok());
+        let body = store
+            .read(hash)
+            .ok()
+            .and_then(|value| CatalogBody::parse(&value.body).ok());
         body.is_some_and(|body| body.desired.is_empty() && body.history.len() <= 1)
     };
     damage.is_empty()
@@ -137,6 +144,16 @@ fn is_unused(folder: &DataFolder) -> bool {
 
 /// Removes a file or a folder, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
-    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    let removed = if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
+    removed.or_else(|error| {
+        if error.kind() == ErrorKind::NotFound {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
 }

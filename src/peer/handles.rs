@@ -101,7 +101,10 @@ pub struct Handles {
 /// Leaves out the state of the peer, which is large and has secrets.
 impl fmt::Debug for Handles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Handles").field("id", &self.id).field("region", &self.region).finish_non_exhaustive()
+        f.debug_struct("Handles")
+            .field("id", &self.id)
+            .field("region", &self.region)
+            .finish_non_exhaustive()
     }
 }
 
@@ -113,7 +116,9 @@ impl Handles {
 
     /// Returns the address at which other peers reach this machine; without a cluster, loopback.
     pub(crate) fn ip(&self) -> IpAddr {
-        self.cluster.as_ref().map_or(Ipv4Addr::LOCALHOST.into(), |cluster| cluster.advertise.ip().to_canonical())
+        self.cluster.as_ref().map_or(Ipv4Addr::LOCALHOST.into(), |cluster| {
+            cluster.advertise.ip().to_canonical()
+        })
     }
 
     /// Returns what the peer knows about its cluster now.
@@ -128,23 +133,41 @@ impl Handles {
 
     /// Returns the ids of dead peers. Their data is missing from every list.
     pub(crate) fn dead_peers(&self) -> Vec<PeerId> {
-        self.state().peers.iter().filter(|row| row.state == PeerState::Dead).map(|row| row.id.clone()).collect()
+        self.state()
+            .peers
+            .iter()
+            .filter(|row| row.state == PeerState::Dead)
+            .map(|row| row.id.clone())
+            .collect()
     }
 
     /// Returns the paths for traffic through other peers.
     pub(crate) fn path_statuses(&self) -> Vec<PathStatus> {
-        self.cluster.iter().flat_map(|cluster| &cluster.paths).flat_map(Paths::statuses).collect()
+        self.cluster
+            .iter()
+            .flat_map(|cluster| &cluster.paths)
+            .flat_map(Paths::statuses)
+            .collect()
     }
 
     /// Returns the error with which this peer cannot write to its disk; `None` if it can.
     pub(crate) fn disk_error(&self) -> Option<String> {
-        self.state().election.disk_failing.as_deref().or(self.data_folder.disk_error()).map(str::to_owned)
+        self.state()
+            .election
+            .disk_failing
+            .as_deref()
+            .or(self.data_folder.disk_error())
+            .map(str::to_owned)
     }
 
     /// Returns `Ok` if this peer can receive traffic, and otherwise the reason why not.
     pub fn ready(&self) -> Result<(), NotReadyError> {
         self.readiness.check()?;
-        if self.children.lacks_critical() { Err(NotReadyError::PartGivenUp) } else { Ok(()) }
+        if self.children.lacks_critical() {
+            Err(NotReadyError::PartGivenUp)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -44,25 +44,46 @@ impl Handles {
 
     async fn timeline_page(&self, query: HistoryQuery) -> PartialPage<TimelineEvent> {
         let limit = query.limit;
-        let after =
-            query.after.clone().unwrap_or_else(|| TimelinePosition { at_ms: query.from_ms, name: String::new() });
+        let after = query.after.clone().unwrap_or_else(|| TimelinePosition {
+            at_ms: query.from_ms,
+            name: String::new(),
+        });
         // Include reports that belong to events on earlier pages, so that they are not taken for new events.
         let from_ms = after.at_ms.saturating_sub(history::LATE_MS);
-        let query = HistoryQuery { from_ms, after: Some(after.clone()), limit: limit + ITEMS_AHEAD, ..query };
+        let query = HistoryQuery {
+            from_ms,
+            after: Some(after.clone()),
+            limit: limit + ITEMS_AHEAD,
+            ..query
+        };
         let page = |answer| match answer {
             // Skip events of a later version, which this one cannot read.
             HistoryResponse::Events(HistoryPage { items, next }) => {
-                let items = items.into_iter().filter_map(|item| serde_json::from_value::<Event>(item).ok());
-                Some(HistoryPage { items: items.collect(), next })
+                let items = items
+                    .into_iter()
+                    .filter_map(|item| serde_json::from_value::<Event>(item).ok());
+                Some(HistoryPage {
+                    items: items.collect(),
+                    next,
+                })
             }
             _ => None,
         };
-        self.merged_page(query, None, page, |pages, _| history::merge_events(pages, Some(&after), limit)).await
+        self.merged_page(query, None, page, |pages, _| {
+            history::merge_events(pages, Some(&after), limit)
+        })
+        .await
     }
 
     /// Returns samples of nodes, from all peers together or from one.
     pub async fn samples(&self, query: HistoryQuery, peer: Option<&PeerId>) -> PartialPage<NodeSample> {
-        let select_page = |answer| if let HistoryResponse::Samples(page) = answer { Some(page) } else { None };
+        let select_page = |answer| {
+            if let HistoryResponse::Samples(page) = answer {
+                Some(page)
+            } else {
+                None
+            }
+        };
         let (mut pages, mut missing) = self.query_pages(query.clone(), peer, select_page).await;
         if let Some(wider) = history::widen_totals_query(&query, &pages) {
             (pages, missing) = self.query_pages(wider, peer, select_page).await;
@@ -73,9 +94,10 @@ impl Handles {
     /// Returns the results of speed tests from all peers.
     pub async fn past_speed_tests(&self, query: HistoryQuery) -> PartialPage<SpeedTestResult> {
         let page = |answer| match answer {
-            HistoryResponse::SpeedTests(HistoryPage { items, next }) => {
-                Some(HistoryPage { items: items.into_iter().map(SpeedTestResult::truncated).collect(), next })
-            }
+            HistoryResponse::SpeedTests(HistoryPage { items, next }) => Some(HistoryPage {
+                items: items.into_iter().map(SpeedTestResult::truncated).collect(),
+                next,
+            }),
             _ => None,
         };
         self.merged_page(query, None, page, history::merge_speed_tests).await
@@ -83,7 +105,13 @@ impl Handles {
 
     /// Returns samples of regions from all peers.
     pub async fn region_samples(&self, query: HistoryQuery) -> PartialPage<RegionSample> {
-        let page = |answer| if let HistoryResponse::Regions(page) = answer { Some(page) } else { None };
+        let page = |answer| {
+            if let HistoryResponse::Regions(page) = answer {
+                Some(page)
+            } else {
+                None
+            }
+        };
         self.merged_page(query, None, page, history::merge_region_samples).await
     }
 
@@ -116,9 +144,19 @@ impl Handles {
     /// respond. A dead peer costs no time, and one that hangs costs its timeout.
     async fn query_histories(&self, query: HistoryQuery, only: Option<&PeerId>) -> (Vec<HistoryResponse>, Vec<PeerId>) {
         let is_asked = |peer: &PeerId| only.is_none_or(|only| only == peer);
-        let here = async { timeout(OWN_RESPONSE_TIMEOUT, self.history.answer(query.clone())).await.ok().flatten() };
+        let here = async {
+            timeout(OWN_RESPONSE_TIMEOUT, self.history.answer(query.clone()))
+                .await
+                .ok()
+                .flatten()
+        };
         let (answers, missing) = self.context().call_all(&query, is_asked, RESPONSE_TIMEOUT, here).await;
-        let missing = self.context().with_lost_peers(missing).into_iter().filter(is_asked).collect();
+        let missing = self
+            .context()
+            .with_lost_peers(missing)
+            .into_iter()
+            .filter(is_asked)
+            .collect();
         (answers.into_iter().map(|(_, answer)| answer).collect(), missing)
     }
 }

@@ -30,7 +30,11 @@ impl PeerListeners {
     /// Creates the list of a peer's listeners, all of which are bound and open.
     pub(super) fn new(listeners: Listeners) -> Self {
         let shown = watch::Sender::new(display_listeners(&listeners));
-        Self { now: watch::Sender::new(listeners), shown, next: Arc::default() }
+        Self {
+            now: watch::Sender::new(listeners),
+            shown,
+            next: Arc::default(),
+        }
     }
 
     /// Returns a channel that always has the open listeners.
@@ -45,7 +49,9 @@ impl PeerListeners {
 
     /// Returns all bound listeners, open or not.
     pub(super) fn open_and_pending(&self) -> Listeners {
-        self.lock_pending().as_ref().map_or_else(|| Arc::clone(&self.now.borrow()), |next| Arc::clone(&next.all))
+        self.lock_pending()
+            .as_ref()
+            .map_or_else(|| Arc::clone(&self.now.borrow()), |next| Arc::clone(&next.all))
     }
 
     /// Replaces the listeners. With `after`, new listeners open when that future completes. An earlier list that still
@@ -61,13 +67,23 @@ impl PeerListeners {
         // Routes refer to a listener by its name, so a renamed listener keeps its old name until `after` completes.
         let meanwhile = |bound: &Arc<OpenListener>| {
             let there = open.iter().find(|open| bound.shares_sockets_with(open))?;
-            Some(Arc::clone(if there.listener.name == bound.listener.name { bound } else { there }))
+            Some(Arc::clone(if there.listener.name == bound.listener.name {
+                bound
+            } else {
+                there
+            }))
         };
         let meanwhile: Listeners = all.iter().filter_map(meanwhile).collect();
         let is_all = meanwhile.len() == all.len() && meanwhile.iter().zip(all.iter()).all(|(a, b)| Arc::ptr_eq(a, b));
-        let Some((after, runtime)) = after.filter(|_| !is_all) else { return self.publish(Arc::clone(all)) };
+        let Some((after, runtime)) = after.filter(|_| !is_all) else {
+            return self.publish(Arc::clone(all));
+        };
         let is_new = |bound: &&Arc<OpenListener>| meanwhile.iter().all(|open| !Arc::ptr_eq(open, bound));
-        let names: Vec<&str> = all.iter().filter(is_new).map(|bound| bound.listener.name.as_str()).collect();
+        let names: Vec<&str> = all
+            .iter()
+            .filter(is_new)
+            .map(|bound| bound.listener.name.as_str())
+            .collect();
         let names = names.join(", ");
         tracing::info!(
             listeners = names,
@@ -88,7 +104,10 @@ impl PeerListeners {
                 this.publish(opened);
             }
         });
-        *next = Some(PendingListeners { all: Arc::clone(all), waiting: waiting.abort_handle() });
+        *next = Some(PendingListeners {
+            all: Arc::clone(all),
+            waiting: waiting.abort_handle(),
+        });
     }
 
     /// Closes all listeners.

@@ -24,39 +24,47 @@ impl Handles {
 }
 
 fn find_without_pool<'l>(listeners: &'l [BoundListener], view: &'l View) -> impl Iterator<Item = &'l BoundListener> {
-    listeners.iter().filter(|listener| !listener.pool.is_none() && view.pool(&listener.pool).is_none())
+    listeners
+        .iter()
+        .filter(|listener| !listener.pool.is_none() && view.pool(&listener.pool).is_none())
 }
 
 /// Returns the child that logs when a listener loses its pool, and when the pool is back.
 pub(super) fn missing_pools_child(listeners: BoundListeners, view: ViewCell) -> ChildSpec {
-    ChildSpec::task("listener-pools", (listeners, view), |(mut listeners, view)| async move {
-        let mut catalogs = view.catalogs();
-        let mut reported = BTreeSet::<ListenerName>::new();
-        loop {
-            catalogs.borrow_and_update();
-            let bound = listeners.now();
-            let without: BTreeSet<_> = find_without_pool(&bound, &view.load()).map(|of| of.name.clone()).collect();
-            for BoundListener { name, pool, .. } in bound.iter() {
-                match (reported.contains(name), without.contains(name)) {
-                    (false, true) => tracing::warn!(
-                        listener = %name,
-                        %pool,
-                        "The pool of this listener is not in the catalog, so requests that no route handles are \
-                            rejected. Add it with `evenkeel apply`, or start a program that registers in it."
-                    ),
-                    (true, false) => {
-                        tracing::info!(listener = %name, %pool, "The catalog has the pool of this listener now");
+    ChildSpec::task(
+        "listener-pools",
+        (listeners, view),
+        |(mut listeners, view)| async move {
+            let mut catalogs = view.catalogs();
+            let mut reported = BTreeSet::<ListenerName>::new();
+            loop {
+                catalogs.borrow_and_update();
+                let bound = listeners.now();
+                let without: BTreeSet<_> = find_without_pool(&bound, &view.load())
+                    .map(|of| of.name.clone())
+                    .collect();
+                for BoundListener { name, pool, .. } in bound.iter() {
+                    match (reported.contains(name), without.contains(name)) {
+                        (false, true) => tracing::warn!(
+                            listener = %name,
+                            %pool,
+                            "The pool of this listener is not in the catalog, so requests that no route handles are \
+                                rejected. Add it with `evenkeel apply`, or start a program that registers in it."
+                        ),
+                        (true, false) => {
+                            tracing::info!(listener = %name, %pool, "The catalog has the pool of this listener now");
+                        }
+                        (true, true) | (false, false) => {}
                     }
-                    (true, true) | (false, false) => {}
+                }
+                reported = without;
+                tokio::select! {
+                    () = next_change(&mut catalogs) => {}
+                    () = listeners.changed() => {}
                 }
             }
-            reported = without;
-            tokio::select! {
-                () = next_change(&mut catalogs) => {}
-                () = listeners.changed() => {}
-            }
-        }
-    })
+        },
+    )
 }
 
 /// Interval at which the TLS profiles of the settings file are checked. Changes of the catalog are checked at once.
@@ -70,7 +78,9 @@ impl Handles {
 }
 
 fn find_without_profile(tls: &NodeTls, view: &View) -> BTreeMap<PoolName, TlsName> {
-    let pools = view.pools().filter_map(|pool| Some((&pool.pool.name, pool.pool.tls.as_ref()?)));
+    let pools = view
+        .pools()
+        .filter_map(|pool| Some((&pool.pool.name, pool.pool.tls.as_ref()?)));
     let missing = pools.filter(|(_, profile)| !tls.has(profile));
     missing.map(|(pool, profile)| (pool.clone(), profile.clone())).collect()
 }

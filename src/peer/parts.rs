@@ -97,7 +97,23 @@ impl Peer {
             supervisor.add(child).await?;
         }
         let history = resources.history;
-        let control = ControlPlane { catalog, limits, secrets, history, recorder, supervisor, cluster, thread };
-        Ok(Self { handles, control, data, paths, dns, speed: resources.speed })
+        let control = ControlPlane {
+            catalog,
+            limits,
+            secrets,
+            history,
+            recorder,
+            supervisor,
+            cluster,
+            thread,
+        };
+        Ok(Self {
+            handles,
+            control,
+            data,
+            paths,
+            dns,
+            speed: resources.speed,
+        })
     }
 }

@@ -16,7 +16,10 @@ const THREADS_MAX: usize = 8;
 pub(super) fn create_paths(settings: &PeerSettings, cluster: &ClusterSettings, incarnation: u64) -> Paths {
     let path_settings = PathSettings {
         cluster: cluster.name.clone(),
-        own: PathEnd { id: settings.id.clone(), incarnation },
+        own: PathEnd {
+            id: settings.id.clone(),
+            incarnation,
+        },
         listen: cluster.traffic_address(),
         threads: (settings.proxy.workers.get() / WORKERS_PER_THREAD).clamp(1, THREADS_MAX),
     };

@@ -28,7 +28,14 @@ impl Peer {
     /// needs, and returns the data folder. The caller releases the folder when nothing uses the handles of the peer any
     /// more.
     pub(crate) fn release(self) -> (ReleasedPeer, impl Future<Output = DataFolder>) {
-        let Self { handles, control, data, paths, dns, .. } = self;
+        let Self {
+            handles,
+            control,
+            data,
+            paths,
+            dns,
+            ..
+        } = self;
         let folder = handles.data_folder.clone();
         let view = handles.view.clone();
         let addresses = JoinSet::from_iter([handles.addresses.clone().keep_held()]);
@@ -42,7 +49,15 @@ impl Peer {
             control.stop().await;
             folder
         };
-        (ReleasedPeer { data, paths, view, addresses }, stopped)
+        (
+            ReleasedPeer {
+                data,
+                paths,
+                view,
+                addresses,
+            },
+            stopped,
+        )
     }
 }
 

@@ -32,7 +32,10 @@ impl Peer {
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
         let mut links = self.handles.cluster.iter().flat_map(|of| &of.quic);
         links.try_for_each(|link| link.set_trust(&settings.trust))?;
-        self.paths.get().into_iter().for_each(|paths| paths.set_trust(settings.trust.clone()));
+        self.paths
+            .get()
+            .into_iter()
+            .for_each(|paths| paths.set_trust(settings.trust.clone()));
         let folder = &self.handles.data_folder;
         if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {
             self.data.cookie_keys.replace(CookieKeys::from_key_ring(&keys));
@@ -43,7 +46,11 @@ impl Peer {
     /// Binds those of `listeners` that are not bound yet, for [`Peer::listen`]. If one of them cannot be bound, nothing
     /// changes.
     pub fn bind(&self, listeners: &[ListenerSettings]) -> Result<Listeners, ListenersError> {
-        evenkeel_proxy::bind(listeners, self.data.settings.workers.get(), &self.data.listeners.open_and_pending())
+        evenkeel_proxy::bind(
+            listeners,
+            self.data.settings.workers.get(),
+            &self.data.listeners.open_and_pending(),
+        )
     }
 
     /// Replaces the open listeners. Active connections continue, and so do connections in the backlog of a listener
@@ -54,12 +61,18 @@ impl Peer {
     /// clients wait in the backlog.
     pub fn listen(&self, listeners: &Listeners, after_catalog: bool) {
         let catalog = after_catalog.then(|| self.handles.catalog_file.clone().wait_served());
-        self.data.listeners.replace(listeners, catalog.map(|served| (served, &self.control.thread.runtime)));
+        self.data
+            .listeners
+            .replace(listeners, catalog.map(|served| (served, &self.control.thread.runtime)));
     }
 
     /// Reopens the files of access logs, for log rotation.
     pub fn reopen_logs(&self) {
-        self.data.listeners.open_and_pending().iter().for_each(|bound| bound.reopen_log());
+        self.data
+            .listeners
+            .open_and_pending()
+            .iter()
+            .for_each(|bound| bound.reopen_log());
     }
 
     /// Replaces the TLS profiles for connections to nodes. Existing connections are not reused.
@@ -72,8 +85,12 @@ impl Peer {
     /// Replaces the drivers that move, start and stop nodes on this peer. The old drivers finish what they have
     /// started.
     pub fn set_drivers(&self, drivers: BTreeMap<DriverName, DriverSettings>) {
-        let Handles { failover, data_folder, .. } = &self.handles;
-        failover.executor().set_drivers(create_drivers(drivers, self.handles.context(), data_folder));
+        let Handles {
+            failover, data_folder, ..
+        } = &self.handles;
+        failover
+            .executor()
+            .set_drivers(create_drivers(drivers, self.handles.context(), data_folder));
     }
 
     /// Replaces the webhooks that receive alerts, and the commands for alerts and health checks.
@@ -85,7 +102,10 @@ impl Peer {
     pub fn set_carry_policy(&self, policy: CarryPolicy) -> bool {
         let has_changed = *self.handles.state().report.carry_policy != policy;
         if has_changed {
-            self.handles.context().state.update(|state| state.report.carry_policy = Arc::new(policy));
+            self.handles
+                .context()
+                .state
+                .update(|state| state.report.carry_policy = Arc::new(policy));
         }
         has_changed
     }
@@ -127,6 +147,9 @@ impl Peer {
     /// Replaces the catalog that this peer serves. Active requests continue.
     #[doc(hidden)]
     pub fn set_catalog(&self, catalog: Arc<Catalog>) {
-        self.handles.context().state.update(|state| Arc::make_mut(&mut state.applied).catalog = catalog);
+        self.handles
+            .context()
+            .state
+            .update(|state| Arc::make_mut(&mut state.applied).catalog = catalog);
     }
 }

@@ -36,9 +36,14 @@ pub(crate) struct RequestFilter {
 impl RequestFilter {
     fn matches(&self, request: &FailedRequest) -> bool {
         self.id.as_ref().is_none_or(|id| *id == request.id)
-            && self.site.as_ref().is_none_or(|site| *site == request.host || Some(site) == request.site.as_ref())
+            && self
+                .site
+                .as_ref()
+                .is_none_or(|site| *site == request.host || Some(site) == request.site.as_ref())
             && self.client.is_none_or(|range| range.contains(request.client))
-            && self.statuses.is_none_or(|(low, high)| request.status.is_some_and(|of| (low..=high).contains(&of)))
+            && self
+                .statuses
+                .is_none_or(|(low, high)| request.status.is_some_and(|of| (low..=high).contains(&of)))
     }
 }
 
@@ -86,16 +91,32 @@ pub(crate) struct RequestCounters {
 impl Handles {
     /// Returns the latest failed requests of each peer, the newest first.
     pub(crate) async fn failed_requests(&self, filter: &RequestFilter) -> Responses<Vec<FailedRequest>> {
-        self.context().call_all(filter, |_| true, RESPONSE_TIMEOUT, ready(Some(self.own_failed_requests(filter)))).await
+        self.context()
+            .call_all(
+                filter,
+                |_| true,
+                RESPONSE_TIMEOUT,
+                ready(Some(self.own_failed_requests(filter))),
+            )
+            .await
     }
 
     pub(super) fn own_failed_requests(&self, filter: &RequestFilter) -> Vec<FailedRequest> {
-        self.context().failed_requests.latest(filter.count.min(REQUESTS_MAX.into()), |request| filter.matches(request))
+        self.context()
+            .failed_requests
+            .latest(filter.count.min(REQUESTS_MAX.into()), |request| filter.matches(request))
     }
 
     /// Returns the counters of each peer.
     pub(crate) async fn request_counters(&self, selection: CounterSelection) -> Responses<RequestCounters> {
-        self.context().call_all(&selection, |_| true, RESPONSE_TIMEOUT, ready(Some(self.own_counters(selection)))).await
+        self.context()
+            .call_all(
+                &selection,
+                |_| true,
+                RESPONSE_TIMEOUT,
+                ready(Some(self.own_counters(selection))),
+            )
+            .await
     }
 
     pub(super) fn own_counters(&self, selection: CounterSelection) -> RequestCounters {
@@ -112,7 +133,9 @@ impl Handles {
         let nodes = nodes.map(|node| (node.node.id.clone(), node.traffic().tries));
         RequestCounters {
             region: self.region.clone(),
-            uptime_s: evenkeel_core::sys::now().saturating_duration_since(self.started).as_secs_f64(),
+            uptime_s: evenkeel_core::sys::now()
+                .saturating_duration_since(self.started)
+                .as_secs_f64(),
             sites,
             site_errors,
             regions: regions.map(|(region, traffic)| (region, traffic.tries)).collect(),

@@ -46,28 +46,61 @@ impl PeerResources {
     /// Prepares TLS and traces, and reads the data folder. Also returns the queue of the view.
     pub(super) async fn open(
         settings: &Arc<PeerSettings>,
-        PeerSockets { listeners, dns, is_restart }: PeerSockets,
+        PeerSockets {
+            listeners,
+            dns,
+            is_restart,
+        }: PeerSockets,
     ) -> Result<(Self, mpsc::Receiver<view::Event>), PeerStartError> {
         settings.apply_node_socket_rules();
-        let own = Member { id: settings.id.clone(), region: settings.region.clone() };
-        let traces = settings.proxy.traces.clone().map(|settings| Tracer::open(settings, &own)).transpose()?;
+        let own = Member {
+            id: settings.id.clone(),
+            region: settings.region.clone(),
+        };
+        let traces = settings
+            .proxy
+            .traces
+            .clone()
+            .map(|settings| Tracer::open(settings, &own))
+            .transpose()?;
         let tls = NodeTlsCell::from(NodeTls::new(tls::client_configs_with_system_roots()?, &settings.tls)?);
         let to_load = Arc::clone(settings);
         let load = move || SavedState::load(&to_load);
         // A blocking thread would stay in the runtime of the program for a while.
-        let saved = if settings.is_transient() { Ok(load()) } else { spawn_blocking(load).await };
+        let saved = if settings.is_transient() {
+            Ok(load())
+        } else {
+            spawn_blocking(load).await
+        };
         let (saved, applied) = saved.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
         let (context, view_queue) = PeerContext::new(own, applied);
         // This comes before gossip starts, or another peer could take its turn to restart.
         context.state.update(|state| state.report.is_restarting = is_restart);
-        context.state.update(|state| state.report.carry_policy = Arc::new(settings.carry_policy()));
+        context
+            .state
+            .update(|state| state.report.carry_policy = Arc::new(settings.carry_policy()));
         let on_disk = settings
             .history
             .filter(|_| !saved.folder.is_none())
             .map(|settings| (settings, saved.folder.path().join(HISTORY_FOLDER)));
         let history = History::new(settings.id.clone(), context.events.clone(), on_disk);
-        let (speed, listeners) = (watch::Sender::new(Arc::new(settings.speed.clone())), PeerListeners::new(listeners));
-        Ok((Self { context, history, speed, listeners, dns, traces, tls, saved }, view_queue))
+        let (speed, listeners) = (
+            watch::Sender::new(Arc::new(settings.speed.clone())),
+            PeerListeners::new(listeners),
+        );
+        Ok((
+            Self {
+                context,
+                history,
+                speed,
+                listeners,
+                dns,
+                traces,
+                tls,
+                saved,
+            },
+            view_queue,
+        ))
     }
 }
 
@@ -87,7 +120,15 @@ impl PeerSockets {
         check_permissions(&settings.addresses)?;
         let ProxySettings { listeners, workers, .. } = &settings.proxy;
         let listeners = evenkeel_proxy::bind_inherited(listeners, workers.get(), inherited)?;
-        let dns = settings.dns.as_ref().map(|dns| DnsSockets::bind_inherited(&dns.listen, inherited)).transpose()?;
-        Ok(Self { listeners, dns, is_restart: inherited.are_served() })
+        let dns = settings
+            .dns
+            .as_ref()
+            .map(|dns| DnsSockets::bind_inherited(&dns.listen, inherited))
+            .transpose()?;
+        Ok(Self {
+            listeners,
+            dns,
+            is_restart: inherited.are_served(),
+        })
     }
 }

@@ -26,9 +26,16 @@ impl Peer {
     /// Announces that this peer is about to restart. Returns the peers that restart first; if there are any, the
     /// announcement has been taken back.
     pub(crate) async fn take_restart_turn(&self) -> Vec<PeerId> {
-        let Some(cluster) = &self.handles.cluster else { return Vec::new() };
+        let Some(cluster) = &self.handles.cluster else {
+            return Vec::new();
+        };
         self.announce_restart(true);
-        let is_alone = self.handles.state().peers.iter().all(|row| row.state == PeerState::Dead);
+        let is_alone = self
+            .handles
+            .state()
+            .peers
+            .iter()
+            .all(|row| row.state == PeerState::Dead);
         if !is_alone {
             sleep(GossipTiming::from_preset(cluster.preset).interval * ANNOUNCED_INTERVALS).await;
         }
@@ -41,7 +48,10 @@ impl Peer {
 
     /// Tells the other peers whether this one restarts.
     pub(crate) fn announce_restart(&self, is_restarting: bool) {
-        self.handles.context().state.update(|state| state.report.is_restarting = is_restarting);
+        self.handles
+            .context()
+            .state
+            .update(|state| state.report.is_restarting = is_restarting);
     }
 
     fn peers_to_wait_for(&self, announced_by: Option<&PeerId>) -> Vec<PeerId> {
@@ -80,9 +90,21 @@ mod tests {
         let second = Duration::from_secs(1);
         for (state, plans, silent, at_first, once_announced) in [
             // Both have announced it.
-            (PeerState::Alive, [false, true], second, &["ams", "waw"][..], &["ams"][..]),
+            (
+                PeerState::Alive,
+                [false, true],
+                second,
+                &["ams", "waw"][..],
+                &["ams"][..],
+            ),
             (PeerState::Alive, [false, false], second, &[], &[]),
-            (PeerState::Alive, [true, false], second, &["ams", "waw"], &["ams", "waw"]),
+            (
+                PeerState::Alive,
+                [true, false],
+                second,
+                &["ams", "waw"],
+                &["ams", "waw"],
+            ),
             (PeerState::Dead, [false, true], second, &["ams", "waw"], &["ams", "waw"]),
             // They will not come back soon.
             (PeerState::Dead, [true, true], ABSENCE_MAX, &[], &[]),

@@ -71,7 +71,11 @@ impl QueryKind {
 /// time, and rejects more at once.
 pub(super) fn peer_requests_child(handles: &Handles, queries: mpsc::Receiver<PeerRequest>) -> ChildSpec {
     let checker = ManualChecker::new(handles.checker.clone());
-    let server = QueryServer { handles: Arc::new(handles.clone()), checker, running: BTreeMap::new() };
+    let server = QueryServer {
+        handles: Arc::new(handles.clone()),
+        checker,
+        running: BTreeMap::new(),
+    };
     ChildSpec::part::<QueryServer>(handles.context(), server, Inbox::default().with(queries, Event::Asked))
 }
 
@@ -133,9 +137,12 @@ impl Part for QueryServer {
 fn read_query(bytes: &[u8], sender: &PeerId, own: &PeerId) -> Result<(PeerId, Query), WireError> {
     let unexpected = WireError::KindUnexpected(Kind::Query);
     match Query::decode(bytes)? {
-        Query::Relay { from, to, query } if to == *own => {
-            Ok((from, Some(Query::decode(&query)?).filter(Query::may_be_relayed).ok_or(unexpected)?))
-        }
+        Query::Relay { from, to, query } if to == *own => Ok((
+            from,
+            Some(Query::decode(&query)?)
+                .filter(Query::may_be_relayed)
+                .ok_or(unexpected)?,
+        )),
         // A query is relayed only once.
         Query::Relay { from, .. } if from != *sender => Err(unexpected),
         query => Ok((sender.clone(), query)),
@@ -145,7 +152,16 @@ fn read_query(bytes: &[u8], sender: &PeerId, own: &PeerId) -> Result<(PeerId, Qu
 /// Returns the response to a query of another peer; `None`: the query cannot be read or has no response, and the
 /// other peer does not wait for one.
 async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, query: Query) -> Option<QueryResponse> {
-    let Handles { catalog, failover, alerts, secrets, addresses, discovery, limits, .. } = &*handles;
+    let Handles {
+        catalog,
+        failover,
+        alerts,
+        secrets,
+        addresses,
+        discovery,
+        limits,
+        ..
+    } = &*handles;
     let context = catalog.context();
     match query {
         Query::Value(hash) => Some(QueryResponse::Bytes(catalog.read_value(hash).await)),
@@ -163,10 +179,14 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
         Query::Operate(operation) => encode_outcome(&failover.operate_as_leader(parse_json(&operation)?).await),
         Query::Report => encode_outcome(&failover.report().await),
         Query::Events => encode_outcome(&context.events.all()),
-        Query::History(ask) => {
-            answer_history_query(&handles.history, parse_json(&ask)?).await.map(QueryResponse::Outcome)
-        }
-        Query::Speed(ask) => handles.speed_tests.handle_peer_request(from, &ask).await.map(QueryResponse::Outcome),
+        Query::History(ask) => answer_history_query(&handles.history, parse_json(&ask)?)
+            .await
+            .map(QueryResponse::Outcome),
+        Query::Speed(ask) => handles
+            .speed_tests
+            .handle_peer_request(from, &ask)
+            .await
+            .map(QueryResponse::Outcome),
         Query::Check(which) => encode_outcome(&checker.check_nodes(&context.view.load(), &parse_json(&which)?).await),
         Query::CheckAddress(check) => encode_outcome(&failover.check_here(&parse_json(&check)?).await),
         Query::Rebalance(spread) => encode_outcome(&context.rebalance_local(&parse_json(&spread)?).await),
@@ -215,11 +235,20 @@ mod tests {
     #[test]
     fn a_query_is_relayed_once_and_never_with_secrets() {
         let [home, cloud, cellar] = ["home", "cloud", "cellar"].map(|id| id.parse::<PeerId>().unwrap());
-        let relay =
-            |query: Query| Query::Relay { from: home.clone(), to: cellar.clone(), query: query.encode().unwrap() };
+        let relay = |query: Query| Query::Relay {
+            from: home.clone(),
+            to: cellar.clone(),
+            query: query.encode().unwrap(),
+        };
         let read = |query: Query, sender, own| read_query(&relay(query).encode().unwrap(), sender, own).ok();
-        assert_eq!(read(Query::Events, &home, &cloud), Some((home.clone(), relay(Query::Events))));
-        assert_eq!(read(Query::Events, &cloud, &cellar), Some((home.clone(), Query::Events)));
+        assert_eq!(
+            read(Query::Events, &home, &cloud),
+            Some((home.clone(), relay(Query::Events)))
+        );
+        assert_eq!(
+            read(Query::Events, &cloud, &cellar),
+            Some((home.clone(), Query::Events))
+        );
         assert_eq!(read(Query::Events, &cellar, &cloud), None);
         assert_eq!(read(Query::Secrets(b"{}".to_vec()), &cloud, &cellar), None);
         assert_eq!(read(relay(Query::Events), &cloud, &cellar), None);
@@ -242,21 +271,43 @@ mod tests {
         let client = Arc::new(client);
         let to: PeerId = "waw".parse().unwrap();
         let mut events = client.events();
-        client.send(MessageTarget::Address(leader.address()), Channel::Gossip, Bytes::from_static(b"greeting"));
+        client.send(
+            MessageTarget::Address(leader.address()),
+            Channel::Gossip,
+            Bytes::from_static(b"greeting"),
+        );
         while !matches!(events.next().await, LinkEvent::Up { .. }) {}
 
         let folder = tempfile::tempdir().unwrap();
         let store = Arc::new(ElectionStore::new(folder.path().to_path_buf()));
-        let bytes = election::ClusterValue { body: b"the value".to_vec(), ..Default::default() }.encode().unwrap();
+        let bytes = election::ClusterValue {
+            body: b"the value".to_vec(),
+            ..Default::default()
+        }
+        .encode()
+        .unwrap();
         let hash = ValueHash::of(&bytes);
         store.write(hash, &bytes).unwrap();
-        let own = Member { id: to.clone(), region: RegionName::default() };
+        let own = Member {
+            id: to.clone(),
+            region: RegionName::default(),
+        };
         // The catalog does not run, so each write waits until its timeout.
         let (handles, _catalog) = idle_handles(&PeerContext::new(own, AppliedCatalog::default()).0, folder.path());
-        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
-        supervisor.add(peer_requests_child(&handles, inboxes.query)).await.unwrap();
+        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1))
+            .await
+            .unwrap();
+        supervisor
+            .add(peer_requests_child(&handles, inboxes.query))
+            .await
+            .unwrap();
 
-        let write = handles.catalog.new_write(CatalogChange::Apply { desired: JsonObject::new() }, Author::new("ada"));
+        let write = handles.catalog.new_write(
+            CatalogChange::Apply {
+                desired: JsonObject::new(),
+            },
+            Author::new("ada"),
+        );
         let write = serde_json::to_vec(&write).unwrap();
         let write = Bytes::from(Query::Write(write).encode().unwrap());
         let mut waiting = JoinSet::new();
@@ -265,10 +316,19 @@ mod tests {
             waiting.spawn(async move { client.ask(to, write, Duration::from_secs(4)).await });
         }
         // The first rejection shows that the limit of waiting writes is reached.
-        assert_eq!(waiting.join_next().await.unwrap().unwrap(), Err(PeerRequestError::NotTaken));
+        assert_eq!(
+            waiting.join_next().await.unwrap().unwrap(),
+            Err(PeerRequestError::NotTaken)
+        );
         let request = Query::Value(hash).encode().unwrap();
-        let response = client.ask_at_once(to, request.into(), Duration::from_secs(1)).await.unwrap();
-        assert_eq!(QueryResponse::decode(&response).unwrap(), QueryResponse::Bytes(Some(bytes)));
+        let response = client
+            .ask_at_once(to, request.into(), Duration::from_secs(1))
+            .await
+            .unwrap();
+        assert_eq!(
+            QueryResponse::decode(&response).unwrap(),
+            QueryResponse::Bytes(Some(bytes))
+        );
         supervisor.stop().await;
     }
 }

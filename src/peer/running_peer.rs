@@ -37,7 +37,9 @@ pub struct Peer {
 /// Leaves out the state of the peer, which is large and has secrets.
 impl fmt::Debug for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Peer").field("id", &self.handles.id).finish_non_exhaustive()
+        f.debug_struct("Peer")
+            .field("id", &self.handles.id)
+            .finish_non_exhaustive()
     }
 }
 
@@ -66,7 +68,11 @@ impl Peer {
 
     /// Adds copies of all sockets, for the process that replaces this one.
     pub(crate) fn copy_sockets_to(&self, copies: &mut SharedSockets) -> io::Result<()> {
-        self.data.listeners.open_and_pending().iter().try_for_each(|bound| bound.copy_to(copies))?;
+        self.data
+            .listeners
+            .open_and_pending()
+            .iter()
+            .try_for_each(|bound| bound.copy_to(copies))?;
         self.dns.as_ref().map_or(Ok(()), |dns| dns.sockets.copy_to(copies))
     }
 
@@ -91,10 +97,16 @@ impl Peer {
             }
         }
         let (Handles { view, tls, .. }, DataPlane { suspects, settings, .. }) = (&self.handles, &self.data);
-        let caller =
-            Arc::new(ProgramCaller::new(view.clone(), tls.clone(), suspects.clone(), self.handles.ip(), settings.idle));
+        let caller = Arc::new(ProgramCaller::new(
+            view.clone(),
+            tls.clone(),
+            suspects.clone(),
+            self.handles.ip(),
+            settings.idle,
+        ));
         let guard = Box::new(EndGuard(Arc::clone(&caller), self.handles.context().events.clone()));
-        self.runtime().spawn(async move { guard.0.close_unusable_connections().await });
+        self.runtime()
+            .spawn(async move { guard.0.close_unusable_connections().await });
         caller
     }
 

@@ -36,28 +36,42 @@ pub(super) const ELECTORS: SavedFile = SavedFile {
 /// Restores the levels of the electors, and returns the children that keep the file up to date.
 pub(super) fn children(context: &PeerContext, folder: &DataFolder, saved: &Arc<SavedElectors>) -> [ChildSpec; 2] {
     // One with a lower level may be down for its upgrade, so that level says nothing.
-    let levels = saved.iter().filter_map(|(id, elector)| Some((id.clone(), elector.level.as_ref()?.parse().ok()?)));
+    let levels = saved
+        .iter()
+        .filter_map(|(id, elector)| Some((id.clone(), elector.level.as_ref()?.parse().ok()?)));
     let levels = Arc::new(levels.filter(|(_, level)| *level >= CatalogLevel::OWN).collect());
     context.state.update(|state| state.levels = levels);
 
     let (electors, to_write) = watch::channel(Arc::clone(saved));
-    let follow = ChildSpec::task("saved-electors", (context.state.clone(), electors), |(cell, electors)| async move {
-        loop {
-            let known = Arc::clone(&electors.borrow());
-            let state = cell.wait_for(|state| current_electors(state, &known) != *known).await;
-            electors.send_replace(Arc::new(current_electors(&state, &known)));
-        }
-    });
+    let follow = ChildSpec::task(
+        "saved-electors",
+        (context.state.clone(), electors),
+        |(cell, electors)| async move {
+            loop {
+                let known = Arc::clone(&electors.borrow());
+                let state = cell.wait_for(|state| current_electors(state, &known) != *known).await;
+                electors.send_replace(Arc::new(current_electors(&state, &known)));
+            }
+        },
+    );
     [ELECTORS.child("electors-file", folder, to_write), follow]
 }
 
 /// Returns the other electors now. One that gossip has forgotten keeps its address in `known`.
 fn current_electors(state: &State, known: &SavedElectors) -> SavedElectors {
-    let Some(electors) = &state.election.electors else { return known.clone() };
+    let Some(electors) = &state.election.electors else {
+        return known.clone();
+    };
     let describe = |id: &PeerId| {
         let address = state.peers.iter().find(|row| row.id == *id).map(|row| row.address);
         let address = address.or_else(|| Some(known.get(id)?.address))?;
-        Some((id.clone(), SavedElector { address, level: state.levels.get(id).map(|level| level.to_string()) }))
+        Some((
+            id.clone(),
+            SavedElector {
+                address,
+                level: state.levels.get(id).map(|level| level.to_string()),
+            },
+        ))
     };
     electors.iter().filter_map(describe).collect()
 }

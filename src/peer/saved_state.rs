@@ -47,8 +47,11 @@ pub(super) struct SavedState {
 impl SavedState {
     /// Opens the data folder of a peer, and reads the saved state and the catalog to begin with. Blocks.
     pub(super) fn load(settings: &PeerSettings) -> Result<(Self, AppliedCatalog), PeerStartError> {
-        let folder =
-            if settings.is_transient() { DataFolder::none() } else { DataFolder::open_and_lock(&settings.data_dir)? };
+        let folder = if settings.is_transient() {
+            DataFolder::none()
+        } else {
+            DataFolder::open_and_lock(&settings.data_dir)?
+        };
         if let Some(failing) = folder.disk_error() {
             tracing::error!(
                 failing,
@@ -77,15 +80,24 @@ impl SavedState {
         };
         let containers = Arc::new(containers);
         let shared = shared_cookie_keys(settings.cluster.as_ref(), &folder);
-        let own_cookie_key = shared.is_none().then(|| load_or_create_own_cookie_key(&folder)).flatten();
-        let keys = shared.as_ref().or(own_cookie_key.as_ref()).ok_or(PeerStartError::NoRandom)?;
+        let own_cookie_key = shared
+            .is_none()
+            .then(|| load_or_create_own_cookie_key(&folder))
+            .flatten();
+        let keys = shared
+            .as_ref()
+            .or(own_cookie_key.as_ref())
+            .ok_or(PeerStartError::NoRandom)?;
         let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(keys));
         let versions = if folder.is_none() {
             VersionStore::default()
         } else {
             VersionStore::new(folder.create_subfolder("catalog"))
         };
-        let (names, alerts) = (Arc::new(HOST_ADDRESSES.load(&folder)), Arc::new(OWN_ALERTS.load(&folder)));
+        let (names, alerts) = (
+            Arc::new(HOST_ADDRESSES.load(&folder)),
+            Arc::new(OWN_ALERTS.load(&folder)),
+        );
         let (secrets, discovered) = (load_secrets(&folder), DISCOVERED.load(&folder));
         let (clients, electors) = (SavedClients::load(&folder), Arc::new(ELECTORS.load(&folder)));
         Ok((

@@ -40,13 +40,29 @@ pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>, folder: &Dat
 fn with_earlier_key(shared: &KeyRing, folder: &DataFolder) -> KeyRing {
     const NOTE: &str = "# replaced by ";
     let file = DurableFile::new(folder.path(), FILE, KEY_FILE_BYTES_MAX);
-    let text = Zeroizing::new(file.read().ok().flatten().and_then(|of| String::from_utf8(of).ok()).unwrap_or_default());
-    let Ok(earlier) = KeyRing::parse(&text) else { return shared.clone() };
-    let is_valid = match text.split_once(NOTE) {
-        Some((_, successor)) => shared.trusted().any(|key| key.fingerprint().to_string() == successor.trim()),
-        None => file.replace(format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint()).as_bytes()).is_ok(),
+    let text = Zeroizing::new(
+        file.read()
+            .ok()
+            .flatten()
+            .and_then(|of| String::from_utf8(of).ok())
+            .unwrap_or_default(),
+    );
+    let Ok(earlier) = KeyRing::parse(&text) else {
+        return shared.clone();
     };
-    let ring = if is_valid { shared.with_issuing(earlier.issuing().clone()) } else { shared.clone() };
+    let is_valid = match text.split_once(NOTE) {
+        Some((_, successor)) => shared
+            .trusted()
+            .any(|key| key.fingerprint().to_string() == successor.trim()),
+        None => file
+            .replace(format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint()).as_bytes())
+            .is_ok(),
+    };
+    let ring = if is_valid {
+        shared.with_issuing(earlier.issuing().clone())
+    } else {
+        shared.clone()
+    };
     ring.with_issuing(shared.issuing().clone())
 }
 
@@ -78,37 +94,59 @@ pub(super) fn cookie_key_child(
     own_key: watch::Receiver<Option<KeyRing>>,
     keys: CookieKeysCell,
 ) -> ChildSpec {
-    ChildSpec::task("cookie-key", (secrets, own_key, keys), |(secrets, mut own_key, keys)| async move {
-        let mut tables = secrets.subscribe();
-        loop {
-            let own = own_key.borrow_and_update().clone();
-            let offer = own.filter(|_| secrets.is_kept_here() && secrets.table().get(SECRET).is_none());
-            if let Some(own) = offer.as_ref().filter(|_| has_asked_other_peers(&secrets)) {
-                let (name, value, precedence) =
-                    (SECRET.to_owned(), own.issuing().to_text(), u64::MAX - sys::wall_now_ms());
-                let change = SecretChange { name, value, scope: SecretScope::Saved, expires_ms: u64::MAX, precedence };
-                secrets.share(vec![change]).await;
+    ChildSpec::task(
+        "cookie-key",
+        (secrets, own_key, keys),
+        |(secrets, mut own_key, keys)| async move {
+            let mut tables = secrets.subscribe();
+            loop {
+                let own = own_key.borrow_and_update().clone();
+                let offer = own.filter(|_| secrets.is_kept_here() && secrets.table().get(SECRET).is_none());
+                if let Some(own) = offer.as_ref().filter(|_| has_asked_other_peers(&secrets)) {
+                    let (name, value, precedence) = (
+                        SECRET.to_owned(),
+                        own.issuing().to_text(),
+                        u64::MAX - sys::wall_now_ms(),
+                    );
+                    let change = SecretChange {
+                        name,
+                        value,
+                        scope: SecretScope::Saved,
+                        expires_ms: u64::MAX,
+                        precedence,
+                    };
+                    secrets.share(vec![change]).await;
+                }
+                let table = Arc::clone(&tables.borrow_and_update());
+                // The borrow keeps a reload from changing the keys in between.
+                if let Some((shared, own)) = table.get(SECRET).zip(own_key.borrow().as_ref()) {
+                    let offers = shared
+                        .losers
+                        .iter()
+                        .chain([shared])
+                        .filter_map(|offer| offer.value.parse().ok());
+                    keys.replace(CookieKeys::from_key_ring(
+                        &offers.fold(own.clone(), |ring, key| ring.with_issuing(key)),
+                    ));
+                }
+                tokio::select! {
+                    () = next_change(&mut tables) => {}
+                    () = next_change(&mut own_key) => {}
+                    () = sleep(OFFER_PAUSE), if offer.is_some() => {}
+                }
             }
-            let table = Arc::clone(&tables.borrow_and_update());
-            // The borrow keeps a reload from changing the keys in between.
-            if let Some((shared, own)) = table.get(SECRET).zip(own_key.borrow().as_ref()) {
-                let offers = shared.losers.iter().chain([shared]).filter_map(|offer| offer.value.parse().ok());
-                keys.replace(CookieKeys::from_key_ring(&offers.fold(own.clone(), |ring, key| ring.with_issuing(key))));
-            }
-            tokio::select! {
-                () = next_change(&mut tables) => {}
-                () = next_change(&mut own_key) => {}
-                () = sleep(OFFER_PAUSE), if offer.is_some() => {}
-            }
-        }
-    })
+        },
+    )
 }
 
 /// Returns true if this peer would have the key of its cluster by now.
 fn has_asked_other_peers(secrets: &Secrets) -> bool {
     let state = secrets.context().state.load();
     let is_alone = || state.election.is_leaderless(&state.members.own().id, sys::now());
-    state.leader().map_or_else(is_alone, |leader| state.members.contains(leader)) && secrets.keepers().is_some()
+    state
+        .leader()
+        .map_or_else(is_alone, |leader| state.members.contains(leader))
+        && secrets.keepers().is_some()
 }
 
 /// Returns the key for session cookies that only this peer has, and creates it on first use. If it cannot be saved,
@@ -120,7 +158,10 @@ pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRi
     let file = DurableFile::new(folder.path(), FILE, KEY_FILE_BYTES_MAX);
     match file.read() {
         Ok(None) => {}
-        Ok(Some(bytes)) => match std::str::from_utf8(&bytes).ok().and_then(|text| KeyRing::parse(text).ok()) {
+        Ok(Some(bytes)) => match std::str::from_utf8(&bytes)
+            .ok()
+            .and_then(|text| KeyRing::parse(text).ok())
+        {
             Some(ring) => return Some(ring),
             None => tracing::warn!(
                 file = %file.path().display(),
@@ -173,7 +214,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let folder = DataFolder::open_and_lock(folder.path()).unwrap();
         let shared = KeyRing::of(ClusterKey::generate().unwrap());
-        let files = AuthorityFiles { authorities: Vec::new(), certificate: Vec::new(), key: Vec::new().into() };
+        let files = AuthorityFiles {
+            authorities: Vec::new(),
+            certificate: Vec::new(),
+            key: Vec::new().into(),
+        };
         let mut cluster = ClusterSettings {
             traffic_port: None,
             name: "prod".parse().unwrap(),
@@ -188,11 +233,18 @@ mod tests {
             founders: Founders::Seeds,
         };
         let has_own = watch::Sender::new(None);
-        assert_eq!(cookie_keys_after_reload(&cluster, &has_own, &folder), Some(shared.clone()));
+        assert_eq!(
+            cookie_keys_after_reload(&cluster, &has_own, &folder),
+            Some(shared.clone())
+        );
         cluster.cookie_keys = None;
         let own = cookie_keys_after_reload(&cluster, &has_own, &folder).unwrap();
         assert_eq!(own, load_or_create_own_cookie_key(&folder).unwrap());
-        assert_eq!(cookie_keys_after_reload(&cluster, &has_own, &folder), None, "the own key stays in use");
+        assert_eq!(
+            cookie_keys_after_reload(&cluster, &has_own, &folder),
+            None,
+            "the own key stays in use"
+        );
         cluster.cookie_keys = Some(shared.clone());
         assert_eq!(cookie_keys_after_reload(&cluster, &has_own, &folder), Some(shared));
     }
@@ -208,7 +260,10 @@ mod tests {
         std::os::unix::fs::symlink(&file, &file).unwrap();
         let temporary = load_or_create_own_cookie_key(&folder).unwrap();
         assert_ne!(temporary, first);
-        assert!(fs::symlink_metadata(&file).unwrap().is_symlink(), "the unreadable file is not overwritten");
+        assert!(
+            fs::symlink_metadata(&file).unwrap().is_symlink(),
+            "the unreadable file is not overwritten"
+        );
         fs::rename(&elsewhere, &file).unwrap();
         assert_eq!(load_or_create_own_cookie_key(&folder).unwrap(), first);
     }

@@ -118,7 +118,10 @@ impl ClusterSettings {
 /// Leaves out most settings, because the document of the catalog has passwords.
 impl fmt::Debug for PeerSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerSettings").field("id", &self.id).field("region", &self.region).finish_non_exhaustive()
+        f.debug_struct("PeerSettings")
+            .field("id", &self.id)
+            .field("region", &self.region)
+            .finish_non_exhaustive()
     }
 }
 
@@ -131,14 +134,28 @@ impl PeerSettings {
     /// Returns the addresses that this peer opens to the cluster.
     pub fn carry_policy(&self) -> CarryPolicy {
         let only_carries = self.proxy.listeners.is_empty();
-        CarryPolicy { rules: self.carry_to.clone(), guards_checks: self.guard_checks.unwrap_or(only_carries) }
+        CarryPolicy {
+            rules: self.carry_to.clone(),
+            guards_checks: self.guard_checks.unwrap_or(only_carries),
+        }
     }
 
     /// Applies the rules for nodes on Unix sockets to this process.
     pub fn apply_node_socket_rules(&self) {
-        let nodes = self.catalog.nodes().filter_map(|(_, node)| node.address.host.socket_path());
-        let permitted = nodes.map(Path::to_owned).chain(self.node_sockets.iter().cloned()).collect();
-        let engines = self.drivers.values().filter_map(DriverSettings::engine_socket).map(Path::to_owned).collect();
+        let nodes = self
+            .catalog
+            .nodes()
+            .filter_map(|(_, node)| node.address.host.socket_path());
+        let permitted = nodes
+            .map(Path::to_owned)
+            .chain(self.node_sockets.iter().cloned())
+            .collect();
+        let engines = self
+            .drivers
+            .values()
+            .filter_map(DriverSettings::engine_socket)
+            .map(Path::to_owned)
+            .collect();
         sys::set_node_socket_rules(NodeSocketRules { permitted, engines });
     }
 }
@@ -153,9 +170,15 @@ impl PeerSettings {
         let ordered = ordered.find(|of| of.iter().any(|name| names().any(|wanted| wanted == name.as_str())));
         // Every listener gets the ordered certificates that share a name with one of its files.
         let serves = |file: &Certificate| {
-            names().chain(ordered.into_iter().flatten().map(SiteName::as_str)).any(|name| file.lists_name(name))
+            names()
+                .chain(ordered.into_iter().flatten().map(SiteName::as_str))
+                .any(|name| file.lists_name(name))
         };
-        let mut servers = self.proxy.listeners.iter().filter_map(|listener| Some(&listener.tls.as_ref()?.server));
+        let mut servers = self
+            .proxy
+            .listeners
+            .iter()
+            .filter_map(|listener| Some(&listener.tls.as_ref()?.server));
         let has_tls = servers.clone().next().is_some();
         let is_served = match self.proxy.listeners[..] {
             // Without listeners, a catalog that orders no certificates may rely on files.
@@ -166,8 +189,13 @@ impl PeerSettings {
             }),
         };
         // Nodes have the certificates for connections that are not decrypted.
-        let routes = catalog.routes().iter().filter(|route| route.enabled && !route.when.needs_http());
-        let mut passed = routes.filter(|route| route.then.end.is_some()).flat_map(|route| &route.when.server_names);
+        let routes = catalog
+            .routes()
+            .iter()
+            .filter(|route| route.enabled && !route.when.needs_http());
+        let mut passed = routes
+            .filter(|route| route.then.end.is_some())
+            .flat_map(|route| &route.when.server_names);
         let is_passed = passed.any(|name| matches_pattern(name.as_str().as_bytes(), host.as_bytes(), true));
         let advice = match (has_tls || self.proxy.listeners.is_empty(), ordered) {
             (false, _) => "add a listener with `tls`",

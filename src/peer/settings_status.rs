@@ -42,21 +42,35 @@ impl Handles {
             follow_file: true,
             ..settings.clone()
         };
-        let status = SettingsStatus { settings, problems, find_warnings, checked: Mutex::default() };
+        let status = SettingsStatus {
+            settings,
+            problems,
+            find_warnings,
+            checked: Mutex::default(),
+        };
         self.settings.store(Some(Arc::new(status)));
     }
 
     /// Returns the warnings about a catalog that need the settings of this peer. Blocks, unless the catalog is the same
     /// as in the last call.
     pub(crate) fn catalog_warnings(&self, catalog: &Arc<Catalog>) -> Vec<Warning> {
-        let Some(status) = self.settings.load_full() else { return Vec::new() };
+        let Some(status) = self.settings.load_full() else {
+            return Vec::new();
+        };
         let mut checked = status.checked.lock().unwrap_or_else(PoisonError::into_inner);
         let imported = self.certificates.imports().site_names();
 
         if !checked.catalog.ptr_eq(&Arc::downgrade(catalog)) || checked.imported != imported {
-            let settings = PeerSettings { catalog: catalog.with_imported_names(&imported), ..status.settings.clone() };
+            let settings = PeerSettings {
+                catalog: catalog.with_imported_names(&imported),
+                ..status.settings.clone()
+            };
             let warnings = (status.find_warnings)(&settings);
-            *checked = CheckedCatalog { catalog: Arc::downgrade(catalog), imported, warnings };
+            *checked = CheckedCatalog {
+                catalog: Arc::downgrade(catalog),
+                imported,
+                warnings,
+            };
         }
         checked.warnings.clone()
     }

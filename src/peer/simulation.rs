@@ -50,14 +50,27 @@ impl Peer {
         drivers: BTreeMap<DriverName, Arc<dyn Driver>>,
     ) -> Result<(Self, SimulatedParts), PeerStartError> {
         let listeners = evenkeel_proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
-        let peer =
-            Self::start_on(settings, String::new(), PeerSockets { listeners, dns: None, is_restart: false }).await?;
+        let peer = Self::start_on(
+            settings,
+            String::new(),
+            PeerSockets {
+                listeners,
+                dns: None,
+                is_restart: false,
+            },
+        )
+        .await?;
         let handles = &peer.handles;
         handles.failover.executor().set_drivers(drivers);
         peer.open(ready(()));
         let parts = SimulatedParts {
             context: handles.context().clone(),
-            gossip: peer.handles.cluster.as_ref().map(|cluster| Arc::clone(&cluster.gossip)).unwrap_or_default(),
+            gossip: peer
+                .handles
+                .cluster
+                .as_ref()
+                .map(|cluster| Arc::clone(&cluster.gossip))
+                .unwrap_or_default(),
             suspects: peer.data.suspects.clone(),
             logins: Arc::clone(&handles.users.logins),
             cookie_keys: peer.data.cookie_keys.clone(),

@@ -42,15 +42,24 @@ impl FileWatcher {
     pub(crate) fn new() -> Self {
         let mut interval = time::interval(LOOK_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { files: BTreeMap::new(), interval, last_look: Vec::new(), looks_at_change: 0 }
+        Self {
+            files: BTreeMap::new(),
+            interval,
+            last_look: Vec::new(),
+            looks_at_change: 0,
+        }
     }
 
     /// Replaces the watched files. A file that was already watched counts as changed if it differs from its version at
     /// the last [`FileWatcher::store_stamps`].
     pub(crate) fn watch_files<'p>(&mut self, files: impl Iterator<Item = &'p Path>) {
         let before = std::mem::take(&mut self.files);
-        let stamped =
-            files.map(|file| (file.to_owned(), before.get(file).copied().unwrap_or_else(|| file_stamp(file))));
+        let stamped = files.map(|file| {
+            (
+                file.to_owned(),
+                before.get(file).copied().unwrap_or_else(|| file_stamp(file)),
+            )
+        });
         self.files = stamped.collect();
     }
 
@@ -61,7 +70,9 @@ impl FileWatcher {
 
     /// Stores the current versions of the watched files. Only later changes count.
     pub(crate) fn store_stamps(&mut self) {
-        self.files.iter_mut().for_each(|(file, stored)| *stored = file_stamp(file));
+        self.files
+            .iter_mut()
+            .for_each(|(file, stored)| *stored = file_stamp(file));
     }
 
     /// Waits until a watched file differs from its stored version. If this is canceled, the next call continues.
@@ -75,7 +86,11 @@ impl FileWatcher {
             let is_complete = look == self.last_look || self.looks_at_change == LOOKS_MAX;
             let is_changed = !look.iter().eq(self.files.values());
             self.last_look = look;
-            self.looks_at_change = if is_changed && !is_complete { self.looks_at_change + 1 } else { 0 };
+            self.looks_at_change = if is_changed && !is_complete {
+                self.looks_at_change + 1
+            } else {
+                0
+            };
             if is_changed && is_complete {
                 return;
             }
@@ -98,7 +113,9 @@ mod tests {
 
     async fn expect_change(watch: &mut FileWatcher, change: impl FnOnce()) {
         change();
-        timeout(Duration::from_secs(30), watch.changed()).await.expect("the change is detected");
+        timeout(Duration::from_secs(30), watch.changed())
+            .await
+            .expect("the change is detected");
         watch.store_stamps();
     }
 
@@ -203,7 +220,14 @@ mod tests {
             expect_silence(&mut watch).await;
             expect_change(&mut watch, || {
                 let release = std::fs::read_link(path("current")).unwrap();
-                link(if release == Path::new("release-1") { "release-2" } else { "release-1" }, "next");
+                link(
+                    if release == Path::new("release-1") {
+                        "release-2"
+                    } else {
+                        "release-1"
+                    },
+                    "next",
+                );
                 std::fs::rename(path("next"), path("current")).unwrap();
             })
             .await;
@@ -252,7 +276,12 @@ mod tests {
         std::fs::write(&file, "1").unwrap();
         // The only thread that may block is busy, as if it waited for a file server.
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).max_blocking_threads(1).build().unwrap();
+        let runtime = runtime
+            .enable_time()
+            .start_paused(true)
+            .max_blocking_threads(1)
+            .build()
+            .unwrap();
         runtime.block_on(async {
             let (server, response) = std::sync::mpsc::sync_channel::<()>(0);
             drop(spawn_blocking(move || response.recv()));

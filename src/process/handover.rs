@@ -70,14 +70,24 @@ pub(crate) enum HandoverMessage {
 impl HandoverMessage {
     /// Creates the report that the new process cannot start.
     pub(crate) fn failed(reason: &str) -> Self {
-        Self::Failed { reason: reason.chars().take(REASON_CHARS_MAX).collect() }
+        Self::Failed {
+            reason: reason.chars().take(REASON_CHARS_MAX).collect(),
+        }
     }
 
     /// Creates the messages that report these numbers of active requests and connections.
     pub(crate) fn active_requests(requests: &[(NodeId, u32)]) -> Vec<Self> {
         let parts = requests.chunks(NODES_PER_MESSAGE_MAX);
-        let parts = parts.map(|nodes| Self::ActiveRequests { nodes: nodes.to_vec(), more: true });
-        parts.chain([Self::ActiveRequests { nodes: Vec::new(), more: false }]).collect()
+        let parts = parts.map(|nodes| Self::ActiveRequests {
+            nodes: nodes.to_vec(),
+            more: true,
+        });
+        parts
+            .chain([Self::ActiveRequests {
+                nodes: Vec::new(),
+                more: false,
+            }])
+            .collect()
     }
 }
 
@@ -126,7 +136,9 @@ impl HandoverChannel {
     /// Sends a message with these files.
     pub(crate) async fn send(&self, message: &HandoverMessage, files: &[BorrowedFd<'_>]) -> io::Result<()> {
         let text = serde_json::to_vec(message)?;
-        self.0.async_io(Interest::WRITABLE, || send_message(&self.0, &text, files)).await
+        self.0
+            .async_io(Interest::WRITABLE, || send_message(&self.0, &text, files))
+            .await
     }
 
     /// Waits for the next message, and returns it with its files. Fails if the other process has ended.
@@ -160,13 +172,20 @@ mod tests {
     fn messages_stay_compatible_with_released_versions() {
         let messages = [
             HandoverMessage::Started { process: 4_711 },
-            HandoverMessage::Sockets { purposes: vec!["api".to_owned(), "listener:web".to_owned()] },
+            HandoverMessage::Sockets {
+                purposes: vec!["api".to_owned(), "listener:web".to_owned()],
+            },
             HandoverMessage::Check,
-            HandoverMessage::Checked { api: Some("127.0.0.1:8080".to_owned()) },
+            HandoverMessage::Checked {
+                api: Some("127.0.0.1:8080".to_owned()),
+            },
             HandoverMessage::Released,
             HandoverMessage::Accepting,
             HandoverMessage::Replaced,
-            HandoverMessage::ActiveRequests { nodes: vec![("web-1".parse().unwrap(), 7)], more: true },
+            HandoverMessage::ActiveRequests {
+                nodes: vec![("web-1".parse().unwrap(), 7)],
+                more: true,
+            },
             HandoverMessage::failed("the port is in use"),
         ];
         let name = |message: &HandoverMessage| {
@@ -174,7 +193,11 @@ mod tests {
             json["type"].as_str().unwrap().to_owned()
         };
         let samples = messages.map(|message| Sample::json(&name(&message), message));
-        check(concat!(env!("CARGO_MANIFEST_DIR"), "/src/process/released"), &samples, &[]);
+        check(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/src/process/released"),
+            &samples,
+            &[],
+        );
     }
 
     #[test]
@@ -185,10 +208,16 @@ mod tests {
             (HandoverMessage::Released, false, false),
         ] {
             let ends = |step: HandoverStep| step.check_end(message.clone()).is_ok();
-            assert_eq!((ends(HandoverStep::Check), ends(HandoverStep::Start)), (check, start), "{message:?}");
+            assert_eq!(
+                (ends(HandoverStep::Check), ends(HandoverStep::Start)),
+                (check, start),
+                "{message:?}"
+            );
         }
         for step in [HandoverStep::Check, HandoverStep::Start] {
-            let error = step.check_end(HandoverMessage::failed("the port is in use")).unwrap_err();
+            let error = step
+                .check_end(HandoverMessage::failed("the port is in use"))
+                .unwrap_err();
             assert!(error.contains("the port is in use"), "{error}");
         }
     }
@@ -196,14 +225,28 @@ mod tests {
     #[tokio::test]
     async fn messages_of_later_versions_are_ignored() {
         let (own, other) = create_message_channel().unwrap();
-        for text in [r#"{"type":"later","data":[7]}"#, r#"{"type":"sockets","purposes":["api"],"later":7}"#] {
+        for text in [
+            r#"{"type":"later","data":[7]}"#,
+            r#"{"type":"sockets","purposes":["api"],"later":7}"#,
+        ] {
             send_message(&other, text.as_bytes(), &[other.as_fd()]).unwrap();
         }
         let channel = HandoverChannel::new(own).unwrap();
         let (message, files) = channel.receive().await.unwrap();
-        assert_eq!((message, files.len()), (HandoverMessage::Sockets { purposes: vec!["api".to_owned()] }, 1));
+        assert_eq!(
+            (message, files.len()),
+            (
+                HandoverMessage::Sockets {
+                    purposes: vec!["api".to_owned()]
+                },
+                1
+            )
+        );
         drop((other, files));
-        assert_eq!(channel.receive().await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(
+            channel.receive().await.unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
         channel.wait_closed().await;
     }
 }

@@ -35,7 +35,10 @@ pub(crate) async fn start_through_launcher(
 ) -> io::Result<()> {
     let mut launcher = Command::new(OWN_PROGRAM);
     launcher.arg0(LAUNCHER).arg(program).args(arguments);
-    launcher.env(PREDECESSOR_VARIABLE, process::id().to_string()).stdin(channel).kill_on_drop(true);
+    launcher
+        .env(PREDECESSOR_VARIABLE, process::id().to_string())
+        .stdin(channel)
+        .kill_on_drop(true);
     launcher.status().await?;
     Ok(())
 }
@@ -47,7 +50,9 @@ pub(crate) fn is_launcher(args: &[OsString]) -> bool {
 
 /// Runs the process in between: starts the program in its arguments, and reports that.
 pub(crate) fn run_launcher(args: &[OsString]) -> ExitCode {
-    let [_, program, arguments @ ..] = args else { return ExitCode::FAILURE };
+    let [_, program, arguments @ ..] = args else {
+        return ExitCode::FAILURE;
+    };
     let reported = match start(program, arguments) {
         Ok((process, handle)) => report(&HandoverMessage::Started { process }, &[handle.as_fd()]),
         Err(error) => {
@@ -55,7 +60,11 @@ pub(crate) fn run_launcher(args: &[OsString]) -> ExitCode {
             report(&HandoverMessage::failed(&reason), &[])
         }
     };
-    if reported.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if reported.is_ok() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Starts a program. Returns its id, and a file that refers to the process even if another one gets the same id.
@@ -66,7 +75,9 @@ fn start(program: &OsStr, arguments: &[OsString]) -> io::Result<(u32, OwnedFd)> 
         Ok(handle) => Ok((process.id(), handle)),
         Err(error) => {
             process.kill()?;
-            Err(io::Error::other(format!("the system has no files that refer to processes: {error}")))
+            Err(io::Error::other(format!(
+                "the system has no files that refer to processes: {error}"
+            )))
         }
     }
 }

@@ -80,13 +80,20 @@ async fn start(
     // systemd does not start it again after that signal.
     let signals = RequestSignals::install()?;
     let mut inherited = match predecessor {
-        Some(predecessor) => predecessor.receive_sockets().await.map_err(|error| handover_error(&error))?,
+        Some(predecessor) => predecessor
+            .receive_sockets()
+            .await
+            .map_err(|error| handover_error(&error))?,
         None => stored,
     };
     // A pipe changes when it is read.
     let stamp = sources.file().filter(|file| file.is_file()).and_then(file_stamp);
-    let LoadedSettings { settings, files, values, warnings } =
-        load_settings(&sources).map_err(|refused| CliError::Settings(refused.to_string()))?;
+    let LoadedSettings {
+        settings,
+        files,
+        values,
+        warnings,
+    } = load_settings(&sources).map_err(|refused| CliError::Settings(refused.to_string()))?;
     log::init(&settings.log).map_err(|error| CliError::new(error, "This is a bug in Evenkeel. Please report it."))?;
     raise_descriptor_limit(&settings);
     for warning in &warnings {
@@ -110,7 +117,10 @@ async fn start(
     // The settings do not have the addresses of those that are left.
     drop(inherited);
     if let Some(predecessor) = predecessor {
-        predecessor.report_checked_and_wait(sockets.api().url()).await.map_err(|error| handover_error(&error))?;
+        predecessor
+            .report_checked_and_wait(sockets.api().url())
+            .await
+            .map_err(|error| handover_error(&error))?;
     }
     process.set_up_api(sockets.api(), values);
     let replaced = predecessor.cloned();
@@ -148,8 +158,14 @@ fn handover_error(error: &io::Error) -> CliError {
 fn raise_descriptor_limit(settings: &Settings) {
     let descriptors_max = sys::raise_descriptor_limit();
     let proxy = &settings.peer.proxy;
-    let of_listeners: u64 = proxy.listeners.iter().map(|listener| u64::from(listener.connections_max)).sum();
-    let connections_max = proxy.connections_max.map_or(of_listeners, |max| of_listeners.min(max.get().into()));
+    let of_listeners: u64 = proxy
+        .listeners
+        .iter()
+        .map(|listener| u64::from(listener.connections_max))
+        .sum();
+    let connections_max = proxy
+        .connections_max
+        .map_or(of_listeners, |max| of_listeners.min(max.get().into()));
     // Each client connection may need another one to a node.
     if let Some(max) = descriptors_max.filter(|&max| max < 2 * connections_max) {
         tracing::warn!(
@@ -164,8 +180,14 @@ fn raise_descriptor_limit(settings: &Settings) {
 /// Formats the addresses of this peer, one per line, for users and for scripts that set port 0.
 fn addresses_text(handles: &Handles, api: &str) -> String {
     let listeners = handles.listeners.now();
-    let lines = listeners.iter().map(|of| format!("listening {} {}://{}\n", of.name, of.protocol, of.address));
-    let dns = handles.dns.iter().flat_map(|dns| dns.addresses.iter()).map(|address| format!("dns {address}\n"));
+    let lines = listeners
+        .iter()
+        .map(|of| format!("listening {} {}://{}\n", of.name, of.protocol, of.address));
+    let dns = handles
+        .dns
+        .iter()
+        .flat_map(|dns| dns.addresses.iter())
+        .map(|address| format!("dns {address}\n"));
     lines.chain(dns).chain([format!("api {api}\n")]).collect()
 }
 

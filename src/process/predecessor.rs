@@ -29,7 +29,9 @@ impl Predecessor {
         if !environment.has_predecessor_variable() || !is_message_channel(&input) {
             return Ok(None);
         }
-        Ok(Some(Self(Arc::new(HandoverChannel::new(input.as_fd().try_clone_to_owned()?)?))))
+        Ok(Some(Self(Arc::new(HandoverChannel::new(
+            input.as_fd().try_clone_to_owned()?,
+        )?))))
     }
 
     /// Receives the listening sockets.
@@ -38,7 +40,10 @@ impl Predecessor {
         loop {
             match self.0.receive().await? {
                 (HandoverMessage::Sockets { purposes }, files) => {
-                    purposes.into_iter().zip(files).for_each(|(purpose, socket)| sockets.add(purpose, socket));
+                    purposes
+                        .into_iter()
+                        .zip(files)
+                        .for_each(|(purpose, socket)| sockets.add(purpose, socket));
                 }
                 (HandoverMessage::Check, _) => return Ok(sockets),
                 (other, _) => return Err(unexpected(&other)),
@@ -77,7 +82,9 @@ impl Predecessor {
     pub(crate) async fn track_active_requests(self, mut requests: EarlierRequests) {
         let mut nodes = Vec::new();
         while let Ok((message, _)) = self.0.receive().await {
-            let HandoverMessage::ActiveRequests { nodes: part, more } = message else { continue };
+            let HandoverMessage::ActiveRequests { nodes: part, more } = message else {
+                continue;
+            };
             let free = NODES_MAX.saturating_sub(nodes.len());
             nodes.extend(part.into_iter().take(free));
             if !more {
@@ -108,7 +115,10 @@ mod tests {
         let id: NodeId = "web-1".parse().unwrap();
         let mut pool = Pool::new("web".parse().unwrap());
         pool.nodes.push(Node::new(id.clone(), "192.0.2.1:80".parse().unwrap()));
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let members = Arc::new(Members::alone(own));
         let view = ViewCell::new(first_view(&Catalog::new(vec![pool]).unwrap(), members, sys::now()));
         let node = Arc::clone(&view.load().node(&id).unwrap().1.live);

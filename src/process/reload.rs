@@ -26,9 +26,14 @@ use crate::peer::{ClusterSettings, PeerSettings};
 /// temporary memory of the parser when that thread ends; the main thread would keep it, because it is mostly idle.
 pub(crate) fn load_settings(sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
     let load = || config::load(sources);
-    thread::scope(|scope| match thread::Builder::new().name("settings".to_owned()).spawn_scoped(scope, load) {
-        Ok(loader) => loader.join().unwrap_or_else(|payload| panic::resume_unwind(payload)),
-        Err(_) => load(),
+    thread::scope(|scope| {
+        match thread::Builder::new()
+            .name("settings".to_owned())
+            .spawn_scoped(scope, load)
+        {
+            Ok(loader) => loader.join().unwrap_or_else(|payload| panic::resume_unwind(payload)),
+            Err(_) => load(),
+        }
     })
 }
 
@@ -68,7 +73,13 @@ impl SettingsReloader {
             watch.store_stamp(file, stamp);
         }
         watch.watch_files(sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
-        Self { sources, settings, watch, files: files.clone(), restart_sections: Vec::new() }
+        Self {
+            sources,
+            settings,
+            watch,
+            files: files.clone(),
+            restart_sections: Vec::new(),
+        }
     }
 
     /// Returns the settings in effect.
@@ -78,8 +89,15 @@ impl SettingsReloader {
 
     /// Tells a peer its settings file and the files that it names, which a backup lists.
     pub(crate) fn publish_files(&self, running: &Peer) {
-        let files = self.sources.file().into_iter().chain(self.files.iter().map(PathBuf::as_path));
-        running.handles().settings_files.store(Vec::from_iter(files.flat_map(std::path::absolute)).into());
+        let files = self
+            .sources
+            .file()
+            .into_iter()
+            .chain(self.files.iter().map(PathBuf::as_path));
+        running
+            .handles()
+            .settings_files
+            .store(Vec::from_iter(files.flat_map(std::path::absolute)).into());
     }
 
     /// Waits until the settings file, or a file that it names, has changed since it was last read.
@@ -93,10 +111,22 @@ impl SettingsReloader {
         // Later writes to the files count as another change.
         self.watch.store_stamps();
         let loaded = load_settings(&self.sources);
-        let files = loaded.as_ref().map_or_else(|refused| &refused.files, |loaded| &loaded.files);
-        self.watch.watch_files(self.sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
+        let files = loaded
+            .as_ref()
+            .map_or_else(|refused| &refused.files, |loaded| &loaded.files);
+        self.watch.watch_files(
+            self.sources
+                .file()
+                .into_iter()
+                .chain(files.iter().map(PathBuf::as_path)),
+        );
         let rejection = match loaded {
-            Ok(LoadedSettings { settings, warnings, values, files }) => {
+            Ok(LoadedSettings {
+                settings,
+                warnings,
+                values,
+                files,
+            }) => {
                 self.files = files;
                 for warning in &warnings {
                     tracing::warn!("{warning}");
@@ -118,14 +148,20 @@ impl SettingsReloader {
             Err(refused) => {
                 log_settings_errors(&refused);
                 // The value is left out, because it may be a secret in the wrong place.
-                refused.faults.faults.first().map(|DocumentFault { origin, key, wrong, .. }| match key.as_str() {
-                    "" => format!("{origin}: {wrong}"),
-                    key => format!("{origin}: {key}: {wrong}"),
-                })
+                refused
+                    .faults
+                    .faults
+                    .first()
+                    .map(|DocumentFault { origin, key, wrong, .. }| match key.as_str() {
+                        "" => format!("{origin}: {wrong}"),
+                        key => format!("{origin}: {key}: {wrong}"),
+                    })
             }
         };
         let problems = describe_old_settings(rejection, &self.restart_sections);
-        running.handles().set_settings(&self.settings.peer, problems, config::find_catalog_warnings);
+        running
+            .handles()
+            .set_settings(&self.settings.peer, problems, config::find_catalog_warnings);
     }
 
     /// Applies the new settings, or nothing if a listener cannot be bound. Returns the sections that need a restart.
@@ -168,14 +204,21 @@ impl SettingsReloader {
             // catalog is applied.
             let waits = self.settings.peer.follow_file && (pending_file.is_some() || catalog != CatalogReload::Same);
             running.peer().listen(listeners, waits);
-            self.settings.peer.proxy.listeners.clone_from(&new_settings.peer.proxy.listeners);
+            self.settings
+                .peer
+                .proxy
+                .listeners
+                .clone_from(&new_settings.peer.proxy.listeners);
             log_listeners(listeners);
         }
         running.peer().set_certificate_validity(self.settings.certificates());
         let sections = sections_needing_restart(&self.settings, new_settings);
         if !sections.is_empty() {
             let sections = sections.join(", ");
-            tracing::warn!(sections, "Some changed settings need a restart; until then, their old values stay in use");
+            tracing::warn!(
+                sections,
+                "Some changed settings need a restart; until then, their old values stay in use"
+            );
         }
         let has_changed = changed_sections.contains(&true) || catalog != CatalogReload::Same || bound.is_some();
         if !has_changed && sections.is_empty() {
@@ -253,7 +296,12 @@ impl SettingsReloader {
         if self.settings.peer.providers == new_settings.peer.providers {
             return false;
         }
-        running.peer().handles().users.logins.set_providers(&new_settings.peer.providers);
+        running
+            .peer()
+            .handles()
+            .users
+            .logins
+            .set_providers(&new_settings.peer.providers);
         self.settings.peer.providers.clone_from(&new_settings.peer.providers);
         tracing::info!("Settings reloaded: providers for logins updated");
         true
@@ -293,13 +341,18 @@ impl SettingsReloader {
 
     /// Applies the names for DNS answers. Returns true if they have changed.
     fn apply_dns(&mut self, read: &Settings, running: &Peer) -> bool {
-        let (Some(old), Some(new)) = (&mut self.settings.peer.dns, &read.peer.dns) else { return false };
+        let (Some(old), Some(new)) = (&mut self.settings.peer.dns, &read.peer.dns) else {
+            return false;
+        };
         if (old.rate_limit, &old.names) == (new.rate_limit, &new.names) {
             return false;
         }
         (old.rate_limit, old.names) = (new.rate_limit, new.names.clone());
         running.peer().set_dns(old);
-        tracing::info!(names = old.names.len(), "Settings reloaded: names for DNS answers updated");
+        tracing::info!(
+            names = old.names.len(),
+            "Settings reloaded: names for DNS answers updated"
+        );
         true
     }
 
@@ -343,7 +396,9 @@ impl SettingsReloader {
             false => now.desired != new_settings.peer.desired,
         };
         let left_alone = find_listener_without_pool(&new_settings.peer).filter(|_| follows);
-        running.peer().file_was_read(&new_settings.peer.desired, follows && left_alone.is_none());
+        running
+            .peer()
+            .file_was_read(&new_settings.peer.desired, follows && left_alone.is_none());
         // A catalog that was not applied is checked again after the next change of any file.
         if left_alone.is_none() {
             now.desired = Arc::clone(&new_settings.peer.desired);
@@ -381,8 +436,18 @@ enum CatalogReload {
 
 /// Returns a listener whose pool is missing in the catalog of the same settings file, with the name of the pool.
 fn find_listener_without_pool(new_settings: &PeerSettings) -> Option<(ListenerName, PoolName)> {
-    let mut listeners = new_settings.proxy.listeners.iter().filter(|listener| !listener.pool.is_none());
-    let missing = listeners.find(|listener| new_settings.catalog.pools().iter().all(|pool| pool.name != listener.pool));
+    let mut listeners = new_settings
+        .proxy
+        .listeners
+        .iter()
+        .filter(|listener| !listener.pool.is_none());
+    let missing = listeners.find(|listener| {
+        new_settings
+            .catalog
+            .pools()
+            .iter()
+            .all(|pool| pool.name != listener.pool)
+    });
     missing.map(|listener| (listener.name.clone(), listener.pool.clone()))
 }
 
@@ -407,7 +472,10 @@ fn describe_old_settings(rejection: Option<String>, restart_sections: &[&str]) -
         Problem::new(ProblemCode::ReloadRejected, message, advice)
     });
     let due = (!restart_sections.is_empty()).then(|| {
-        let message = format!("Changed settings of this peer need a restart: {}.", restart_sections.join(", "));
+        let message = format!(
+            "Changed settings of this peer need a restart: {}.",
+            restart_sections.join(", ")
+        );
         Problem::new(ProblemCode::RestartDue, message, "Run `evenkeel restart`.")
     });
     rejected.into_iter().chain(due).collect()
@@ -417,7 +485,10 @@ fn describe_old_settings(rejection: Option<String>, restart_sections: &[&str]) -
 fn log_listener_errors(ListenersError(errors): &ListenersError) {
     errors.iter().for_each(|error| tracing::error!("{error}"));
     let faults = errors.len();
-    tracing::error!(faults, "Reload failed: not every listener can be started. The peer keeps its current settings.");
+    tracing::error!(
+        faults,
+        "Reload failed: not every listener can be started. The peer keeps its current settings."
+    );
 }
 
 /// Logs the addresses of the listeners.
@@ -445,8 +516,20 @@ fn log_keys(trust: &TrustSource) {
 
 fn log_settings_errors(refused: &SettingsError) {
     let faults = &refused.faults;
-    for DocumentFault { origin, key, found, wrong, allowed, hint } in &faults.faults {
-        let place = if key.is_empty() { "the settings file" } else { key.as_str() };
+    for DocumentFault {
+        origin,
+        key,
+        found,
+        wrong,
+        allowed,
+        hint,
+    } in &faults.faults
+    {
+        let place = if key.is_empty() {
+            "the settings file"
+        } else {
+            key.as_str()
+        };
         tracing::error!(%origin, key, found, allowed, hint, "Error in {place}: {wrong}");
     }
     tracing::error!(
@@ -476,7 +559,9 @@ fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_setting
         Some(("dns", key)) if !matches!(key, "listen" | "public_addresses") => {
             current.peer.dns.is_some() != new_settings.peer.dns.is_some()
         }
-        Some((section, _)) => sections.iter().any(|changed| changed.trim_matches(['[', ']']) == section),
+        Some((section, _)) => sections
+            .iter()
+            .any(|changed| changed.trim_matches(['[', ']']) == section),
         None => false,
     }
 }
@@ -514,31 +599,59 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         providers: _,
         cluster,
     } = peer;
-    let ProxySettings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
+    let ProxySettings {
+        workers,
+        listeners: _,
+        announce,
+        drain,
+        idle,
+        connections_max,
+        traces,
+    } = proxy;
     let (old, old_proxy) = (&current.peer, &current.peer.proxy);
     let is_same_peer = (id, region, data_dir) == (&old.id, &old.region, &old.data_dir)
         && (workers, announce, drain, connections_max)
-            == (&old_proxy.workers, &old_proxy.announce, &old_proxy.drain, &old_proxy.connections_max);
+            == (
+                &old_proxy.workers,
+                &old_proxy.announce,
+                &old_proxy.drain,
+                &old_proxy.connections_max,
+            );
     let sections = [
         ("[peer]", !is_same_peer),
         ("[api]", *api != current.api),
         ("[log]", *log != current.log),
         ("[traces]", *traces != old_proxy.traces),
         ("[upstream]", *idle != old_proxy.idle),
-        ("[cluster]", cluster.as_ref().map(cluster_start_settings) != old.cluster.as_ref().map(cluster_start_settings)),
+        (
+            "[cluster]",
+            cluster.as_ref().map(cluster_start_settings) != old.cluster.as_ref().map(cluster_start_settings),
+        ),
         ("[catalog]", *follow_file != old.follow_file),
         ("[[address]]", *addresses != old.addresses),
         ("[[discover]]", *sources != old.sources),
         ("[[list]]", *lists != old.lists),
         ("[history]", *history != old.history),
-        ("[dns]", dns.as_ref().map(dns_addresses) != old.dns.as_ref().map(dns_addresses)),
+        (
+            "[dns]",
+            dns.as_ref().map(dns_addresses) != old.dns.as_ref().map(dns_addresses),
+        ),
     ];
-    sections.into_iter().filter(|(_, differs)| *differs).map(|(section, _)| section).collect()
+    sections
+        .into_iter()
+        .filter(|(_, differs)| *differs)
+        .map(|(section, _)| section)
+        .collect()
 }
 
 /// Returns the DNS settings that take effect only after a restart.
 fn dns_addresses(dns: &DnsSettings) -> impl PartialEq {
-    let DnsSettings { listen, public_addresses, rate_limit: _, names: _ } = dns;
+    let DnsSettings {
+        listen,
+        public_addresses,
+        rate_limit: _,
+        names: _,
+    } = dns;
     (listen, public_addresses)
 }
 
@@ -557,7 +670,17 @@ fn cluster_start_settings(cluster: &ClusterSettings) -> impl PartialEq {
         protocols,
         founders,
     } = cluster;
-    (name, listen, advertise, traffic_port, seeds, preset, election_timeout, protocols, founders)
+    (
+        name,
+        listen,
+        advertise,
+        traffic_port,
+        seeds,
+        preset,
+        election_timeout,
+        protocols,
+        founders,
+    )
 }
 
 #[cfg(test)]
@@ -573,8 +696,14 @@ mod tests {
     fn settings(variables: &[(&str, &str)]) -> Settings {
         let regions = [("REGIONAL_ENDPOINTS", "us:us.example:80")];
         let environment: Environment = regions.iter().chain(variables).copied().collect();
-        let sources = SettingsSources { environment, flags: SettingsFlags::default(), ..SettingsSources::default() };
-        config::load(&sources).unwrap_or_else(|error| panic!("{error}")).settings
+        let sources = SettingsSources {
+            environment,
+            flags: SettingsFlags::default(),
+            ..SettingsSources::default()
+        };
+        config::load(&sources)
+            .unwrap_or_else(|error| panic!("{error}"))
+            .settings
     }
 
     #[tokio::test]
@@ -584,9 +713,14 @@ mod tests {
         std::fs::write(&file, "old").unwrap();
         let stamp = file_stamp(&file);
         std::fs::write(&file, "newer").unwrap();
-        let sources = SettingsSources { file: Some(file), ..SettingsSources::default() };
+        let sources = SettingsSources {
+            file: Some(file),
+            ..SettingsSources::default()
+        };
         let mut reloader = SettingsReloader::new(sources, settings(&[]), &BTreeSet::new(), stamp);
-        timeout(Duration::from_secs(30), reloader.files_changed()).await.expect("the change is detected");
+        timeout(Duration::from_secs(30), reloader.files_changed())
+            .await
+            .expect("the change is detected");
     }
 
     #[test]
@@ -608,10 +742,17 @@ mod tests {
             (("EVENKEEL_HISTORY_ENABLED", "false"), "[history]"),
             (("EVENKEEL_HISTORY_INTERVAL", "7s"), "[history]"),
         ] {
-            assert_eq!(sections_needing_restart(&now, &settings(&[cluster, variable])), [section]);
+            assert_eq!(
+                sections_needing_restart(&now, &settings(&[cluster, variable])),
+                [section]
+            );
         }
         let other_pool = settings(&[cluster, ("LOAD_BALANCER_STRATEGY", "random")]);
-        assert_eq!(sections_needing_restart(&now, &other_pool), [""; 0], "a change of the catalog needs no restart");
+        assert_eq!(
+            sections_needing_restart(&now, &other_pool),
+            [""; 0],
+            "a change of the catalog needs no restart"
+        );
         assert_eq!(
             sections_needing_restart(&now, &settings(&[])),
             ["[cluster]", "[catalog]"],
@@ -619,27 +760,45 @@ mod tests {
         );
         let mut fewer = now.clone();
         fewer.peer.proxy.listeners.clear();
-        assert_eq!(sections_needing_restart(&now, &fewer), [""; 0], "a change of listeners needs no restart");
+        assert_eq!(
+            sections_needing_restart(&now, &fewer),
+            [""; 0],
+            "a change of listeners needs no restart"
+        );
         let mut rekeyed = now.clone();
         if let Some(cluster) = &mut rekeyed.peer.cluster {
             let key = evenkeel_core::keys::ClusterKey::generate().unwrap();
             cluster.trust = TrustSource::Keys(evenkeel_core::keys::KeyRing::of(key));
         }
-        assert_eq!(sections_needing_restart(&now, &rekeyed), [""; 0], "a change of keys needs no restart");
+        assert_eq!(
+            sections_needing_restart(&now, &rekeyed),
+            [""; 0],
+            "a change of keys needs no restart"
+        );
     }
 
     #[test]
     fn new_cluster_keys_are_shown_even_if_their_section_needs_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("cluster.key");
-        std::fs::write(&file, evenkeel_core::keys::ClusterKey::generate().unwrap().to_text().as_bytes()).unwrap();
+        std::fs::write(
+            &file,
+            evenkeel_core::keys::ClusterKey::generate()
+                .unwrap()
+                .to_text()
+                .as_bytes(),
+        )
+        .unwrap();
         let listen = ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:7940");
         let mut now = settings(&[listen]);
         let key_file = ("EVENKEEL_CLUSTER_KEY_FILE", file.to_str().unwrap());
         let new_settings = settings(&[listen, key_file, ("EVENKEEL_CLUSTER_PRESET", "wan")]);
         let sections = sections_needing_restart(&now, &new_settings);
         assert_eq!(sections, ["[cluster]"]);
-        assert!(keeps_old_value("cluster.key_file", &sections, &now, &new_settings), "the key was not applied");
+        assert!(
+            keeps_old_value("cluster.key_file", &sections, &now, &new_settings),
+            "the key was not applied"
+        );
         // The reload applies the key.
         now.peer.cluster.as_mut().unwrap().trust = new_settings.peer.cluster.as_ref().unwrap().trust.clone();
         assert!(!keeps_old_value("cluster.key_file", &sections, &now, &new_settings));
@@ -651,7 +810,12 @@ mod tests {
         let (now, read) = (settings(&[]), settings(&[("EVENKEEL_API_LISTEN", "127.0.0.1:1")]));
         let sections = sections_needing_restart(&now, &read);
         assert_eq!(sections, ["[api]"]);
-        for (key, keeps) in [("api.listen", true), ("api.user", false), ("peer.id", false), ("listener", false)] {
+        for (key, keeps) in [
+            ("api.listen", true),
+            ("api.user", false),
+            ("peer.id", false),
+            ("listener", false),
+        ] {
             assert_eq!(keeps_old_value(key, &sections, &now, &read), keeps, "{key}");
         }
     }

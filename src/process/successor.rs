@@ -46,9 +46,13 @@ impl Successor {
         let (channel, message, mut files) =
             response.map_err(|error| format!("no other process can be started: {error}"))?;
         match (message, files.pop()) {
-            (HandoverMessage::Started { process: id }, Some(process)) => {
-                Ok(Self { id, process, channel, started, api: None })
-            }
+            (HandoverMessage::Started { process: id }, Some(process)) => Ok(Self {
+                id,
+                process,
+                channel,
+                started,
+                api: None,
+            }),
             (HandoverMessage::Failed { reason }, _) => Err(reason),
             (other, _) => Err(format!("an unexpected message came before the new process: {other:?}")),
         }
@@ -75,7 +79,9 @@ impl Successor {
     /// Reports that the data folder is released, and waits until the process is ready to accept connections.
     pub(crate) async fn start_peer(&self) -> Result<(), String> {
         let released = self.channel.send(&HandoverMessage::Released, &[]);
-        self.take_step(HandoverStep::Start, sys::now(), released).await.map(drop)
+        self.take_step(HandoverStep::Start, sys::now(), released)
+            .await
+            .map(drop)
     }
 
     /// Sends the request for a step, and waits until the process has finished it. Returns the address of its API if it
@@ -119,7 +125,9 @@ impl Successor {
 
     /// Ends the process, and waits until it has closed its files, such as the data folder.
     pub(crate) async fn kill(self) {
-        let Self { id, process, channel, .. } = self;
+        let Self {
+            id, process, channel, ..
+        } = self;
         match pidfd_send_signal(&process, Signal::KILL) {
             // It has ended by itself.
             Ok(()) | Err(Errno::SRCH) => {}
@@ -165,11 +173,17 @@ async fn start_program(
 /// Returns true if the error means that the other process has closed its end of the channel.
 fn has_ended(error: &io::Error) -> bool {
     // The second one is for messages that it has not read.
-    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+    matches!(
+        error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+    )
 }
 
 fn no_response_message(step: HandoverStep) -> String {
-    format!("the new process did not respond within {} s", step.time_limit().as_secs())
+    format!(
+        "the new process did not respond within {} s",
+        step.time_limit().as_secs()
+    )
 }
 
 async fn send_sockets(channel: &HandoverChannel, sockets: &SharedSockets) -> io::Result<()> {

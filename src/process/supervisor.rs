@@ -9,7 +9,14 @@ use listenfd::ListenFd;
 use crate::config::Environment;
 
 /// Programs that run as the first process of a container, and end with the process that they have started.
-const CONTAINER_INITS: [&str; 6] = ["tini", "tini-static", "docker-init", "podman-init", "dumb-init", "catatonit"];
+const CONTAINER_INITS: [&str; 6] = [
+    "tini",
+    "tini-static",
+    "docker-init",
+    "podman-init",
+    "dumb-init",
+    "catatonit",
+];
 
 /// Returns the listening sockets that systemd has stored for this service. This changes the environment, so it has to
 /// be called while the process has only one thread.
@@ -33,7 +40,11 @@ pub(crate) fn find_restart_obstacle(environment: &Environment, has_replaced: boo
     let init = fs::read_to_string("/proc/1/comm").unwrap_or_default();
     let is_same_session = read_session("1").is_some_and(|session| read_session("self") == Some(session));
     let parent = (parent_id(), init.trim(), is_same_session);
-    if has_replaced { None } else { restart_obstacle(process::id(), parent, environment) }
+    if has_replaced {
+        None
+    } else {
+        restart_obstacle(process::id(), parent, environment)
+    }
 }
 
 /// Returns the id of a process's session; `None` without access to the process. `process`: its folder in `/proc`.
@@ -100,7 +111,10 @@ mod tests {
     #[test]
     fn the_session_of_a_process_is_read() {
         let session = read_session("self");
-        assert!(session.as_ref().is_some_and(|id| id.parse::<u32>().is_ok()), "{session:?}");
+        assert!(
+            session.as_ref().is_some_and(|id| id.parse::<u32>().is_ok()),
+            "{session:?}"
+        );
         assert_eq!(read_session(&process::id().to_string()), session);
     }
 }

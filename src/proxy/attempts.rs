@@ -153,7 +153,11 @@ impl Attempts {
             }
         };
         let may_retry = self.permit.is_some() || timeout(EVIDENCE_WAIT, evidence).await.is_ok();
-        increment(if may_retry { &pool.retries } else { &pool.retries_refused });
+        increment(if may_retry {
+            &pool.retries
+        } else {
+            &pool.retries_refused
+        });
         may_retry
     }
 
@@ -180,7 +184,11 @@ impl Attempts {
         }
         let is_first = self.retries == 0;
         self.count_retry();
-        if failure.is_unsent() && is_first { RetryDecision::AtOnce } else { RetryDecision::AfterPause }
+        if failure.is_unsent() && is_first {
+            RetryDecision::AtOnce
+        } else {
+            RetryDecision::AfterPause
+        }
     }
 
     /// Returns true if the request was tried at all healthy nodes except backup nodes, and at none of these. Then one
@@ -268,14 +276,31 @@ mod tests {
         let ids: Vec<String> = (1..=nodes.len()).map(|number| format!("web-{number}")).collect();
         let mut pool = Pool::new("web".parse().unwrap());
         pool.retries = retries;
-        pool.nodes = ids.iter().map(|id| Node::new(id.parse().unwrap(), ADDRESS.parse().unwrap())).collect();
-        pool.nodes.iter_mut().zip(nodes.chars()).for_each(|(node, letter)| node.backup = letter == 'B');
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
-        let view = first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), sys::now());
+        pool.nodes = ids
+            .iter()
+            .map(|id| Node::new(id.parse().unwrap(), ADDRESS.parse().unwrap()))
+            .collect();
+        pool.nodes
+            .iter_mut()
+            .zip(nodes.chars())
+            .for_each(|(node, letter)| node.backup = letter == 'B');
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let view = first_view(
+            &Catalog::new(vec![pool]).unwrap(),
+            Arc::new(Members::alone(own)),
+            sys::now(),
+        );
         let mut changes = ViewChanges::default();
         for (id, letter) in ids.iter().zip(nodes.chars()) {
             let vote = Some(if letter == 'D' { Health::Down } else { Health::Up });
-            let observation = Observation { vote, reached_before: true, ..Observation::default() };
+            let observation = Observation {
+                vote,
+                reached_before: true,
+                ..Observation::default()
+            };
             let node = NodeKey::of(&id.parse().unwrap(), &ADDRESS.parse().unwrap());
             changes.add(&view, Event::Observed { node, observation });
             if letter == 'S' {
@@ -304,7 +329,9 @@ mod tests {
             if !attempts.record_failure_and_check_retry(&picked, failure, &request, now) {
                 return count;
             }
-            let Ok(next) = view.pick_node(&request, attempts.nodes(), &mut rng) else { return count };
+            let Ok(next) = view.pick_node(&request, attempts.nodes(), &mut rng) else {
+                return count;
+            };
             if attempts.decide_and_count_retry(&next, failure, &request, now) == RetryDecision::No {
                 return count;
             }
@@ -335,7 +362,11 @@ mod tests {
                 "{nodes} with {retries} retries"
             );
             let counted = view.pools().next().unwrap().live.retries.load(Relaxed);
-            assert_eq!(counted, expected as u64 - 1, "{nodes}: the metric must count every attempt after the first");
+            assert_eq!(
+                counted,
+                expected as u64 - 1,
+                "{nodes}: the metric must count every attempt after the first"
+            );
         }
     }
 
@@ -361,9 +392,12 @@ mod tests {
 
     #[test]
     fn every_other_failure_counts_as_a_retry() {
-        for failure in
-            [AttemptError::LocalConnect, AttemptError::Broken, AttemptError::Timeout, AttemptError::Unavailable]
-        {
+        for failure in [
+            AttemptError::LocalConnect,
+            AttemptError::Broken,
+            AttemptError::Timeout,
+            AttemptError::Unavailable,
+        ] {
             for retries in [0, 1, 2] {
                 let count = count_attempts(&view(retries, "UUUUUU"), failure, Duration::ZERO);
                 assert_eq!(count, usize::from(retries) + 1, "{failure:?} with {retries} retries");
@@ -373,9 +407,14 @@ mod tests {
 
     #[test]
     fn a_backup_is_tried_once_after_all_other_nodes() {
-        for (retries, nodes, expected) in
-            [(2, "UUUB", 4), (2, "UUUBB", 4), (2, "UB", 2), (0, "UB", 1), (1, "UUUB", 2), (2, "UUUDB", 4)]
-        {
+        for (retries, nodes, expected) in [
+            (2, "UUUB", 4),
+            (2, "UUUBB", 4),
+            (2, "UB", 2),
+            (0, "UB", 1),
+            (1, "UUUB", 2),
+            (2, "UUUDB", 4),
+        ] {
             let count = count_attempts(&view(retries, nodes), AttemptError::Broken, Duration::ZERO);
             assert_eq!(count, expected, "{nodes} with {retries} retries");
         }
@@ -398,15 +437,25 @@ mod tests {
         ] {
             let (view, mut attempts, mut rng) = (view(retries, nodes), Attempts::default(), Rng::from_seed(1));
             let picked = view.pick_node(&request, attempts.nodes(), &mut rng).unwrap();
-            usual_ms.into_iter().for_each(|ms| picked.node().live.note_response_time(Duration::from_millis(ms)));
+            usual_ms
+                .into_iter()
+                .for_each(|ms| picked.node().live.note_response_time(Duration::from_millis(ms)));
             let remaining = Duration::from_millis(900);
             let limit = attempts.attempt_timeout(&picked, remaining);
-            assert_eq!(limit, Duration::from_millis(expected_ms), "{nodes}, {usual_ms:?}, {retries} retries");
+            assert_eq!(
+                limit,
+                Duration::from_millis(expected_ms),
+                "{nodes}, {usual_ms:?}, {retries} retries"
+            );
             if nodes == "UU" {
                 attempts.add_node(&picked);
                 let last = view.pick_node(&request, attempts.nodes(), &mut rng).unwrap();
                 last.node().live.note_response_time(Duration::from_millis(7));
-                assert_eq!(attempts.attempt_timeout(&last, remaining), remaining, "the last node gets all of the time");
+                assert_eq!(
+                    attempts.attempt_timeout(&last, remaining),
+                    remaining,
+                    "the last node gets all of the time"
+                );
             }
         }
     }
@@ -414,27 +463,55 @@ mod tests {
     #[test]
     fn a_host_name_is_no_alternative_to_its_own_last_address() {
         let (id, name) = ("web".parse().unwrap(), "web.internal:80".parse().unwrap());
-        let instances = [1_u8, 2].map(|last| Instance { addresses: vec![([192, 0, 2, last], 80).into()], rank: None });
+        let instances = [1_u8, 2].map(|last| Instance {
+            addresses: vec![([192, 0, 2, last], 80).into()],
+            rank: None,
+        });
         let [first, second] = instances.each_ref().map(|instance| instance.key(&id, &name));
         let mut pool = Pool::new("web".parse().unwrap());
         pool.nodes = vec![Node::new(id.clone(), name.clone())];
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
-        let view = first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), sys::now());
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let view = first_view(
+            &Catalog::new(vec![pool]).unwrap(),
+            Arc::new(Members::alone(own)),
+            sys::now(),
+        );
         let after = |view: &View, events: Vec<Event>| {
             let mut changes = ViewChanges::default();
             events.into_iter().for_each(|event| changes.add(view, event));
             view.with_changes(changes, sys::now())
         };
         let observed = |node, vote| {
-            let observation = Observation { vote: Some(vote), reached_before: true, ..Observation::default() };
+            let observation = Observation {
+                vote: Some(vote),
+                reached_before: true,
+                ..Observation::default()
+            };
             Event::Observed { node, observation }
         };
-        let view = after(&view, vec![Event::Instances { node: NodeKey::of(&id, &name), instances: instances.into() }]);
+        let view = after(
+            &view,
+            vec![Event::Instances {
+                node: NodeKey::of(&id, &name),
+                instances: instances.into(),
+            }],
+        );
         let pool_name = "web".parse().unwrap();
         for (vote, expected) in [(Health::Up, true), (Health::Down, false)] {
             let view = after(&view, vec![observed(first, Health::Up), observed(second, vote)]);
-            let picked = view.pick_node(&pick_request(&pool_name), &AttemptedNodes::default(), &mut Rng::from_seed(1));
-            assert_eq!(Attempts::default().has_healthy_alternative(&picked.unwrap(), None), expected, "{vote:?}");
+            let picked = view.pick_node(
+                &pick_request(&pool_name),
+                &AttemptedNodes::default(),
+                &mut Rng::from_seed(1),
+            );
+            assert_eq!(
+                Attempts::default().has_healthy_alternative(&picked.unwrap(), None),
+                expected,
+                "{vote:?}"
+            );
         }
     }
 
@@ -442,8 +519,13 @@ mod tests {
     fn writer_connections_get_no_free_attempts() {
         let (view, name) = (view(0, "UU"), "web".parse().unwrap());
         let request = pick_request(&name);
-        let writer_request = PickRequest { role: Some(ListenerRole::Writer), ..request };
-        let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap();
+        let writer_request = PickRequest {
+            role: Some(ListenerRole::Writer),
+            ..request
+        };
+        let picked = view
+            .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
+            .unwrap();
         assert!(!Attempts::default().record_failure_and_check_retry(
             &picked,
             AttemptError::Connect,
@@ -461,10 +543,19 @@ mod tests {
     #[test]
     fn no_other_node_replaces_the_primary_for_a_writer_connection() {
         let (view, name) = (view(2, "UU"), "web".parse().unwrap());
-        let picked = view.pick_node(&pick_request(&name), &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap();
-        for (role, expected) in [(None, true), (Some(ListenerRole::Reader), true), (Some(ListenerRole::Writer), false)]
-        {
-            assert_eq!(Attempts::default().has_healthy_alternative(&picked, role), expected, "{role:?}");
+        let picked = view
+            .pick_node(&pick_request(&name), &AttemptedNodes::default(), &mut Rng::from_seed(1))
+            .unwrap();
+        for (role, expected) in [
+            (None, true),
+            (Some(ListenerRole::Reader), true),
+            (Some(ListenerRole::Writer), false),
+        ] {
+            assert_eq!(
+                Attempts::default().has_healthy_alternative(&picked, role),
+                expected,
+                "{role:?}"
+            );
         }
     }
 
@@ -477,13 +568,20 @@ mod tests {
         let mut picked = view.pick_node(&request, attempts.nodes(), &mut rng).unwrap();
         let mut decisions = Vec::new();
         while attempts.record_failure_and_check_retry(&picked, AttemptError::Connect, &request, now) {
-            let Ok(next) = view.pick_node(&request, attempts.nodes(), &mut rng) else { break };
+            let Ok(next) = view.pick_node(&request, attempts.nodes(), &mut rng) else {
+                break;
+            };
             decisions.push(attempts.decide_and_count_retry(&next, AttemptError::Connect, &request, now));
             picked = next;
         }
         assert_eq!(
             decisions,
-            [RetryDecision::AtOnce, RetryDecision::AtOnce, RetryDecision::AfterPause, RetryDecision::AfterPause]
+            [
+                RetryDecision::AtOnce,
+                RetryDecision::AtOnce,
+                RetryDecision::AfterPause,
+                RetryDecision::AfterPause
+            ]
         );
         assert_eq!((attempts.repeated_attempts(), attempts.retries), (4, 3));
     }

@@ -144,11 +144,16 @@ pub(crate) struct BufferPool {
 
 impl BufferPool {
     fn take(&self, size: BufferSize) -> Vec<u8> {
-        self.shelves[size as usize].borrow_mut().pop().unwrap_or_else(|| vec![0; size.bytes()])
+        self.shelves[size as usize]
+            .borrow_mut()
+            .pop()
+            .unwrap_or_else(|| vec![0; size.bytes()])
     }
 
     fn give_back(&self, bytes: Vec<u8>) {
-        let Some(size) = BufferSize::ALL.into_iter().find(|size| size.bytes() == bytes.len()) else { return };
+        let Some(size) = BufferSize::ALL.into_iter().find(|size| size.bytes() == bytes.len()) else {
+            return;
+        };
         let mut shelf = self.shelves[size as usize].borrow_mut();
         if shelf.len() < STOCK_MAX[size as usize] {
             shelf.push(bytes);

@@ -40,7 +40,11 @@ impl BufferedStream<Stream> {
     pub(crate) fn poll_presence_by_reading(&mut self, cx: &mut Context<'_>, buffers: &BufferPool) -> ClientPresence {
         if matches!(self.io, Stream::Http2(_)) {
             // The end of an HTTP/2 stream is the end of the request, and no sign that the client disconnects.
-            return if self.io.poll_http2_reset(cx).is_ready() { ClientPresence::Gone } else { ClientPresence::Here };
+            return if self.io.poll_http2_reset(cx).is_ready() {
+                ClientPresence::Gone
+            } else {
+                ClientPresence::Here
+            };
         }
         while self.input.len() < RELAY_BUFFER_BYTES {
             match self.poll_fill(cx, buffers) {
@@ -56,7 +60,9 @@ impl BufferedStream<Stream> {
     /// Returns the state of the client as [`Self::poll_presence_by_reading`] does, but without reading and without a
     /// system call. It wakes no task: repeat the call after [`LOOK_INTERVAL`].
     pub(crate) fn last_known_presence(&self) -> ClientPresence {
-        let Some(tcp) = self.io.tcp() else { return ClientPresence::Here };
+        let Some(tcp) = self.io.tcp() else {
+            return ClientPresence::Here;
+        };
         let ready = pin!(tcp.ready(Interest::READABLE | Interest::WRITABLE));
         match ready.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Err(_)) => ClientPresence::Gone,
@@ -115,7 +121,10 @@ mod tests {
         let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        (client, BufferedStream::new(Stream::Plain(TcpStream::from_std(stream).unwrap())))
+        (
+            client,
+            BufferedStream::new(Stream::Plain(TcpStream::from_std(stream).unwrap())),
+        )
     }
 
     /// Calls `poll` until the client is no longer present, and returns the new state.
@@ -140,8 +149,15 @@ mod tests {
         let (mut client, mut stream) = connected();
         client.write_all(b"GET /next").unwrap();
         client.shutdown(Shutdown::Write).unwrap();
-        assert_eq!(wait_for_change(|cx| stream.poll_presence_by_reading(cx, &pool)).await, ClientPresence::Ended);
-        assert_eq!(stream.input.filled(), b"GET /next", "data sent before the disconnect must be kept");
+        assert_eq!(
+            wait_for_change(|cx| stream.poll_presence_by_reading(cx, &pool)).await,
+            ClientPresence::Ended
+        );
+        assert_eq!(
+            stream.input.filled(),
+            b"GET /next",
+            "data sent before the disconnect must be kept"
+        );
         reset(client);
         // After the end of the stream was read, only the runtime still reports a reset.
         assert_eq!(
@@ -160,7 +176,10 @@ mod tests {
         for (leave, presence) in [(drop as fn(_), ClientPresence::Ended), (reset, ClientPresence::Gone)] {
             let (pool, (client, mut stream)) = (BufferPool::default(), connected());
             leave(client);
-            assert_eq!(wait_for_change(|cx| stream.poll_presence_by_reading(cx, &pool)).await, presence);
+            assert_eq!(
+                wait_for_change(|cx| stream.poll_presence_by_reading(cx, &pool)).await,
+                presence
+            );
             assert_eq!(stream.input.capacity(), 0);
         }
     }
@@ -168,8 +187,14 @@ mod tests {
     #[tokio::test]
     async fn a_disconnect_is_detected_without_reading_data() {
         for (leave, presence) in [
-            ((|client| client.shutdown(Shutdown::Write).unwrap()) as fn(&std::net::TcpStream), ClientPresence::Ended),
-            (|client| SockRef::from(client).set_linger(Some(Duration::ZERO)).unwrap(), ClientPresence::Gone),
+            (
+                (|client| client.shutdown(Shutdown::Write).unwrap()) as fn(&std::net::TcpStream),
+                ClientPresence::Ended,
+            ),
+            (
+                |client| SockRef::from(client).set_linger(Some(Duration::ZERO)).unwrap(),
+                ClientPresence::Gone,
+            ),
         ] {
             let (mut client, stream) = connected();
             client.write_all(b"more than anybody reads").unwrap();
@@ -196,7 +221,11 @@ mod tests {
             assert_eq!(
                 wait_for_change(|cx| {
                     let presence = stream.poll_presence_by_reading(cx, &pool);
-                    if stream.input.len() == RELAY_BUFFER_BYTES { ClientPresence::Ended } else { presence }
+                    if stream.input.len() == RELAY_BUFFER_BYTES {
+                        ClientPresence::Ended
+                    } else {
+                        presence
+                    }
                 })
                 .await,
                 ClientPresence::Ended

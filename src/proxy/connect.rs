@@ -77,7 +77,11 @@ pub(crate) enum ConnectError {
 impl ConnectError {
     /// Converts the error of a socket that could not be connected to this address.
     pub(crate) fn from_socket(error: io::Error, address: SocketAddr) -> Self {
-        if ProbeError::from_connect(&error, address).is_own() { Self::Own(error) } else { Self::Failed(error) }
+        if ProbeError::from_connect(&error, address).is_own() {
+            Self::Own(error)
+        } else {
+            Self::Failed(error)
+        }
     }
 
     /// Converts the error of a connection through another peer, which had `connect_timeout` for it.
@@ -132,7 +136,11 @@ impl UpstreamTls {
         if transport == Transport::Plain {
             return Ok(None);
         }
-        let found = worker.shared.tls.load().of(&transport, inner_protocol, &node.address.host)?;
+        let found = worker
+            .shared
+            .tls
+            .load()
+            .of(&transport, inner_protocol, &node.address.host)?;
         Ok(found.map(|(config, name)| Self { config, name }))
     }
 }
@@ -143,7 +151,11 @@ fn relayed_protocol(pool: &Pool, node: &Node) -> InnerProtocol {
     // A check at another port says nothing about the port for connections.
     let mut checks = pool.checks.iter().skip(usize::from(node.check_port.is_some()));
     let is_grpc = checks.any(|check| check.port.is_none() && matches!(check.kind, CheckKind::Grpc(_)));
-    if is_grpc { InnerProtocol::Http2 } else { InnerProtocol::Bytes }
+    if is_grpc {
+        InnerProtocol::Http2
+    } else {
+        InnerProtocol::Bytes
+    }
 }
 
 /// The properties of a request that decide which connection it can use.
@@ -166,11 +178,22 @@ pub(crate) struct ConnectionNeeds {
 pub(crate) async fn reuse_or_connect(
     worker: &Rc<Worker>,
     picked: &PickedNode,
-    ConnectionNeeds { is_http2, head_bytes, is_replayable, fresh_only, may_go_ahead, proxy_header }: ConnectionNeeds,
+    ConnectionNeeds {
+        is_http2,
+        head_bytes,
+        is_replayable,
+        fresh_only,
+        may_go_ahead,
+        proxy_header,
+    }: ConnectionNeeds,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
     let (node, settings) = (picked.node(), &worker.shared.settings.idle);
-    let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
+    let protocol = if is_http2 {
+        InnerProtocol::Http2
+    } else {
+        InnerProtocol::Http
+    };
     let tls = UpstreamTls::for_picked_node(worker, picked, protocol)?;
     let config = tls.as_ref().map(|tls| &tls.config);
     let header = proxy_header.as_deref();
@@ -178,7 +201,10 @@ pub(crate) async fn reuse_or_connect(
     let reused = match (is_http2, fresh_only) {
         (true, _) if may_share => worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings),
         (false, false) => {
-            worker.idle.borrow_mut().take_reusable(node, (config, header), sys::now(), is_replayable, settings)
+            worker
+                .idle
+                .borrow_mut()
+                .take_reusable(node, (config, header), sys::now(), is_replayable, settings)
         }
         _ => None,
     };
@@ -190,15 +216,28 @@ pub(crate) async fn reuse_or_connect(
         let within = picked.pool().pool.connect_timeout;
         if is_http2 {
             let opening = open_http2_connection(worker, node, within, tls.as_ref(), header, may_share);
-            return timeout(opening_timeout(node, within), opening).await.unwrap_or(Err(ConnectError::Timeout(within)));
+            return timeout(opening_timeout(node, within), opening)
+                .await
+                .unwrap_or(Err(ConnectError::Timeout(within)));
         }
         increment(&node.live.counts.connections);
         let connection = begin_connection(node, within, (tls.as_ref(), header), &worker.scratch).await?;
-        if may_go_ahead { Ok(connection) } else { confirm(connection, within).await }
+        if may_go_ahead {
+            Ok(connection)
+        } else {
+            confirm(connection, within).await
+        }
     });
     let connection = match alternatives {
         Some(alternatives) => {
-            Box::pin(connect_or_fail_early(worker, picked, is_replayable, alternatives, connecting.as_mut())).await
+            Box::pin(connect_or_fail_early(
+                worker,
+                picked,
+                is_replayable,
+                alternatives,
+                connecting.as_mut(),
+            ))
+            .await
         }
         None => connecting.await,
     };
@@ -232,12 +271,14 @@ async fn open_http2_connection(
     let NodeConnection { stream, setup } =
         begin_connection(node, connect_timeout, (tls, proxy_header), &worker.scratch).await?;
     let stream = SharedConnection::handshake(worker, stream).await.map_err(|error| {
-        setup
-            .carry_error()
-            .map_or(ConnectError::Http2(error), |error| ConnectError::from_carrier(error, connect_timeout))
+        setup.carry_error().map_or(ConnectError::Http2(error), |error| {
+            ConnectError::from_carrier(error, connect_timeout)
+        })
     })?;
     let connection = NodeConnection { stream, setup };
-    let stream = connection.open_stream().ok_or_else(|| io::Error::other("the node permits no HTTP/2 stream"));
+    let stream = connection
+        .open_stream()
+        .ok_or_else(|| io::Error::other("the node permits no HTTP/2 stream"));
     let stream = stream.map_err(ConnectError::Http2)?;
     if may_share {
         worker.idle.borrow_mut().share(&node.live, connection);
@@ -260,7 +301,9 @@ pub(crate) async fn connect_or_fail_early(
     let (node, pool) = (picked.node(), &picked.pool().pool);
     let latency = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
     let addresses = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
-    let patience = silence_timeout(node.live.response_time()).max(latency).saturating_mul(addresses);
+    let patience = silence_timeout(node.live.response_time())
+        .max(latency)
+        .saturating_mul(addresses);
     let patience = opening_timeout(node, patience);
     let may_leave = pool.avoid_silent_nodes && (is_replayable || !pick_request.ask.stays_at(node));
     if !may_leave || patience >= pool.connect_timeout {
@@ -280,7 +323,11 @@ pub(crate) async fn connect_or_fail_early(
 
 /// Returns the time after which a node is blamed for a connection that it has `limit` for. A path has failed by then.
 pub(crate) fn opening_timeout(node: &NodeView, limit: Duration) -> Duration {
-    if node.node.is_carried { limit.saturating_add(PATH_SILENCE_MAX) } else { limit }
+    if node.node.is_carried {
+        limit.saturating_add(PATH_SILENCE_MAX)
+    } else {
+        limit
+    }
 }
 
 /// Waits until a connection from [`begin_connection`] has reached its node.
@@ -288,7 +335,9 @@ pub(crate) async fn confirm(
     mut connection: NodeConnection,
     connect_timeout: Duration,
 ) -> Result<NodeConnection, ConnectError> {
-    wait_connected(&mut connection.stream).await.map_err(|error| ConnectError::from_carrier(error, connect_timeout))?;
+    wait_connected(&mut connection.stream)
+        .await
+        .map_err(|error| ConnectError::from_carrier(error, connect_timeout))?;
     Ok(connection)
 }
 
@@ -304,7 +353,16 @@ pub(crate) async fn begin_connection(
 ) -> Result<NodeConnection, ConnectError> {
     let opened = |stream, address, carrier| {
         let (tls, proxy_header) = (tls.map(|tls| Arc::clone(&tls.config)), proxy_header.map(Box::from));
-        NodeConnection { stream, setup: ConnectionSetup { address, opened: sys::now(), tls, proxy_header, carrier } }
+        NodeConnection {
+            stream,
+            setup: ConnectionSetup {
+                address,
+                opened: sys::now(),
+                tls,
+                proxy_header,
+                carrier,
+            },
+        }
     };
     if let Some(&address) = node.addresses.first().filter(|_| node.node.is_carried) {
         let convert = |error| ConnectError::from_carrier(error, connect_timeout);
@@ -323,7 +381,12 @@ pub(crate) async fn begin_connection(
         let remaining = u32::try_from(node.addresses.len() - index - 1).unwrap_or(u32::MAX);
         let share = time_left / (remaining + 1);
         let began = sys::now();
-        match timeout(share, connect_to_address(&node.node.address.host, address, tls, proxy_header, scratch)).await {
+        match timeout(
+            share,
+            connect_to_address(&node.node.address.host, address, tls, proxy_header, scratch),
+        )
+        .await
+        {
             // The address may have passed to another container since the attempt began.
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(Ok(stream)) => return Ok(opened(stream, address, None)),
@@ -359,10 +422,19 @@ async fn greet_node(
     if let Some(header) = proxy_header {
         stream.write_all(header).await.map_err(ConnectError::Failed)?;
     }
-    let Some(UpstreamTls { config, name }) = tls else { return Ok(stream) };
+    let Some(UpstreamTls { config, name }) = tls else {
+        return Ok(stream);
+    };
     let failed = |error| ConnectError::Tls(ClientHandshakeError::new(error, name.clone()));
     let mut stream = ClientConnection::new(Arc::clone(config), name.clone())
-        .map(|session| Box::new(TlsStream::new(stream, Connection::Client(session), scratch.clone(), Vec::new())))
+        .map(|session| {
+            Box::new(TlsStream::new(
+                stream,
+                Connection::Client(session),
+                scratch.clone(),
+                Vec::new(),
+            ))
+        })
         .map_err(|error| failed(io::Error::other(error)))?;
     poll_fn(|cx| stream.poll_handshake(cx)).await.map_err(failed)?;
     Ok(Stream::Tls(stream))
@@ -447,9 +519,14 @@ mod tests {
         for ip in [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)] {
             let reserved = reserve_port(ip);
             // Many containers have no IPv6. Then there is no port to reserve, and no local address for a connection.
-            let address = reserved.as_ref().map_or(SocketAddr::new(ip, 1), |(_, address)| *address);
+            let address = reserved
+                .as_ref()
+                .map_or(SocketAddr::new(ip, 1), |(_, address)| *address);
             let connected = connect_to_address(&Host::Ip(ip), address, None, None, &ScratchBuffer::default()).await;
-            assert!(matches!(connected, Err(ConnectError::Failed(_))), "{address}: {connected:?}");
+            assert!(
+                matches!(connected, Err(ConnectError::Failed(_))),
+                "{address}: {connected:?}"
+            );
         }
     }
 }

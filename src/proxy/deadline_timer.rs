@@ -21,7 +21,11 @@ pub(crate) struct DeadlineTimer {
 impl DeadlineTimer {
     /// Creates a timer that expires at `deadline`.
     pub(crate) fn new(deadline: Instant) -> Self {
-        Self { sleep: Box::pin(sleep_until(deadline.into())), rings_at: deadline, deadline }
+        Self {
+            sleep: Box::pin(sleep_until(deadline.into())),
+            rings_at: deadline,
+            deadline,
+        }
     }
 
     /// Sets another deadline for the timer.

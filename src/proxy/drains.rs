@@ -34,17 +34,28 @@ impl DrainDeadlines {
             Some(DrainDeadline { live, cut_at })
         }));
         let removed = |drain: &DrainDeadline| nodes().all(|node| !Arc::ptr_eq(&node.live, &drain.live));
-        self.nodes.extend(left.into_iter().filter(|drain| drain.live.in_flight() > 0 && removed(drain)));
+        self.nodes.extend(
+            left.into_iter()
+                .filter(|drain| drain.live.in_flight() > 0 && removed(drain)),
+        );
     }
 
     /// Returns the nodes whose drain deadline has passed.
     pub(super) fn expired_nodes(&self, now: Instant) -> Vec<Arc<NodeActivity>> {
-        self.nodes.iter().filter(|drain| drain.cut_at <= now).map(|drain| Arc::clone(&drain.live)).collect()
+        self.nodes
+            .iter()
+            .filter(|drain| drain.cut_at <= now)
+            .map(|drain| Arc::clone(&drain.live))
+            .collect()
     }
 
     /// Returns the next drain deadline of a node.
     pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        self.nodes.iter().map(|drain| drain.cut_at).filter(|cut_at| *cut_at > now).min()
+        self.nodes
+            .iter()
+            .map(|drain| drain.cut_at)
+            .filter(|cut_at| *cut_at > now)
+            .min()
     }
 }
 
@@ -69,8 +80,10 @@ mod tests {
         for (id, seconds) in nodes {
             let mut node = Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap());
             if let Some(seconds) = seconds {
-                node.admin =
-                    AdminState::Draining { begun: Revision::ZERO, timeout: Some(Duration::from_secs(*seconds)) };
+                node.admin = AdminState::Draining {
+                    begun: Revision::ZERO,
+                    timeout: Some(Duration::from_secs(*seconds)),
+                };
             }
             pool.nodes.push(node);
         }
@@ -81,20 +94,38 @@ mod tests {
     fn a_drain_deadline_lasts_until_the_drain_is_canceled_or_complete() {
         let now = sys::now();
         let at = |seconds| now + Duration::from_secs(seconds);
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
-        let view =
-            first_view(&catalog(&[("a", Some(5)), ("b", Some(9)), ("c", None)]), Arc::new(Members::alone(own)), now);
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let view = first_view(
+            &catalog(&[("a", Some(5)), ("b", Some(9)), ("c", None)]),
+            Arc::new(Members::alone(own)),
+            now,
+        );
         let change = |view: &View, nodes: &[(&str, Option<u64>)]| {
             let mut changes = ViewChanges::default();
             changes.add(view, Event::Catalog(Arc::new(catalog(nodes))));
             view.with_changes(changes, now)
         };
         let mut drains = DrainDeadlines::default();
-        assert_eq!((drains.next_deadline(now), drains.expired_nodes(at(99)).len()), (None, 0));
+        assert_eq!(
+            (drains.next_deadline(now), drains.expired_nodes(at(99)).len()),
+            (None, 0)
+        );
         drains.update(&view);
-        assert_eq!((drains.next_deadline(now), drains.expired_nodes(at(4)).len()), (Some(at(5)), 0));
-        assert_eq!((drains.next_deadline(at(5)), drains.expired_nodes(at(5)).len()), (Some(at(9)), 1));
-        assert_eq!((drains.next_deadline(at(9)), drains.expired_nodes(at(9)).len()), (None, 2));
+        assert_eq!(
+            (drains.next_deadline(now), drains.expired_nodes(at(4)).len()),
+            (Some(at(5)), 0)
+        );
+        assert_eq!(
+            (drains.next_deadline(at(5)), drains.expired_nodes(at(5)).len()),
+            (Some(at(9)), 1)
+        );
+        assert_eq!(
+            (drains.next_deadline(at(9)), drains.expired_nodes(at(9)).len()),
+            (None, 2)
+        );
 
         let pool = Arc::clone(view.pools().next().unwrap());
         let b = Arc::clone(&pool.nodes[1].live);

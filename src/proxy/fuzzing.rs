@@ -15,11 +15,31 @@ use super::http::message::{Length, RequestHead, ResponseHead};
 
 /// All decoders under test.
 pub const TARGETS: [Target; 5] = [
-    Target { name: "proxy_request", run: check_request, samples: sample_requests },
-    Target { name: "first_bytes", run: check_first_bytes, samples: sample_first_bytes },
-    Target { name: "h1_head", run: check_head, samples: sample_heads },
-    Target { name: "chunked", run: check_chunked_body, samples: sample_chunked_bodies },
-    Target { name: "h2_frames", run: h2::check_frames, samples: h2::sample_frames },
+    Target {
+        name: "proxy_request",
+        run: check_request,
+        samples: sample_requests,
+    },
+    Target {
+        name: "first_bytes",
+        run: check_first_bytes,
+        samples: sample_first_bytes,
+    },
+    Target {
+        name: "h1_head",
+        run: check_head,
+        samples: sample_heads,
+    },
+    Target {
+        name: "chunked",
+        run: check_chunked_body,
+        samples: sample_chunked_bodies,
+    },
+    Target {
+        name: "h2_frames",
+        run: h2::check_frames,
+        samples: h2::sample_frames,
+    },
 ];
 
 /// Checks that a PROXY header and a ClientHello are parsed alike whether they arrive at once or byte by byte.
@@ -31,9 +51,16 @@ fn check_first_bytes(bytes: &[u8]) {
 
 fn sample_first_bytes() -> Vec<Vec<u8>> {
     let addresses = ConnectionInfo::new(([203, 0, 113, 7], 5_000).into(), ([192, 0, 2, 1], 443).into());
-    let info = ConnectionInfo { server_name: Some("a.test".into()), ..addresses };
+    let info = ConnectionInfo {
+        server_name: Some("a.test".into()),
+        ..addresses
+    };
     let header = |version: ProxyVersion| version.header(Some(&info));
-    vec![header(ProxyVersion::V1), header(ProxyVersion::V2), sample_hello(Some("a.test"), 200)]
+    vec![
+        header(ProxyVersion::V1),
+        header(ProxyVersion::V2),
+        sample_hello(Some("a.test"), 200),
+    ]
 }
 
 /// Checks that the head of a request or response is parsed alike whether it arrives at once or byte by byte.
@@ -43,11 +70,17 @@ fn check_head(bytes: &[u8]) {
     let met = (1..=bytes.len())
         .map(|end| piecewise.find_head_end(&bytes[..end]))
         .find(|scanned| *scanned != ScanResult::More);
-    assert_eq!(met.unwrap_or(ScanResult::More), if bytes.is_empty() { ScanResult::More } else { whole });
+    assert_eq!(
+        met.unwrap_or(ScanResult::More),
+        if bytes.is_empty() { ScanResult::More } else { whole }
+    );
     let _ = head::leading_empty_lines_length(bytes);
     let _ = head::too_long_error(bytes);
     for tolerance in TOLERANCES {
-        assert_eq!(read_response_head(bytes, bytes.len().max(1), tolerance), read_response_head(bytes, 1, tolerance));
+        assert_eq!(
+            read_response_head(bytes, bytes.len().max(1), tolerance),
+            read_response_head(bytes, 1, tolerance)
+        );
     }
     let ScanResult::Whole(length) = whole else { return };
     assert!(length <= bytes.len());
@@ -88,14 +121,20 @@ fn sample_heads() -> Vec<Vec<u8>> {
 /// Checks that a chunked body is decoded alike whether it arrives at once or byte by byte.
 fn check_chunked_body(bytes: &[u8]) {
     for tolerance in TOLERANCES {
-        assert_eq!(decode_chunked_body(bytes, bytes.len().max(1), tolerance), decode_chunked_body(bytes, 1, tolerance));
+        assert_eq!(
+            decode_chunked_body(bytes, bytes.len().max(1), tolerance),
+            decode_chunked_body(bytes, 1, tolerance)
+        );
     }
 }
 
 fn sample_chunked_bodies() -> Vec<Vec<u8>> {
-    ["5\r\nhello\r\n0\r\n\r\n", "1;a=b\r\nx\r\nA\r\n0123456789\r\n0\r\nChecksum: 1\r\n\r\n"]
-        .map(|body| body.as_bytes().to_vec())
-        .into()
+    [
+        "5\r\nhello\r\n0\r\n\r\n",
+        "1;a=b\r\nx\r\nA\r\n0123456789\r\n0\r\nChecksum: 1\r\n\r\n",
+    ]
+    .map(|body| body.as_bytes().to_vec())
+    .into()
 }
 
 /// Returns the data and trailers of a chunked body that arrives in pieces of `piece_length` bytes; `None`: it is
@@ -112,7 +151,13 @@ fn decode_chunked_body(bytes: &[u8], piece_length: usize, tolerance: Tolerance) 
                 start += len;
             }
             DecodeStep::End { .. } => {
-                return Some((data, trailers.iter().flat_map(|field| [field.name, field.value].concat()).collect()));
+                return Some((
+                    data,
+                    trailers
+                        .iter()
+                        .flat_map(|field| [field.name, field.value].concat())
+                        .collect(),
+                ));
             }
             DecodeStep::More { skip } => {
                 start += skip;

@@ -19,7 +19,10 @@ impl LogThrottle {
     /// including this one.
     pub(crate) fn count_and_take_if_due(&self, now: Instant) -> Option<u64> {
         let count = self.unsaid.get() + 1;
-        let is_due = self.logged_at.get().is_none_or(|logged_at| now.saturating_duration_since(logged_at) >= INTERVAL);
+        let is_due = self
+            .logged_at
+            .get()
+            .is_none_or(|logged_at| now.saturating_duration_since(logged_at) >= INTERVAL);
         self.unsaid.set(if is_due { 0 } else { count });
         if is_due {
             self.logged_at.set(Some(now));

@@ -25,7 +25,11 @@ pub(super) enum FirstPacket {
 /// Reads the client id from the first bytes of an MQTT connection, which are a CONNECT packet of MQTT 3.1, 3.1.1 or 5.0
 /// (section 3.1 of each).
 pub(super) fn parse_first_packet(bytes: &[u8]) -> FirstPacket {
-    let mut reader = PacketReader { bytes, at: 0, end: usize::MAX };
+    let mut reader = PacketReader {
+        bytes,
+        at: 0,
+        end: usize::MAX,
+    };
     match read_client_id(&mut reader) {
         Ok(id) if id.is_empty() => FirstPacket::Other,
         Ok(id) => FirstPacket::ClientId(hash::hash_bytes(&bytes[id])),
@@ -143,17 +147,34 @@ mod tests {
         ] {
             assert_eq!(parse_first_packet(&packet), found);
             for length in 0..packet.len() {
-                assert_eq!(parse_first_packet(&packet[..length]), FirstPacket::More, "{length} of {packet:?}");
+                assert_eq!(
+                    parse_first_packet(&packet[..length]),
+                    FirstPacket::More,
+                    "{length} of {packet:?}"
+                );
             }
         }
         assert_eq!(parse_first_packet(&connect("MQTT", 4, None, "")), FirstPacket::Other);
-        assert_eq!(parse_first_packet(&connect("MQTT", 9, None, "meter-7")), FirstPacket::Other);
-        assert_eq!(parse_first_packet(&connect("HTTP", 4, None, "meter-7")), FirstPacket::Other);
+        assert_eq!(
+            parse_first_packet(&connect("MQTT", 9, None, "meter-7")),
+            FirstPacket::Other
+        );
+        assert_eq!(
+            parse_first_packet(&connect("HTTP", 4, None, "meter-7")),
+            FirstPacket::Other
+        );
         assert_eq!(parse_first_packet(b"GET / HTTP/1.1\r\n"), FirstPacket::Other);
         let mut short = connect("MQTT", 4, None, "meter-7");
         short[1] = 12;
-        assert_eq!(parse_first_packet(&short), FirstPacket::Other, "the packet ends inside the client ID");
-        assert_eq!(parse_first_packet(&[CONNECT, 0xff, 0xff, 0xff, 0xff]), FirstPacket::Other);
+        assert_eq!(
+            parse_first_packet(&short),
+            FirstPacket::Other,
+            "the packet ends inside the client ID"
+        );
+        assert_eq!(
+            parse_first_packet(&[CONNECT, 0xff, 0xff, 0xff, 0xff]),
+            FirstPacket::Other
+        );
     }
 
     #[test]

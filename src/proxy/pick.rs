@@ -66,14 +66,18 @@ pub(crate) async fn pick_or_wait(
     is_browser: impl FnOnce() -> bool,
 ) -> Result<PickedNode, NoNodeError> {
     let counts = &listener.failures;
-    pick_or_queue(worker, pick_request, attempted, is_browser).await.inspect_err(|error| match error {
-        NoNodeError::Unusable if !worker.was_pool_replaced(listener, pick_request.pool) => increment(&counts.no_node),
-        NoNodeError::QueueFull => increment(&counts.queue_full),
-        NoNodeError::QueueTimeout => increment(&counts.timeouts_queue),
-        NoNodeError::OverCapacity => increment(&counts.over_capacity),
-        NoNodeError::NoPrimary => increment(&counts.no_primary),
-        NoNodeError::Unusable | NoNodeError::Waking => {}
-    })
+    pick_or_queue(worker, pick_request, attempted, is_browser)
+        .await
+        .inspect_err(|error| match error {
+            NoNodeError::Unusable if !worker.was_pool_replaced(listener, pick_request.pool) => {
+                increment(&counts.no_node)
+            }
+            NoNodeError::QueueFull => increment(&counts.queue_full),
+            NoNodeError::QueueTimeout => increment(&counts.timeouts_queue),
+            NoNodeError::OverCapacity => increment(&counts.over_capacity),
+            NoNodeError::NoPrimary => increment(&counts.no_primary),
+            NoNodeError::Unusable | NoNodeError::Waking => {}
+        })
 }
 
 /// Picks a node of the pool. If necessary, waits for a slot, for a node that accepts writes,
@@ -86,14 +90,23 @@ pub(crate) async fn pick_or_queue(
 ) -> Result<PickedNode, NoNodeError> {
     let mut picked = pick_now(source, pick_request, attempted);
     if matches!(picked, Err(UnavailableError::NoNode))
-        && let Some(pool) = source.current_pool(pick_request.pool).filter(|pool| pool.pool.is_asleep())
+        && let Some(pool) = source
+            .current_pool(pick_request.pool)
+            .filter(|pool| pool.pool.is_asleep())
         && let Some(scaling) = &pool.pool.scaling
     {
         pool.live.is_wanted.store(true, Relaxed);
         if scaling.wake_page && is_browser() {
             return Err(NoNodeError::Waking);
         }
-        picked = Box::pin(wait_for_first_node(source, &pool, scaling.wake_timeout, pick_request, attempted)).await;
+        picked = Box::pin(wait_for_first_node(
+            source,
+            &pool,
+            scaling.wake_timeout,
+            pick_request,
+            attempted,
+        ))
+        .await;
     }
     match picked {
         Ok(picked) => Ok(picked),
@@ -119,7 +132,11 @@ async fn wait_for_first_node(
     attempted: &AttemptedNodes,
 ) -> Result<PickedNode, UnavailableError> {
     let deadline = sys::now() + max_wait;
-    let _position = pool.live.waking.wait(pool.pool.queue).map_err(|QueueFullError| UnavailableError::NoNode)?;
+    let _position = pool
+        .live
+        .waking
+        .wait(pool.pool.queue)
+        .map_err(|QueueFullError| UnavailableError::NoNode)?;
     loop {
         sleep_until(deadline.min(sys::now() + CHECK_INTERVAL).into()).await;
         match pick_now(source, pick_request, attempted) {
@@ -143,7 +160,11 @@ pub(crate) fn pick_now(
 ) -> Result<PickedNode, UnavailableError> {
     try_pick(source, pick_request, attempted, |view| {
         let pool = view.pool(pick_request.pool).ok_or(UnavailableError::NoNode)?;
-        if pool.live.queue.is_empty() { Ok(()) } else { Err(UnavailableError::Full) }
+        if pool.live.queue.is_empty() {
+            Ok(())
+        } else {
+            Err(UnavailableError::Full)
+        }
     })
 }
 
@@ -199,7 +220,9 @@ async fn wait_for_node(
     attempted: &AttemptedNodes,
     mut lacking: UnavailableError,
 ) -> Result<PickedNode, NoNodeError> {
-    let Some(pool) = source.current_pool(pick_request.pool) else { return Err(NoNodeError::Unusable) };
+    let Some(pool) = source.current_pool(pick_request.pool) else {
+        return Err(NoNodeError::Unusable);
+    };
     let deadline = sys::now() + pool.pool.queue_timeout;
     loop {
         let (line, rejected) = if lacking == UnavailableError::NoPrimary {

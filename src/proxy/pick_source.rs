@@ -24,7 +24,8 @@ pub(crate) trait PickSource {
     fn may_still_use(&self, node: &NodeView, ask: &PickContext) -> bool {
         let serves = |current: &NodeView| current.state.admin == AdminState::Enabled || ask.stays_at(current);
         self.with_view(|view| {
-            view.node_by_key(node.key).is_some_and(|(_, of)| Arc::ptr_eq(&of.live, &node.live) && serves(of))
+            view.node_by_key(node.key)
+                .is_some_and(|(_, of)| Arc::ptr_eq(&of.live, &node.live) && serves(of))
         })
     }
 }

@@ -68,7 +68,11 @@ pub(crate) struct RelayedBytes<'a> {
 impl<'a> RelayedBytes<'a> {
     /// Creates the counters of a connection that has relayed no bytes yet.
     pub(crate) fn new(listener: &'a OpenListener) -> Self {
-        Self { listener, up: Cell::new(0), down: Cell::new(0) }
+        Self {
+            listener,
+            up: Cell::new(0),
+            down: Cell::new(0),
+        }
     }
 
     /// Returns the number of relayed bytes from the client.
@@ -140,7 +144,11 @@ enum DirectionState {
 
 impl RelayDirection {
     fn new() -> Self {
-        Self { pump: Pump::until_close(), state: DirectionState::Moving, counted: 0 }
+        Self {
+            pump: Pump::until_close(),
+            state: DirectionState::Moving,
+            counted: 0,
+        }
     }
 
     /// Returns true if the receiver has reset its connection.
@@ -208,12 +216,20 @@ pub(crate) async fn relay(
     client: &mut BufferedStream<Stream>,
     node: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
-    RelayLimits { idle, over, mut withholds }: RelayLimits<'_>,
+    RelayLimits {
+        idle,
+        over,
+        mut withholds,
+    }: RelayLimits<'_>,
     buffers: &BufferPool,
     count_from_client: &dyn Fn(u64),
     count_to_client: &dyn Fn(u64),
 ) -> RelayEnd {
-    let mut joined = RelayedPair { client, node, are_done: false };
+    let mut joined = RelayedPair {
+        client,
+        node,
+        are_done: false,
+    };
     let mut up = RelayDirection::new();
     let mut down = RelayDirection::new();
     let tick = idle / IDLE_TICKS;
@@ -225,7 +241,11 @@ pub(crate) async fn relay(
         }
         let RelayedPair { client, node, are_done } = &mut joined;
         if withholds.is_some() {
-            let read = if client.input.is_empty() { client.poll_fill(cx, buffers) } else { Poll::Ready(Ok(0)) };
+            let read = if client.input.is_empty() {
+                client.poll_fill(cx, buffers)
+            } else {
+                Poll::Ready(Ok(0))
+            };
             match read {
                 Poll::Pending => {}
                 Poll::Ready(Err(error)) if error.kind() != std::io::ErrorKind::UnexpectedEof => {
@@ -233,7 +253,10 @@ pub(crate) async fn relay(
                 }
                 // The pump reads the end of the connection again.
                 Poll::Ready(_) => {
-                    if withholds.take().is_some_and(|withholds| withholds(client.input.filled())) {
+                    if withholds
+                        .take()
+                        .is_some_and(|withholds| withholds(client.input.filled()))
+                    {
                         *are_done = true;
                         return Poll::Ready(RelayEnd::Withheld);
                     }

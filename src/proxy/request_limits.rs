@@ -86,9 +86,18 @@ pub(crate) fn try_limits<'a, 'd>(
         if let Some(limit) = &then.rate_limit {
             let key = LimitKey::of(limit.per(), client, &field);
             if let Err(wait) = limiter.pass(counter_scope(entry), limit, key, now) {
-                let error = LimitExceededError { status: limit.status(), retry_after_s: retry_after_seconds(wait) };
+                let error = LimitExceededError {
+                    status: limit.status(),
+                    retry_after_s: retry_after_seconds(wait),
+                };
                 let offense = find_offense(entry, limit.per(), limit.policy.ban, client);
-                return Err(UncountedRejection { error, route, rejections: &entry.limited.by_rate, limiter, offense });
+                return Err(UncountedRejection {
+                    error,
+                    route,
+                    rejections: &entry.limited.by_rate,
+                    limiter,
+                    offense,
+                });
             }
         }
         if let Some(limit) = &then.connection_limit {
@@ -97,7 +106,10 @@ pub(crate) fn try_limits<'a, 'd>(
                 Ok(place) => permits.push(place),
                 Err(ConcurrencyLimitError) => {
                     // The end of the other connections cannot be predicted.
-                    let error = LimitExceededError { status: limit.status, retry_after_s: 1 };
+                    let error = LimitExceededError {
+                        status: limit.status,
+                        retry_after_s: 1,
+                    };
                     let offense = find_offense(entry, &limit.per, limit.policy.ban, client);
                     return Err(UncountedRejection {
                         error,
@@ -120,9 +132,15 @@ fn find_offense(
     ban: Option<Duration>,
     client: IpAddr,
 ) -> Option<Box<Offense>> {
-    let (ban, LimitKeySource::Client(prefix)) = (ban?, per) else { return None };
+    let (ban, LimitKeySource::Client(prefix)) = (ban?, per) else {
+        return None;
+    };
     let client = Cidr::new(client, if client.is_ipv4() { 32 } else { prefix.get() })?.normalized();
-    Some(Box::new(Offense { client, ban, route: entry.route.name.clone() }))
+    Some(Box::new(Offense {
+        client,
+        ban,
+        route: entry.route.name.clone(),
+    }))
 }
 
 /// Takes back what a connection has counted against the rate limits of its routes. `rejection` is that of the limit at
@@ -205,12 +223,22 @@ pub(crate) fn limit_statuses<'a>(
     for entry in decision.entries() {
         let route = &entry.route;
         if let Some(limit) = &route.then.rate_limit {
-            let left = limiter.left(counter_scope(entry), limit, LimitKey::of(limit.per(), client, &field), now);
+            let left = limiter.left(
+                counter_scope(entry),
+                limit,
+                LimitKey::of(limit.per(), client, &field),
+                now,
+            );
             let (rate, burst) = (limit.rate(), limit.burst());
             all.push(RouteLimitStatus {
                 route: route.name.clone(),
                 per: limit.per().word(),
-                limit: LimitUsage::Rate { rate, burst, left: left.requests, wait: left.wait },
+                limit: LimitUsage::Rate {
+                    rate,
+                    burst,
+                    left: left.requests,
+                    wait: left.wait,
+                },
                 refuses: (!left.wait.is_zero()).then_some(limit.status()),
             });
         }
@@ -219,7 +247,10 @@ pub(crate) fn limit_statuses<'a>(
             all.push(RouteLimitStatus {
                 route: route.name.clone(),
                 per: limit.per.word(),
-                limit: LimitUsage::Connections { max: limit.max, in_flight },
+                limit: LimitUsage::Connections {
+                    max: limit.max,
+                    in_flight,
+                },
                 refuses: (in_flight >= u64::from(limit.max.get())).then_some(limit.status),
             });
         }
@@ -238,7 +269,10 @@ impl ProcessConnectionLimit {
     /// Creates the limit of client connections for one process. Connections above `max` are closed immediately; `None`:
     /// there is no limit.
     pub fn new(max: Option<NonZeroU32>) -> Self {
-        Self { max, open: AtomicU64::new(0) }
+        Self {
+            max,
+            open: AtomicU64::new(0),
+        }
     }
 
     /// Counts a client connection of the process until the returned permit is dropped.
@@ -246,11 +280,16 @@ impl ProcessConnectionLimit {
         let Some(max) = self.max else { return Ok(None) };
         let open = self.open.fetch_add(1, Relaxed);
         let inside = ProcessConnectionPermit(Arc::clone(self));
-        if open < u64::from(max.get()) { Ok(Some(inside)) } else { Err(ConcurrencyLimitError) }
+        if open < u64::from(max.get()) {
+            Ok(Some(inside))
+        } else {
+            Err(ConcurrencyLimitError)
+        }
     }
 
     fn is_near_limit(&self) -> bool {
-        self.max.is_some_and(|max| is_near_limit(self.open.load(Relaxed), max.get()))
+        self.max
+            .is_some_and(|max| is_near_limit(self.open.load(Relaxed), max.get()))
     }
 }
 
@@ -270,7 +309,9 @@ pub(crate) fn acquire_client_permit(
     listener: &ListenerSettings,
     client: IpAddr,
 ) -> Result<Option<ConcurrencyPermit>, ConcurrencyLimitError> {
-    let Some(max) = listener.connections_per_client_max.filter(|_| !listener.trusts(client)) else { return Ok(None) };
+    let Some(max) = listener.connections_per_client_max.filter(|_| !listener.trusts(client)) else {
+        return Ok(None);
+    };
     let limit = ConnectionLimit {
         per: LimitKeySource::Client(Ipv6Prefix::DEFAULT),
         max,
@@ -278,7 +319,11 @@ pub(crate) fn acquire_client_permit(
         policy: LimitPolicy::default(),
     };
     limiter
-        .enter(CounterScope::Listener(listener.name.as_str()), &limit, LimitKey::client(client, Ipv6Prefix::DEFAULT))
+        .enter(
+            CounterScope::Listener(listener.name.as_str()),
+            &limit,
+            LimitKey::client(client, Ipv6Prefix::DEFAULT),
+        )
         .map(Some)
 }
 
@@ -295,8 +340,10 @@ pub(crate) fn is_near_capacity(listener: &OpenListener, cap: &ProcessConnectionL
 /// Returns true if the listener or the process is near its connection limit.
 pub(crate) fn has_few_connections_left(listener: &OpenListener, cap: &ProcessConnectionLimit) -> bool {
     let newest = listener.with_latest_settings();
-    is_near_limit(newest.counts.connections_open.load(Relaxed), newest.settings().connections_max)
-        || cap.is_near_limit()
+    is_near_limit(
+        newest.counts.connections_open.load(Relaxed),
+        newest.settings().connections_max,
+    ) || cap.is_near_limit()
 }
 
 /// Returns true if other requests need the slot at this node.
@@ -336,9 +383,18 @@ mod tests {
             .map(|rate| RateLimit::new(LimitKeySource::Route, rate.parse().unwrap(), NonZeroU32::MIN, 429).unwrap());
         let connection_limit = max.map(|max| {
             let max = NonZeroU32::new(max).unwrap();
-            ConnectionLimit { per: LimitKeySource::Route, max, status: 503, policy: LimitPolicy::default() }
+            ConnectionLimit {
+                per: LimitKeySource::Route,
+                max,
+                status: 503,
+                policy: LimitPolicy::default(),
+            }
         });
-        Actions { rate_limit: rate, connection_limit, ..Actions::default() }
+        Actions {
+            rate_limit: rate,
+            connection_limit,
+            ..Actions::default()
+        }
     }
 
     struct AnyRequest;
@@ -361,7 +417,12 @@ mod tests {
             sys::wall_timestamp()
         }
         fn head(&self) -> Option<evenkeel_core::route::RequestTarget<'_>> {
-            Some(evenkeel_core::route::RequestTarget { method: b"GET", authority: b"a", target: b"/", path: b"/" })
+            Some(evenkeel_core::route::RequestTarget {
+                method: b"GET",
+                authority: b"a",
+                target: b"/",
+                path: b"/",
+            })
         }
         fn has_field(&self, _: &str, _: &mut dyn FnMut(&[u8]) -> bool) -> bool {
             false
@@ -378,23 +439,40 @@ mod tests {
     fn every_matching_route_applies_its_limits_until_one_rejects() {
         let now = sys::now();
         let limiter = Arc::new(Limiter::new(RandomState::new(), now));
-        let routes =
-            [route("first", limit_actions(Some("1/m"), None)), route("second", limit_actions(Some("60/m"), Some(1)))];
+        let routes = [
+            route("first", limit_actions(Some("1/m"), None)),
+            route("second", limit_actions(Some("60/m"), Some(1))),
+        ];
         let table = Table::of(&routes);
         let decision = table.find(&AnyRequest, &mut Rng::from_seed(1)).decision();
         let check = |now| check_limits(&limiter, &decision, CLIENT, no_field, now);
 
         let permits = check(now).unwrap();
         assert_eq!(permits.len(), 1);
-        assert_eq!(check(now).err(), Some(LimitExceededError { status: 429, retry_after_s: 60 }));
+        assert_eq!(
+            check(now).err(),
+            Some(LimitExceededError {
+                status: 429,
+                retry_after_s: 60
+            })
+        );
         let statuses = limit_statuses(&limiter, &decision, CLIENT, no_field, now);
-        let rejections: Vec<_> = statuses.iter().map(|status| (status.route.as_str(), status.refuses)).collect();
-        assert_eq!(rejections, [("first", Some(429)), ("second", Some(429)), ("second", Some(503))]);
+        let rejections: Vec<_> = statuses
+            .iter()
+            .map(|status| (status.route.as_str(), status.refuses))
+            .collect();
+        assert_eq!(
+            rejections,
+            [("first", Some(429)), ("second", Some(429)), ("second", Some(503))]
+        );
 
         let later = now + Duration::from_secs(60);
         assert_eq!(
             check(later).err(),
-            Some(LimitExceededError { status: 503, retry_after_s: 1 }),
+            Some(LimitExceededError {
+                status: 503,
+                retry_after_s: 1
+            }),
             "one request is still active"
         );
         drop(permits);
@@ -402,7 +480,12 @@ mod tests {
         let counts: Vec<_> = table
             .entries()
             .iter()
-            .map(|entry| (entry.limited.by_rate.load(Relaxed), entry.limited.by_connections.load(Relaxed)))
+            .map(|entry| {
+                (
+                    entry.limited.by_rate.load(Relaxed),
+                    entry.limited.by_connections.load(Relaxed),
+                )
+            })
             .collect();
         assert_eq!(counts, [(1, 0), (0, 1)]);
     }
@@ -411,8 +494,10 @@ mod tests {
     fn only_what_was_counted_is_taken_back() {
         let now = sys::now();
         let limiter = Arc::new(Limiter::new(RandomState::new(), now));
-        let routes =
-            [route("first", limit_actions(Some("3/m"), None)), route("second", limit_actions(Some("60/m"), Some(1)))];
+        let routes = [
+            route("first", limit_actions(Some("3/m"), None)),
+            route("second", limit_actions(Some("60/m"), Some(1))),
+        ];
         let table = Table::of(&routes);
         let decision = table.find(&AnyRequest, &mut Rng::from_seed(1)).decision();
         let check = |now| try_limits(&limiter, &decision, CLIENT, no_field, now);
@@ -427,7 +512,13 @@ mod tests {
         // The rate limit of the first route rejects this one, and has not counted it.
         let rejection = check(now).unwrap_err();
         refund_rate_limits(&limiter, &decision, CLIENT, Some(&rejection));
-        assert_eq!(check(now).unwrap_err().count(), LimitExceededError { status: 429, retry_after_s: 20 });
+        assert_eq!(
+            check(now).unwrap_err().count(),
+            LimitExceededError {
+                status: 429,
+                retry_after_s: 20
+            }
+        );
         let rejections = table.entries().iter().map(|entry| entry.limited.by_rate.load(Relaxed));
         assert_eq!(rejections.collect::<Vec<_>>(), [1, 0]);
     }
@@ -452,9 +543,14 @@ mod tests {
 
     #[test]
     fn a_connection_limit_is_near_at_eighty_percent() {
-        for (open, max, is_near) in
-            [(0, 1, false), (1, 1, true), (3, 5, false), (4, 5, true), (13_107, 16_384, false), (13_108, 16_384, true)]
-        {
+        for (open, max, is_near) in [
+            (0, 1, false),
+            (1, 1, true),
+            (3, 5, false),
+            (4, 5, true),
+            (13_107, 16_384, false),
+            (13_108, 16_384, true),
+        ] {
             assert_eq!(is_near_limit(open, max), is_near, "{open} of {max}");
         }
         let limit = Arc::new(ProcessConnectionLimit::new(NonZeroU32::new(2)));

@@ -27,7 +27,9 @@ pub(crate) fn splice_bytes(
     buffers: &BufferPool,
 ) -> io::Result<usize> {
     // The pipe is put back only when it is empty, so no error can leave bytes for another connection.
-    let Some((mut reader, writer)) = buffers.pipe.0.take().or_else(open_pipe) else { return Ok(0) };
+    let Some((mut reader, writer)) = buffers.pipe.0.take().or_else(open_pipe) else {
+        return Ok(0);
+    };
     let length = usize::try_from(bytes_max).unwrap_or(usize::MAX).min(BULK_BUFFER_BYTES);
     let taken = match splice(from, None, &writer, None, length, SpliceFlags::NONBLOCK) {
         Ok(taken) => taken,
@@ -35,8 +37,11 @@ pub(crate) fn splice_bytes(
         Err(Errno::AGAIN | Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::PERM) => 0,
         Err(error) => return Err(error.into()),
     };
-    let written =
-        if taken == 0 { 0 } else { splice(&reader, None, to, None, taken, SpliceFlags::NONBLOCK).unwrap_or(0) };
+    let written = if taken == 0 {
+        0
+    } else {
+        splice(&reader, None, to, None, taken, SpliceFlags::NONBLOCK).unwrap_or(0)
+    };
     if written < taken {
         input.resize_if_empty(BufferSize::Bulk, buffers);
         reader.read_exact(&mut input.free_space(buffers)[..taken - written])?;

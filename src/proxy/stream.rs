@@ -33,14 +33,18 @@ impl Stream {
     pub(crate) fn is_stale(&mut self) -> bool {
         let mut byte = [0; 1];
         let mut context = Context::from_waker(Waker::noop());
-        Pin::new(self).poll_read(&mut context, &mut ReadBuf::new(&mut byte)).is_ready()
+        Pin::new(self)
+            .poll_read(&mut context, &mut ReadBuf::new(&mut byte))
+            .is_ready()
     }
 
     /// Returns true if an idle connection was closed or has received unexpected data, according to the kernel. This
     /// needs a system call, so use it where an error would cost a request.
     pub(crate) fn kernel_reports_stale(&mut self) -> bool {
         let mut byte = [MaybeUninit::uninit(); 1];
-        let Some(tcp) = self.tcp() else { return !self.is_http2() && self.is_stale() };
+        let Some(tcp) = self.tcp() else {
+            return !self.is_http2() && self.is_stale();
+        };
         !matches!(SockRef::from(tcp).peek(&mut byte), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
 
@@ -121,19 +125,35 @@ pub(crate) trait Framed {
 
 impl Framed for Stream {
     fn plain_socket(&self) -> Option<&TcpStream> {
-        if let Self::Plain(socket) = self { Some(socket) } else { None }
+        if let Self::Plain(socket) = self {
+            Some(socket)
+        } else {
+            None
+        }
     }
 
     fn send_head(&mut self, head: &[u8]) -> io::Result<()> {
-        if let Self::Http2(stream) = self { stream.send_head(head) } else { Ok(()) }
+        if let Self::Http2(stream) = self {
+            stream.send_head(head)
+        } else {
+            Ok(())
+        }
     }
 
     fn send_end(&mut self, trailers: &Fields) -> io::Result<()> {
-        if let Self::Http2(stream) = self { stream.send_end(trailers) } else { Ok(()) }
+        if let Self::Http2(stream) = self {
+            stream.send_end(trailers)
+        } else {
+            Ok(())
+        }
     }
 
     fn take_trailers(&mut self, trailers: &mut Fields) -> Result<(), ProtocolError> {
-        if let Self::Http2(stream) = self { stream.take_trailers(trailers) } else { Ok(()) }
+        if let Self::Http2(stream) = self {
+            stream.take_trailers(trailers)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -227,7 +247,10 @@ pub(crate) struct BufferedStream<S> {
 
 impl<S: AsyncRead + Unpin> BufferedStream<S> {
     pub(crate) fn new(io: S) -> Self {
-        Self { io, input: InputBuffer::default() }
+        Self {
+            io,
+            input: InputBuffer::default(),
+        }
     }
 
     /// Reads the available bytes into the input buffer, which must not be full. Returns their number, or 0 at the end

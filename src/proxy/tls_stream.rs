@@ -49,7 +49,15 @@ impl TlsStream {
     /// Creates a TLS connection. `rest`: bytes that were read before and that `session` did not get yet.
     pub(crate) fn new(transport: Stream, mut session: Connection, scratch: ScratchBuffer, rest: Vec<u8>) -> Self {
         session.set_buffer_limit(Some(OUTPUT_BYTES_MAX));
-        Self { transport, session, scratch, rest, fed: 0, is_blocked: false, close_sent: false }
+        Self {
+            transport,
+            session,
+            scratch,
+            rest,
+            fed: 0,
+            is_blocked: false,
+            close_sent: false,
+        }
     }
 
     pub(crate) fn transport(&self) -> &Stream {
@@ -79,7 +87,11 @@ impl TlsStream {
         // A TLS 1.3 server only has session tickets left to send. They are sent with its first data.
         let is_left_for_data = matches!(&self.session, Connection::Server(_))
             && self.session.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
-        if is_left_for_data { Poll::Ready(Ok(())) } else { self.poll_send(cx) }
+        if is_left_for_data {
+            Poll::Ready(Ok(()))
+        } else {
+            self.poll_send(cx)
+        }
     }
 
     /// Ends the connection after a failed TLS handshake: closes the sending side and discards further input.
@@ -113,7 +125,10 @@ impl TlsStream {
     /// Adds the beginning of the data to the encrypted output, and returns its length.
     fn encrypt(&mut self, data: &[IoSlice<'_>]) -> io::Result<usize> {
         let (mut pieces, mut count) = ([IoSlice::new(&[]); OUTPUT_BYTES_MAX / COPY_PIECE_BYTES + 1], 0);
-        for (place, piece) in pieces.iter_mut().zip(data.iter().flat_map(|bytes| bytes.chunks(COPY_PIECE_BYTES))) {
+        for (place, piece) in pieces
+            .iter_mut()
+            .zip(data.iter().flat_map(|bytes| bytes.chunks(COPY_PIECE_BYTES)))
+        {
             (*place, count) = (IoSlice::new(piece), count + 1);
         }
         self.session.writer().write_vectored(&pieces[..count])
@@ -122,7 +137,10 @@ impl TlsStream {
     /// Writes all encrypted output to the transport.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.session.wants_write() {
-            match self.session.write_tls(&mut TransportWriter { transport: &mut self.transport, cx }) {
+            match self.session.write_tls(&mut TransportWriter {
+                transport: &mut self.transport,
+                cx,
+            }) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -220,7 +238,11 @@ impl AsyncRead for TlsStream {
                 Err(fault) => fault,
             };
             // Data that was decrypted before the error goes to the reader first. The next read returns the error.
-            return Poll::Ready(if buf.filled().len() > before { Ok(()) } else { Err(fault) });
+            return Poll::Ready(if buf.filled().len() > before {
+                Ok(())
+            } else {
+                Err(fault)
+            });
         }
     }
 }
@@ -258,7 +280,11 @@ impl AsyncWrite for TlsStream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         // Session tickets alone are not worth a segment.
-        if this.is_blocked { this.poll_send(cx) } else { Poll::Ready(Ok(())) }
+        if this.is_blocked {
+            this.poll_send(cx)
+        } else {
+            Poll::Ready(Ok(()))
+        }
     }
 
     /// Closes this side: first with close_notify, so that an attacker cannot truncate the data unnoticed (RFC 8446

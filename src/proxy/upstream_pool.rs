@@ -61,7 +61,11 @@ impl<S> NodeConnection<S> {
     fn is_in_time(&self, since: Instant, now: Instant, settings: &ConnectionPoolSettings) -> bool {
         now.saturating_duration_since(since) < settings.idle_timeout
             && now.saturating_duration_since(self.setup.opened) < settings.age_max
-            && self.setup.carrier.as_ref().is_none_or(|carrier| !carrier.path.is_retired())
+            && self
+                .setup
+                .carrier
+                .as_ref()
+                .is_none_or(|carrier| !carrier.path.is_retired())
     }
 
     /// Returns true if a new connection to the node could have the same address and TLS configuration.
@@ -74,7 +78,10 @@ impl NodeConnection<SharedConnection> {
     /// Opens a stream for one request, unless it would have to wait for others.
     pub(crate) fn open_stream(&self) -> Option<NodeConnection> {
         let stream = Stream::Http2(self.stream.open_stream()?);
-        Some(NodeConnection { stream, setup: self.setup.clone() })
+        Some(NodeConnection {
+            stream,
+            setup: self.setup.clone(),
+        })
     }
 }
 
@@ -141,7 +148,11 @@ impl ConnectionPool {
             let is_of_client = |idle: &IdleConnection| idle.connection.setup.proxy_header.as_deref() == proxy_header;
             let position = shelf.connections.iter().rposition(is_of_client)?;
             let mut idle_connection = shelf.connections.remove(position)?;
-            let IdleConnection { connection, since, may_receive_more } = &mut idle_connection;
+            let IdleConnection {
+                connection,
+                since,
+                may_receive_more,
+            } = &mut idle_connection;
             let idle = now.saturating_duration_since(*since);
             if !connection.is_in_time(*since, now, settings) || !connection.leads_to(node, tls) {
                 continue;
@@ -151,7 +162,11 @@ impl ConnectionPool {
                 shelf.closes_early |= idle < FRESH;
                 continue;
             }
-            let fresh = if matches!(connection.stream, Stream::Carried(_)) { FRESH_CARRIED } else { FRESH };
+            let fresh = if matches!(connection.stream, Stream::Carried(_)) {
+                FRESH_CARRIED
+            } else {
+                FRESH
+            };
             if (is_replayable || idle < fresh) && !(*may_receive_more && idle < STRAY_BODY_MAX) {
                 return Some((idle_connection.connection, idle));
             }
@@ -176,7 +191,10 @@ impl ConnectionPool {
                 && connection.leads_to(node, tls)
         });
         shared.iter_mut().find_map(|(connection, since)| {
-            Some((connection.open_stream()?, now.saturating_duration_since(std::mem::replace(since, now))))
+            Some((
+                connection.open_stream()?,
+                now.saturating_duration_since(std::mem::replace(since, now)),
+            ))
         })
     }
 
@@ -232,10 +250,16 @@ impl ConnectionPool {
                 // The oldest connection shows whether the node still does that.
                 return;
             }
-            shelf.connections.drain(..shelf.connections.len() - count_max.saturating_sub(1));
+            shelf
+                .connections
+                .drain(..shelf.connections.len() - count_max.saturating_sub(1));
         }
         if count_max > 0 {
-            let idle_connection = IdleConnection { connection, since, may_receive_more };
+            let idle_connection = IdleConnection {
+                connection,
+                since,
+                may_receive_more,
+            };
             if may_receive_more {
                 // Others are used first.
                 shelf.connections.push_front(idle_connection);
@@ -248,7 +272,11 @@ impl ConnectionPool {
     /// Closes the idle connections to nodes that do not respond. A server that serves few connections at a time may be
     /// waiting for their end, while the request of another worker waits for the server.
     pub(crate) fn close_to_silent_nodes(&mut self) {
-        for shelf in self.nodes.values_mut().filter(|shelf| shelf.live.is_silent() && !shelf.connections.is_empty()) {
+        for shelf in self
+            .nodes
+            .values_mut()
+            .filter(|shelf| shelf.live.is_silent() && !shelf.connections.is_empty())
+        {
             shelf.connections.clear();
             shelf.live.record_blocked_by_idle();
         }
@@ -257,7 +285,9 @@ impl ConnectionPool {
     /// Closes the idle connections to a node that began with this PROXY header.
     pub(crate) fn close_with_header(&mut self, live: &Arc<NodeActivity>, header: &[u8]) {
         if let Some(shelf) = self.nodes.get_mut(&Arc::as_ptr(live)) {
-            shelf.connections.retain(|idle| idle.connection.setup.proxy_header.as_deref() != Some(header));
+            shelf
+                .connections
+                .retain(|idle| idle.connection.setup.proxy_header.as_deref() != Some(header));
         }
     }
 
@@ -273,21 +303,28 @@ impl ConnectionPool {
         if self.nodes.is_empty() {
             return;
         }
-        let nodes = view.pools().flat_map(|pool| pool.instances.iter().map(move |node| (pool, node)));
+        let nodes = view
+            .pools()
+            .flat_map(|pool| pool.instances.iter().map(move |node| (pool, node)));
         let serving: HashMap<*const NodeActivity, usize> = nodes
             .filter(|(_, node)| node.state.admin == AdminState::Enabled)
             .map(|(pool, node)| (Arc::as_ptr(&node.live), idle_max(pool, node)))
             .collect();
         self.nodes.retain(|live, _| serving.contains_key(live));
         for (live, shelf) in &mut self.nodes {
-            shelf.connections.drain(..shelf.connections.len().saturating_sub(serving[live]));
-            shelf.connections.retain_mut(|IdleConnection { connection, since, .. }| {
-                connection.is_in_time(*since, now, settings) && !connection.stream.kernel_reports_stale()
-            });
+            shelf
+                .connections
+                .drain(..shelf.connections.len().saturating_sub(serving[live]));
+            shelf
+                .connections
+                .retain_mut(|IdleConnection { connection, since, .. }| {
+                    connection.is_in_time(*since, now, settings) && !connection.stream.kernel_reports_stale()
+                });
             shelf.shared.retain(|(connection, since)| {
                 connection.is_in_time(*since, now, settings) && connection.stream.is_open()
             });
         }
-        self.nodes.retain(|_, shelf| !shelf.connections.is_empty() || !shelf.shared.is_empty() || shelf.closes_early);
+        self.nodes
+            .retain(|_, shelf| !shelf.connections.is_empty() || !shelf.shared.is_empty() || shelf.closes_early);
     }
 }

@@ -39,7 +39,13 @@ pub(crate) struct UpstreamTarget<'r> {
 
 impl<'r> UpstreamTarget<'r> {
     pub(crate) fn new(pool: &'r PoolName) -> Self {
-        Self { pool: Cow::Borrowed(pool), node: None, regions: None, fallback: None, is_passthrough: false }
+        Self {
+            pool: Cow::Borrowed(pool),
+            node: None,
+            regions: None,
+            fallback: None,
+            is_passthrough: false,
+        }
     }
 
     /// Returns the pools that may get the request: first that of this target, then that of the fallback.
@@ -49,7 +55,9 @@ impl<'r> UpstreamTarget<'r> {
 
     /// Returns true if the nodes that may get the request are checked as PostgreSQL servers.
     pub(crate) fn leads_to_postgres(&self, view: &View) -> bool {
-        self.pools().filter_map(|name| view.pool(name)).any(|pool| pool.pool.checks.postgres().is_some())
+        self.pools()
+            .filter_map(|name| view.pool(name))
+            .any(|pool| pool.pool.checks.postgres().is_some())
     }
 
     /// Returns the parameters to pick a node for a request to this target.
@@ -58,7 +66,14 @@ impl<'r> UpstreamTarget<'r> {
         ask: PickContext,
         client_region: Option<&'w RegionName>,
     ) -> PickRequest<'w> {
-        PickRequest { pool: &self.pool, node: self.node, client_region, regions: self.regions, role: None, ask }
+        PickRequest {
+            pool: &self.pool,
+            node: self.node,
+            client_region,
+            regions: self.regions,
+            role: None,
+            ask,
+        }
     }
 }
 
@@ -69,14 +84,17 @@ impl<'r> RouteAction<'r> {
         Some(match end {
             None if pool.is_none() => Self::Refuse(404),
             None => Self::Forward(UpstreamTarget::new(pool)),
-            Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), regions, fallback, passthrough })) => {
-                Self::Forward(UpstreamTarget {
-                    regions: regions.as_ref(),
-                    fallback: fallback.as_ref(),
-                    is_passthrough: *passthrough,
-                    ..UpstreamTarget::new(pool)
-                })
-            }
+            Some(FinalAction::Forward(Forward {
+                to: ForwardTarget::Pool(pool),
+                regions,
+                fallback,
+                passthrough,
+            })) => Self::Forward(UpstreamTarget {
+                regions: regions.as_ref(),
+                fallback: fallback.as_ref(),
+                is_passthrough: *passthrough,
+                ..UpstreamTarget::new(pool)
+            }),
             Some(FinalAction::Forward(Forward {
                 to: ForwardTarget::Node { node, strict },
                 fallback,
@@ -86,7 +104,10 @@ impl<'r> RouteAction<'r> {
                 let (pool, _) = view.node(node)?;
                 Self::Forward(UpstreamTarget {
                     pool: Cow::Owned(pool.pool.name.clone()),
-                    node: Some(PreferredNode { id: node, strict: *strict }),
+                    node: Some(PreferredNode {
+                        id: node,
+                        strict: *strict,
+                    }),
                     regions: None,
                     fallback: fallback.as_ref(),
                     is_passthrough: *passthrough,

@@ -36,11 +36,15 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
     })?;
     Ok(async move {
         let _alive = alive;
-        let result = has_ended.await.unwrap_or_else(|_| Err("the worker thread ended without a result".to_owned()));
+        let result = has_ended
+            .await
+            .unwrap_or_else(|_| Err("the worker thread ended without a result".to_owned()));
         if result.is_ok() && matches!(*phase.borrow(), TrafficPhase::Draining | TrafficPhase::Ending) {
             std::future::pending::<()>().await;
         }
-        result.err().unwrap_or_else(|| "the worker stopped unexpectedly".to_owned())
+        result
+            .err()
+            .unwrap_or_else(|| "the worker stopped unexpectedly".to_owned())
     })
 }
 

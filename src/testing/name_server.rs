@@ -22,7 +22,10 @@ pub async fn start_name_server(addresses: Arc<Mutex<Vec<IpAddr>>>, ttl_s: u32) -
 
 /// Starts a name server at this loopback address, which has `addresses` for every name. It runs as long as the runtime.
 pub async fn start_name_server_at(ip: Ipv4Addr, addresses: Vec<IpAddr>, ttl_s: u32) -> SocketAddr {
-    start_at(ip, ttl_s, move |_| Some(addresses.iter().copied().map(RData::from).collect())).await
+    start_at(ip, ttl_s, move |_| {
+        Some(addresses.iter().copied().map(RData::from).collect())
+    })
+    .await
 }
 
 /// Starts a name server that has these IPv6 addresses for every name, and returns an error to queries for IPv4
@@ -39,16 +42,29 @@ pub async fn start_ipv6_name_server(addresses: Vec<IpAddr>) -> SocketAddr {
 /// and with these hosts and their addresses. It runs as long as the runtime.
 pub async fn start_service_name_server(services: &[(u16, u16, u16, &str)], hosts: &[(&str, &str)]) -> SocketAddr {
     let service = |(priority, weight, port, host): &(u16, u16, u16, &str)| {
-        RData::SRV(SRV::new(*priority, *weight, *port, format!("{host}.").parse().expect("a valid name")))
+        RData::SRV(SRV::new(
+            *priority,
+            *weight,
+            *port,
+            format!("{host}.").parse().expect("a valid name"),
+        ))
     };
     let services: Vec<RData> = services.iter().map(service).collect();
-    let hosts: Vec<(String, IpAddr)> =
-        hosts.iter().map(|(host, ip)| (format!("{host}."), ip.parse().expect("an IP address"))).collect();
+    let hosts: Vec<(String, IpAddr)> = hosts
+        .iter()
+        .map(|(host, ip)| (format!("{host}."), ip.parse().expect("an IP address")))
+        .collect();
     start(60, move |question| {
         let name = question.name().to_utf8();
         match question.query_type() {
             RecordType::SRV if name.starts_with('_') => Some(services.clone()),
-            _ => Some(hosts.iter().filter(|(host, _)| *host == name).map(|(_, ip)| RData::from(*ip)).collect()),
+            _ => Some(
+                hosts
+                    .iter()
+                    .filter(|(host, _)| *host == name)
+                    .map(|(_, ip)| RData::from(*ip))
+                    .collect(),
+            ),
         }
     })
     .await
@@ -63,7 +79,9 @@ pub async fn start_tcp_name_server(addresses: Vec<IpAddr>) -> SocketAddr {
     tokio::spawn(async move {
         let mut bytes = [0; 4096];
         while let Ok((length, from)) = udp.recv_from(&mut bytes).await {
-            let mut response = Message::from_bytes(&bytes[..length]).expect("a valid query").into_response();
+            let mut response = Message::from_bytes(&bytes[..length])
+                .expect("a valid query")
+                .into_response();
             response.metadata.truncation = true;
             let response = response.to_bytes().expect("a response can be encoded");
             udp.send_to(&response, from).await.expect("the resolver still listens");
@@ -105,7 +123,10 @@ async fn start_at(
         let mut bytes = [0; 4096];
         while let Ok((length, from)) = socket.recv_from(&mut bytes).await {
             let response = respond(&bytes[..length], ttl_s, &find);
-            socket.send_to(&response, from).await.expect("the resolver still listens");
+            socket
+                .send_to(&response, from)
+                .await
+                .expect("the resolver still listens");
         }
     });
     address

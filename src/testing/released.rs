@@ -56,7 +56,12 @@ impl Sample {
             read if read == value => Ok(()),
             read => Err(format!("it is read as {read:?}, and means {value:?}")),
         };
-        Self { name: name.into(), written, is_exact: true, reads: Box::new(reads) }
+        Self {
+            name: name.into(),
+            written,
+            is_exact: true,
+            reads: Box::new(reads),
+        }
     }
 
     /// A value that is recorded as JSON: that each key still means what it meant.
@@ -73,7 +78,10 @@ impl Sample {
 
     /// Allows that this version writes the value in other bytes, as compression does it. Only reading is compared.
     pub fn allow_other_encodings(self) -> Self {
-        Self { is_exact: false, ..self }
+        Self {
+            is_exact: false,
+            ..self
+        }
     }
 }
 
@@ -94,7 +102,9 @@ pub fn rewrite<T: DeserializeOwned + Serialize>(text: &str) -> serde_json::Resul
 pub fn check(folder: &str, samples: &[Sample], json: &[(&str, Rewrite)]) {
     let files = fs::read_dir(folder).expect("a folder with the records of releases");
     let files = files.map(|file| file.expect("the folder can be read").path());
-    let mut files: Vec<_> = files.filter(|file| file.extension().is_some_and(|extension| extension == "txt")).collect();
+    let mut files: Vec<_> = files
+        .filter(|file| file.extension().is_some_and(|extension| extension == "txt"))
+        .collect();
     files.sort();
     let (mut faults, mut names) = (Vec::new(), BTreeSet::new());
     for file in &files {
@@ -103,8 +113,11 @@ pub fn check(folder: &str, samples: &[Sample], json: &[(&str, Rewrite)]) {
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let (name, recorded) = line.split_once(' ').unwrap_or((line, ""));
             let is_new = names.insert(name.to_owned());
-            let fault =
-                if is_new { compare(name, recorded, samples, json) } else { Err("it is recorded twice".into()) };
+            let fault = if is_new {
+                compare(name, recorded, samples, json)
+            } else {
+                Err("it is recorded twice".into())
+            };
             faults.extend(fault.err().map(|fault| format!("{name} of release {release}: {fault}")));
         }
     }
@@ -119,7 +132,12 @@ pub fn check(folder: &str, samples: &[Sample], json: &[(&str, Rewrite)]) {
             println!("{} {}", sample.name, sample.written);
         }
     }
-    assert!(faults.is_empty(), "{} released formats have changed:\n{}", faults.len(), faults.join("\n"));
+    assert!(
+        faults.is_empty(),
+        "{} released formats have changed:\n{}",
+        faults.len(),
+        faults.join("\n")
+    );
 }
 
 fn compare(name: &str, recorded: &str, samples: &[Sample], json: &[(&str, Rewrite)]) -> Result<(), String> {
@@ -127,7 +145,10 @@ fn compare(name: &str, recorded: &str, samples: &[Sample], json: &[(&str, Rewrit
     if let Some(sample) = sample {
         (sample.reads)(recorded)?;
         if sample.is_exact && sample.written != recorded {
-            return Err(format!("it was written as\n  {recorded}\nand is now written as\n  {}", sample.written));
+            return Err(format!(
+                "it was written as\n  {recorded}\nand is now written as\n  {}",
+                sample.written
+            ));
         }
     }
     let kind = name.split('/').next().unwrap_or(name);
@@ -147,9 +168,9 @@ fn compare(name: &str, recorded: &str, samples: &[Sample], json: &[(&str, Rewrit
 /// Returns true if `now` contains all of `before`; further keys are allowed.
 fn has(now: &Value, before: &Value) -> bool {
     match (now, before) {
-        (Value::Object(now), Value::Object(before)) => {
-            before.iter().all(|(key, before)| now.get(key).is_some_and(|now| has(now, before)))
-        }
+        (Value::Object(now), Value::Object(before)) => before
+            .iter()
+            .all(|(key, before)| now.get(key).is_some_and(|now| has(now, before))),
         (Value::Array(now), Value::Array(before)) => {
             now.len() == before.len() && now.iter().zip(before).all(|(now, before)| has(now, before))
         }
@@ -164,5 +185,9 @@ fn hex(bytes: &[u8]) -> String {
 fn decode_hex(hex: &str) -> Option<Vec<u8>> {
     let (pairs, rest) = hex.as_bytes().as_chunks::<2>();
     let byte = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    if rest.is_empty() { pairs.iter().map(byte).collect() } else { None }
+    if rest.is_empty() {
+        pairs.iter().map(byte).collect()
+    } else {
+        None
+    }
 }

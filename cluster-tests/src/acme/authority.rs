@@ -70,8 +70,10 @@ impl AcmeServer {
                 "domainBlocklist": ["blocked.example.com"],
                 "certificateValidityPeriod": if let ServerKind::Pebble(seconds) = kind { seconds } else { 86_400 },
             }});
-            let spawn =
-                spawn.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", "0").env("PEBBLE_AUTHZREUSE", "0");
+            let spawn = spawn
+                .env("PEBBLE_VA_NOSLEEP", "1")
+                .env("PEBBLE_WFE_NONCEREJECT", "0")
+                .env("PEBBLE_AUTHZREUSE", "0");
             (settings.to_string(), spawn.arg("-config"))
         };
         fs::write(&file, settings).expect("can write to the temporary folder");
@@ -81,15 +83,28 @@ impl AcmeServer {
             RawClient::try_connect_tls(SERVER, &client).ok()?;
             match kind {
                 ServerKind::Caddy => fs::read(storage.join("pki/authorities/local/root.crt")).ok(),
-                _ => Some(RawClient::try_connect_tls(PEBBLE_MANAGEMENT, &client).ok()?.get("/roots/0").body),
+                _ => Some(
+                    RawClient::try_connect_tls(PEBBLE_MANAGEMENT, &client)
+                        .ok()?
+                        .get("/roots/0")
+                        .body,
+                ),
             }
         });
-        Self { kind, root: String::from_utf8(root).expect("the root is PEM"), _process: process }
+        Self {
+            kind,
+            root: String::from_utf8(root).expect("the root is PEM"),
+            _process: process,
+        }
     }
 
     /// Returns the URL of its directory at the proxy.
     pub fn directory(&self) -> String {
-        let path = if self.kind == ServerKind::Caddy { "/acme/local/directory" } else { "/dir" };
+        let path = if self.kind == ServerKind::Caddy {
+            "/acme/local/directory"
+        } else {
+            "/dir"
+        };
         format!("https://localhost:{PROXY_PORT}{path}")
     }
 

@@ -87,8 +87,11 @@ impl AcmeWorld {
             let folder = tempfile::tempdir().expect("can create a temporary folder");
             fs::write(folder.path().join("resolv.conf"), format!("nameserver {RESOLVER}\n")).expect("can write");
             let authority = Authority::new();
-            let server =
-                AcmeServer::start(kind, spawn_with_resolver(kind.program(), &server, folder.path()), &authority);
+            let server = AcmeServer::start(
+                kind,
+                spawn_with_resolver(kind.program(), &server, folder.path()),
+                &authority,
+            );
             let mut world = Self {
                 proxy: AuthorityProxy::start(&authority),
                 server,
@@ -102,7 +105,10 @@ impl AcmeWorld {
                 folder,
             };
             let started: Vec<Process> = (0..peers).map(|peer| world.spawn(peer)).collect();
-            world.peers = started.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();
+            world.peers = started
+                .into_iter()
+                .map(|process| Some(Peer::await_ready_of(process)))
+                .collect();
             world.leader();
             test(world);
         });
@@ -110,7 +116,11 @@ impl AcmeWorld {
 
     /// Returns the address of a peer with this port.
     pub fn address(peer: usize, port: u16) -> SocketAddr {
-        (Ipv4Addr::new(127, 0, 0, 11 + u8::try_from(peer).expect("a few peers")), port).into()
+        (
+            Ipv4Addr::new(127, 0, 0, 11 + u8::try_from(peer).expect("a few peers")),
+            port,
+        )
+            .into()
     }
 
     fn spawn(&self, peer: usize) -> Process {
@@ -121,10 +131,18 @@ impl AcmeWorld {
              [[listener]]\nname = \"https\"\nlisten = \"{https}\"\npool = \"web\"\n[listener.tls]\n{}",
             self.trust.0, self.sections
         );
-        let sections = if self.witnesses.contains(&peer) { API.to_owned() } else { format!("{API}{sections}") };
+        let sections = if self.witnesses.contains(&peer) {
+            API.to_owned()
+        } else {
+            format!("{API}{sections}")
+        };
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = write_settings(folder.path(), &self.shared.toml(peer, &sections));
-        let spawn = spawn_with_resolver(&format!("evenkeel p{}", peer + 1), &self.programs[peer], self.folder.path());
+        let spawn = spawn_with_resolver(
+            &format!("evenkeel p{}", peer + 1),
+            &self.programs[peer],
+            self.folder.path(),
+        );
         spawn.arg("run").arg("--config").arg(file).start(folder)
     }
 
@@ -151,7 +169,9 @@ impl AcmeWorld {
 
     /// Returns the numbers of the running peers.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.peers.len()).filter(|peer| self.peers[*peer].is_some()).collect()
+        (0..self.peers.len())
+            .filter(|peer| self.peers[*peer].is_some())
+            .collect()
     }
 
     /// Waits until the running peers know the same leader, and returns it.
@@ -163,7 +183,10 @@ impl AcmeWorld {
 
     /// Runs a command at the first running peer, and returns whether it has succeeded, with its output.
     pub fn command(&self, arguments: &[&str]) -> (bool, String) {
-        let output = evenkeel(arguments, &[("EVENKEEL_API", &self.peer(self.running()[0]).api().to_string())]);
+        let output = evenkeel(
+            arguments,
+            &[("EVENKEEL_API", &self.peer(self.running()[0]).api().to_string())],
+        );
         (output.status.success(), output.out + &output.err)
     }
 
@@ -187,7 +210,10 @@ impl AcmeWorld {
     pub fn status(&self, name: &str) -> Value {
         let list = self.peer(self.running()[0]).json("/api/v1/certificates");
         let mut items = list["items"].as_array().into_iter().flatten();
-        items.find(|certificate| certificate["names"][0] == name).cloned().unwrap_or_default()
+        items
+            .find(|certificate| certificate["names"][0] == name)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Waits until every running peer with listeners has a certificate for this name that the ACME server has issued.
@@ -208,7 +234,10 @@ impl AcmeWorld {
 /// Sends a request to a peer, and returns the certificate with which it has responded.
 pub fn served_certificate(peer: usize, client: &TlsClient) -> Option<Vec<u8>> {
     let mut connection = RawClient::try_connect_tls(AcmeWorld::address(peer, 443), client).ok()?;
-    connection.request("GET / HTTP/1.1\r\nHost: test\r\n\r\n").ok().filter(|response| response.text() == "hello")?;
+    connection
+        .request("GET / HTTP/1.1\r\nHost: test\r\n\r\n")
+        .ok()
+        .filter(|response| response.text() == "hello")?;
     Some(connection.tls()?.peer_certificates()?.first()?.to_vec())
 }
 
@@ -233,7 +262,10 @@ fn start_resolver(unbound: &Path, records: &str) -> Process {
          auth-zone:\n name: \".\"\n zonefile: {zone:?}\n for-downstream: no\n fallback-enabled: no\n"
     );
     fs::write(&settings, text).expect("can write to the temporary folder");
-    let process = Spawn::new("unbound", unbound, Signal::KILL).args(["-d", "-c"]).arg(settings).start(folder);
+    let process = Spawn::new("unbound", unbound, Signal::KILL)
+        .args(["-d", "-c"])
+        .arg(settings)
+        .start(folder);
     wait_until("the resolver", || TcpStream::connect((RESOLVER, 53)).is_ok());
     process
 }

@@ -52,11 +52,17 @@ pub struct AuthorityProxy(Arc<Mutex<ProxyState>>);
 impl AuthorityProxy {
     pub(super) fn start(authority: &Authority) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, PROXY_PORT)).expect("the port is free");
-        let (state, server, client) = (Arc::default(), authority.server(&["localhost"]), authority.client("localhost"));
+        let (state, server, client) = (
+            Arc::default(),
+            authority.server(&["localhost"]),
+            authority.client("localhost"),
+        );
         let weak = Arc::downgrade(&state);
         thread::spawn(move || {
-            for (stream, state) in
-                listener.incoming().flatten().map_while(|stream| Some((stream, Weak::upgrade(&weak)?)))
+            for (stream, state) in listener
+                .incoming()
+                .flatten()
+                .map_while(|stream| Some((stream, Weak::upgrade(&weak)?)))
             {
                 let (proxy, server, client) = (Self(state), Arc::clone(&server), client.clone());
                 // The peer sees the error too.
@@ -97,15 +103,25 @@ impl AuthorityProxy {
 
     fn serve(&self, stream: TcpStream, server: Arc<ServerConfig>, client: &TlsClient) -> io::Result<()> {
         stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
-        let mut stream =
-            BufReader::new(StreamOwned::new(ServerConnection::new(server).map_err(io::Error::other)?, stream));
+        let mut stream = BufReader::new(StreamOwned::new(
+            ServerConnection::new(server).map_err(io::Error::other)?,
+            stream,
+        ));
         let (head, body) = read_request(&mut stream)?;
-        let (path, payload) = (head.split(' ').nth(1).unwrap_or_default(), signed_payload(&body).unwrap_or_default());
+        let (path, payload) = (
+            head.split(' ').nth(1).unwrap_or_default(),
+            signed_payload(&body).unwrap_or_default(),
+        );
         let interference = {
             let mut state = self.state();
             state.requests.push((path.to_owned(), payload.clone()));
-            let interference = state.interference.filter(|(part, _)| path.contains(part)).map(|(_, what)| what);
-            state.interference.take_if(|_| interference == Some(Interference::SwallowOnce));
+            let interference = state
+                .interference
+                .filter(|(part, _)| path.contains(part))
+                .map(|(_, what)| what);
+            state
+                .interference
+                .take_if(|_| interference == Some(Interference::SwallowOnce));
             interference
         };
         let (status, fields, body) = match interference {
@@ -136,7 +152,10 @@ impl AuthorityProxy {
         if interference == Some(Interference::SwallowOnce) {
             return stream.read_to_end(&mut Vec::new()).map(drop);
         }
-        let head = format!("HTTP/1.1 {status} ACME\r\n{fields}Content-Length: {}\r\n\r\n", body.len());
+        let head = format!(
+            "HTTP/1.1 {status} ACME\r\n{fields}Content-Length: {}\r\n\r\n",
+            body.len()
+        );
         stream.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
         stream.get_mut().flush()
     }
@@ -161,14 +180,24 @@ impl AuthorityProxy {
             response.body = Value::Object(object).to_string().into_bytes();
         }
         let line = |name: &str| Some(format!("{name}: {}\r\n", response.field(name)?));
-        let fields = ["replay-nonce", "location", "content-type"].into_iter().filter_map(line).collect();
+        let fields = ["replay-nonce", "location", "content-type"]
+            .into_iter()
+            .filter_map(line)
+            .collect();
         Ok((response.status, fields, response.body))
     }
 
     fn renewal_information(&self) -> Vec<u8> {
         let later = [1, 2].map(|seconds| jiff::Timestamp::from_second(4_000_000_000 + seconds).expect("a valid time"));
-        let [start, end] = self.state().renewal_window.replace(later).unwrap_or(later).map(|at| at.to_string());
-        json!({ "suggestedWindow": { "start": start, "end": end } }).to_string().into_bytes()
+        let [start, end] = self
+            .state()
+            .renewal_window
+            .replace(later)
+            .unwrap_or(later)
+            .map(|at| at.to_string());
+        json!({ "suggestedWindow": { "start": start, "end": end } })
+            .to_string()
+            .into_bytes()
     }
 }
 
@@ -183,7 +212,11 @@ impl Drop for AuthorityProxy {
 
 fn rate_limited(seconds: u32) -> (u16, String, Vec<u8>) {
     let problem = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many orders" });
-    (429, format!("Retry-After: {seconds}\r\n"), problem.to_string().into_bytes())
+    (
+        429,
+        format!("Retry-After: {seconds}\r\n"),
+        problem.to_string().into_bytes(),
+    )
 }
 
 fn read_request(stream: &mut impl BufRead) -> io::Result<(String, Vec<u8>)> {
@@ -193,8 +226,12 @@ fn read_request(stream: &mut impl BufRead) -> io::Result<(String, Vec<u8>)> {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    let mut body =
-        vec![0; head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0)];
+    let mut body = vec![
+        0;
+        head.lines()
+            .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())
+            .unwrap_or(0)
+    ];
     stream.read_exact(&mut body)?;
     Ok((head, body))
 }

@@ -41,7 +41,8 @@ struct Arguments {
 }
 
 fn seed(text: &str) -> Result<u64, std::num::ParseIntError> {
-    text.strip_prefix("0x").map_or_else(|| text.parse(), |digits| u64::from_str_radix(digits, 16))
+    text.strip_prefix("0x")
+        .map_or_else(|| text.parse(), |digits| u64::from_str_radix(digits, 16))
 }
 
 fn main() -> ExitCode {
@@ -57,7 +58,10 @@ fn main() -> ExitCode {
         };
     }
     if arguments.log {
-        let settings = log::LogSettings { level: log::LogLevel::Debug, ..log::LogSettings::default() };
+        let settings = log::LogSettings {
+            level: log::LogLevel::Debug,
+            ..log::LogSettings::default()
+        };
         log::init(&settings).expect("the log is initialized only once");
     }
     let plan = Plan {
@@ -73,7 +77,13 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(violation) => {
-            let Arguments { seed, peers, nodes, minutes, .. } = arguments;
+            let Arguments {
+                seed,
+                peers,
+                nodes,
+                minutes,
+                ..
+            } = arguments;
             let scenario = arguments.scenario.to_possible_value().expect("no scenario is hidden");
             let scenario = scenario.get_name();
             report::print_error(&format!("violated: {}", violation.0));

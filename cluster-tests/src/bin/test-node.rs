@@ -37,7 +37,9 @@ struct Arguments {
 
 /// Waits for SIGTERM, and then for the time in which the node finishes its requests; `None`: the signal has no handler.
 async fn wait_for_end(finish_ms: Option<u64>) -> std::io::Result<()> {
-    let Some(finish_ms) = finish_ms else { return std::future::pending().await };
+    let Some(finish_ms) = finish_ms else {
+        return std::future::pending().await;
+    };
     signal(SignalKind::terminate())?.recv().await;
     tokio::time::sleep(Duration::from_millis(finish_ms)).await;
     Ok(())

@@ -19,7 +19,9 @@ use tokio::signal::unix::{SignalKind, signal};
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_ansi(false).init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [id, pool, address, settings] = &arguments[..] else { return Err("it takes four arguments".into()) };
+    let [id, pool, address, settings] = &arguments[..] else {
+        return Err("it takes four arguments".into());
+    };
     let mut terminated = signal(SignalKind::terminate())?;
     let listener = TcpListener::bind(address.parse::<SocketAddr>()?).await?;
     let (address, before) = (listener.local_addr()?, threads_and_files()?);
@@ -32,7 +34,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{own}: {error}")),
     };
     let own = id.clone();
-    let app = Router::new().route("/stock", any(call)).fallback(async move |_: Bytes| format!("{own}\n"));
+    let app = Router::new()
+        .route("/stock", any(call))
+        .fallback(async move |_: Bytes| format!("{own}\n"));
     tokio::spawn(axum::serve(listener, app).into_future());
     let _registration = peer.register(pool, address.port()).address(address.ip()).await?;
     println!("Serving at {address}");
@@ -41,15 +45,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let is_drained = peer.stop().await;
     // Its own connections close when their tasks run.
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-    println!("Stopped: drained {is_drained}, threads and files before {before:?}, after {:?}", threads_and_files()?);
+    println!(
+        "Stopped: drained {is_drained}, threads and files before {before:?}, after {:?}",
+        threads_and_files()?
+    );
     Ok(())
 }
 
 async fn call(stock: &PoolService, method: Method, body: Bytes) -> Result<String, Box<dyn Error + Send + Sync>> {
-    let response = stock.send(Request::builder().method(method).body(Body::from(body))?).await?;
-    Ok(String::from_utf8(to_bytes(Body::new(response.into_body()), 1_024).await?.into())?)
+    let response = stock
+        .send(Request::builder().method(method).body(Body::from(body))?)
+        .await?;
+    Ok(String::from_utf8(
+        to_bytes(Body::new(response.into_body()), 1_024).await?.into(),
+    )?)
 }
 
 fn threads_and_files() -> std::io::Result<[usize; 2]> {
-    Ok([std::fs::read_dir("/proc/self/task")?.count(), std::fs::read_dir("/proc/self/fd")?.count()])
+    Ok([
+        std::fs::read_dir("/proc/self/task")?.count(),
+        std::fs::read_dir("/proc/self/fd")?.count(),
+    ])
 }

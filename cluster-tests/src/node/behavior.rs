@@ -84,14 +84,21 @@ pub enum Then {
 
 impl From<NodeResponse> for Behavior {
     fn from(response: NodeResponse) -> Self {
-        Self { response, ..Self::default() }
+        Self {
+            response,
+            ..Self::default()
+        }
     }
 }
 
 impl Behavior {
     /// Sends these bytes; each character stands for one byte.
     pub fn raw(bytes: impl Into<String>, then: Then) -> Self {
-        NodeResponse::Raw { bytes: bytes.into(), then }.into()
+        NodeResponse::Raw {
+            bytes: bytes.into(),
+            then,
+        }
+        .into()
     }
 
     /// Sends this status and an empty body.
@@ -106,7 +113,10 @@ impl Behavior {
 
     /// Waits, then responds with the name of the node.
     pub fn delayed(delay_ms: u64) -> Self {
-        Self { delay_ms, ..Self::default() }
+        Self {
+            delay_ms,
+            ..Self::default()
+        }
     }
 
     /// Returns the behavior that a request target selects if no behavior was set: `/bytes/N`, `/chunked/N`, `/slow/N`
@@ -120,15 +130,22 @@ impl Behavior {
         match action {
             "bytes" => pattern(200, number, false).into(),
             "chunked" => pattern(200, number, true).into(),
-            "slow" => {
-                NodeResponse::Pattern { status: 200, fields: Vec::new(), bytes: number, chunked: false, pause_ms: 5 }
-                    .into()
+            "slow" => NodeResponse::Pattern {
+                status: 200,
+                fields: Vec::new(),
+                bytes: number,
+                chunked: false,
+                pause_ms: 5,
             }
+            .into(),
             "status" => Self::status(u16::try_from(number).unwrap_or(500)),
             "delay" => Self::delayed(number),
             "echo" => NodeResponse::Echo.into(),
             "digest" => NodeResponse::Digest.into(),
-            "early" => Self { body_read: BodyRead::Last, ..Self::default() },
+            "early" => Self {
+                body_read: BodyRead::Last,
+                ..Self::default()
+            },
             "upgrade" => NodeResponse::Upgrade.into(),
             "freeze" => Self::freeze(),
             "close" => Self::raw("", Then::Close),
@@ -139,5 +156,11 @@ impl Behavior {
 }
 
 fn pattern(status: u16, bytes: u64, chunked: bool) -> NodeResponse {
-    NodeResponse::Pattern { status, fields: Vec::new(), bytes, chunked, pause_ms: 0 }
+    NodeResponse::Pattern {
+        status,
+        fields: Vec::new(),
+        bytes,
+        chunked,
+        pause_ms: 0,
+    }
 }

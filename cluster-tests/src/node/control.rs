@@ -43,9 +43,13 @@ pub(crate) fn control_of(log: &str) -> Option<SocketAddr> {
 pub(crate) fn send_command(control: SocketAddr, command: &Command) -> serde_json::Value {
     let mut stream = std::net::TcpStream::connect(control).expect("can connect to the control port of the node");
     let line = serde_json::to_string(command).expect("a command can be written as JSON");
-    stream.write_all(format!("{line}\n").as_bytes()).expect("can send a command to the node");
+    stream
+        .write_all(format!("{line}\n").as_bytes())
+        .expect("can send a command to the node");
     let mut reply = String::new();
-    std::io::BufReader::new(stream).read_line(&mut reply).expect("the node responds to a command");
+    std::io::BufReader::new(stream)
+        .read_line(&mut reply)
+        .expect("the node responds to a command");
     let reply: serde_json::Value = serde_json::from_str(&reply).expect("the node responds with JSON");
     assert!(reply.get("error").is_none(), "the node refused {line}: {reply}");
     reply

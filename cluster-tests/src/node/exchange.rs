@@ -38,7 +38,12 @@ pub(super) enum End {
 /// Serves a connection until it ends.
 pub(super) async fn serve(stream: &mut dyn Stream, record: Arc<Record>) -> End {
     let connection = record.opened();
-    let mut wire = Wire { stream, buffer: vec![0; READ_BYTES].into(), start: 0, end: 0 };
+    let mut wire = Wire {
+        stream,
+        buffer: vec![0; READ_BYTES].into(),
+        start: 0,
+        end: 0,
+    };
     let end = loop {
         match exchange(&mut wire, &record, connection).await {
             Ok(Then::Keep) => {}
@@ -109,13 +114,16 @@ impl Drop for InFlight<'_> {
 }
 
 async fn exchange(wire: &mut Wire<'_>, record: &Record, connection: u64) -> io::Result<Then> {
-    let Some(bytes) = wire.head().await? else { return Ok(Then::Close) };
+    let Some(bytes) = wire.head().await? else {
+        return Ok(Then::Close);
+    };
     let parsed = Head::parse(&bytes).and_then(|head| Ok((head.request_framing()?, head)));
     let (framing, head) = match parsed {
         Ok(parsed) => parsed,
         Err(fault) => {
             record.fault(format!("{fault} in {:?}", head::text(&bytes)));
-            wire.send("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await?;
+            wire.send("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+                .await?;
             return Ok(Then::Close);
         }
     };
@@ -127,7 +135,12 @@ async fn exchange(wire: &mut Wire<'_>, record: &Record, connection: u64) -> io::
     });
     let _in_flight = InFlight(record);
     let behavior = record.behavior(head.target());
-    let mut request = Request { number, body: Body::new(framing), digest: Digest::default(), head };
+    let mut request = Request {
+        number,
+        body: Body::new(framing),
+        digest: Digest::default(),
+        head,
+    };
     if behavior.body_read == BodyRead::First && behavior.response != NodeResponse::Echo {
         if request.head.lists("expect", "100-continue") && framing != Framing::Empty {
             wire.send("HTTP/1.1 100 Continue\r\n\r\n").await?;
@@ -142,7 +155,11 @@ async fn exchange(wire: &mut Wire<'_>, record: &Record, connection: u64) -> io::
         BodyRead::Never if framing != Framing::Empty => return Ok(Then::Close),
         BodyRead::First | BodyRead::Last | BodyRead::Never => {}
     }
-    Ok(if then == Then::Keep && !request.head.keeps_alive() { Then::Close } else { then })
+    Ok(if then == Then::Keep && !request.head.keeps_alive() {
+        Then::Close
+    } else {
+        then
+    })
 }
 
 struct Request {
@@ -198,7 +215,8 @@ async fn respond(wire: &mut Wire<'_>, record: &Record, request: &mut Request, be
         tokio::time::sleep(Duration::from_millis(behavior.delay_ms)).await;
     }
     for status in &behavior.interim {
-        wire.send(format!("HTTP/1.1 {status} Interim\r\nInterim: {status}\r\n\r\n")).await?;
+        wire.send(format!("HTTP/1.1 {status} Interim\r\nInterim: {status}\r\n\r\n"))
+            .await?;
     }
     let name = &record.name;
     match &behavior.response {
@@ -213,7 +231,13 @@ async fn respond(wire: &mut Wire<'_>, record: &Record, request: &mut Request, be
         }
         NodeResponse::Echo => echo(wire, record, request).await?,
         NodeResponse::Upgrade => return upgrade(wire, request).await,
-        NodeResponse::Pattern { status, fields, bytes, chunked, pause_ms } => {
+        NodeResponse::Pattern {
+            status,
+            fields,
+            bytes,
+            chunked,
+            pause_ms,
+        } => {
             let mut head = format!("HTTP/1.1 {status} Status\r\nNode: {name}\r\n");
             for (name, value) in fields {
                 head.push_str(&format!("{name}: {value}\r\n"));
@@ -270,7 +294,8 @@ async fn send_pattern(wire: &mut Wire<'_>, bytes: u64, chunked: bool, pause_ms: 
 }
 
 async fn echo(wire: &mut Wire<'_>, record: &Record, request: &mut Request) -> io::Result<()> {
-    wire.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").await?;
+    wire.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+        .await?;
     while let Some(piece) = request.piece(wire, record).await? {
         wire.send(format!("{:x}\r\n", piece.len())).await?;
         wire.send(piece).await?;
@@ -303,6 +328,9 @@ async fn upgrade(wire: &mut Wire<'_>, request: &Request) -> io::Result<Then> {
 
 /// Returns the Sec-WebSocket-Accept value for a key (RFC 6455 section 4.2.2).
 fn websocket_accept(key: &str) -> String {
-    let sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11").as_bytes());
+    let sum = digest(
+        &SHA1_FOR_LEGACY_USE_ONLY,
+        format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11").as_bytes(),
+    );
     STANDARD.encode(sum.as_ref())
 }

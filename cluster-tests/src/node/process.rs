@@ -31,7 +31,12 @@ impl NodeProcess {
             .args(["--name", name, "--listen", &address.to_string()])
             .start(tempfile::tempdir().expect("can create a temporary folder"));
         let control = process.wait_log("the control address", WAIT_TIMEOUT, control_of);
-        Self { name: name.to_owned(), address, control, process }
+        Self {
+            name: name.to_owned(),
+            address,
+            control,
+            process,
+        }
     }
 
     /// Returns the address on which the node listens.
@@ -61,7 +66,10 @@ impl NodeProcess {
 
     /// Sets the behavior for requests with this target; `*` applies to all targets without their own behavior.
     pub fn set_behavior(&self, target: &str, behavior: impl Into<Behavior>) {
-        self.send(&Command::SetBehavior { target: target.to_owned(), behavior: behavior.into() });
+        self.send(&Command::SetBehavior {
+            target: target.to_owned(),
+            behavior: behavior.into(),
+        });
     }
 
     /// Returns what the node has received since its start.

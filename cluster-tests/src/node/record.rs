@@ -55,7 +55,10 @@ pub struct SeenRequest {
 impl SeenRequest {
     /// Returns the value of the first header field with this name.
     pub fn field(&self, name: &str) -> Option<&str> {
-        self.fields.iter().find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+        self.fields
+            .iter()
+            .find(|(found, _)| found.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 }
 
@@ -77,7 +80,10 @@ struct Inner {
 
 impl Record {
     pub(super) fn new(name: String) -> Self {
-        Self { name, inner: Mutex::default() }
+        Self {
+            name,
+            inner: Mutex::default(),
+        }
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut Inner) -> T) -> T {
@@ -159,7 +165,9 @@ impl Record {
     /// Updates a recorded request, if it is still kept.
     pub(super) fn amend(&self, number: u64, amend: impl FnOnce(&mut SeenRequest)) {
         self.with(|inner| {
-            let kept = number.checked_sub(inner.first_kept).and_then(|index| usize::try_from(index).ok());
+            let kept = number
+                .checked_sub(inner.first_kept)
+                .and_then(|index| usize::try_from(index).ok());
             if let Some(request) = kept.and_then(|index| inner.seen.requests.get_mut(index)) {
                 amend(request);
             }

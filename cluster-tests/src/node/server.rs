@@ -29,7 +29,11 @@ impl Node {
     /// Creates a node that listens on `address`; port 0 selects a free port.
     pub async fn bind(name: &str, address: SocketAddr, tls: Option<Arc<ServerConfig>>) -> std::io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
-        Ok(Self { listener, record: Arc::new(Record::new(name.to_owned())), tls })
+        Ok(Self {
+            listener,
+            record: Arc::new(Record::new(name.to_owned())),
+            tls,
+        })
     }
 
     /// Returns the address on which the node listens.
@@ -124,7 +128,11 @@ impl TestNode {
 
     /// Starts nodes `node-1`, `node-2` and so on, which share one thread.
     pub fn start_many(count: usize) -> Vec<Self> {
-        Self::start_all(&(1..=count).map(|number| format!("node-{number}")).collect::<Vec<_>>(), ports::free, None)
+        Self::start_all(
+            &(1..=count).map(|number| format!("node-{number}")).collect::<Vec<_>>(),
+            ports::free,
+            None,
+        )
     }
 
     fn start_all(names: &[String], address: impl Fn() -> SocketAddr, tls: Option<&Arc<ServerConfig>>) -> Vec<Self> {
@@ -162,7 +170,13 @@ impl TestNode {
         let runtime = Arc::new(BackgroundRuntime(Some(runtime)));
         let node = |(address, record, stop, task)| {
             let runtime = Arc::clone(&runtime);
-            Self { address, record, stop: Some(stop), task, runtime }
+            Self {
+                address,
+                record,
+                stop: Some(stop),
+                task,
+                runtime,
+            }
         };
         started.into_iter().map(node).collect()
     }

@@ -49,12 +49,19 @@ struct Order {
 
 impl Authority {
     pub(super) fn new(began: Instant, segment: Segment) -> Self {
-        Self { began, segment, state: Arc::default() }
+        Self {
+            began,
+            segment,
+            state: Arc::default(),
+        }
     }
 
     /// Returns the authority as this peer reaches it.
     pub(super) fn seen_by(&self, peer: usize) -> Arc<dyn SimulatedAuthority> {
-        Arc::new(Connection { authority: self.clone(), peer })
+        Arc::new(Connection {
+            authority: self.clone(),
+            peer,
+        })
     }
 
     /// Sets the answers that a peer gives to challenges; `None`: it does not run.
@@ -66,7 +73,11 @@ impl Authority {
 
     /// Returns the number of certificates that were issued.
     pub(super) fn issued(&self) -> usize {
-        lock(&self.state).orders.iter().filter(|order| order.certificate.is_some()).count()
+        lock(&self.state)
+            .orders
+            .iter()
+            .filter(|order| order.certificate.is_some())
+            .count()
     }
 
     /// Returns the body of a response, and its location.
@@ -74,8 +85,15 @@ impl Authority {
         let State { orders, answers } = &mut *lock(&self.state);
         let (kind, number) = path[1..].split_once('/').unwrap_or((&path[1..], ""));
         if kind == "new-order" {
-            let name = payload["identifiers"][0]["value"].as_str().expect("an order has a name").to_owned();
-            orders.push(Order { name, is_proven: None, certificate: None });
+            let name = payload["identifiers"][0]["value"]
+                .as_str()
+                .expect("an order has a name")
+                .to_owned();
+            orders.push(Order {
+                name,
+                is_proven: None,
+                certificate: None,
+            });
         }
         let number = number.parse().unwrap_or(orders.len().saturating_sub(1));
         let body = match kind {
@@ -92,7 +110,10 @@ impl Authority {
             }
             "challenge" => {
                 let target = format!("/.well-known/acme-challenge/token{number}");
-                let holder = self.segment.client_target(sys::now()).and_then(|holder| answers.get(&holder));
+                let holder = self
+                    .segment
+                    .client_target(sys::now())
+                    .and_then(|holder| answers.get(&holder));
                 orders[number].is_proven =
                     Some(holder.and_then(|of| of.answer_to_request(target.as_bytes())).is_some());
                 orders[number].describe_challenge(number)
@@ -108,16 +129,24 @@ impl Authority {
     }
 
     fn issue(&self, name: &str, number: usize, request: &[u8]) -> String {
-        let at =
-            request.windows(KEY_HEADER.len()).position(|bytes| bytes == KEY_HEADER).expect("the request has a key");
+        let at = request
+            .windows(KEY_HEADER.len())
+            .position(|bytes| bytes == KEY_HEADER)
+            .expect("the request has a key");
         let key = RequestKey(&request[at + KEY_HEADER.len() - 1..][..65]);
         let mut certificate = CertificateParams::new([name.to_owned()]).expect("the name is valid");
         let since_1970 = Duration::from_millis(right_time_ms(sys::now() - self.began));
         certificate.not_before = rcgen::date_time_ymd(1970, 1, 1) + since_1970;
         certificate.not_after = certificate.not_before + LIFETIME;
         certificate.serial_number = Some((number as u64 + 1).into());
-        let issuer = Issuer::new(CertificateParams::default(), KeyPair::generate().expect("can create a key"));
-        certificate.signed_by(&key, &issuer).expect("can sign a certificate").pem()
+        let issuer = Issuer::new(
+            CertificateParams::default(),
+            KeyPair::generate().expect("can create a key"),
+        );
+        certificate
+            .signed_by(&key, &issuer)
+            .expect("can sign a certificate")
+            .pem()
     }
 }
 
@@ -135,7 +164,9 @@ impl Order {
     }
 
     fn describe_challenge(&self, number: usize) -> Value {
-        let status = self.is_proven.map_or("pending", |is_proven| if is_proven { "valid" } else { "invalid" });
+        let status = self
+            .is_proven
+            .map_or("pending", |is_proven| if is_proven { "valid" } else { "invalid" });
         let error = json!({ "type": "urn:ietf:params:acme:error:unauthorized", "detail": "no answer" });
         let (url, token) = (format!("{URL}/challenge/{number}"), format!("token{number}"));
         let error = (self.is_proven == Some(false)).then_some(error);
@@ -144,7 +175,9 @@ impl Order {
 }
 
 fn decode(text: &Value) -> Vec<u8> {
-    URL_SAFE_NO_PAD.decode(text.as_str().unwrap_or_default()).expect("a peer sends base64url")
+    URL_SAFE_NO_PAD
+        .decode(text.as_str().unwrap_or_default())
+        .expect("a peer sends base64url")
 }
 
 struct RequestKey<'a>(&'a [u8]);
@@ -173,7 +206,9 @@ impl SimulatedAuthority for Connection {
         let signed: Value = serde_json::from_slice(request.body()).unwrap_or_default();
         let payload = serde_json::from_slice(&decode(&signed["payload"])).unwrap_or_default();
         let (body, location) = self.authority.respond(request.uri().path(), &payload);
-        let response = Response::builder().header("replay-nonce", "nonce").header("location", location);
+        let response = Response::builder()
+            .header("replay-nonce", "nonce")
+            .header("location", location);
         Some(response.body(body.into()).expect("the headers are valid"))
     }
 }

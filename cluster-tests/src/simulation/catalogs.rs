@@ -35,11 +35,20 @@ struct Run<'t> {
 pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
     let mut rng = Rng::from_seed(plan.seed);
     // Without a leader, no catalog is committed that would replace those of the scenario.
-    let setup = Setup { cluster: r#"electors = ["absent"]"#.to_owned(), ..Setup::with_nodes(plan.peers, plan.nodes) };
+    let setup = Setup {
+        cluster: r#"electors = ["absent"]"#.to_owned(),
+        ..Setup::with_nodes(plan.peers, plan.nodes)
+    };
     let mut peers = Peers::new(setup, plan.nodes, &mut rng);
     (0..plan.peers).for_each(|peer| peers.start(peer));
     peers.set_loss(LOSS);
-    let mut run = Run { peers, rng, trace, agreed_max: Duration::ZERO, right_max: Duration::ZERO };
+    let mut run = Run {
+        peers,
+        rng,
+        trace,
+        agreed_max: Duration::ZERO,
+        right_max: Duration::ZERO,
+    };
     let mut changes = 0;
     while run.peers.elapsed() < plan.duration {
         changes += 1;
@@ -49,8 +58,10 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         return Err(Violation(restarted));
     }
     run.trace.figure("catalogs", &changes);
-    run.trace
-        .figure("all agreed on nodes, ms after the last peer got the catalog at most", &run.agreed_max.as_millis());
+    run.trace.figure(
+        "all agreed on nodes, ms after the last peer got the catalog at most",
+        &run.agreed_max.as_millis(),
+    );
     run.trace.figure(
         "all were right about nodes, ms after the last peer got the catalog at most",
         &run.right_max.as_millis(),
@@ -64,20 +75,33 @@ impl Run<'_> {
         let count = self.peers.count();
         for _ in 0..self.rng.below(3) {
             let node = self.rng.below(self.peers.nodes().count());
-            let condition = if self.rng.below(3) == 0 { NodeCondition::Refuses } else { NodeCondition::Up };
+            let condition = if self.rng.below(3) == 0 {
+                NodeCondition::Refuses
+            } else {
+                NodeCondition::Up
+            };
             self.peers.nodes().set(node, condition);
         }
         let catalog = Arc::new(self.catalog());
         let began = self.peers.elapsed();
-        self.trace.event(began, &format_args!("-- catalog {number} of {} nodes", catalog.nodes().count()));
+        self.trace.event(
+            began,
+            &format_args!("-- catalog {number} of {} nodes", catalog.nodes().count()),
+        );
         // Sometimes a peer restarts with the initial catalog, and gets this one like the others.
         let restarts = (self.rng.below(5) == 0).then(|| self.rng.below(count));
         if let Some(peer) = restarts {
-            self.trace.event(began, &format_args!("-- p{peer:02} killed and started"));
+            self.trace
+                .event(began, &format_args!("-- p{peer:02} killed and started"));
             self.peers.start(peer);
         }
         let mut update_times: Vec<(Duration, usize)> = (0..count)
-            .map(|peer| (began + Duration::from_millis(self.rng.below(CATALOG_SPREAD_MS) as u64), peer))
+            .map(|peer| {
+                (
+                    began + Duration::from_millis(self.rng.below(CATALOG_SPREAD_MS) as u64),
+                    peer,
+                )
+            })
             .collect();
         update_times.sort_unstable();
         for (at, peer) in update_times {
@@ -104,15 +128,29 @@ impl Run<'_> {
             if self.rng.below(5) == 0 {
                 continue;
             }
-            let place = if self.rng.below(8) == 0 { self.rng.below(count) } else { number };
+            let place = if self.rng.below(8) == 0 {
+                self.rng.below(count)
+            } else {
+                number
+            };
             let mut node = Node::new(nodes::id(number), nodes::address(place).into());
-            node.weight = u16::try_from(1 + self.rng.below(9)).ok().and_then(Weight::new).expect("the weight is valid");
+            node.weight = u16::try_from(1 + self.rng.below(9))
+                .ok()
+                .and_then(Weight::new)
+                .expect("the weight is valid");
             node.admin = match self.rng.below(12) {
-                0 => AdminState::Draining { begun: Revision::ZERO, timeout: Some(Duration::from_secs(1)) },
+                0 => AdminState::Draining {
+                    begun: Revision::ZERO,
+                    timeout: Some(Duration::from_secs(1)),
+                },
                 1 => AdminState::Disabled,
                 _ => AdminState::Enabled,
             };
-            let pool = if self.rng.below(9) == 0 { 1 - number % 2 } else { number % 2 };
+            let pool = if self.rng.below(9) == 0 {
+                1 - number % 2
+            } else {
+                number % 2
+            };
             pools[pool].nodes.push(node);
         }
         if self.rng.below(2) == 0 {
@@ -124,8 +162,12 @@ impl Run<'_> {
     /// Returns a peer that has another catalog or disagrees on a node.
     fn disagree(&self, catalog: &Catalog) -> Option<String> {
         let enabled = |node: &&Node| node.admin != AdminState::Disabled;
-        let mut ids: Vec<&NodeId> =
-            catalog.nodes().map(|(_, node)| node).filter(enabled).map(|node| &node.id).collect();
+        let mut ids: Vec<&NodeId> = catalog
+            .nodes()
+            .map(|(_, node)| node)
+            .filter(enabled)
+            .map(|node| &node.id)
+            .collect();
         ids.sort_unstable();
         let first = self.peers.verdicts(0)?;
         for peer in self.peers.running() {
@@ -134,7 +176,10 @@ impl Run<'_> {
                 return Some(format!("p{peer:02} has different nodes"));
             }
             if let Some((id, verdict)) = verdicts.iter().find(|(id, verdict)| first.get(*id) != Some(*verdict)) {
-                return Some(format!("{id} is {} according to p{peer:02} and not according to p00", verdict.name()));
+                return Some(format!(
+                    "{id} is {} according to p{peer:02} and not according to p00",
+                    verdict.name()
+                ));
             }
         }
         None
@@ -145,10 +190,21 @@ impl Run<'_> {
         self.disagree(catalog).or_else(|| {
             let verdicts = self.peers.verdicts(0)?;
             let wrong = catalog.nodes().map(|(_, node)| node).find(|node| {
-                let is_up = node.address.literal().is_some_and(|address| self.peers.nodes().is_up_at(address));
-                verdicts.get(&node.id).is_some_and(|verdict| is_up != (*verdict == Verdict::Up))
+                let is_up = node
+                    .address
+                    .literal()
+                    .is_some_and(|address| self.peers.nodes().is_up_at(address));
+                verdicts
+                    .get(&node.id)
+                    .is_some_and(|verdict| is_up != (*verdict == Verdict::Up))
             });
-            wrong.map(|node| format!("all peers call {} {}, which is wrong", node.id, verdicts[&node.id].name()))
+            wrong.map(|node| {
+                format!(
+                    "all peers call {} {}, which is wrong",
+                    node.id,
+                    verdicts[&node.id].name()
+                )
+            })
         })
     }
 
@@ -163,7 +219,10 @@ impl Run<'_> {
             match wrong(self) {
                 None => return Ok(took),
                 Some(why) if took > within => {
-                    return Err(Violation(format!("{} ms after all peers got the catalog {why}", within.as_millis())));
+                    return Err(Violation(format!(
+                        "{} ms after all peers got the catalog {why}",
+                        within.as_millis()
+                    )));
                 }
                 Some(_) => self.run_until(self.peers.elapsed() + 5 * STEP),
             }

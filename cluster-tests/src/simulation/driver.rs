@@ -36,7 +36,10 @@ impl Driver for RecordingDriver {
             DriverAction::Undo => effect.from.as_ref(),
             _ => None,
         };
-        Ok(EffectResult { address: server.map(|server| server.address.clone()), ..EffectResult::default() })
+        Ok(EffectResult {
+            address: server.map(|server| server.address.clone()),
+            ..EffectResult::default()
+        })
     }
 
     fn can_locate(&self) -> bool {

@@ -51,7 +51,9 @@ impl fmt::Display for Fault {
             Self::Starved(peer) => write!(f, "p{peer:02} starved"),
             Self::Cut(links) => {
                 f.write_str("cut")?;
-                links.iter().try_for_each(|(from, to)| write!(f, " p{from:02}>p{to:02}"))
+                links
+                    .iter()
+                    .try_for_each(|(from, to)| write!(f, " p{from:02}>p{to:02}"))
             }
             Self::Loss(thousandths) => write!(f, "{thousandths} of 1000 packets lost"),
             Self::Node(node, condition) => write!(f, "n{node:03} made {condition:?}"),
@@ -75,13 +77,17 @@ impl Fault {
             Self::Cut(ref links) => links.iter().for_each(|(from, to)| peers.set_cut(*from, *to, is_active)),
             Self::Loss(thousandths) => peers.set_loss(if is_active { thousandths as f64 / 1_000.0 } else { 0.0 }),
             Self::Node(node, condition) => {
-                peers.nodes().set(node, if is_active { condition } else { NodeCondition::Up });
+                peers
+                    .nodes()
+                    .set(node, if is_active { condition } else { NodeCondition::Up });
             }
             Self::Unreached(peer, ref nodes) => nodes.iter().for_each(|node| cut_nodes(peer, *node)),
             Self::DiskFull(peer) => peers.machine(peer).change(|machine| machine.is_full = is_active),
             Self::DiskSlow(peer) => peers.machine(peer).change(|machine| machine.is_slow = is_active),
             Self::Clock(peer, error_s) => {
-                peers.machine(peer).change(|machine| machine.clock_error_s = if is_active { error_s } else { 0 });
+                peers
+                    .machine(peer)
+                    .change(|machine| machine.clock_error_s = if is_active { error_s } else { 0 });
             }
             Self::Stranded(peer) => {
                 Self::Cut(links_of(peer, peers.count())).set_condition(peers, is_active);
@@ -114,7 +120,14 @@ pub(super) struct FaultInjector {
 impl FaultInjector {
     pub(super) fn new(rng: Rng, has_machine_faults: bool) -> Self {
         let (has_wiped, has_set_clock, next, active) = Default::default();
-        Self { rng, has_machine_faults, has_wiped, has_set_clock, next, active }
+        Self {
+            rng,
+            has_machine_faults,
+            has_wiped,
+            has_set_clock,
+            next,
+            active,
+        }
     }
 
     /// Ends faults that have expired, and starts the next one when it is due.
@@ -124,7 +137,11 @@ impl FaultInjector {
         if self.next <= now {
             self.next = now + random_time(&mut self.rng, PAUSE_MS);
             let is_of_machine = self.has_machine_faults && self.rng.below(2) == 0;
-            let faults = if is_of_machine { self.pick_machine_faults(peers) } else { Vec::from_iter(self.pick(peers)) };
+            let faults = if is_of_machine {
+                self.pick_machine_faults(peers)
+            } else {
+                Vec::from_iter(self.pick(peers))
+            };
             for fault in faults {
                 let until = now + random_time(&mut self.rng, FAULT_MS);
                 self.begin(until, fault, peers, trace);
@@ -137,12 +154,16 @@ impl FaultInjector {
         use Fault::{Clock, Killed, Left, Node, PowerCut, Stranded};
         let mut rng = Rng::from_seed(self.rng.bits());
         self.end_if(peers, trace, |_, fault| {
-            !matches!(fault, Killed(_) | Left(_) | Node(..) | PowerCut(_) | Clock(..) | Stranded(_))
-                || rng.below(2) == 0
+            !matches!(
+                fault,
+                Killed(_) | Left(_) | Node(..) | PowerCut(_) | Clock(..) | Stranded(_)
+            ) || rng.below(2) == 0
         });
         // Without a seed, the other peers cannot find each other after a restart.
         if peers.count() > SEEDS && (0..SEEDS).all(|seed| !peers.is_running(seed) || self.is_stranded(seed)) {
-            self.end_if(peers, trace, |_, fault| matches!(fault, Killed(0) | Left(0) | PowerCut(0) | Stranded(0)));
+            self.end_if(peers, trace, |_, fault| {
+                matches!(fault, Killed(0) | Left(0) | PowerCut(0) | Stranded(0))
+            });
         }
     }
 
@@ -173,7 +194,10 @@ impl FaultInjector {
     }
 
     fn end_if(&mut self, peers: &mut Peers, trace: &mut Trace, mut ends: impl FnMut(Duration, &Fault) -> bool) {
-        let ended: Vec<_> = self.active.extract_if(.., |(until, fault)| ends(*until, fault)).collect();
+        let ended: Vec<_> = self
+            .active
+            .extract_if(.., |(until, fault)| ends(*until, fault))
+            .collect();
         for (_, fault) in ended {
             trace.event(peers.elapsed(), &format_args!("-- ended: {fault}"));
             match fault {
@@ -184,7 +208,9 @@ impl FaultInjector {
                 _ => fault.set_condition(peers, false),
             }
             // Other faults may concern the same link or disk.
-            self.active.iter().for_each(|(_, other)| other.set_condition(peers, true));
+            self.active
+                .iter()
+                .for_each(|(_, other)| other.set_condition(peers, true));
         }
     }
 
@@ -225,8 +251,13 @@ impl FaultInjector {
 
     /// Picks a random fault of one machine or of all. The holder of the floating address gets more than its share.
     fn pick_machine_faults(&mut self, peers: &Peers) -> Vec<Fault> {
-        let healthy: Vec<usize> = (0..peers.count()).filter(|peer| peers.responsive(*peer).is_some()).collect();
-        let holder = peers.segment.client_target(peers.now()).filter(|_| self.rng.below(3) == 0);
+        let healthy: Vec<usize> = (0..peers.count())
+            .filter(|peer| peers.responsive(*peer).is_some())
+            .collect();
+        let holder = peers
+            .segment
+            .client_target(peers.now())
+            .filter(|_| self.rng.below(3) == 0);
         let peer = holder.unwrap_or_else(|| self.rng.below(peers.count()));
         match self.rng.below(20) {
             0..2 if healthy.contains(&peer) => vec![Fault::PowerCut(peer)],
@@ -253,5 +284,8 @@ impl FaultInjector {
 
 /// Returns all links from and to a peer.
 fn links_of(peer: usize, count: usize) -> Vec<(usize, usize)> {
-    (0..count).filter(|other| *other != peer).flat_map(|other| [(peer, other), (other, peer)]).collect()
+    (0..count)
+        .filter(|other| *other != peer)
+        .flat_map(|other| [(peer, other), (other, peer)])
+        .collect()
 }

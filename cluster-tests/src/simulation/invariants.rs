@@ -85,7 +85,11 @@ impl InvariantChecker {
                 };
                 if !is_right {
                     let state = seen.map_or("not at all", |(_, state, _)| state.name());
-                    let is = if peers.is_running(other) { "runs" } else { "does not run" };
+                    let is = if peers.is_running(other) {
+                        "runs"
+                    } else {
+                        "does not run"
+                    };
                     return Some(format!("p{peer:02} sees p{other:02} {state}, but it {is}"));
                 }
             }
@@ -117,7 +121,10 @@ impl InvariantChecker {
             for (node, verdict) in verdicts.iter().enumerate() {
                 let is_up = peers.nodes().condition(node) == NodeCondition::Up;
                 if is_up != (*verdict == Verdict::Up) {
-                    return Some(format!("n{node:03} is {} according to p{peer:02}, which is wrong", verdict.name()));
+                    return Some(format!(
+                        "n{node:03} is {} according to p{peer:02}, which is wrong",
+                        verdict.name()
+                    ));
                 }
             }
         }
@@ -138,10 +145,16 @@ impl InvariantChecker {
         trace: &mut Trace,
     ) -> Result<(), Violation> {
         let now = peers.elapsed();
-        let was_starved_recently =
-            |of: usize| self.starved_at.get(&of).is_some_and(|at| now < *at + GRACE_AFTER_STARVATION);
+        let was_starved_recently = |of: usize| {
+            self.starved_at
+                .get(&of)
+                .is_some_and(|at| now < *at + GRACE_AFTER_STARVATION)
+        };
         for (other, state, start) in after.peers.iter().filter(|row| !before.peers.contains(row)) {
-            trace.event(now, &format_args!("p{peer:02}: p{other:02}.{start} is {}", state.name()));
+            trace.event(
+                now,
+                &format_args!("p{peer:02}: p{other:02}.{start} is {}", state.name()),
+            );
             let is_wrong = *state == PeerState::Dead && peers.is_running(*other) && *start == peers.starts(*other);
             if !is_wrong || !peers.is_running(peer) {
                 continue;
@@ -151,7 +164,9 @@ impl InvariantChecker {
                 return Err(Violation(format!("p{peer:02} calls p{other:02} dead, but it runs")));
             }
             if self.rules.no_accusation && !was_starved_recently(*other) {
-                return Err(Violation(format!("p{peer:02} calls p{other:02} dead, but it runs and was not starved")));
+                return Err(Violation(format!(
+                    "p{peer:02} calls p{other:02} dead, but it runs and was not starved"
+                )));
             }
         }
         for node in 0..after.verdicts.len() {
@@ -197,7 +212,10 @@ impl InvariantChecker {
 
     /// Returns whether more than half of a node's observers, as `peer` assigns them, run and reach the node.
     fn most_reach(&mut self, peer: usize, view: &PeerView, node: usize, peers: &Peers) -> bool {
-        let member = |number: usize| Member { id: peer_id(number), region: RegionName::default() };
+        let member = |number: usize| Member {
+            id: peer_id(number),
+            region: RegionName::default(),
+        };
         let living = view.peers.iter().filter(|(_, state, _)| *state != PeerState::Dead);
         let members = Members::new(member(peer), living.map(|(number, ..)| member(*number)));
         while self.observed.len() <= node {

@@ -61,8 +61,18 @@ struct State {
 impl Machine {
     pub(super) fn new(began: Instant, rng: Rng) -> Self {
         let (condition, sync_time, synced, unsynced) = Default::default();
-        let state = Mutex::new(State { rng, condition, sync_time, synced, unsynced });
-        Self { folder: tempfile::tempdir().expect("can create a temporary folder"), began, state }
+        let state = Mutex::new(State {
+            rng,
+            condition,
+            sync_time,
+            synced,
+            unsynced,
+        });
+        Self {
+            folder: tempfile::tempdir().expect("can create a temporary folder"),
+            began,
+            state,
+        }
     }
 
     pub(super) fn data_folder(&self) -> PathBuf {
@@ -98,7 +108,10 @@ impl Machine {
             // The peer may have deleted it itself.
             let _ = fs::remove_file(path);
         }
-        state.synced.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("can restore a file"));
+        state
+            .synced
+            .iter()
+            .for_each(|(path, bytes)| fs::write(path, bytes).expect("can restore a file"));
     }
 
     /// Syncs all files, as the kernel does after a process has ended.
@@ -130,12 +143,21 @@ impl SimulatedMachine for Machine {
     fn thread_delay(&self) -> Duration {
         let mut state = lock(&self.state);
         let is_delayed = !state.condition.is_starting && state.rng.below(4) == 0;
-        if is_delayed { random_time(&mut state.rng, (1, 4)) } else { Duration::ZERO }
+        if is_delayed {
+            random_time(&mut state.rng, (1, 4))
+        } else {
+            Duration::ZERO
+        }
     }
 
     fn replace_file(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let (modified, mut state, now) = (self.wall_now(), lock(&self.state), sys::now());
-        let MachineCondition { is_full, is_slow, is_starting, .. } = state.condition;
+        let MachineCondition {
+            is_full,
+            is_slow,
+            is_starting,
+            ..
+        } = state.condition;
         if is_full {
             return Err(Errno::NOSPC.into());
         }

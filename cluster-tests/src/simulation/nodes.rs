@@ -40,13 +40,21 @@ struct State {
 impl Nodes {
     /// Creates `count` nodes, all up.
     pub(super) fn new(count: usize, rng: Rng) -> Self {
-        let state = State { conditions: vec![NodeCondition::Up; count], cuts: BTreeSet::new(), rng, check_count: 0 };
+        let state = State {
+            conditions: vec![NodeCondition::Up; count],
+            cuts: BTreeSet::new(),
+            rng,
+            check_count: 0,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
     /// Returns the nodes as this peer can reach them.
     pub(super) fn seen_by(&self, peer: usize) -> Arc<dyn SimulatedNodes> {
-        Arc::new(PeerToNodes { peer, nodes: self.clone() })
+        Arc::new(PeerToNodes {
+            peer,
+            nodes: self.clone(),
+        })
     }
 
     /// Changes how a node behaves.
@@ -113,7 +121,12 @@ impl SimulatedNodes for PeerToNodes {
                 Duration::from_millis((least + state.rng.below(spread)) as u64)
             };
             let is_silent = || nodes.is_cut(peer, node) || nodes.condition(node) == NodeCondition::Silent;
-            sleep(if is_silent() { timeout } else { response_time.min(timeout) }).await;
+            sleep(if is_silent() {
+                timeout
+            } else {
+                response_time.min(timeout)
+            })
+            .await;
             // A peer that was starved meanwhile reports a timeout, as with a real deadline.
             let total = sys::now() - began;
             let outcome = if is_silent() || total >= timeout {
@@ -123,7 +136,10 @@ impl SimulatedNodes for PeerToNodes {
             } else {
                 Ok(ProbeSuccess::Connected)
             };
-            ProbeReport { connect: outcome.is_ok().then_some(response_time), ..ProbeReport::of(outcome, total) }
+            ProbeReport {
+                connect: outcome.is_ok().then_some(response_time),
+                ..ProbeReport::of(outcome, total)
+            }
         })
     }
 }

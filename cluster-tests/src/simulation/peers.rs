@@ -74,12 +74,35 @@ impl Peers {
         let mut fork = || Rng::from_seed(rng.bits());
         let slot = |_| {
             let machine = Arc::new(Machine::new(began, fork()));
-            PeerSlot { process: None, machine, incarnations: Vec::new(), started_at: Duration::ZERO, wiped_at: None }
+            PeerSlot {
+                process: None,
+                machine,
+                incarnations: Vec::new(),
+                started_at: Duration::ZERO,
+                wiped_at: None,
+            }
         };
         let (slots, segment) = ((0..setup.peers).map(slot).collect(), Segment::new(setup.peers));
-        let (authority, nodes, rng) = (Authority::new(began, segment.clone()), Nodes::new(nodes, fork()), fork());
+        let (authority, nodes, rng) = (
+            Authority::new(began, segment.clone()),
+            Nodes::new(nodes, fork()),
+            fork(),
+        );
         let (journal, elapsed, steps) = Default::default();
-        Self { slots, setup, segment, authority, journal, nodes, network, network_runtime, rng, began, elapsed, steps }
+        Self {
+            slots,
+            setup,
+            segment,
+            authority,
+            journal,
+            nodes,
+            network,
+            network_runtime,
+            rng,
+            began,
+            elapsed,
+            steps,
+        }
     }
 
     /// Returns the number of peers, running or not.
@@ -129,7 +152,8 @@ impl Peers {
 
     /// Returns the process of a peer if it runs and gets CPU time.
     pub(super) fn responsive(&self, peer: usize) -> Option<&Process> {
-        self.process(peer).filter(|process| process.peer().is_some() && !process.is_starved)
+        self.process(peer)
+            .filter(|process| process.peer().is_some() && !process.is_starved)
     }
 
     /// Returns true if a peer has started at this time or later.
@@ -144,8 +168,12 @@ impl Peers {
 
     /// Returns the bytes of all messages that a peer has sent since it started.
     pub(super) fn bytes_sent(&self, peer: usize) -> u64 {
-        let links = self.process(peer).and_then(|of| of.enter(|parts| Some(parts.context.link.as_ref()?.known())));
-        links.map_or(0, |links| links.counts.channels.iter().map(|counts| counts.bytes_sent).sum())
+        let links = self
+            .process(peer)
+            .and_then(|of| of.enter(|parts| Some(parts.context.link.as_ref()?.known())));
+        links.map_or(0, |links| {
+            links.counts.channels.iter().map(|counts| counts.bytes_sent).sum()
+        })
     }
 
     /// Returns how often a peer has started.
@@ -159,12 +187,20 @@ impl Peers {
         let (state, view) = (context.state.load(), context.view.load());
         let peers = state.peers.iter().filter_map(|row| {
             let other = peer_number(&row.id)?;
-            let starts = self.slots[other].incarnations.iter().zip(1..).filter(|(first, _)| **first <= row.incarnation);
+            let starts = self.slots[other]
+                .incarnations
+                .iter()
+                .zip(1..)
+                .filter(|(first, _)| **first <= row.incarnation);
             Some((other, row.state, starts.max().map_or(0, |(_, start)| start)))
         });
         Some(PeerView {
             peers: peers.collect(),
-            verdicts: view.pools().flat_map(|pool| &pool.nodes).map(|node| node.state.verdict).collect(),
+            verdicts: view
+                .pools()
+                .flat_map(|pool| &pool.nodes)
+                .map(|node| node.state.verdict)
+                .collect(),
             doubtful: view.doubtful().iter().filter_map(peer_number).collect(),
         })
     }
@@ -172,7 +208,10 @@ impl Peers {
     /// Returns a peer's verdicts on the nodes of its catalog that are not disabled; `None` if the peer is stopped.
     pub(super) fn verdicts(&self, peer: usize) -> Option<BTreeMap<NodeId, Verdict>> {
         let view = self.process(peer)?.parts.context.view.load();
-        let nodes = view.pools().flat_map(|pool| &pool.nodes).filter(|node| node.node.admin != AdminState::Disabled);
+        let nodes = view
+            .pools()
+            .flat_map(|pool| &pool.nodes)
+            .filter(|node| node.node.admin != AdminState::Disabled);
         Some(nodes.map(|node| (node.node.id.clone(), node.state.verdict)).collect())
     }
 
@@ -192,7 +231,13 @@ impl Peers {
     /// Describes a part of a running peer that was restarted. Any restart is a defect.
     pub(super) fn restarted_part(&self) -> Option<String> {
         self.running().find_map(|peer| {
-            let child = self.process(peer)?.handles.children.children().into_iter().find(|child| child.restarts > 0)?;
+            let child = self
+                .process(peer)?
+                .handles
+                .children
+                .children()
+                .into_iter()
+                .find(|child| child.restarts > 0)?;
             Some(format!("p{peer:02} restarted a failed part: {child:?}"))
         })
     }
@@ -206,14 +251,19 @@ impl Peers {
         fakes.insert(self.nodes.seen_by(peer));
         fakes.insert(self.segment.open(peer));
         fakes.insert(self.authority.seen_by(peer));
-        let driver: Arc<dyn Driver> = Arc::new(RecordingDriver { peer, journal: Arc::clone(&self.journal) });
+        let driver: Arc<dyn Driver> = Arc::new(RecordingDriver {
+            peer,
+            journal: Arc::clone(&self.journal),
+        });
         let drivers = BTreeMap::from([("recording".parse().expect("the name is valid"), driver)]);
         machine.change(|condition| condition.is_starting = true);
         let process = Process::start(self.setup.settings(peer, &machine), fakes, drivers, self.elapsed);
         machine.change(|condition| condition.is_starting = false);
-        self.authority.set_answers(peer, Some(process.parts.context.tls.clone()));
+        self.authority
+            .set_answers(peer, Some(process.parts.context.tls.clone()));
         let slot = &mut self.slots[peer];
-        slot.incarnations.extend(process.handles.cluster.as_ref().map(|cluster| cluster.incarnation));
+        slot.incarnations
+            .extend(process.handles.cluster.as_ref().map(|cluster| cluster.incarnation));
         (slot.process, slot.started_at) = (Some(process), self.elapsed);
     }
 
@@ -254,7 +304,9 @@ impl Peers {
 
     /// Ends the starvation. The peer handles late timers first or waiting messages first, at random.
     pub(super) fn end_starvation(&mut self, peer: usize) {
-        let Some(process) = self.slots[peer].process.as_mut().filter(|process| process.is_starved) else { return };
+        let Some(process) = self.slots[peer].process.as_mut().filter(|process| process.is_starved) else {
+            return;
+        };
         process.is_starved = false;
         let (has_timers_first, now) = (self.rng.below(2) == 0, self.now());
         let wake = || self.process(peer).iter().for_each(|process| process.wake(now));
@@ -272,21 +324,37 @@ impl Peers {
     /// Cuts or restores the link from one peer to another, in this direction only.
     pub(super) fn set_cut(&self, from: usize, to: usize, is_cut: bool) {
         let (from, to) = (peer_address(from), peer_address(to));
-        self.on_network(|network| if is_cut { network.cut(from, to) } else { network.heal(from, to) });
+        self.on_network(|network| {
+            if is_cut {
+                network.cut(from, to)
+            } else {
+                network.heal(from, to)
+            }
+        });
     }
 
     /// Sets the round-trip time between two peers.
     pub(super) fn set_distance(&self, one: usize, other: usize, round_trip: Duration) {
         let (one, other) = (peer_address(one), peer_address(other));
-        let path = NetworkPath { delay: round_trip / 2, ..NetworkPath::default() };
+        let path = NetworkPath {
+            delay: round_trip / 2,
+            ..NetworkPath::default()
+        };
         self.on_network(|network| {
-            [(one, other), (other, one)].into_iter().for_each(|(a, b)| network.set_path(a, b, path));
+            [(one, other), (other, one)]
+                .into_iter()
+                .for_each(|(a, b)| network.set_path(a, b, path));
         });
     }
 
     /// Sets the share of packets that are lost between peers.
     pub(super) fn set_loss(&self, loss: f64) {
-        self.on_network(|network| network.set_default_path(NetworkPath { loss, ..NetworkPath::default() }));
+        self.on_network(|network| {
+            network.set_default_path(NetworkPath {
+                loss,
+                ..NetworkPath::default()
+            })
+        });
     }
 
     /// Acts as if a node had refused a connection of a peer's traffic: the node gets no more requests, and is checked
@@ -311,7 +379,9 @@ impl Peers {
         run_until(&self.network_runtime, until);
         for turn in 0..count {
             let peer = (turn + self.steps) % count;
-            let Some(process) = self.process(peer).filter(|process| !process.is_starved) else { continue };
+            let Some(process) = self.process(peer).filter(|process| !process.is_starved) else {
+                continue;
+            };
             process.run_until(until);
             if process.has_left() {
                 self.kill(peer);

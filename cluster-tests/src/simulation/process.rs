@@ -47,12 +47,23 @@ impl Process {
         let (runtime, fakes) = (new_runtime(), Arc::new(fakes));
         let starting = async {
             advance(elapsed).await;
-            let (peer, parts) = Peer::start_simulated(settings.peer, drivers).await.expect("the peer starts");
+            let (peer, parts) = Peer::start_simulated(settings.peer, drivers)
+                .await
+                .expect("the peer starts");
             (SimulatedApi::new(peer.handles(), settings.api), peer, parts)
         };
         let (api, peer, parts) = with_fakes(&fakes, || runtime.block_on(starting));
         let handles = peer.handles().clone();
-        Self { parts, handles, is_starved: false, api, peer: Some(peer), leaving: None, fakes, runtime }
+        Self {
+            parts,
+            handles,
+            is_starved: false,
+            api,
+            peer: Some(peer),
+            leaving: None,
+            fakes,
+            runtime,
+        }
     }
 
     /// Returns the peer; `None`: it is leaving.
@@ -115,5 +126,9 @@ pub(super) fn run_until(runtime: &Runtime, until: Instant) {
 }
 
 pub(super) fn new_runtime() -> Runtime {
-    Builder::new_current_thread().enable_time().start_paused(true).build().expect("can build a runtime without IO")
+    Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("can build a runtime without IO")
 }

@@ -30,14 +30,23 @@ struct Run<'t> {
 
 /// Runs a simulation, records it in the trace, and returns the hash of the trace.
 pub(super) fn simulate(seed: u64, trace: &mut Trace) -> Result<u64, Violation> {
-    let setup = Setup { peers: PEER_REGIONS.len(), regions: PEER_REGIONS.to_vec(), ..Setup::default() };
-    let mut run = Run { peers: Peers::new(setup, MACHINE_REGIONS.len(), &mut Rng::from_seed(seed)), trace };
+    let setup = Setup {
+        peers: PEER_REGIONS.len(),
+        regions: PEER_REGIONS.to_vec(),
+        ..Setup::default()
+    };
+    let mut run = Run {
+        peers: Peers::new(setup, MACHINE_REGIONS.len(), &mut Rng::from_seed(seed)),
+        trace,
+    };
     run.start()?;
     run.spill_to_the_nearest_region()?;
     run.ask_without_a_link()?;
     run.move_a_distant_node()?;
     run.cut_off_a_region()?;
-    run.peers.restarted_part().map_or(Ok(run.trace.number(run.peers.trace())), |part| Err(Violation(part)))
+    run.peers
+        .restarted_part()
+        .map_or(Ok(run.trace.number(run.peers.trace())), |part| Err(Violation(part)))
 }
 
 impl Run<'_> {
@@ -53,11 +62,17 @@ impl Run<'_> {
         self.peers.set_cut(EAST_PEER, SOUTH_PEER, true);
         self.peers.set_cut(SOUTH_PEER, EAST_PEER, true);
         self.wait_for("the first leader of peers without pools", 8, |peers| {
-            peers.process(0).is_some_and(|of| of.parts.context.state.load().election.committed.is_some())
+            peers
+                .process(0)
+                .is_some_and(|of| of.parts.context.state.load().election.committed.is_some())
         })?;
         self.call(0, "PUT", "/api/v1/catalog", &json!({ "desired": catalog() }))?;
         self.wait_for("all nodes are up", 30, |peers| {
-            let is_up = |peer| peers.verdicts(peer).is_some_and(|of| of.into_values().eq([Verdict::Up; 4]));
+            let is_up = |peer| {
+                peers
+                    .verdicts(peer)
+                    .is_some_and(|of| of.into_values().eq([Verdict::Up; 4]))
+            };
             peers.running().all(is_up)
         })
     }
@@ -66,7 +81,12 @@ impl Run<'_> {
         let pool: PoolName = "web".parse().expect("the name is valid");
         let request = PickRequest::one_of(&pool, PickContext::of([192, 0, 2, 1].into(), sys::now()));
         self.wait_for("the nearest region would take over", 5, |peers| {
-            read_view(peers, |view| view.region_order(&request).iter().map(|name| name.as_str()).eq(["north", "south"]))
+            read_view(peers, |view| {
+                view.region_order(&request)
+                    .iter()
+                    .map(|name| name.as_str())
+                    .eq(["north", "south"])
+            })
         })
     }
 
@@ -74,28 +94,47 @@ impl Run<'_> {
         let node = format!("/api/v1/nodes/{}", nodes::id(0));
         self.call(EAST_PEER, "POST", &format!("{node}/drain"), &json!({}))?;
         self.wait_for("all peers know the drain", 10, |peers| {
-            let drains = |peer| peers.process(peer)?.parts.context.view.load().node(&nodes::id(0))?.1.drain_left();
+            let drains = |peer| {
+                peers
+                    .process(peer)?
+                    .parts
+                    .context
+                    .view
+                    .load()
+                    .node(&nodes::id(0))?
+                    .1
+                    .drain_left()
+            };
             peers.running().all(|peer| drains(peer).is_some())
         })?;
         let progress = &self.call(EAST_PEER, "GET", &node, &Value::Null)?["drain"];
         if progress["missing_peers"] != json!([]) {
-            return Err(Violation(format!("a peer without a link to the other one cannot ask it: {progress}")));
+            return Err(Violation(format!(
+                "a peer without a link to the other one cannot ask it: {progress}"
+            )));
         }
-        self.call(EAST_PEER, "POST", &format!("{node}/undrain"), &Value::Null).map(drop)
+        self.call(EAST_PEER, "POST", &format!("{node}/undrain"), &Value::Null)
+            .map(drop)
     }
 
     fn move_a_distant_node(&mut self) -> Result<(), Violation> {
         self.peers.nodes().set(FIRST_SERVER, NodeCondition::Refuses);
         let id = "moving".parse().expect("the name is valid");
         let has_moved = |view: &View| {
-            view.node(&id).is_some_and(|(_, of)| of.is_usable() && of.addresses == [nodes::address(FIRST_SERVER + 1)])
+            view.node(&id)
+                .is_some_and(|(_, of)| of.is_usable() && of.addresses == [nodes::address(FIRST_SERVER + 1)])
         };
-        self.wait_for("the node of another region is up on its spare server", 60, |peers| read_view(peers, has_moved))
+        self.wait_for("the node of another region is up on its spare server", 60, |peers| {
+            read_view(peers, has_moved)
+        })
     }
 
     fn cut_off_a_region(&mut self) -> Result<(), Violation> {
         let shifts = |peers: &Peers| read_view(peers, |view| view.regions().shifts().len());
-        for (is_cut, what, limit_s) in [(true, "a silent region is shifted", 90), (false, "its shift has ended", 20)] {
+        for (is_cut, what, limit_s) in [
+            (true, "a silent region is shifted", 90),
+            (false, "its shift has ended", 20),
+        ] {
             for elector in 0..EAST_PEER {
                 self.peers.set_cut(elector, EAST_PEER, is_cut);
                 self.peers.set_cut(EAST_PEER, elector, is_cut);
@@ -107,7 +146,11 @@ impl Run<'_> {
 
     /// Sends a request to the API of a peer, and returns the body of its successful response.
     fn call(&mut self, peer: usize, method: &str, path: &str, body: &Value) -> Result<Value, Violation> {
-        let mut pending = self.peers.process(peer).expect("all peers run").call(method, path, body);
+        let mut pending = self
+            .peers
+            .process(peer)
+            .expect("all peers run")
+            .call(method, path, body);
         let mut response = None;
         self.wait_for(&format!("{method} {path}"), 15, |_| {
             response = pending.try_recv().ok();
@@ -127,7 +170,8 @@ impl Run<'_> {
             }
             (0..10).for_each(|_| self.peers.step());
         }
-        self.trace.figure(&format!("{what}, ms"), &(self.peers.elapsed() - began).as_millis());
+        self.trace
+            .figure(&format!("{what}, ms"), &(self.peers.elapsed() - began).as_millis());
         Ok(())
     }
 }
@@ -140,8 +184,12 @@ fn read_view<T>(peers: &Peers, read: impl FnOnce(&View) -> T) -> T {
 fn catalog() -> Value {
     let machine =
         |id: String, at: usize| json!({ "id": id, "address": nodes::address(at), "region": MACHINE_REGIONS[at] });
-    let web: Vec<Value> = (0..FIRST_SERVER).map(|at| machine(nodes::id(at).to_string(), at)).collect();
-    let servers: Vec<Value> = (FIRST_SERVER..MACHINE_REGIONS.len()).map(|at| machine(format!("s{at}"), at)).collect();
+    let web: Vec<Value> = (0..FIRST_SERVER)
+        .map(|at| machine(nodes::id(at).to_string(), at))
+        .collect();
+    let servers: Vec<Value> = (FIRST_SERVER..MACHINE_REGIONS.len())
+        .map(|at| machine(format!("s{at}"), at))
+        .collect();
     let mut moving = machine("moving".to_owned(), FIRST_SERVER);
     moving["server"] = servers[0]["id"].clone();
     let moving = json!({ "name": "moving", "failover": { "driver": "static" }, "node": [moving] });

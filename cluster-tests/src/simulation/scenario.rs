@@ -90,7 +90,13 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
     }
     let mut rng = Rng::from_seed(plan.seed);
     let peers = Peers::new(Setup::with_nodes(plan.peers, plan.nodes), plan.nodes, &mut rng);
-    let mut run = Run { peers, invariants: InvariantChecker::default(), trace, rng, steps: 0 };
+    let mut run = Run {
+        peers,
+        invariants: InvariantChecker::default(),
+        trace,
+        rng,
+        steps: 0,
+    };
     run.start()?;
     let end = run.peers.elapsed() + plan.duration;
     match plan.scenario {
@@ -117,15 +123,20 @@ impl Run<'_> {
             self.run_until(self.peers.elapsed() + pause)?;
         }
         let started = self.peers.elapsed();
-        let joined =
-            self.run_until_correct(JOINED_WITHIN, "all to join", |run| run.invariants.disagree_on_peers(&run.peers))?;
+        let joined = self.run_until_correct(JOINED_WITHIN, "all to join", |run| {
+            run.invariants.disagree_on_peers(&run.peers)
+        })?;
         self.run_until_correct(JOINED_WITHIN, "all to check all nodes", |run| {
             let unready = run.peers.running().find(|peer| !run.peers.is_checked(*peer));
-            unready.map(|peer| format!("p{peer:02} does not")).or_else(|| run.invariants.wrong_on_nodes(&run.peers))
+            unready
+                .map(|peer| format!("p{peer:02} does not"))
+                .or_else(|| run.invariants.wrong_on_nodes(&run.peers))
         })?;
         let ready = self.peers.elapsed() - started;
-        self.trace.figure("joined, ms after the last start", &joined.as_millis());
-        self.trace.figure("all nodes known to all, ms after the last start", &ready.as_millis());
+        self.trace
+            .figure("joined, ms after the last start", &joined.as_millis());
+        self.trace
+            .figure("all nodes known to all, ms after the last start", &ready.as_millis());
         Ok(())
     }
 
@@ -147,7 +158,10 @@ impl Run<'_> {
             // Messages sent before the faults ended may still arrive, so liveness is checked only after the time limit.
             self.run_until(cleared + AGREED_WITHIN)?;
             if let Some(wrong) = self.invariants.disagree_on_peers(&self.peers) {
-                return Err(Violation(format!("{} ms after the last fault {wrong}", AGREED_WITHIN.as_millis())));
+                return Err(Violation(format!(
+                    "{} ms after the last fault {wrong}",
+                    AGREED_WITHIN.as_millis()
+                )));
             }
             // Moderate packet loss must not make peers look dead.
             let loss = self.rng.below(100);
@@ -164,23 +178,39 @@ impl Run<'_> {
             self.invariants.rules.no_death = false;
             self.peers.set_loss(0.0);
         }
-        self.trace.figure("all agreed on nodes, ms after the last fault at most", &agreed_max.as_millis());
-        self.trace.figure("all were right about nodes, ms after the last fault at most", &right_max.as_millis());
+        self.trace.figure(
+            "all agreed on nodes, ms after the last fault at most",
+            &agreed_max.as_millis(),
+        );
+        self.trace.figure(
+            "all were right about nodes, ms after the last fault at most",
+            &right_max.as_millis(),
+        );
         let down_wrongly = self.invariants.down_wrongly_max.as_millis();
-        self.trace.figure("a reachable node wrongly down, ms at most", &down_wrongly);
+        self.trace
+            .figure("a reachable node wrongly down, ms at most", &down_wrongly);
         Ok(())
     }
 
     fn loss(&mut self, end: Duration) -> Result<(), Violation> {
         self.peers.set_loss(0.1);
-        self.invariants.rules = Rules { no_death: true, no_down: true, no_accusation: true };
+        self.invariants.rules = Rules {
+            no_death: true,
+            no_down: true,
+            no_accusation: true,
+        };
         self.run_until(end)?;
-        self.trace.figure("false deaths at 10 % loss", &self.invariants.deaths_wrongly);
+        self.trace
+            .figure("false deaths at 10 % loss", &self.invariants.deaths_wrongly);
         Ok(())
     }
 
     fn starved(&mut self, end: Duration) -> Result<(), Violation> {
-        self.invariants.rules = Rules { no_down: true, no_accusation: true, ..Rules::default() };
+        self.invariants.rules = Rules {
+            no_down: true,
+            no_accusation: true,
+            ..Rules::default()
+        };
         let mut starved = 0;
         while self.peers.elapsed() < end {
             let peer = self.rng.below(self.peers.count());
@@ -188,36 +218,51 @@ impl Run<'_> {
             let ms = 12_800 >> (starved % 8);
             let lasts = Duration::from_millis(ms + self.rng.below(100) as u64);
             let now = self.peers.elapsed();
-            self.trace.event(now, &format_args!("-- p{peer:02} starved for {} ms", lasts.as_millis()));
+            self.trace
+                .event(now, &format_args!("-- p{peer:02} starved for {} ms", lasts.as_millis()));
             self.peers.starve(peer);
             self.run_until(now + lasts)?;
             self.peers.end_starvation(peer);
             starved += 1;
-            self.trace.event(self.peers.elapsed(), &format_args!("-- p{peer:02} wakes"));
+            self.trace
+                .event(self.peers.elapsed(), &format_args!("-- p{peer:02} wakes"));
             let awake = self.seconds(1, 6);
             self.run_until(self.peers.elapsed() + awake)?;
         }
         let settled = |run: &Self| run.invariants.disagree_on_peers(&run.peers);
         let healed = self.run_until_correct(AGREED_WITHIN, "all to agree on peers", settled)?;
         self.trace.figure("peers starved", &starved);
-        self.trace.figure("all agree on peers, ms after the last pause of 1 to 6 s", &healed.as_millis());
+        self.trace.figure(
+            "all agree on peers, ms after the last pause of 1 to 6 s",
+            &healed.as_millis(),
+        );
         Ok(())
     }
 
     fn doubtful(&mut self, end: Duration) -> Result<(), Violation> {
-        self.invariants.rules = Rules { no_death: true, no_down: true, no_accusation: true };
+        self.invariants.rules = Rules {
+            no_death: true,
+            no_down: true,
+            no_accusation: true,
+        };
         while self.peers.elapsed() < end {
             let peer = self.rng.below(self.peers.count());
-            self.trace.event(self.peers.elapsed(), &format_args!("-- p{peer:02} cut from all nodes"));
+            self.trace
+                .event(self.peers.elapsed(), &format_args!("-- p{peer:02} cut from all nodes"));
             self.set_cut_from_all(peer, true);
             let marked = self.run_until_correct(DOUBTED_WITHIN, "all to mark it as unreliable", |run| {
                 let does_not_doubt = |of: &usize| run.invariants.doubtful(*of) != [peer];
-                run.peers.running().find(does_not_doubt).map(|of| format!("p{of:02} does not"))
+                run.peers
+                    .running()
+                    .find(does_not_doubt)
+                    .map(|of| format!("p{of:02} does not"))
             })?;
-            self.trace.figure("marked as unreliable by all, ms", &marked.as_millis());
+            self.trace
+                .figure("marked as unreliable by all, ms", &marked.as_millis());
             let lasts = self.seconds(5, 60);
             self.run_until(self.peers.elapsed() + lasts)?;
-            self.trace.event(self.peers.elapsed(), &format_args!("-- p{peer:02} reaches nodes again"));
+            self.trace
+                .event(self.peers.elapsed(), &format_args!("-- p{peer:02} reaches nodes again"));
             self.set_cut_from_all(peer, false);
             let trusted = self.run_until_correct(DOUBTED_WITHIN, "all to trust it again", |run| {
                 let doubts = |of: &usize| !run.invariants.doubtful(*of).is_empty();
@@ -233,17 +278,30 @@ impl Run<'_> {
         let started = self.peers.elapsed();
         let sent = |run: &Self| (0..count).map(|peer| run.peers.bytes_sent(peer)).sum::<u64>();
         let (sent_before, checks_before) = (sent(self), self.peers.nodes().check_count());
-        self.invariants.rules = Rules { no_death: true, no_down: true, no_accusation: true };
+        self.invariants.rules = Rules {
+            no_death: true,
+            no_down: true,
+            no_accusation: true,
+        };
         self.run_until(end)?;
         let seconds = (self.peers.elapsed() - started).as_secs_f64();
         let per_peer = |total: u64| (total as f64 / seconds / count as f64).round();
-        self.trace.figure("bytes sent, a second and peer", &per_peer(sent(self) - sent_before));
-        self.trace.figure("checks, a second and peer", &per_peer(self.peers.nodes().check_count() - checks_before));
+        self.trace
+            .figure("bytes sent, a second and peer", &per_peer(sent(self) - sent_before));
+        self.trace.figure(
+            "checks, a second and peer",
+            &per_peer(self.peers.nodes().check_count() - checks_before),
+        );
         self.invariants.rules.no_death = false;
         let dead = self.rng.below(count);
-        self.trace.event(self.peers.elapsed(), &format_args!("-- p{dead:02} killed"));
+        self.trace
+            .event(self.peers.elapsed(), &format_args!("-- p{dead:02} killed"));
         self.peers.kill(dead);
-        let within = if count <= 5 { DEATH_SEEN_WITHIN.0 } else { DEATH_SEEN_WITHIN.1 };
+        let within = if count <= 5 {
+            DEATH_SEEN_WITHIN.0
+        } else {
+            DEATH_SEEN_WITHIN.1
+        };
         let seen = self.run_until_correct(within, "all to see the dead peer", |run| {
             run.invariants.disagree_on_peers(&run.peers)
         })?;
@@ -270,7 +328,10 @@ impl Run<'_> {
             match wrong(self) {
                 None => return Ok(took),
                 Some(why) if took > within => {
-                    return Err(Violation(format!("waited {} ms in vain for {what}: {why}", within.as_millis())));
+                    return Err(Violation(format!(
+                        "waited {} ms in vain for {what}: {why}",
+                        within.as_millis()
+                    )));
                 }
                 Some(_) => {}
             }
@@ -287,7 +348,11 @@ impl Run<'_> {
     fn step(&mut self) -> Result<(), Violation> {
         self.peers.step();
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_PER_CHECK) { self.invariants.check(&self.peers, self.trace) } else { Ok(()) }
+        if self.steps.is_multiple_of(STEPS_PER_CHECK) {
+            self.invariants.check(&self.peers, self.trace)
+        } else {
+            Ok(())
+        }
     }
 
     fn seconds(&mut self, least: usize, most: usize) -> Duration {

@@ -41,13 +41,19 @@ impl Interface {
 
 impl Segment {
     pub(super) fn new(machines: usize) -> Self {
-        Self(Arc::new(Mutex::new(State { interfaces: vec![Interface::default(); machines], announced: None })))
+        Self(Arc::new(Mutex::new(State {
+            interfaces: vec![Interface::default(); machines],
+            announced: None,
+        })))
     }
 
     /// Returns the interface of a machine, for a process that has just started.
     pub(super) fn open(&self, machine: usize) -> Arc<dyn SimulatedInterface> {
         lock(&self.0).interfaces[machine].frames.clear();
-        Arc::new(Port { segment: self.clone(), machine })
+        Arc::new(Port {
+            segment: self.clone(),
+            machine,
+        })
     }
 
     /// Moves a machine to another switch, or back. Its interface stays up.
@@ -67,7 +73,9 @@ impl Segment {
     pub(super) fn holders(&self, now: Instant) -> Vec<usize> {
         let state = lock(&self.0);
         let holds = |interface: &Interface| !interface.is_unplugged && interface.has_address(now);
-        (0..state.interfaces.len()).filter(|machine| holds(&state.interfaces[*machine])).collect()
+        (0..state.interfaces.len())
+            .filter(|machine| holds(&state.interfaces[*machine]))
+            .collect()
     }
 
     /// Returns the machine at which clients arrive; `None`: the router sends them to one without the address.
@@ -83,7 +91,14 @@ struct Port {
 }
 
 fn hardware(machine: usize) -> [u8; 6] {
-    [2, 0, 0, 0, 0, u8::try_from(machine).expect("a cluster has fewer than 256 peers")]
+    [
+        2,
+        0,
+        0,
+        0,
+        0,
+        u8::try_from(machine).expect("a cluster has fewer than 256 peers"),
+    ]
 }
 
 impl SimulatedInterface for Port {

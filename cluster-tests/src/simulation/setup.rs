@@ -33,14 +33,21 @@ pub(super) struct Setup {
 impl Setup {
     /// Returns the settings of peers that only check the nodes, which are in one pool.
     pub(super) fn with_nodes(peers: usize, nodes: usize) -> Self {
-        Self { peers, common: pool_with_nodes("web", 0..nodes), ..Self::default() }
+        Self {
+            peers,
+            common: pool_with_nodes("web", 0..nodes),
+            ..Self::default()
+        }
     }
 
     pub(super) fn settings(&self, peer: usize, machine: &Machine) -> Settings {
         let (id, folder) = (peer_id(peer), machine.data_folder());
         let common = self.common.replace("LIST_FILE", &format!("{:?}", machine.list_file()));
         let serving = if self.witness == Some(peer) { "" } else { &self.serving };
-        let (region, preset) = self.regions.get(peer).map_or(("default", "lan"), |region| (region, "wan"));
+        let (region, preset) = self
+            .regions
+            .get(peer)
+            .map_or(("default", "lan"), |region| (region, "wan"));
         let text = format!(
             "[peer]\nid = \"{id}\"\ndata_dir = {folder:?}\nannounce = \"0s\"\nregion = \"{region}\"\n\
              [cluster]\nlisten = \"127.0.0.1:7940\"\npreset = \"{preset}\"\n{}\n{common}\n{serving}",
@@ -52,10 +59,16 @@ impl Setup {
         // Other addresses than loopback would need files with keys, which the simulated links do not use.
         let cluster = settings.peer.cluster.as_mut().expect("the settings have a cluster");
         (cluster.listen, cluster.advertise) = (peer_address(peer), None);
-        cluster.seeds = (0..self.peers.min(SEEDS)).map(|seed| Seed::Address(peer_address(seed))).collect();
+        cluster.seeds = (0..self.peers.min(SEEDS))
+            .map(|seed| Seed::Address(peer_address(seed)))
+            .collect();
         // Without a cluster key, the peers have to share the key for sessions.
         let (authorities, certificate, key) = Default::default();
-        cluster.trust = TrustSource::Authority(AuthorityFiles { authorities, certificate, key });
+        cluster.trust = TrustSource::Authority(AuthorityFiles {
+            authorities,
+            certificate,
+            key,
+        });
         settings.peer.cluster.take_if(|_| self.alone.contains(&peer));
         settings
     }
@@ -63,8 +76,13 @@ impl Setup {
 
 /// Returns the section of a pool with these nodes, and with default health checks.
 pub(super) fn pool_with_nodes(name: &str, numbers: impl Iterator<Item = usize>) -> String {
-    let node =
-        |number| format!("[[pool.node]]\nid = \"{}\"\naddress = \"{}\"\n", nodes::id(number), nodes::address(number));
+    let node = |number| {
+        format!(
+            "[[pool.node]]\nid = \"{}\"\naddress = \"{}\"\n",
+            nodes::id(number),
+            nodes::address(number)
+        )
+    };
     format!("[[pool]]\nname = \"{name}\"\n{}", numbers.map(node).collect::<String>())
 }
 
@@ -80,7 +98,12 @@ pub(super) fn peer_number(id: &PeerId) -> Option<usize> {
 /// Returns the address of a peer, from 10.0.0.1 on.
 pub(super) fn peer_address(peer: usize) -> SocketAddr {
     SocketAddr::from((
-        Ipv4Addr::new(10, 0, 0, u8::try_from(peer + 1).expect("a cluster has fewer than 255 peers")),
+        Ipv4Addr::new(
+            10,
+            0,
+            0,
+            u8::try_from(peer + 1).expect("a cluster has fewer than 255 peers"),
+        ),
         7940,
     ))
 }

@@ -17,7 +17,10 @@ const SEED_VARIABLE: &str = "EVENKEEL_SIMULATION_SYSTEM";
 pub fn is_fixed() -> bool {
     let is_second_run = variable(SEED_VARIABLE).is_some();
     let is_loaded = || std::fs::read_to_string("/proc/self/maps").is_ok_and(|maps| maps.contains("/system.so"));
-    assert!(!is_second_run || is_loaded(), "cannot load system.so; set TMPDIR to a folder that allows programs");
+    assert!(
+        !is_second_run || is_loaded(),
+        "cannot load system.so; set TMPDIR to a folder that allows programs"
+    );
     is_second_run
 }
 
@@ -26,7 +29,10 @@ pub fn run_again_fixed(seed: u64) -> io::Result<ExitStatus> {
     let folder = tempfile::tempdir()?;
     let (source, library) = (folder.path().join("system.c"), folder.path().join("system.so"));
     std::fs::write(&source, SOURCE)?;
-    let compiled = Command::new("cc").args(["-O1", "-shared", "-fPIC", "-o"]).args([&library, &source]).status();
+    let compiled = Command::new("cc")
+        .args(["-O1", "-shared", "-fPIC", "-o"])
+        .args([&library, &source])
+        .status();
     match compiled {
         Ok(status) if status.success() => {}
         Ok(status) => return Err(io::Error::other(format!("cc failed: {status}"))),

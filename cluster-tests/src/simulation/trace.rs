@@ -18,7 +18,10 @@ pub struct Trace {
 impl Trace {
     /// Creates an empty trace. A quiet one prints only figures; the hash is the same.
     pub fn new(is_quiet: bool) -> Self {
-        Self { is_quiet, ..Self::default() }
+        Self {
+            is_quiet,
+            ..Self::default()
+        }
     }
 
     /// Records an event.

@@ -32,7 +32,11 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
     let (mut rng, mut elapsed, mut rounds, mut confirmed, mut hash) =
         (Rng::from_seed(plan.seed), Duration::ZERO, 0, 0, 0);
     while elapsed < plan.duration {
-        let setup = Setup { peers: SEEDS, alone: (0..SEEDS).collect(), ..Setup::default() };
+        let setup = Setup {
+            peers: SEEDS,
+            alone: (0..SEEDS).collect(),
+            ..Setup::default()
+        };
         let mut peers = Peers::new(setup, 1, &mut rng);
         confirmed += u32::from(run_round(&mut peers, &mut rng, trace)?);
         (elapsed, rounds, hash) = (elapsed + peers.elapsed(), rounds + 1, hash ^ peers.trace());
@@ -69,7 +73,9 @@ fn run_round(peers: &mut Peers, rng: &mut Rng, trace: &mut Trace) -> Result<bool
             Action::Kill => {}
             Action::Apply => {
                 let catalog = json!({ "desired": { "pool": [{ "name": "applied" }] } });
-                response = peers.process(peer).map(|process| process.call("PUT", "/api/v1/catalog", &catalog));
+                response = peers
+                    .process(peer)
+                    .map(|process| process.call("PUT", "/api/v1/catalog", &catalog));
                 continue;
             }
         }
@@ -79,9 +85,15 @@ fn run_round(peers: &mut Peers, rng: &mut Rng, trace: &mut Trace) -> Result<bool
     let (until, mut is_confirmed) = (peers.elapsed() + FORMED_WITHIN, false);
     loop {
         (0..10).for_each(|_| peers.step());
-        is_confirmed |= response.as_mut().is_some_and(|of| of.try_recv().is_ok_and(|(status, _)| status == 200));
+        is_confirmed |= response
+            .as_mut()
+            .is_some_and(|of| of.try_recv().is_ok_and(|(status, _)| status == 200));
         match find_flaw(peers, is_confirmed) {
-            None => return peers.restarted_part().map_or(Ok(is_confirmed), |part| Err(Violation(part))),
+            None => {
+                return peers
+                    .restarted_part()
+                    .map_or(Ok(is_confirmed), |part| Err(Violation(part)));
+            }
             Some(flaw) if peers.elapsed() > until => return Err(Violation(flaw)),
             Some(_) => {}
         }
@@ -97,7 +109,11 @@ fn find_flaw(peers: &Peers, is_confirmed: bool) -> Option<String> {
         let has_cluster =
             own.leader().is_some() && own.election.cluster.is_some() && own.election.cluster == first.election.cluster;
         let has_catalog = own.applied.desired().contains_key("pool");
-        (!has_cluster || electors.as_deref() != Some("p00,p01,p02") || (is_confirmed && !has_catalog))
-            .then(|| format!("p{peer:02} has the catalog: {has_catalog}, of {is_confirmed}; {:?}", own.election))
+        (!has_cluster || electors.as_deref() != Some("p00,p01,p02") || (is_confirmed && !has_catalog)).then(|| {
+            format!(
+                "p{peer:02} has the catalog: {has_catalog}, of {is_confirmed}; {:?}",
+                own.election
+            )
+        })
     })
 }

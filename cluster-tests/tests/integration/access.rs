@@ -33,7 +33,12 @@ fn run_with_input(arguments: &[&str], input: &str) -> String {
         .stdout(Stdio::piped())
         .spawn()
         .expect("evenkeel runs");
-    child.stdin.take().expect("stdin is piped").write_all(input.as_bytes()).expect("evenkeel reads stdin");
+    child
+        .stdin
+        .take()
+        .expect("stdin is piped")
+        .write_all(input.as_bytes())
+        .expect("evenkeel reads stdin");
     let output = child.wait_with_output().expect("evenkeel exits");
     assert!(output.status.success());
     String::from_utf8(output.stdout).expect("the output is UTF-8")
@@ -58,8 +63,13 @@ fn roles_are_enforced_over_tls_and_no_secret_leaks() {
     fs::write(file("ca.pem"), authority.pem()).expect("the file is written");
     fs::write(file("ada.password"), PASSWORD).expect("the file is written");
 
-    let toml = Settings::default().serve("http", Pool::new("web").unchecked().node("127.0.0.1:1", &[])).evenkeel_toml();
-    let tls = format!("[api.tls]\ncertificates = {{ certificate_file = {:?} }}\n", file("api.pem"));
+    let toml = Settings::default()
+        .serve("http", Pool::new("web").unchecked().node("127.0.0.1:1", &[]))
+        .evenkeel_toml();
+    let tls = format!(
+        "[api.tls]\ncertificates = {{ certificate_file = {:?} }}\n",
+        file("api.pem")
+    );
     let runtime = [("RUNTIME_DIRECTORY", folder.path().to_str().expect("the path is UTF-8"))];
     let mut peer = Peer::start_file(&format!("{toml}\n{tls}\n{ada}\n{}", ci.out), &runtime);
     let api = format!("https://{}", peer.api());
@@ -70,11 +80,21 @@ fn roles_are_enforced_over_tls_and_no_secret_leaks() {
 
     let password_file = file("ada.password");
     let nodes = run(&["nodes", "--user", "ada", "--password-file", &password_file], &[]);
-    assert!(nodes.status.success() && nodes.out.contains("web-1"), "{}", combined_output(&nodes));
-    let drain = ["drain", "web-1", "--no-wait"];
-    let rejected = run(&[&drain[..], &["--user", "ada"]].concat(), &[("EVENKEEL_PASSWORD", PASSWORD)]);
     assert!(
-        !rejected.status.success() && rejected.err.contains("has the role viewer; this request requires operator"),
+        nodes.status.success() && nodes.out.contains("web-1"),
+        "{}",
+        combined_output(&nodes)
+    );
+    let drain = ["drain", "web-1", "--no-wait"];
+    let rejected = run(
+        &[&drain[..], &["--user", "ada"]].concat(),
+        &[("EVENKEEL_PASSWORD", PASSWORD)],
+    );
+    assert!(
+        !rejected.status.success()
+            && rejected
+                .err
+                .contains("has the role viewer; this request requires operator"),
         "{}",
         combined_output(&rejected)
     );
@@ -94,14 +114,24 @@ fn roles_are_enforced_over_tls_and_no_secret_leaks() {
     );
 
     let socket = folder.path().join("commands.sock");
-    let mode = fs::metadata(&socket).expect("the peer has a socket for commands").permissions().mode();
+    let mode = fs::metadata(&socket)
+        .expect("the peer has a socket for commands")
+        .permissions()
+        .mode();
     assert_eq!(mode & 0o777, 0o600, "other users must not connect");
     let local = evenkeel(&["undrain", "web-1"], &runtime);
-    assert!(local.status.success(), "a command on the machine needs no login: {}", combined_output(&local));
+    assert!(
+        local.status.success(),
+        "a command on the machine needs no login: {}",
+        combined_output(&local)
+    );
 
     let get_as = |authorization: &str, path: &str| {
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {authorization}\r\n\r\n");
-        RawClient::connect_tls(peer.api(), &authority.client("127.0.0.1")).request(request).expect("a response").text()
+        RawClient::connect_tls(peer.api(), &authority.client("127.0.0.1"))
+            .request(request)
+            .expect("a response")
+            .text()
     };
     let get = |path: &str| get_as(&format!("Bearer {token}"), path);
     // A secret that is sent as the user name by mistake must not appear in the log.
@@ -109,7 +139,9 @@ fn roles_are_enforced_over_tls_and_no_secret_leaks() {
         let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:x")));
         assert!(get_as(&basic, "/api/v1/nodes").contains("Wrong user name or password"));
     }
-    wait_until("the log line", || peer.log().contains("API login failed: wrong password or token"));
+    wait_until("the log line", || {
+        peer.log().contains("API login failed: wrong password or token")
+    });
     let command_line = fs::read(format!("/proc/{}/cmdline", peer.pid())).expect("the command line of the peer");
     let outputs = [
         ("the log", peer.log()),
@@ -144,9 +176,17 @@ fn etags_for_viewers_do_not_depend_on_passwords() {
         let section = evenkeel(&["token", role, &file, "--role", role], &[]).out;
         (section, fs::read_to_string(&file).expect("the token").trim().to_owned())
     });
-    let toml = Settings::default().serve("http", Pool::new("web").unchecked()).evenkeel_toml();
-    let peer = Peer::start_file(&format!("{toml}\n{viewer}\n{admin}\n[catalog]\nfollow_file = false\n"), &[]);
-    let api = Api { address: peer.api(), namespace: None };
+    let toml = Settings::default()
+        .serve("http", Pool::new("web").unchecked())
+        .evenkeel_toml();
+    let peer = Peer::start_file(
+        &format!("{toml}\n{viewer}\n{admin}\n[catalog]\nfollow_file = false\n"),
+        &[],
+    );
+    let api = Api {
+        address: peer.api(),
+        namespace: None,
+    };
     let send = |token: &str, request: Request<'_>| {
         let request = request.field("Authorization", format!("Bearer {token}"));
         let response = api.request(&request, WAIT_TIMEOUT).expect("a response");
@@ -161,9 +201,15 @@ fn etags_for_viewers_do_not_depend_on_passwords() {
     let read_etags = |token: &str| -> [Value; 3] {
         let history = send(token, Request::get("/api/v1/catalog/history"))["items"].clone();
         let catalog = send(token, Request::get("/api/v1/catalog"));
-        [catalog["etag"].clone(), history[0]["etag"].clone(), history[1]["etag"].clone()]
+        [
+            catalog["etag"].clone(),
+            history[0]["etag"].clone(),
+            history[1]["etag"].clone(),
+        ]
     };
-    wait_until("the first catalog", || send(&admin_token, Request::get("/api/v1/catalog"))["revision"] == 1);
+    wait_until("the first catalog", || {
+        send(&admin_token, Request::get("/api/v1/catalog"))["revision"] == 1
+    });
     set_password("first");
     set_password("second");
     let [current, latest, previous] = read_etags(&viewer_token);
@@ -190,15 +236,24 @@ fn ca_file_accepts_a_self_signed_certificate() {
     for (name, text) in files {
         fs::write(file(name), text).expect("the file is written");
     }
-    let toml = Settings::default().serve("http", Pool::new("web").unchecked()).evenkeel_toml();
-    let tls = format!("[api.tls]\ncertificates = {{ certificate_file = {:?} }}\n", file("api.pem"));
+    let toml = Settings::default()
+        .serve("http", Pool::new("web").unchecked())
+        .evenkeel_toml();
+    let tls = format!(
+        "[api.tls]\ncertificates = {{ certificate_file = {:?} }}\n",
+        file("api.pem")
+    );
     let peer = Peer::start_file(&format!("{toml}\n{tls}"), &[]);
     let run = |host: &str, ca: &str| {
         let api = format!("https://{host}:{}", peer.api().port());
         evenkeel(&["pools", "--api", &api, "--ca-file", &file(ca)], &[])
     };
     let accepted = run("127.0.0.1", "ca.pem");
-    assert!(accepted.status.success() && accepted.out.contains("web"), "{}", combined_output(&accepted));
+    assert!(
+        accepted.status.success() && accepted.out.contains("web"),
+        "{}",
+        combined_output(&accepted)
+    );
     for (host, ca, expected) in [
         ("127.0.0.1", "other.pem", "UnknownIssuer"),
         ("127.0.0.1", "empty.pem", "there is no certificate in it"),
@@ -218,20 +273,37 @@ fn a_reload_revokes_the_tokens_of_removed_users() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let token_file = folder.path().join("ci.token");
     let ci = evenkeel(&["token", "ci", &token_file.display().to_string()], &[]).out;
-    let other = evenkeel(&["token", "other", &folder.path().join("other.token").display().to_string()], &[]).out;
-    let toml = Settings::default().serve("http", Pool::new("web").unchecked()).evenkeel_toml();
+    let other = evenkeel(
+        &[
+            "token",
+            "other",
+            &folder.path().join("other.token").display().to_string(),
+        ],
+        &[],
+    )
+    .out;
+    let toml = Settings::default()
+        .serve("http", Pool::new("web").unchecked())
+        .evenkeel_toml();
     let mut peer = Peer::start_file(&format!("{toml}\n{ci}"), &[]);
     let file = peer.process().folder().join("evenkeel.toml");
     let is_accepted = || {
         let variables = [("EVENKEEL_TOKEN_FILE", token_file.to_str().expect("a plain path"))];
-        evenkeel(&["pools", "--api", &peer.api().to_string()], &variables).status.success()
+        evenkeel(&["pools", "--api", &peer.api().to_string()], &variables)
+            .status
+            .success()
     };
     assert!(is_accepted());
     // The user also has an open event stream.
     let token = fs::read_to_string(&token_file).expect("the token");
     let mut event_stream = RawClient::connect(peer.api());
-    let fields = format!("Host: localhost\r\nAccept: text/event-stream\r\nAuthorization: Bearer {}\r\n", token.trim());
-    event_stream.send(format!("GET /api/v1/events HTTP/1.0\r\n{fields}\r\n")).expect("the request is sent");
+    let fields = format!(
+        "Host: localhost\r\nAccept: text/event-stream\r\nAuthorization: Bearer {}\r\n",
+        token.trim()
+    );
+    event_stream
+        .send(format!("GET /api/v1/events HTTP/1.0\r\n{fields}\r\n"))
+        .expect("the request is sent");
     event_stream.head().expect("a response");
     assert_eq!(event_stream.bytes(6).expect("the event stream sends data"), b"retry:");
     fs::write(&file, format!("{toml}\n{other}")).expect("the file is written");
@@ -257,18 +329,31 @@ fn only_admins_see_passwords_in_the_catalog() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = |role: &str| folder.path().join(role).display().to_string();
     let roles = ["viewer", "operator", "admin"];
-    let users: String = roles.map(|role| evenkeel(&["token", role, &file(role), "--role", role], &[]).out).concat();
+    let users: String = roles
+        .map(|role| evenkeel(&["token", role, &file(role), "--role", role], &[]).out)
+        .concat();
     let check = format!("{{ type = \"mqtt\", user = \"u\", password = \"{SECRET}\" }}");
     let toml = Settings::default().serve("tcp", Pool::new("web").checked(&check).node("127.0.0.1:1", &[]));
     let peer = Peer::start_file(&format!("{}\n{users}", toml.evenkeel_toml()), &[]);
     let api = peer.api().to_string();
     let get = |role: &str, path: &str| evenkeel(&["api", path, "--api", &api], &[("EVENKEEL_TOKEN_FILE", &file(role))]);
-    wait_until("the first revision", || get("admin", "/api/v1/catalog/history/1").status.success());
+    wait_until("the first revision", || {
+        get("admin", "/api/v1/catalog/history/1").status.success()
+    });
     for role in roles {
         for path in ["/api/v1/catalog", "/api/v1/catalog/history/1", "/api/v1/pools/web"] {
             let response = get(role, path);
-            assert!(response.status.success() && response.out.contains("\"mqtt\""), "{}", combined_output(&response));
-            assert_eq!(response.out.contains(SECRET), role == "admin", "{role} at {path}: {}", response.out);
+            assert!(
+                response.status.success() && response.out.contains("\"mqtt\""),
+                "{}",
+                combined_output(&response)
+            );
+            assert_eq!(
+                response.out.contains(SECRET),
+                role == "admin",
+                "{role} at {path}: {}",
+                response.out
+            );
         }
     }
     let metrics = get("viewer", "/metrics");
@@ -300,16 +385,29 @@ fn a_change_is_logged_after_its_client_disconnects() {
 #[test]
 fn relative_paths_in_a_context_work_from_every_folder() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let token = evenkeel(&["token", "ci", &folder.path().join("ci.token").display().to_string()], &[]).out;
-    let toml = Settings::default().serve("http", Pool::new("web").unchecked()).evenkeel_toml();
+    let token = evenkeel(
+        &["token", "ci", &folder.path().join("ci.token").display().to_string()],
+        &[],
+    )
+    .out;
+    let toml = Settings::default()
+        .serve("http", Pool::new("web").unchecked())
+        .evenkeel_toml();
     let peer = Peer::start_file(&format!("{toml}\n{token}"), &[]);
     let run = |current_folder: &Path, arguments: &[&str]| {
         let mut command = Command::new(binary::evenkeel());
-        command.args(arguments).current_dir(current_folder).env_clear().env("XDG_CONFIG_HOME", folder.path());
+        command
+            .args(arguments)
+            .current_dir(current_folder)
+            .env_clear()
+            .env("XDG_CONFIG_HOME", folder.path());
         command.output().expect("evenkeel runs")
     };
     let api = peer.api().to_string();
-    let set = run(folder.path(), &["context", "set", "here", "--api", &api, "--token-file", "ci.token"]);
+    let set = run(
+        folder.path(),
+        &["context", "set", "here", "--api", &api, "--token-file", "ci.token"],
+    );
     assert!(set.status.success(), "{}", String::from_utf8_lossy(&set.stderr));
     let pools = run(Path::new("/"), &["pools"]);
     assert!(pools.status.success(), "{}", String::from_utf8_lossy(&pools.stderr));
@@ -334,27 +432,44 @@ fn credentials_of_a_context_are_not_sent_to_another_address() {
     });
     assert!(!evenkeel(&["nodes", "--api", &address], &variables).status.success());
     let request = server.join().expect("the server gets a request");
-    assert!(request.starts_with("get ") && !request.contains("authorization"), "{request}");
+    assert!(
+        request.starts_with("get ") && !request.contains("authorization"),
+        "{request}"
+    );
 }
 
 #[test]
 fn the_api_listens_on_a_unix_socket_and_removes_it_on_shutdown() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let socket = format!("unix:{}", folder.path().join("api.sock").display());
-    let toml = Settings::default().serve("http", Pool::new("web").unchecked()).evenkeel_toml();
+    let toml = Settings::default()
+        .serve("http", Pool::new("web").unchecked())
+        .evenkeel_toml();
     let file = folder.path().join("evenkeel.toml");
-    fs::write(&file, toml.replace("127.0.0.1:0\"\n[[listener]]", &format!("{socket}\"\n[[listener]]")))
-        .expect("the file is written");
+    fs::write(
+        &file,
+        toml.replace("127.0.0.1:0\"\n[[listener]]", &format!("{socket}\"\n[[listener]]")),
+    )
+    .expect("the file is written");
     let start = || {
         let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::TERM);
-        let mut process =
-            spawn.arg("run").arg("--config").arg(&file).start(tempfile::tempdir().expect("a temporary folder"));
-        process.wait_log("the line `ready`", WAIT_TIMEOUT, |log| log.contains("\nready").then_some(()));
+        let mut process = spawn
+            .arg("run")
+            .arg("--config")
+            .arg(&file)
+            .start(tempfile::tempdir().expect("a temporary folder"));
+        process.wait_log("the line `ready`", WAIT_TIMEOUT, |log| {
+            log.contains("\nready").then_some(())
+        });
         process
     };
     let mut killed = start();
     let pools = evenkeel(&["pools", "--api", &socket], &[]);
-    assert!(pools.status.success() && pools.out.contains("web"), "{}", combined_output(&pools));
+    assert!(
+        pools.status.success() && pools.out.contains("web"),
+        "{}",
+        combined_output(&pools)
+    );
     // The socket file of a killed process does not prevent the next start.
     killed.kill();
     let mut peer = start();
@@ -370,8 +485,13 @@ fn the_api_of_dashboard_setup_responds_to_every_name() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str| folder.path().join(name).display().to_string();
     let printed = evenkeel(&["dashboard-setup", &file(""), "--name", "lb-7.example.org"], &[]).out;
-    let peer =
-        Peer::start_file(&format!("[[pool]]\nname = 'web'\n{}", printed.replace("0.0.0.0:8080", "127.0.0.1:0")), &[]);
+    let peer = Peer::start_file(
+        &format!(
+            "[[pool]]\nname = 'web'\n{}",
+            printed.replace("0.0.0.0:8080", "127.0.0.1:0")
+        ),
+        &[],
+    );
     let trusted = ["--cacert", &file("api.pem")];
     for (host, trust) in [
         ("lb-7.example.org", &trusted[..]),
@@ -392,7 +512,10 @@ fn the_api_of_dashboard_setup_responds_to_every_name() {
             "%{http_code}",
         ]);
         request.args(["--connect-to", &format!("::{}", peer.api())]).args(trust);
-        let output = request.arg(format!("https://{host}/api/openapi.json")).output().expect("curl runs");
+        let output = request
+            .arg(format!("https://{host}/api/openapi.json"))
+            .output()
+            .expect("curl runs");
         assert_eq!(String::from_utf8_lossy(&output.stdout), "200", "{host}: {output:?}");
     }
 }

@@ -28,13 +28,20 @@ fn start_peer(protocol: &'static str, node: &TestNode, log_settings: &str, route
 fn read_lines(file: &Path) -> Vec<String> {
     let bytes = fs::read(file).unwrap_or_default();
     let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-    std::str::from_utf8(&bytes[..length]).expect("the log is UTF-8").lines().map(str::to_owned).collect()
+    std::str::from_utf8(&bytes[..length])
+        .expect("the log is UTF-8")
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Waits until the file has `count` lines or more and returns all of them.
 #[track_caller]
 fn wait_lines(file: &Path, count: usize) -> Vec<String> {
-    wait_for("lines of the access log", WAIT_TIMEOUT, || Some(read_lines(file)).filter(|lines| lines.len() >= count)).0
+    wait_for("lines of the access log", WAIT_TIMEOUT, || {
+        Some(read_lines(file)).filter(|lines| lines.len() >= count)
+    })
+    .0
 }
 
 #[track_caller]
@@ -82,16 +89,28 @@ fn each_request_is_logged_with_client_request_and_node() {
     ] {
         assert_eq!(first[key], value, "{key} of {first}");
     }
-    assert_eq!((&first["status"], &first["bytes_out"], &first["retries"]), (&200.into(), &1_000.into(), &0.into()));
-    assert!(first["node_ms"].as_f64().unwrap() <= first["duration_ms"].as_f64().unwrap(), "{first}");
-    assert_eq!((&records[1]["method"], &records[1]["bytes_in"]), (&"POST".into(), &5.into()));
+    assert_eq!(
+        (&first["status"], &first["bytes_out"], &first["retries"]),
+        (&200.into(), &1_000.into(), &0.into())
+    );
+    assert!(
+        first["node_ms"].as_f64().unwrap() <= first["duration_ms"].as_f64().unwrap(),
+        "{first}"
+    );
+    assert_eq!(
+        (&records[1]["method"], &records[1]["bytes_in"]),
+        (&"POST".into(), &5.into())
+    );
     let blocked = &records[2];
     assert_eq!(
         (&blocked["status"], &blocked["route"], &blocked["own"]),
         (&403.into(), &"closed".into(), &"blocked by a routing rule".into())
     );
     assert_eq!((&blocked["node"], &blocked["pool"]), (&Value::Null, &Value::Null));
-    assert_eq!((&records[3]["status"], &records[3]["method"]), (&505.into(), &Value::Null));
+    assert_eq!(
+        (&records[3]["status"], &records[3]["method"]),
+        (&505.into(), &Value::Null)
+    );
     let text = fs::read_to_string(&file).unwrap();
     assert!(!text.contains("secret") && !text.contains("hidden"), "{text}");
 }
@@ -103,9 +122,15 @@ fn field_values_are_escaped_and_truncated() {
     let (text, json) = (folder.path().join("own.log"), folder.path().join("json.log"));
     let format = "{client} \\\"{request}\\\" {status} \\\"{user_agent}\\\" \\\"{header:x-name}\\\"";
     let settings = Settings::one("web", "http", [node.address()])
-        .listener_line(format!("access_log = {{ to = \"file:{}\", format = \"{format}\" }}", text.display()))
+        .listener_line(format!(
+            "access_log = {{ to = \"file:{}\", format = \"{format}\" }}",
+            text.display()
+        ))
         .serve("http", Pool::new("api").unchecked().nodes([node.address()]))
-        .listener_line(format!("access_log = {{ to = \"file:{}\", query = true }}", json.display()));
+        .listener_line(format!(
+            "access_log = {{ to = \"file:{}\", query = true }}",
+            json.display()
+        ));
     let peer = Peer::start(&settings);
     // RFC 9110 allows quotes, tabs and bytes above 127 in a field value. The peer rejects the other characters.
     let hostile_values: &[&[u8]] = &[
@@ -131,15 +156,26 @@ fn field_values_are_escaped_and_truncated() {
         let found_lines = wait_lines(file, count);
         assert_eq!(found_lines.len(), count, "{found_lines:#?}");
         for line in &found_lines {
-            assert!(line.len() < 10_000 && !line.chars().any(char::is_control), "{} bytes: {line:?}", line.len());
+            assert!(
+                line.len() < 10_000 && !line.chars().any(char::is_control),
+                "{} bytes: {line:?}",
+                line.len()
+            );
         }
     }
     assert!(read_lines(&text).iter().all(|line| line.starts_with("127.0.0.1 \"")));
     // Each request had a connection of its own, so the order of the lines is not certain.
     let records = wait_records(&json, count);
     let statuses: Vec<_> = records.iter().map(|line| line["status"].as_u64()).collect();
-    assert_eq!(statuses.iter().filter(|status| **status == Some(200)).count(), 4, "{statuses:?}");
-    assert!(records.iter().any(|line| line["user_agent"] == "a\"b\\c\td"), "{records:?}");
+    assert_eq!(
+        statuses.iter().filter(|status| **status == Some(200)).count(),
+        4,
+        "{statuses:?}"
+    );
+    assert!(
+        records.iter().any(|line| line["user_agent"] == "a\"b\\c\td"),
+        "{records:?}"
+    );
 }
 
 #[test]
@@ -147,13 +183,22 @@ fn the_log_file_is_reopened_on_signals_without_losing_lines() {
     let node = TestNode::start("a");
     let folder = tempfile::tempdir().unwrap();
     let (file, rotated) = (folder.path().join("access.log"), folder.path().join("access.log.1"));
-    let peer = start_peer("http", &node, &format!("to = \"file:{}\", format = \"{{target}}\"", file.display()), "");
+    let peer = start_peer(
+        "http",
+        &node,
+        &format!("to = \"file:{}\", format = \"{{target}}\"", file.display()),
+        "",
+    );
     let mut client = RawClient::connect(peer.listener("web"));
     client.get("/1");
     assert_eq!(wait_lines(&file, 1), ["/1"]);
     fs::rename(&file, &rotated).unwrap();
     client.get("/2");
-    assert_eq!(wait_lines(&rotated, 2), ["/1", "/2"], "the peer writes to the renamed file until it gets a signal");
+    assert_eq!(
+        wait_lines(&rotated, 2),
+        ["/1", "/2"],
+        "the peer writes to the renamed file until it gets a signal"
+    );
     let mut peer = peer;
     for (signal, path) in [(Signal::HUP, "/3"), (Signal::USR1, "/3")] {
         let _ = fs::remove_file(&file);
@@ -162,11 +207,19 @@ fn the_log_file_is_reopened_on_signals_without_losing_lines() {
         client.get(path);
         assert_eq!(wait_lines(&file, 1), [path]);
     }
-    assert!(!peer.log().contains("reloaded") || peer.log().matches("reloaded").count() == 1, "{}", peer.log());
+    assert!(
+        !peer.log().contains("reloaded") || peer.log().matches("reloaded").count() == 1,
+        "{}",
+        peer.log()
+    );
     assert_eq!(read_lines(&rotated), ["/1", "/2"]);
     client.get("/4");
     assert_eq!(peer.process().terminate().code(), Some(0));
-    assert_eq!(read_lines(&file), ["/3", "/4"], "a graceful shutdown writes the pending lines");
+    assert_eq!(
+        read_lines(&file),
+        ["/3", "/4"],
+        "a graceful shutdown writes the pending lines"
+    );
 }
 
 #[test]
@@ -182,7 +235,10 @@ fn a_tcp_connection_is_logged_when_it_ends() {
     assert_eq!(read_lines(&file), [""; 0], "the connection is still open");
     client.shutdown_write();
     let record = &wait_records(&file, 1)[0];
-    assert_eq!((&record["scheme"], &record["node"], &record["end"]), (&"tcp".into(), &"web-1".into(), &"whole".into()));
+    assert_eq!(
+        (&record["scheme"], &record["node"], &record["end"]),
+        (&"tcp".into(), &"web-1".into(), &"whole".into())
+    );
     assert_eq!(record["bytes_in"], request.len());
     assert!(record["bytes_out"].as_u64().unwrap() > 500, "{record}");
     drop(node);
@@ -210,16 +266,27 @@ fn failed_requests_are_logged_with_cause_and_retries() {
     }
     let records = wait_records(&file, 2);
     let retries: Vec<_> = records.iter().map(|line| line["retries"].as_u64().unwrap()).collect();
-    assert!(retries.contains(&1) && retries.iter().all(|&retries| retries <= 1), "{records:?}");
+    assert!(
+        retries.contains(&1) && retries.iter().all(|&retries| retries <= 1),
+        "{records:?}"
+    );
     assert!(records.iter().all(|line| line["node"] == "web-2"));
 
-    good.set_behavior("*", Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nshort", Then::Close));
+    good.set_behavior(
+        "*",
+        Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nshort", Then::Close),
+    );
     let _ =
         RawClient::connect(peer.listener("web")).request("POST /cut HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n");
     let mut other_client = RawClient::connect(peer.listener("web"));
-    other_client.send("POST /cut HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+    other_client
+        .send("POST /cut HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
+        .unwrap();
     let _ = other_client.read_response("POST");
-    let causes: Vec<_> = wait_records(&file, 4)[2..].iter().map(|line| line["own"].clone()).collect();
+    let causes: Vec<_> = wait_records(&file, 4)[2..]
+        .iter()
+        .map(|line| line["own"].clone())
+        .collect();
     assert!(
         causes.contains(&"the connection to the upstream server was lost".into()),
         "one request reached the node that resets connections: {causes:?}"
@@ -231,11 +298,19 @@ fn failed_requests_are_logged_with_cause_and_retries() {
     let mut canceled = RawClient::connect(peer.listener("web"));
     canceled.send("GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
     wait_until("a node to get the request", || {
-        [&bad, &good].iter().any(|node| node.seen().requests.iter().any(|request| request.line.contains("/slow")))
+        [&bad, &good].iter().any(|node| {
+            node.seen()
+                .requests
+                .iter()
+                .any(|request| request.line.contains("/slow"))
+        })
     });
     canceled.reset();
     let last = &wait_records(&file, 5)[4];
-    assert_eq!((&last["end"], &last["status"], &last["path"]), (&"client_gone".into(), &499.into(), &"/slow".into()));
+    assert_eq!(
+        (&last["end"], &last["status"], &last["path"]),
+        (&"client_gone".into(), &499.into(), &"/slow".into())
+    );
 }
 
 #[test]
@@ -254,8 +329,16 @@ fn a_response_that_the_client_did_not_get_is_not_logged() {
     wait_until("the retry", || !backup.seen().requests.is_empty());
     client.reset();
     let record = &wait_records(&file, 1)[0];
-    assert_eq!((&record["end"], &record["status"]), (&"client_gone".into(), &499.into()), "{record}");
-    assert_eq!((&record["node"], &record["node_ms"]), (&"web-2".into(), &Value::Null), "{record}");
+    assert_eq!(
+        (&record["end"], &record["status"]),
+        (&"client_gone".into(), &499.into()),
+        "{record}"
+    );
+    assert_eq!(
+        (&record["node"], &record["node_ms"]),
+        (&"web-2".into(), &Value::Null),
+        "{record}"
+    );
 }
 
 #[test]
@@ -269,10 +352,16 @@ fn an_http_2_client_that_leaves_during_a_connection_attempt_is_logged_as_gone() 
     let peer = Peer::start(&settings);
     let client = Http2::connect(peer.listener("web"));
     let open = client.begin(http2::get("/"));
-    wait_until("the connection attempt", || peer.json("/api/v1/nodes")["items"][0]["in_flight"] == 1);
+    wait_until("the connection attempt", || {
+        peer.json("/api/v1/nodes")["items"][0]["in_flight"] == 1
+    });
     drop((open, client));
     let record = &wait_records(&file, 1)[0];
-    assert_eq!((&record["end"], &record["status"]), (&"client_gone".into(), &499.into()), "{record}");
+    assert_eq!(
+        (&record["end"], &record["status"]),
+        (&"client_gone".into(), &499.into()),
+        "{record}"
+    );
 }
 
 #[test]
@@ -286,11 +375,18 @@ fn a_websocket_request_over_http_2_without_a_handshake_is_logged_as_502() {
     client.get("/").unwrap();
     for (number, path) in [(1, "/page"), (2, "/fixed")] {
         let websocket = h2::ext::Protocol::from_static("websocket");
-        let request = Request::connect(format!("http://test{path}")).extension(websocket).body(()).unwrap();
+        let request = Request::connect(format!("http://test{path}"))
+            .extension(websocket)
+            .body(())
+            .unwrap();
         let (response, _stream) = client.begin(request);
         assert_eq!(client.run(response).unwrap().status().as_u16(), 502, "{path}");
         let record = &wait_records(&file, number + 1)[number];
-        assert_eq!((&record["status"], &record["end"]), (&502.into(), &"whole".into()), "{record}");
+        assert_eq!(
+            (&record["status"], &record["end"]),
+            (&502.into(), &"whole".into()),
+            "{record}"
+        );
         assert_eq!(
             (&record["own"], &record["bytes_out"]),
             (&"the response is not a WebSocket handshake".into(), &84.into())
@@ -315,7 +411,10 @@ fn requests_aborted_by_a_shutdown_are_logged() {
     wait_until("the node to get the request", || !node.seen().requests.is_empty());
     assert_eq!(peer.process().terminate().code(), Some(0));
     let record = &wait_records(&file, 1)[0];
-    assert_eq!((&record["path"], &record["end"]), (&"/cut".into(), &"peer_ended".into()));
+    assert_eq!(
+        (&record["path"], &record["end"]),
+        (&"/cut".into(), &"peer_ended".into())
+    );
 }
 
 #[test]
@@ -323,12 +422,18 @@ fn local_and_remote_syslog_get_valid_messages() {
     let node = TestNode::start("a");
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("log");
-    let (local, server) = (UnixDatagram::bind(&socket).unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+    let (local, server) = (
+        UnixDatagram::bind(&socket).unwrap(),
+        UdpSocket::bind("127.0.0.1:0").unwrap(),
+    );
     local.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     server.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let format = "format = \"{path} {status}\"";
     let settings = Settings::one("web", "http", [node.address()])
-        .listener_line(format!("access_log = {{ to = \"syslog:unix:{}\", {format} }}", socket.display()))
+        .listener_line(format!(
+            "access_log = {{ to = \"syslog:unix:{}\", {format} }}",
+            socket.display()
+        ))
         .serve("http", Pool::new("api").unchecked().nodes([node.address()]))
         .listener_line(format!(
             "access_log = {{ to = \"syslog:udp://{}\", facility = \"local0\", {format} }}",
@@ -339,7 +444,10 @@ fn local_and_remote_syslog_get_valid_messages() {
     RawClient::connect(peer.listener("web")).get("/local");
     let count = local.recv(&mut bytes).unwrap();
     let line = std::str::from_utf8(&bytes[..count]).unwrap();
-    assert!(line.starts_with("<190>") && line.ends_with(&format!(" evenkeel[{}]: /local 200", peer.pid())), "{line}");
+    assert!(
+        line.starts_with("<190>") && line.ends_with(&format!(" evenkeel[{}]: /local 200", peer.pid())),
+        "{line}"
+    );
     RawClient::connect(peer.listener("api")).get("/far");
     let count = server.recv(&mut bytes).unwrap();
     let line = std::str::from_utf8(&bytes[..count]).unwrap();
@@ -356,7 +464,9 @@ fn local_and_remote_syslog_get_valid_messages() {
         "evenkeel_access_log_dropped_lines_total{{to=\"syslog:unix:{}\",why=\"unwritable\"}} 1",
         socket.display()
     );
-    wait_until("the dropped line to be counted", || peer.get("/metrics").text().contains(&dropped));
+    wait_until("the dropped line to be counted", || {
+        peer.get("/metrics").text().contains(&dropped)
+    });
     let local = UnixDatagram::bind(&socket).unwrap();
     local.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     RawClient::connect(peer.listener("web")).get("/again");
@@ -373,12 +483,21 @@ fn one_write_takes_the_lines_of_many_requests() {
     (0..1_000).for_each(|_| assert_eq!(client.get("/").status, 200));
     wait_lines(&file, 1_000);
     let pauses = began.elapsed().as_millis() / 20;
-    let mut threads = fs::read_dir(format!("/proc/{}/task", peer.pid())).unwrap().flatten().map(|thread| thread.path());
+    let mut threads = fs::read_dir(format!("/proc/{}/task", peer.pid()))
+        .unwrap()
+        .flatten()
+        .map(|thread| thread.path());
     let writer =
         threads.find(|thread| fs::read_to_string(thread.join("comm")).is_ok_and(|name| name == "access-log\n"));
     let counters = fs::read_to_string(writer.unwrap().join("io")).unwrap();
-    let writes: u128 = counters.lines().find_map(|line| line.strip_prefix("syscw: ")?.parse().ok()).unwrap();
-    assert!((1..=pauses + 10).contains(&writes), "{writes} writes in {pauses} pauses");
+    let writes: u128 = counters
+        .lines()
+        .find_map(|line| line.strip_prefix("syscw: ")?.parse().ok())
+        .unwrap();
+    assert!(
+        (1..=pauses + 10).contains(&writes),
+        "{writes} writes in {pauses} pauses"
+    );
 }
 
 #[test]
@@ -419,7 +538,9 @@ fn startup_fails_if_the_log_cannot_be_written() {
     let printed = cluster_tests::peer::evenkeel(&["run", "--config", file.to_str().unwrap()], &[]);
     assert!(!printed.status.success());
     assert!(
-        printed.err.contains("listener web: the access log cannot be written to file:/nowhere/access.log"),
+        printed
+            .err
+            .contains("listener web: the access log cannot be written to file:/nowhere/access.log"),
         "{}",
         printed.err
     );
@@ -434,11 +555,20 @@ fn parameters_of_a_path_are_left_out_like_the_query() {
 
     for (format, with_query) in [("json", false), ("combined", false), ("json", true)] {
         let file = folder.path().join(format!("{format}-{with_query}"));
-        let log = format!("to = 'file:{}', format = '{format}', query = {with_query}", file.display());
+        let log = format!(
+            "to = 'file:{}', format = '{format}', query = {with_query}",
+            file.display()
+        );
         let peer = start_peer("http", &node, &log, routes);
 
         let request = "GET /cart;sid=secret/items;v=secret HTTP/1.1\r\nHost: a\r\nReferer: http://a/;s=secret\r\n\r\n";
-        assert_eq!(RawClient::connect(peer.listener("web")).request(request).unwrap().status, 403);
+        assert_eq!(
+            RawClient::connect(peer.listener("web"))
+                .request(request)
+                .unwrap()
+                .status,
+            403
+        );
 
         wait_until("a line in the log", || !read_lines(&file).is_empty());
         let line = &read_lines(&file)[0];

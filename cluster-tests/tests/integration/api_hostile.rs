@@ -18,10 +18,19 @@ fn send_bytes(peer: &Peer, bytes: &[u8]) -> (u16, String) {
     let mut response = Vec::new();
     let _ = stream.read_to_end(&mut response);
     let response = String::from_utf8_lossy(&response);
-    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
+    let status = response
+        .split(' ')
+        .nth(1)
+        .and_then(|status| status.parse().ok())
+        .unwrap_or(0);
     (
         status,
-        response.split("\"code\":\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default().to_owned(),
+        response
+            .split("\"code\":\"")
+            .nth(1)
+            .and_then(|rest| rest.split('"').next())
+            .unwrap_or_default()
+            .to_owned(),
     )
 }
 
@@ -38,7 +47,9 @@ fn get(target: &str) -> Vec<u8> {
 #[test]
 fn malformed_requests_get_an_error_code_and_change_nothing() {
     let peer = Peer::start(&Settings::default().serve("http", Pool::new("web").unchecked().node("127.0.0.1:1", &[])));
-    wait_until("the first catalog to be committed", || peer.json("/api/v1/catalog")["revision"].is_u64());
+    wait_until("the first catalog to be committed", || {
+        peer.json("/api/v1/catalog")["revision"].is_u64()
+    });
     let before = peer.json("/api/v1/catalog")["etag"].clone();
     let catalog = |body: &str| put("/api/v1/catalog", body.len(), body.as_bytes());
     let deep = format!("{{\"desired\":{}1{}}}", "[".repeat(100_000), "]".repeat(100_000));
@@ -46,7 +57,11 @@ fn malformed_requests_get_an_error_code_and_change_nothing() {
         ("100 MiB", put("/api/v1/catalog", 100 << 20, &vec![b' '; 16 << 20]), 413),
         ("deep nesting", catalog(&deep), 422),
         ("a key twice", catalog("{\"desired\":{\"pool\":[],\"pool\":[]}}"), 422),
-        ("NUL in a name", catalog("{\"desired\":{\"pool\":[{\"name\":\"a\\u0000b\"}]}}"), 422),
+        (
+            "NUL in a name",
+            catalog("{\"desired\":{\"pool\":[{\"name\":\"a\\u0000b\"}]}}"),
+            422,
+        ),
         ("NUL in the body", catalog("{\"desired\":\u{0}{}}"), 422),
         ("a body that is cut", catalog("{\"desired\":{\"pool\":["), 422),
         ("no JSON", catalog("pool=web"), 422),
@@ -82,7 +97,9 @@ fn malformed_requests_get_an_error_code_and_change_nothing() {
 fn a_body_that_stops_gets_408_and_a_slow_one_is_accepted() {
     let settings = Settings::one("web", "http", []).evenkeel_toml();
     let peer = Peer::start_file(&format!("{settings}[catalog]\nfollow_file = false\n"), &[]);
-    wait_until("the first catalog to be committed", || peer.json("/api/v1/catalog")["revision"].is_u64());
+    wait_until("the first catalog to be committed", || {
+        peer.json("/api/v1/catalog")["revision"].is_u64()
+    });
     let send_head = |length: usize| {
         let mut client = RawClient::connect(peer.api());
         client.set_timeout(2 * WAIT_TIMEOUT);
@@ -109,6 +126,8 @@ fn a_body_that_stops_gets_408_and_a_slow_one_is_accepted() {
 fn a_client_that_sends_all_before_it_reads_still_gets_413() {
     let peer = Peer::start(&Settings::one("web", "http", []));
     let mut client = RawClient::connect(peer.api());
-    client.send(put("/api/v1/catalog", 24 << 20, &vec![b' '; 24 << 20])).expect("the whole body is sent");
+    client
+        .send(put("/api/v1/catalog", 24 << 20, &vec![b' '; 24 << 20]))
+        .expect("the whole body is sent");
     assert_eq!(client.read_response("PUT").map(|response| response.status), Ok(413));
 }

@@ -49,7 +49,15 @@ struct Row {
 }
 
 fn row(name: &'static str, response: impl Into<String>, then: Then, expected: Expected, reason: &'static str) -> Row {
-    Row { name, method: "GET", response: response.into(), then, expected, reason, reused: false }
+    Row {
+        name,
+        method: "GET",
+        response: response.into(),
+        then,
+        expected,
+        reason,
+        reused: false,
+    }
 }
 
 impl Row {
@@ -278,20 +286,34 @@ fn try_row(row: &Row, front: &Front, node: &TestNode, other_client: &mut RawClie
         check_next_request(other_client, "on another connection")?;
     }
     let next_connection = node.inspect(|seen| {
-        seen.requests.iter().find(|request| request.line.contains("/after")).map(|seen| seen.connection)
+        seen.requests
+            .iter()
+            .find(|request| request.line.contains("/after"))
+            .map(|seen| seen.connection)
     });
     if row.reused != (next_connection == row_connection) {
         return Err(format!(
             "connection {row_connection:?} to the node served the row, {next_connection:?} the next request"
         ));
     }
-    if front.is_peer() { try_row_over_http2(row, front) } else { Ok(()) }
+    if front.is_peer() {
+        try_row_over_http2(row, front)
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns an error if a client with HTTP/2 gets another result for this row.
 fn try_row_over_http2(row: &Row, front: &Front) -> Result<(), String> {
     let client = Http2::connect(front.listener("web"));
-    match (&row.expected, client.run(http2::send_request(client.sender(), http2::request(row.method, "/row"), &[]))) {
+    match (
+        &row.expected,
+        client.run(http2::send_request(
+            client.sender(),
+            http2::request(row.method, "/row"),
+            &[],
+        )),
+    ) {
         (LocalReply(status), Ok(response)) if response.status == *status => Ok(()),
         (Forwarded(status, body), Ok(response)) if response.status == *status && response.text() == *body => Ok(()),
         (Incomplete, Ok(response)) if response.status == 502 => Ok(()),
@@ -303,14 +325,23 @@ fn try_row_over_http2(row: &Row, front: &Front) -> Result<(), String> {
 fn check_next_request(client: &mut RawClient, connection: &str) -> Result<(), String> {
     match client.request("GET /after HTTP/1.1\r\nHost: test\r\n\r\n") {
         Ok(response) if response.status == 200 && response.text() == "a\n" => Ok(()),
-        Ok(response) => Err(format!("the next request {connection} got {} {:?}", response.status, response.text())),
+        Ok(response) => Err(format!(
+            "the next request {connection} got {} {:?}",
+            response.status,
+            response.text()
+        )),
         Err(error) => Err(format!("the next request {connection} got {error:?}")),
     }
 }
 
 fn settings_for(node: &TestNode) -> Settings {
-    Settings::default()
-        .serve("http", Pool::new("web").unchecked().line("response_timeout = \"2s\"").nodes([node.address()]))
+    Settings::default().serve(
+        "http",
+        Pool::new("web")
+            .unchecked()
+            .line("response_timeout = \"2s\"")
+            .nodes([node.address()]),
+    )
 }
 
 /// Runs every row and returns the failures.
@@ -324,8 +355,10 @@ fn try_rows(rows: &[Row], front: &Front, node: &TestNode) -> Vec<String> {
         }
         if let Err(failure) = try_row(row, front, node, &mut other_client) {
             let start: String = row.response.escape_debug().take(160).collect();
-            failures
-                .push(format!("{}: {failure}; expected {:?} ({})\n    {start}", row.name, row.expected, row.reason));
+            failures.push(format!(
+                "{}: {failure}; expected {:?} ({})\n    {start}",
+                row.name, row.expected, row.reason
+            ));
             other_client = RawClient::connect(front.listener("web"));
         }
     }
@@ -347,7 +380,10 @@ fn a_pool_can_accept_some_invalid_responses() {
 
 #[test]
 fn each_kind_of_invalid_response_is_logged_once_per_node() {
-    let both = with_fields("Transfer-Encoding: chunked\r\nContent-Length: 4", "4\r\nbody\r\n0\r\n\r\n");
+    let both = with_fields(
+        "Transfer-Encoding: chunked\r\nContent-Length: 4",
+        "4\r\nbody\r\n0\r\n\r\n",
+    );
     let padded = chunks("4 \r\nbody\r\n0\r\n\r\n");
     let nodes = [TestNode::start("a"), TestNode::start("b")];
     let mut settings = Settings::default();
@@ -361,14 +397,25 @@ fn each_kind_of_invalid_response_is_logged_once_per_node() {
         for _ in 0..5 {
             let mut client = RawClient::connect(peer.listener(listener));
             assert_eq!(client.get("/both").status, 502);
-            assert_eq!(RawClient::connect(peer.listener(listener)).get("/padded").text(), "body");
+            assert_eq!(
+                RawClient::connect(peer.listener(listener)).get("/padded").text(),
+                "body"
+            );
         }
     }
     for node in ["shop-1", "blog-1"] {
-        for reason in ["both Transfer-Encoding and Content-Length", "white space behind a chunk size"] {
-            let count = |log: &str| log.lines().filter(|line| line.contains(node) && line.contains(reason)).count();
-            let logged =
-                peer.process().wait_log(reason, WAIT_TIMEOUT, |log| Some(count(log)).filter(|&count| count > 0));
+        for reason in [
+            "both Transfer-Encoding and Content-Length",
+            "white space behind a chunk size",
+        ] {
+            let count = |log: &str| {
+                log.lines()
+                    .filter(|line| line.contains(node) && line.contains(reason))
+                    .count()
+            };
+            let logged = peer
+                .process()
+                .wait_log(reason, WAIT_TIMEOUT, |log| Some(count(log)).filter(|&count| count > 0));
             assert_eq!(logged, 1, "{node}: {reason}\n{}", peer.log());
         }
     }
@@ -401,9 +448,15 @@ fn an_invalid_response_to_an_idempotent_request_is_retried_on_another_node() {
     let (good, bad) = (TestNode::start("good"), TestNode::start("bad"));
     bad.set_behavior(
         "*",
-        Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", Close),
+        Behavior::raw(
+            "HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+            Close,
+        ),
     );
-    let pool = Pool::new("web").unchecked().line("strategy = \"round_robin\"").nodes([good.address(), bad.address()]);
+    let pool = Pool::new("web")
+        .unchecked()
+        .line("strategy = \"round_robin\"")
+        .nodes([good.address(), bad.address()]);
     let peer = Peer::start(&Settings::default().serve("http", pool));
     let mut client = RawClient::connect(peer.listener("web"));
     for _ in 0..20 {
@@ -420,6 +473,10 @@ fn bytes_after_a_response_never_reach_another_client() {
     for round in 0..200 {
         let mut client = RawClient::connect(front.listener("web"));
         assert_eq!(client.get("/row").text(), "hello", "round {round}");
-        assert_eq!(RawClient::connect(front.listener("web")).get("/other").text(), "a\n", "round {round}");
+        assert_eq!(
+            RawClient::connect(front.listener("web")).get("/other").text(),
+            "a\n",
+            "round {round}"
+        );
     }
 }

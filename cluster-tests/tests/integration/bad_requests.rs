@@ -50,7 +50,15 @@ struct Row {
 }
 
 fn row(name: &'static str, request: impl Into<String>, expected: Expected, reason: &'static str) -> Row {
-    Row { name, request: request.into(), expected, reason, fields: Vec::new(), body_bytes: 0, closes: false }
+    Row {
+        name,
+        request: request.into(),
+        expected,
+        reason,
+        fields: Vec::new(),
+        body_bytes: 0,
+        closes: false,
+    }
 }
 
 impl Row {
@@ -408,7 +416,11 @@ fn try_row(row: &Row, front: &Front, node: &TestNode, other_client: &mut RawClie
     }
     // The peer may reject the request and close the connection before everything is sent.
     let _ = client.send(&request);
-    let response_count = if let Served(lines) = &row.expected { lines.len() } else { 1 };
+    let response_count = if let Served(lines) = &row.expected {
+        lines.len()
+    } else {
+        1
+    };
     let mut stays_open = true;
     for _ in 0..response_count {
         let response = match client.read_response("GET") {
@@ -438,16 +450,28 @@ fn try_row(row: &Row, front: &Front, node: &TestNode, other_client: &mut RawClie
     }
     check_next_request(other_client, "on another connection")?;
     node.inspect(|seen| {
-        let requests: Vec<&SeenRequest> = seen.requests.iter().filter(|seen| !seen.line.contains("/after")).collect();
+        let requests: Vec<&SeenRequest> = seen
+            .requests
+            .iter()
+            .filter(|seen| !seen.line.contains("/after"))
+            .collect();
         check_node_record(row, &requests)?;
-        if seen.faults.is_empty() { Ok(()) } else { Err(format!("the node got {:?}", seen.faults)) }
+        if seen.faults.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("the node got {:?}", seen.faults))
+        }
     })
 }
 
 fn check_next_request(client: &mut RawClient, connection: &str) -> Result<(), String> {
     match client.request("GET /after HTTP/1.1\r\nHost: test\r\n\r\n") {
         Ok(response) if response.status == 200 && response.text() == "a\n" => Ok(()),
-        Ok(response) => Err(format!("the next request {connection} got {} {:?}", response.status, response.text())),
+        Ok(response) => Err(format!(
+            "the next request {connection} got {} {:?}",
+            response.status,
+            response.text()
+        )),
         Err(error) => Err(format!("the next request {connection} got {error:?}")),
     }
 }
@@ -480,11 +504,19 @@ fn invalid_requests_are_rejected_and_unusual_ones_served() {
     let node = TestNode::start("a");
     let front = Front::start(&Settings::one("web", "http", [node.address()]));
     let mut other_client = RawClient::connect(front.listener("web"));
-    let rows: Vec<Row> =
-        [start_lines(), targets(), hosts(), fields(), lengths(), codings(), bodies(), unusual_but_valid()]
-            .into_iter()
-            .flatten()
-            .collect();
+    let rows: Vec<Row> = [
+        start_lines(),
+        targets(),
+        hosts(),
+        fields(),
+        lengths(),
+        codings(),
+        bodies(),
+        unusual_but_valid(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
     let invalid = rows.iter().filter(|row| !matches!(row.expected, Served(_))).count();
     assert!(invalid >= 80, "only {invalid} rows of invalid requests");
 
@@ -492,8 +524,10 @@ fn invalid_requests_are_rejected_and_unusual_ones_served() {
     for row in &rows {
         if let Err(failure) = try_row(row, &front, &node, &mut other_client) {
             let start: String = row.request.escape_debug().take(160).collect();
-            failures
-                .push(format!("{}: {failure}; expected {:?} ({})\n    {start}", row.name, row.expected, row.reason));
+            failures.push(format!(
+                "{}: {failure}; expected {:?} ({})\n    {start}",
+                row.name, row.expected, row.reason
+            ));
             other_client = RawClient::connect(front.listener("web"));
         }
     }
@@ -526,12 +560,26 @@ fn an_incomplete_request_is_never_treated_as_complete() {
         client.send(request).unwrap();
         client.shutdown_write();
         match client.read_response("GET") {
-            Ok(response) => assert!((400..=499).contains(&response.status), "{request:?}: {}", response.head.start),
+            Ok(response) => assert!(
+                (400..=499).contains(&response.status),
+                "{request:?}: {}",
+                response.head.start
+            ),
             Err(error) => {
-                assert!(matches!(error, ResponseError::Closed | ResponseError::Reset), "{request:?}: {error:?}");
+                assert!(
+                    matches!(error, ResponseError::Closed | ResponseError::Reset),
+                    "{request:?}: {error:?}"
+                );
             }
         }
         assert_eq!(RawClient::connect(front.listener("web")).get("/after").text(), "a\n");
-        assert!(!node.seen().requests.iter().any(|seen| seen.line.contains("/row") && seen.whole), "{request:?}");
+        assert!(
+            !node
+                .seen()
+                .requests
+                .iter()
+                .any(|seen| seen.line.contains("/row") && seen.whole),
+            "{request:?}"
+        );
     }
 }

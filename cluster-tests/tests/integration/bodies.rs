@@ -38,7 +38,11 @@ impl Setup {
         let mut front = Front::start(&Settings::one("web", "http", [node.address()]));
         assert_eq!(RawClient::connect(front.listener("web")).get("/").status, 200);
         let resident_before = procfs::forget_peak(front.pid());
-        Self { node, front, resident_before }
+        Self {
+            node,
+            front,
+            resident_before,
+        }
     }
 
     fn connect(&self) -> RawClient {
@@ -49,14 +53,19 @@ impl Setup {
     fn assert_memory_is_flat(&mut self, during: &str) {
         let growth = procfs::peak_resident_bytes(self.front.pid()).saturating_sub(self.resident_before);
         report::line(&format!("memory grown by at most {} KiB during {during}", growth / KIB));
-        assert!(growth < GROWTH_BYTES_MAX, "memory grew by {growth} bytes during {during}");
+        assert!(
+            growth < GROWTH_BYTES_MAX,
+            "memory grew by {growth} bytes during {during}"
+        );
         procfs::forget_peak(self.front.pid());
     }
 }
 
 /// Downloads a body of `length` bytes and compares every byte.
 fn download(client: &mut RawClient, path: &str, length: u64, mut after_read: impl FnMut()) {
-    client.send(format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n")).expect("the request is sent");
+    client
+        .send(format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n"))
+        .expect("the request is sent");
     let (_, head) = client.read_final_head().expect("a response head");
     assert_eq!(head.status(), Ok(200));
     let framing = head.response_framing("GET").expect("a valid body length");
@@ -66,13 +75,23 @@ fn download(client: &mut RawClient, path: &str, length: u64, mut after_read: imp
         received += part.len() as u64;
         after_read();
     });
-    assert_eq!((body, difference, received), (Ok(Vec::new()), None, length), "{path} as {framing:?}");
+    assert_eq!(
+        (body, difference, received),
+        (Ok(Vec::new()), None, length),
+        "{path} as {framing:?}"
+    );
 }
 
 /// Uploads a body of `length` bytes and compares the digest that the node computes.
 fn upload(client: &mut RawClient, chunked: bool, length: u64, write_bytes: usize, mut after_write: impl FnMut()) {
-    let framing = if chunked { "Transfer-Encoding: chunked".to_owned() } else { format!("Content-Length: {length}") };
-    client.send(format!("POST /count HTTP/1.1\r\nHost: test\r\n{framing}\r\n\r\n")).expect("the head is sent");
+    let framing = if chunked {
+        "Transfer-Encoding: chunked".to_owned()
+    } else {
+        format!("Content-Length: {length}")
+    };
+    client
+        .send(format!("POST /count HTTP/1.1\r\nHost: test\r\n{framing}\r\n\r\n"))
+        .expect("the head is sent");
     let mut sent = 0;
     while sent < length {
         let remaining = usize::try_from(length - sent).unwrap_or(usize::MAX);
@@ -92,7 +111,11 @@ fn upload(client: &mut RawClient, chunked: bool, length: u64, write_bytes: usize
     }
     let response = client.read_response("POST").expect("a response");
     let expected = format!("{length} {:016x}\n", Pattern::shared().digest(length));
-    assert_eq!((response.status, response.text()), (200, expected), "chunked: {chunked}");
+    assert_eq!(
+        (response.status, response.text()),
+        (200, expected),
+        "chunked: {chunked}"
+    );
 }
 
 #[test]
@@ -148,7 +171,9 @@ fn a_slow_client_causes_backpressure_and_no_buffering() {
     let mut setup = Setup::start();
     let mut readers: Vec<RawClient> = (0..16).map(|_| setup.connect()).collect();
     for reader in &mut readers {
-        reader.send(format!("GET /bytes/{} HTTP/1.1\r\nHost: test\r\n\r\n", 64 * MIB)).unwrap();
+        reader
+            .send(format!("GET /bytes/{} HTTP/1.1\r\nHost: test\r\n\r\n", 64 * MIB))
+            .unwrap();
         assert_eq!(reader.read_final_head().unwrap().1.status(), Ok(200));
     }
     // The clients requested 1 GiB and read nothing, so all buffers fill up.
@@ -163,7 +188,9 @@ fn a_slow_client_causes_backpressure_and_no_buffering() {
         assert_eq!((body, difference, received), (Ok(Vec::new()), None, 64 * MIB));
     }
     let mut slow = setup.connect();
-    download(&mut slow, &format!("/chunked/{}", 4 * MIB), 4 * MIB, || pause(Duration::from_millis(2)));
+    download(&mut slow, &format!("/chunked/{}", 4 * MIB), 4 * MIB, || {
+        pause(Duration::from_millis(2))
+    });
 }
 
 #[test]
@@ -171,7 +198,9 @@ fn slow_bodies_pass_in_both_directions() {
     let mut setup = Setup::start();
     let mut client = setup.connect();
     for chunked in [false, true] {
-        upload(&mut client, chunked, 256 * KIB, 4_096, || pause(Duration::from_millis(5)));
+        upload(&mut client, chunked, 256 * KIB, 4_096, || {
+            pause(Duration::from_millis(5))
+        });
     }
     download(&mut client, &format!("/slow/{MIB}"), MIB, || ());
     setup.assert_memory_is_flat("slow writers");
@@ -180,7 +209,13 @@ fn slow_bodies_pass_in_both_directions() {
 #[test]
 fn a_node_that_does_not_read_causes_backpressure() {
     let mut setup = Setup::start();
-    setup.node.set_behavior("/stuck", Behavior { body_read: BodyRead::Last, ..Behavior::delayed(60_000) });
+    setup.node.set_behavior(
+        "/stuck",
+        Behavior {
+            body_read: BodyRead::Last,
+            ..Behavior::delayed(60_000)
+        },
+    );
     let client = setup.connect();
     let mut stream = client.stream();
     stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();

@@ -11,7 +11,12 @@ use cluster_tests::{binary, ports};
 
 /// Starts a public peer with a listener for the pool `app`, and a peer at home that may connect only to `permitted`.
 fn start(catalog: &str, permitted: &TestNode) -> (Peer, Peer, Loopback) {
-    let sections = || format!("traffic_port = {}\n[api]\nlisten = '127.0.0.1:0'\n{catalog}", ports::free().port());
+    let sections = || {
+        format!(
+            "traffic_port = {}\n[api]\nlisten = '127.0.0.1:0'\n{catalog}",
+            ports::free().port()
+        )
+    };
     let listener = "[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'app'\n";
 
     let cluster = Loopback::new(2).with_members(&[("vps", "eu"), ("attic", "home")]);
@@ -55,7 +60,9 @@ fn checks_and_speed_tests_stay_within_carry_to_and_follow_its_changes() {
         assert!(printed.contains(&refusal), "{printed}");
     }
     for peer in [&public, &home] {
-        wait_until("the advice", || run(peer, &["health"]).contains("Peer attic checks only what `carry_to`"));
+        wait_until("the advice", || {
+            run(peer, &["health"]).contains("Peer attic checks only what `carry_to`")
+        });
         assert!(has_verdict(peer, "camera", "unknown"));
     }
     assert_eq!(camera.seen().connections, 0);
@@ -69,8 +76,14 @@ fn checks_and_speed_tests_stay_within_carry_to_and_follow_its_changes() {
     wait_until("the new permission", || has_verdict(&public, "camera", "up"));
     wait_until("the end of the old permission", || !is_served());
 
-    fs::write(&file, fs::read_to_string(&file).unwrap().replace(&after, "carry_to = []")).unwrap();
-    wait_until("an empty list to permit nothing", || run(&home, &["check-node", "camera"]).contains(&refusal));
+    fs::write(
+        &file,
+        fs::read_to_string(&file).unwrap().replace(&after, "carry_to = []"),
+    )
+    .unwrap();
+    wait_until("an empty list to permit nothing", || {
+        run(&home, &["check-node", "camera"]).contains(&refusal)
+    });
 }
 
 #[test]
@@ -80,5 +93,7 @@ fn another_peer_checks_a_node_that_the_peer_of_its_region_may_not_check() {
     wait_until("the vote of the public peer", || has_verdict(&home, "app", "up"));
 
     drop(app);
-    wait_until("the failure", || has_verdict(&home, "app", "down") && has_verdict(&public, "app", "down"));
+    wait_until("the failure", || {
+        has_verdict(&home, "app", "down") && has_verdict(&public, "app", "down")
+    });
 }

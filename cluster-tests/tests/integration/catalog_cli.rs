@@ -21,7 +21,10 @@ impl SinglePeerCluster {
     fn start() -> Self {
         let node = TestNode::start("a");
         let settings = Settings::one("web", "http", [node.address()]).peer_line("id = \"ams-1\"");
-        let peer = Peer::start_file(&format!("{}[catalog]\nfollow_file = false\n", settings.evenkeel_toml()), &[]);
+        let peer = Peer::start_file(
+            &format!("{}[catalog]\nfollow_file = false\n", settings.evenkeel_toml()),
+            &[],
+        );
         let cluster = Self { peer, node };
         wait_until("the first catalog", || cluster.revision() == 1);
         cluster
@@ -67,7 +70,10 @@ impl SinglePeerCluster {
     /// Writes a file in which pool `web` has this strategy and one more node.
     fn write_catalog(&mut self, strategy: &str) -> String {
         let addresses = [self.node.address(), SocketAddr::from(([127, 0, 0, 1], 9))];
-        let pool = Pool::new("web").unchecked().line(format!("strategy = {strategy:?}")).nodes(addresses);
+        let pool = Pool::new("web")
+            .unchecked()
+            .line(format!("strategy = {strategy:?}"))
+            .nodes(addresses);
         let toml = Settings::default().serve("http", pool).evenkeel_toml();
         self.write_file("wanted.toml", &toml)
     }
@@ -84,14 +90,32 @@ fn apply_prints_the_difference_and_requires_confirmation() {
     let file = cluster.write_catalog("random");
     let unconfirmed = cluster.run(&["apply", &file]);
     assert_eq!(unconfirmed.status.code(), Some(1), "{unconfirmed:?}");
-    for line in ["~ pool \"web\"", "    strategy: \"random\"", "+ node \"web-2\" of pool \"web\""] {
-        assert!(unconfirmed.out.lines().any(|printed| printed == line), "{line}: {}", unconfirmed.out);
+    for line in [
+        "~ pool \"web\"",
+        "    strategy: \"random\"",
+        "+ node \"web-2\" of pool \"web\"",
+    ] {
+        assert!(
+            unconfirmed.out.lines().any(|printed| printed == line),
+            "{line}: {}",
+            unconfirmed.out
+        );
     }
-    assert!(unconfirmed.err.contains("no terminal") && unconfirmed.err.contains("--yes"), "{}", unconfirmed.err);
+    assert!(
+        unconfirmed.err.contains("no terminal") && unconfirmed.err.contains("--yes"),
+        "{}",
+        unconfirmed.err
+    );
     assert_eq!(cluster.run_ok(&["apply", &file, "--dry-run"]), unconfirmed.out);
     assert_eq!(cluster.run_ok(&["catalog", "diff", &file]), unconfirmed.out);
     let dry_run = cluster.json(&["apply", &file, "--dry-run"]);
-    assert_eq!((&dry_run["changed"], dry_run["difference"]["changes"].as_array().unwrap().len()), (&json!(false), 2));
+    assert_eq!(
+        (
+            &dry_run["changed"],
+            dry_run["difference"]["changes"].as_array().unwrap().len()
+        ),
+        (&json!(false), 2)
+    );
     assert_eq!(cluster.json(&["catalog", "diff", &file]), dry_run["difference"]);
     let unconfirmed = cluster.run(&["apply", &file, "--json"]);
     assert_eq!((unconfirmed.status.code(), unconfirmed.out.as_str()), (Some(1), ""));
@@ -102,12 +126,19 @@ fn apply_prints_the_difference_and_requires_confirmation() {
     assert!(applied.ends_with("revision 2\n"), "{applied}");
     assert_eq!(cluster.peer.json("/api/v1/pools/web")["strategy"], "random");
     let unchanged = cluster.run_ok(&["apply", &file]);
-    assert!(unchanged.ends_with("No changes: the catalog matches the file\n"), "{unchanged}");
+    assert!(
+        unchanged.ends_with("No changes: the catalog matches the file\n"),
+        "{unchanged}"
+    );
     assert_eq!(cluster.json(&["apply", &file])["changed"], false);
     assert_eq!(cluster.revision(), 2);
     let file = cluster.write_catalog("p2c");
     let applied = cluster.json(&["apply", &file, "--yes"]);
-    assert_eq!((&applied["changed"], &applied["written"]["revision"]), (&json!(true), &json!(3)), "{applied}");
+    assert_eq!(
+        (&applied["changed"], &applied["written"]["revision"]),
+        (&json!(true), &json!(3)),
+        "{applied}"
+    );
 }
 
 #[test]
@@ -119,7 +150,10 @@ fn invalid_files_are_rejected_with_all_errors() {
     for command in [&["apply"][..], &["catalog", "diff"]] {
         let error_of = |file: &str| cluster.run_error(&[command, &[file]].concat(), 64);
         let error = error_of(&misspelled);
-        assert!(error.contains("line 1: pol") && error.contains("did you mean pool?"), "{error}");
+        assert!(
+            error.contains("line 1: pol") && error.contains("did you mean pool?"),
+            "{error}"
+        );
         assert!(error_of(&without_catalog).contains("no catalog part"));
         assert!(error_of(&invalid_toml).contains("line 2"));
         assert!(error_of("/nowhere/evenkeel.toml").contains("/nowhere/evenkeel.toml"));
@@ -130,7 +164,15 @@ fn invalid_files_are_rejected_with_all_errors() {
             \"10.0.0.1\"\n",
     );
     let error = cluster.run_error(&["apply", &invalid_values, "--yes"], 1);
-    for part in ["3 errors", "strategy", "rond_robin", "retires", "did you mean retries?", "address", "port"] {
+    for part in [
+        "3 errors",
+        "strategy",
+        "rond_robin",
+        "retires",
+        "did you mean retries?",
+        "address",
+        "port",
+    ] {
         assert!(error.contains(part), "{part}: {error}");
     }
     assert_eq!(cluster.revision(), 1);
@@ -154,9 +196,15 @@ fn the_catalog_and_its_history_are_printed_and_can_be_rolled_back() {
     let unconfirmed = cluster.run_error(&["catalog", "rollback", "1"], 1);
     assert!(unconfirmed.contains("--yes"), "{unconfirmed}");
     let unknown = cluster.run_error(&["catalog", "rollback", "9", "--yes"], 1);
-    assert!(unknown.contains("Revision \"9\"") && unknown.contains("revisions: 1, 2"), "{unknown}");
+    assert!(
+        unknown.contains("Revision \"9\"") && unknown.contains("revisions: 1, 2"),
+        "{unknown}"
+    );
     let rollback = cluster.run_ok(&["catalog", "rollback", "1", "--yes"]);
-    assert!(rollback.contains("- node \"web-2\"") && rollback.ends_with("revision 3\n"), "{rollback}");
+    assert!(
+        rollback.contains("- node \"web-2\"") && rollback.ends_with("revision 3\n"),
+        "{rollback}"
+    );
     assert_eq!(cluster.json(&["catalog", "show"])["desired"], shown);
     let rollback = cluster.json(&["catalog", "rollback", "2", "--yes"]);
     assert_eq!(rollback["written"]["revision"], 4, "{rollback}");
@@ -169,7 +217,9 @@ fn drain_waits_for_active_requests_or_the_timeout() {
     let listener = cluster.peer.listener("web");
     let in_flight = || cluster.peer.json("/api/v1/nodes/web-1")["in_flight"].clone();
     let mut slow_client = RawClient::connect(listener);
-    slow_client.send("GET /delay/4000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    slow_client
+        .send("GET /delay/4000 HTTP/1.1\r\nHost: test\r\n\r\n")
+        .unwrap();
     wait_until("the slow request to reach the node", || in_flight() == 1);
     // The pool has no other node, so the command also prints a warning.
     let run_with_warning = |arguments: &[&str]| {
@@ -177,22 +227,36 @@ fn drain_waits_for_active_requests_or_the_timeout() {
         assert!(err.starts_with("warning: Pool web has no usable node left"), "{err}");
         out
     };
-    assert_eq!(run_with_warning(&["drain", "web-1"]), "Node web-1 is drained on every peer\n");
+    assert_eq!(
+        run_with_warning(&["drain", "web-1"]),
+        "Node web-1 is drained on every peer\n"
+    );
     assert_eq!(in_flight(), 0);
     assert_eq!(
-        slow_client.read_response("GET").expect("a drain does not abort the request").status,
+        slow_client
+            .read_response("GET")
+            .expect("a drain does not abort the request")
+            .status,
         200,
         "the command waited for this response"
     );
     assert_eq!(RawClient::connect(listener).get("/").status, 503);
     let nodes = cluster.run_ok(&["nodes"]);
     assert!(nodes.contains("draining"), "{nodes}");
-    assert_eq!(cluster.run_ok(&["undrain", "web-1"]), "Node web-1 is no longer draining (catalog revision 3)\n");
+    assert_eq!(
+        cluster.run_ok(&["undrain", "web-1"]),
+        "Node web-1 is no longer draining (catalog revision 3)\n"
+    );
     assert_eq!(RawClient::connect(listener).get("/").status, 200);
-    assert_eq!(cluster.run_ok(&["undrain", "web-1"]), "No changes: node web-1 was not draining (catalog revision 3)\n");
+    assert_eq!(
+        cluster.run_ok(&["undrain", "web-1"]),
+        "No changes: node web-1 was not draining (catalog revision 3)\n"
+    );
 
     let mut frozen_client = RawClient::connect(listener);
-    frozen_client.send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    frozen_client
+        .send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n")
+        .unwrap();
     wait_until("the frozen request to reach the node", || in_flight() == 1);
     let draining = "Node web-1 is now draining (catalog revision 4)\nwarning: ";
     assert!(cluster.run_ok(&["drain", "web-1", "--no-wait"]).starts_with(draining));
@@ -200,16 +264,27 @@ fn drain_waits_for_active_requests_or_the_timeout() {
     assert_eq!(cluster.json(&["undrain", "web-1"])["revision"], 5);
     let drained = cluster.json(&["drain", "web-1", "--timeout", "200ms"]);
     assert_eq!(drained["written"]["revision"], 6, "{drained}");
-    assert_eq!((&drained["drain"]["in_flight"], &drained["drain"]["cut"]), (&json!(0), &json!(1)), "{drained}");
+    assert_eq!(
+        (&drained["drain"]["in_flight"], &drained["drain"]["cut"]),
+        (&json!(0), &json!(1)),
+        "{drained}"
+    );
     assert_eq!(
         run_with_warning(&["drain", "web-1", "--timeout", "200ms"]),
         "Node web-1 is drained on every peer; 1 request or connection was closed at the timeout\n"
     );
-    assert_eq!(cluster.json(&["drain", "web-1", "--timeout", "200ms", "--no-wait"])["changed"], false);
+    assert_eq!(
+        cluster.json(&["drain", "web-1", "--timeout", "200ms", "--no-wait"])["changed"],
+        false
+    );
 
     assert!(cluster.run_error(&["drain", "web-9"], 1).contains("web-9"));
     assert!(cluster.run_error(&["undrain", "web-9"], 1).contains("web-9"));
-    assert!(cluster.run_error(&["drain", "web-1", "--timeout", "soon"], 1).contains("timeout"));
+    assert!(
+        cluster
+            .run_error(&["drain", "web-1", "--timeout", "soon"], 1)
+            .contains("timeout")
+    );
 }
 
 #[test]
@@ -217,21 +292,39 @@ fn commands_without_effect_name_the_reason() {
     let cluster = SinglePeerCluster::start();
     // The node has no region of its own, so it belongs to the region of the peer.
     let error = cluster.run_error(&["failover", "restore", "default"], 1);
-    assert!(error.contains("is not shifted\n  `evenkeel failover` or GET "), "{error}");
+    assert!(
+        error.contains("is not shifted\n  `evenkeel failover` or GET "),
+        "{error}"
+    );
     let silence = cluster.run_ok(&["alerts", "silence", "--region", "default", "--for", "1h"]);
-    assert!(silence.contains("\nwarning: No node in the catalog has region = \"default\""), "{silence}");
+    assert!(
+        silence.contains("\nwarning: No node in the catalog has region = \"default\""),
+        "{silence}"
+    );
 }
 
 #[test]
 fn leader_and_electors_are_printed_and_unknown_electors_rejected() {
     let cluster = SinglePeerCluster::start();
     let leader = cluster.run_ok(&["leader"]);
-    assert!(leader.starts_with("Leader: ams-1, term ") && leader.contains("ELECTOR"), "{leader}");
+    assert!(
+        leader.starts_with("Leader: ams-1, term ") && leader.contains("ELECTOR"),
+        "{leader}"
+    );
     assert_eq!(cluster.json(&["leader"])["leader"]["id"], "ams-1");
     let electors = cluster.run_ok(&["electors"]);
-    assert!(electors.lines().any(|line| line.split_whitespace().eq(["ams-1", "alive"])), "{electors}");
+    assert!(
+        electors
+            .lines()
+            .any(|line| line.split_whitespace().eq(["ams-1", "alive"])),
+        "{electors}"
+    );
     assert_eq!(cluster.json(&["electors"])["items"][0]["id"], "ams-1");
-    for command in [&["electors", "add", "ams-2"], &["electors", "remove", "ams-1"], &["electors", "remove", "ams-2"]] {
+    for command in [
+        &["electors", "add", "ams-2"],
+        &["electors", "remove", "ams-1"],
+        &["electors", "remove", "ams-2"],
+    ] {
         cluster.run_error(command, 1);
     }
     cluster.run_error(&["electors", "add"], 64);
@@ -239,9 +332,15 @@ fn leader_and_electors_are_printed_and_unknown_electors_rejected() {
 
     let status = cluster.run_ok(&["status"]);
     let term = cluster.json(&["leader"])["term"].clone();
-    assert!(status.contains(&format!("\n  leader ams-1, term {term}; catalog revision 1\n")), "{status}");
+    assert!(
+        status.contains(&format!("\n  leader ams-1, term {term}; catalog revision 1\n")),
+        "{status}"
+    );
     let status = cluster.json(&["status"]);
-    assert_eq!((&status["catalog"]["revision"], &status["leader"]["term"]), (&json!(1), &term));
+    assert_eq!(
+        (&status["catalog"]["revision"], &status["leader"]["term"]),
+        (&json!(1), &term)
+    );
     let metrics = cluster.peer.get("/metrics").text();
     for line in [
         format!("evenkeel_election_term {term}.0"),
@@ -271,21 +370,33 @@ fn an_exported_catalog_is_named_as_json() {
 }"#;
     let file = cluster.write_file("catalog.json", exported);
     let error = cluster.run(&["apply", &file, "--yes"]).err;
-    assert!(error.contains("the file is JSON") && error.contains("--method PUT"), "{error}");
+    assert!(
+        error.contains("the file is JSON") && error.contains("--method PUT"),
+        "{error}"
+    );
 }
 
 #[test]
 fn the_log_numbers_revisions_like_the_history() {
     let catalog = "[alerts]\ndown_for = '0s'\n[[pool]]\nname = 'web'\nnodes = ['127.0.0.1:9']\n\
         health = { type = 'tcp', interval = '250ms', fall = 1 }\n";
-    let peer =
-        Peer::start_file(&format!("[api]\nlisten = '127.0.0.1:0'\n[catalog]\nfollow_file = false\n{catalog}"), &[]);
+    let peer = Peer::start_file(
+        &format!("[api]\nlisten = '127.0.0.1:0'\n[catalog]\nfollow_file = false\n{catalog}"),
+        &[],
+    );
     // The leader saves the alert in the catalog, which is no revision for users.
-    wait_until("an alert", || peer.json("/api/v1/catalog")["managed"].to_string().contains("_down"));
-    let output = evenkeel(&["drain", "web-127.0.0.1-9"], &[("EVENKEEL_API", &peer.api().to_string())]);
+    wait_until("an alert", || {
+        peer.json("/api/v1/catalog")["managed"].to_string().contains("_down")
+    });
+    let output = evenkeel(
+        &["drain", "web-127.0.0.1-9"],
+        &[("EVENKEEL_API", &peer.api().to_string())],
+    );
     assert!(output.status.success(), "{output:?}");
     let log = peer.log();
-    let logged = log.lines().filter_map(|line| line.split("Applied a revision of the catalog revision=").nth(1));
+    let logged = log
+        .lines()
+        .filter_map(|line| line.split("Applied a revision of the catalog revision=").nth(1));
     assert_eq!(logged.collect::<Vec<_>>(), ["1", "2"], "{log}");
     assert_eq!(peer.json("/api/v1/catalog")["revision"], 2);
 }
@@ -299,7 +410,10 @@ fn apply_warns_of_sections_that_it_skips() {
     );
 
     for (more, expected) in [
-        ("", &["line 4: listener \"web\"", "line 6: listener \"mail\"", "line 8: log"][..]),
+        (
+            "",
+            &["line 4: listener \"web\"", "line 6: listener \"mail\"", "line 8: log"][..],
+        ),
         ("[peer]\nid = 'ams-1'\n", &["line 6: listener \"mail\""]),
     ] {
         let file = cluster.write_file("mixed.toml", &format!("{sections}{more}"));
@@ -326,6 +440,10 @@ fn apply_warns_of_a_max_body_of_zero() {
         let file = cluster.write_file("limits.toml", &catalog);
 
         let output = cluster.run_ok(&["apply", "--dry-run", &file]);
-        assert_eq!(output.matches("every request with a body gets 413").count(), warnings, "{output}");
+        assert_eq!(
+            output.matches("every request with a body gets 413").count(),
+            warnings,
+            "{output}"
+        );
     }
 }

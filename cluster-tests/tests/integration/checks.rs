@@ -27,7 +27,10 @@ const TIMING: &str = "interval = \"100ms\", timeout = \"2s\", rise = 2, fall = 2
 fn node_health(peer: &Peer, node: &str) -> (String, String) {
     let response = peer.json(&format!("/api/v1/nodes/{node}"));
     let verdict = response["state"]["verdict"].as_str().unwrap_or_default().to_owned();
-    (verdict, peer.json(&format!("/api/v1/nodes/{node}/observations")).to_string())
+    (
+        verdict,
+        peer.json(&format!("/api/v1/nodes/{node}/observations")).to_string(),
+    )
 }
 
 fn wait_verdict(peer: &Peer, node: &str, verdict: &str, result: &str) {
@@ -42,37 +45,58 @@ fn status_response(status: &str) -> Behavior {
 }
 
 fn json_response(body: &str) -> Behavior {
-    Behavior::raw(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()), Then::Keep)
+    Behavior::raw(
+        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()),
+        Then::Keep,
+    )
 }
 
 #[test]
 fn a_degraded_node_gets_half_its_weight_and_an_unhealthy_node_nothing() {
     let nodes = TestNode::start_many(2);
-    nodes.iter().for_each(|node| node.set_behavior("/health", status_response("healthy")));
+    nodes
+        .iter()
+        .for_each(|node| node.set_behavior("/health", status_response("healthy")));
     let health = format!("{{ type = \"http\", path = \"/health\", json = \"node.status\", {TIMING} }}");
-    let pool = Pool::new("web").line("strategy = \"round_robin\"").line("slow_start = \"0s\"").checked(&health);
+    let pool = Pool::new("web")
+        .line("strategy = \"round_robin\"")
+        .line("slow_start = \"0s\"")
+        .checked(&health);
     let peer = Peer::start(&Settings::default().serve("http", pool.nodes(nodes.iter().map(TestNode::address))));
     wait_verdict(&peer, "web-1", "up", "healthy");
     wait_verdict(&peer, "web-2", "up", "healthy");
     let request_counts = || {
-        let before: Vec<u64> = nodes.iter().map(|node| node.inspect(|seen| seen.requests_total)).collect();
+        let before: Vec<u64> = nodes
+            .iter()
+            .map(|node| node.inspect(|seen| seen.requests_total))
+            .collect();
         let mut client = RawClient::connect(peer.listener("web"));
         for _ in 0..300 {
             assert_eq!(client.get("/").status, 200);
         }
         let after = nodes.iter().map(|node| node.inspect(|seen| seen.requests_total));
-        after.zip(before).map(|(after, before)| after - before).collect::<Vec<_>>()
+        after
+            .zip(before)
+            .map(|(after, before)| after - before)
+            .collect::<Vec<_>>()
     };
     nodes[0].set_behavior("/health", status_response("degraded"));
     wait_verdict(&peer, "web-1", "degraded", "degraded");
-    let [first, second] = request_counts()[..] else { panic!() };
-    assert!(first.abs_diff(100) <= 5 && second.abs_diff(200) <= 5, "{first} {second}");
+    let [first, second] = request_counts()[..] else {
+        panic!()
+    };
+    assert!(
+        first.abs_diff(100) <= 5 && second.abs_diff(200) <= 5,
+        "{first} {second}"
+    );
     nodes[0].set_behavior("/health", status_response("unhealthy"));
     wait_verdict(&peer, "web-1", "down", "unhealthy");
     assert_eq!(request_counts()[0], 0);
     nodes[0].set_behavior("/health", status_response("ok"));
     wait_verdict(&peer, "web-1", "up", "ok");
-    let [first, second] = request_counts()[..] else { panic!() };
+    let [first, second] = request_counts()[..] else {
+        panic!()
+    };
     assert!(first.abs_diff(second) <= 5, "{first} {second}");
 }
 
@@ -86,8 +110,14 @@ fn an_mqtt_broker_is_up_while_it_accepts_the_credentials() {
         Pool::new(name).checked(&health(credentials)).nodes([broker.address()])
     };
     let settings = Settings::default()
-        .serve("tcp", pool("known", &broker, ", user = \"probe\", password = \"s3cr3t-pw\""))
-        .serve("tcp", pool("wrong", &broker, ", user = \"probe\", password = \"s3cr3t\""))
+        .serve(
+            "tcp",
+            pool("known", &broker, ", user = \"probe\", password = \"s3cr3t-pw\""),
+        )
+        .serve(
+            "tcp",
+            pool("wrong", &broker, ", user = \"probe\", password = \"s3cr3t\""),
+        )
         .serve("tcp", pool("nobody", &broker, ""))
         .serve("tcp", pool("open", &open, ""));
     let peer = Peer::start(&settings);
@@ -102,7 +132,11 @@ fn an_mqtt_broker_is_up_while_it_accepts_the_credentials() {
     wait_verdict(&peer, "known-1", "up", "accepted");
     broker.process().kill();
     wait_verdict(&peer, "known-1", "down", "connect: refused");
-    for text in [peer.log(), peer.json("/api/v1/pools").to_string(), peer.json("/api/v1/nodes").to_string()] {
+    for text in [
+        peer.log(),
+        peer.json("/api/v1/pools").to_string(),
+        peer.json("/api/v1/nodes").to_string(),
+    ] {
         assert!(!text.contains("s3cr3t"), "the password is not printed");
     }
 }
@@ -113,14 +147,19 @@ fn a_mysql_check_logs_in_so_that_the_server_counts_no_aborted_connection() {
     let mut server = MariaDb::start();
     server.query("CREATE USER evenkeel; CREATE USER locked IDENTIFIED BY 'pw'");
     let pool = |name: &str, more: &str| {
-        Pool::new(name).checked(&format!("{{ type = \"mysql\", {TIMING}{more} }}")).nodes([server.address()])
+        Pool::new(name)
+            .checked(&format!("{{ type = \"mysql\", {TIMING}{more} }}"))
+            .nodes([server.address()])
     };
     let settings = Settings::default().serve("tcp", pool("db", ""));
     let peer = Peer::start(&settings);
     wait_verdict(&peer, "db-1", "up", "accepted");
     let count = |name: &str| -> u64 {
         let row = server.query(&format!("SHOW GLOBAL STATUS LIKE '{name}'"));
-        row.split('\t').next_back().and_then(|count| count.parse().ok()).expect("a counter")
+        row.split('\t')
+            .next_back()
+            .and_then(|count| count.parse().ok())
+            .expect("a counter")
     };
     wait_until("20 checks", || count("Connections") > 40);
     assert_eq!((count("Aborted_connects"), count("Aborted_clients")), (0, 0));
@@ -147,7 +186,10 @@ fn a_postgres_check_reports_the_role_before_and_after_a_promotion() {
     let pool = |name: &str, password: &str| Pool::new(name).checked(&health(password));
     let over_tls = pool("over-tls", "s3cr3t-pw").node(&format!("https://{}", replica.address()), &[]);
     let settings = Settings::default()
-        .serve("tcp", pool("db", "s3cr3t-pw").nodes([primary.address(), replica.address()]))
+        .serve(
+            "tcp",
+            pool("db", "s3cr3t-pw").nodes([primary.address(), replica.address()]),
+        )
         .serve("tcp", over_tls)
         .serve("tcp", pool("wrong", "s3cr3t").nodes([primary.address()]));
     let ca = authority.write(folder.path());
@@ -166,7 +208,11 @@ fn a_postgres_check_reports_the_role_before_and_after_a_promotion() {
     wait_verdict(&peer, "db-2", "degraded", "last transaction");
     replica.promote();
     wait_verdict(&peer, "db-2", "up", "primary of timeline 2");
-    for text in [peer.log(), peer.json("/api/v1/pools").to_string(), peer.json("/api/v1/nodes").to_string()] {
+    for text in [
+        peer.log(),
+        peer.json("/api/v1/pools").to_string(),
+        peer.json("/api/v1/nodes").to_string(),
+    ] {
         assert!(!text.contains("s3cr3t"), "the password is not printed");
     }
 }
@@ -179,16 +225,23 @@ fn https_checks_verify_the_response_and_the_certificate() {
     let body = r#"{"status":"ok","cpu_percent":12.5,"memory_mb":64}"#;
     let nginx = Nginx::start_tls(&certificate, &key, body);
     let pool = |name: &str, check: &str| {
-        Pool::new(name).checked(&format!("{{ {check}, {TIMING} }}")).node(&format!("https://{}", nginx.address()), &[])
+        Pool::new(name)
+            .checked(&format!("{{ {check}, {TIMING} }}"))
+            .node(&format!("https://{}", nginx.address()), &[])
     };
     let settings = Settings::default()
-        .serve("http", pool("web", "type = \"http\", path = \"/health\", json = \"status\""))
+        .serve(
+            "http",
+            pool("web", "type = \"http\", path = \"/health\", json = \"status\""),
+        )
         .serve("http", pool("days", "type = \"tls\", min_days = 30"));
     let ca = authority.write(folder.path());
     let peer = Peer::start_file(&settings.evenkeel_toml(), &[("SSL_CERT_FILE", ca.to_str().unwrap())]);
     wait_verdict(&peer, "web-1", "up", "ok");
     wait_verdict(&peer, "days-1", "up", "days");
-    wait_until("the CPU usage from the response", || peer.json("/api/v1/nodes/web-1").to_string().contains("12.5"));
+    wait_until("the CPU usage from the response", || {
+        peer.json("/api/v1/nodes/web-1").to_string().contains("12.5")
+    });
     // This peer does not trust the authority of the certificate.
     let without_ca = Peer::start_file(&settings.evenkeel_toml(), &[]);
     wait_verdict(&without_ca, "web-1", "down", "tls");
@@ -210,7 +263,10 @@ fn a_grpc_check_reports_the_status_of_a_service() {
         .serve("http", pool("shop", "shop").nodes([server.address()]))
         .serve("http", pool("cart", "cart").nodes([server.address()]))
         .serve("http", pool("other", "other").nodes([server.address()]))
-        .serve("http", pool("tls", "shop").node(&format!("https://{}", over_tls.address()), &[]));
+        .serve(
+            "http",
+            pool("tls", "shop").node(&format!("https://{}", over_tls.address()), &[]),
+        );
     let ca = authority.write(folder.path());
     let peer = Peer::start_file(&settings.evenkeel_toml(), &[("SSL_CERT_FILE", ca.to_str().unwrap())]);
     wait_verdict(&peer, "server-1", "up", "SERVING");
@@ -226,25 +282,39 @@ fn a_grpc_check_reports_the_status_of_a_service() {
 
 #[test]
 fn a_failed_check_that_is_not_critical_only_degrades_the_node() {
-    let [web, agent, disk] = &TestNode::start_many(3)[..] else { panic!() };
-    agent.set_behavior("/load", json_response(r#"{"status":"ok","cpu_percent":42.5,"stats":{"rss":512}}"#));
+    let [web, agent, disk] = &TestNode::start_many(3)[..] else {
+        panic!()
+    };
+    agent.set_behavior(
+        "/load",
+        json_response(r#"{"status":"ok","cpu_percent":42.5,"stats":{"rss":512}}"#),
+    );
     let check = |name: &str, node: &TestNode, settings: &str| {
         let port = node.address().port();
         format!("{{ name = \"{name}\", type = \"http\", port = {port}, {TIMING}{settings} }}")
     };
     let checks = [
         format!("{{ type = \"tcp\", {TIMING} }}"),
-        check("agent", agent, ", path = \"/load\", json = \"status\", memory_mb = \"stats.rss\""),
+        check(
+            "agent",
+            agent,
+            ", path = \"/load\", json = \"status\", memory_mb = \"stats.rss\"",
+        ),
         check("disk", disk, ", critical = false"),
     ];
-    let pool = Pool::new("web").checked(&format!("[{}]", checks.join(", "))).nodes([web.address()]);
+    let pool = Pool::new("web")
+        .checked(&format!("[{}]", checks.join(", ")))
+        .nodes([web.address()]);
     let peer = Peer::start(&Settings::default().serve("http", pool));
     wait_verdict(&peer, "web-1", "up", "tcp: ok connected");
     wait_until("the CPU and memory usage of the node", || {
         let node = peer.json("/api/v1/nodes/web-1");
         (node["cpu_percent"].as_f64(), node["memory_mb"].as_f64()) == (Some(42.5), Some(512.0))
     });
-    disk.set_behavior("/", Behavior::raw("HTTP/1.1 500 No\r\nContent-Length: 0\r\n\r\n".to_owned(), Then::Keep));
+    disk.set_behavior(
+        "/",
+        Behavior::raw("HTTP/1.1 500 No\r\nContent-Length: 0\r\n\r\n".to_owned(), Then::Keep),
+    );
     wait_verdict(&peer, "web-1", "degraded", "disk: status 500");
     agent.set_behavior("/load", json_response(r#"{"status":"unhealthy"}"#));
     wait_verdict(&peer, "web-1", "down", "agent: says");
@@ -254,14 +324,30 @@ fn a_failed_check_that_is_not_critical_only_degrades_the_node() {
     let printed = evenkeel(&["check-node", "web-1", "--api", &api], &[]);
     assert_eq!(printed.status.code(), Some(1), "{}{}", printed.out, printed.err);
     for line in ["tcp", "agent", "disk"] {
-        assert!(printed.out.lines().any(|row| row.contains(line) && row.contains(" ms")), "{}", printed.out);
+        assert!(
+            printed.out.lines().any(|row| row.contains(line) && row.contains(" ms")),
+            "{}",
+            printed.out
+        );
     }
     agent.set_behavior("/load", json_response(r#"{"status":"ok"}"#));
     let printed = evenkeel(&["check-node", "web-1", "--json", "--api", &api], &[]);
     let json: serde_json::Value = serde_json::from_str(&printed.out).unwrap();
-    let results: Vec<_> = json["items"].as_array().unwrap().iter().map(|row| (&row["check"], &row["found"])).collect();
-    assert_eq!(serde_json::json!(results), serde_json::json!([["tcp", "up"], ["agent", "up"], ["disk", "down"]]));
-    assert_eq!(printed.status.code(), Some(0), "a failed check that is not critical does not fail the command");
+    let results: Vec<_> = json["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|row| (&row["check"], &row["found"]))
+        .collect();
+    assert_eq!(
+        serde_json::json!(results),
+        serde_json::json!([["tcp", "up"], ["agent", "up"], ["disk", "down"]])
+    );
+    assert_eq!(
+        printed.status.code(),
+        Some(0),
+        "a failed check that is not critical does not fail the command"
+    );
 }
 
 #[test]
@@ -270,13 +356,18 @@ fn a_docker_check_follows_the_health_of_the_container() {
     let engine = Engine::here();
     let id = format!("checked-{}", std::process::id());
     let container = engine.run_first(&id, engine.image_with_health(), &[]);
-    let ip = engine.inspect(&container)["NetworkSettings"]["IPAddress"].as_str().unwrap().to_owned();
+    let ip = engine.inspect(&container)["NetworkSettings"]["IPAddress"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let health =
         "{ type = \"docker\", driver = \"exits\", interval = \"250ms\", timeout = \"5s\", rise = 1, fall = 1 }";
     let mut pool = Pool::new("exits").checked(health).node(&format!("{ip}:8000"), &[]);
     pool.nodes[0].id.clone_from(&id);
-    let driver =
-        format!("[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\n", engine.image());
+    let driver = format!(
+        "[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\n",
+        engine.image()
+    );
     let toml = Settings::default().serve("http", pool).evenkeel_toml();
     let peer = Peer::start_file(&format!("{toml}\n{driver}"), &[]);
     let wait = |verdict: &str, result: &str| {
@@ -327,9 +418,17 @@ fn a_frozen_docker_engine_hides_no_result_of_another_engine() {
         "[[pool]]\nname = \"exits\"\nnode = [{{ id = \"{id}\", address = \"10.77.0.3:9000\" }}]\nhealth = {{ type = \
             \"docker\", driver = \"exits\", interval = \"2s\", timeout = \"2s\", rise = 1, fall = 1 }}\n"
     );
-    let special =
-        ClusterOptions { catalog: catalog.leak(), sections: Some(drivers_of_second_peer), ..ClusterOptions::default() };
-    let shape = Shape { peers: 2, nodes: 1, preset: "wan", health: None };
+    let special = ClusterOptions {
+        catalog: catalog.leak(),
+        sections: Some(drivers_of_second_peer),
+        ..ClusterOptions::default()
+    };
+    let shape = Shape {
+        peers: 2,
+        nodes: 1,
+        preset: "wan",
+        health: None,
+    };
     let cluster = Cluster::start_with_options(shape, special);
     let wait_both = |result: &str| {
         let path = format!("/api/v1/nodes/{id}/observations");
@@ -340,9 +439,11 @@ fn a_frozen_docker_engine_hides_no_result_of_another_engine() {
                 .and_then(|rows| rows.iter().find(|row| row["observer"] == cluster.id(peer)));
             own.is_some_and(|row| row.to_string().contains(result))
         };
-        wait_for(&format!("both peers to report {result}"), Duration::from_secs(60), || {
-            (reports_result(0) && reports_result(1)).then_some(())
-        });
+        wait_for(
+            &format!("both peers to report {result}"),
+            Duration::from_secs(60),
+            || (reports_result(0) && reports_result(1)).then_some(()),
+        );
     };
     wait_both("\"healthy");
     engine.make_unhealthy(&container);
@@ -360,7 +461,9 @@ fn start_first_process(python: &Path, node: &TestNode, script: &str) -> Peer {
     let command = format!("[[command]]\nname = \"check\"\ncommand = [\"/bin/sh\", \"-c\", \"{script}\"]\n");
     let folder = tempfile::tempdir().expect("can create a temporary folder");
     let file = write_settings(folder.path(), &format!("{}{command}", settings.evenkeel_toml()));
-    let spawn = Spawn::new("evenkeel", python, Signal::KILL).args(["-c", START]).arg(binary::evenkeel());
+    let spawn = Spawn::new("evenkeel", python, Signal::KILL)
+        .args(["-c", START])
+        .arg(binary::evenkeel());
     Peer::await_ready_of(spawn.args(["run", "--config"]).arg(file).start(folder))
 }
 

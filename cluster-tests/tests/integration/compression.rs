@@ -16,11 +16,16 @@ use cluster_tests::wait::{WAIT_TIMEOUT, wait_for};
 
 /// Returns 30 kB of text in which every line is different.
 fn text() -> String {
-    (0..1_000).map(|line| format!("line {line} of a text that repeats\n")).collect()
+    (0..1_000)
+        .map(|line| format!("line {line} of a text that repeats\n"))
+        .collect()
 }
 
 fn response_with(content_type: &str, fields: &str, body: &str) -> String {
-    format!("HTTP/1.1 200 OK\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n{fields}\r\n{body}", body.len())
+    format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n{fields}\r\n{body}",
+        body.len()
+    )
 }
 
 /// Starts a node with a text at `/text`, `/json`, `/tiny`, `/image`, `/packed`, `/fixed` and, in chunks, at `/chunks`.
@@ -33,12 +38,25 @@ fn start_node() -> TestNode {
         .map(|part| format!("{:x}\r\n{}\r\n", part.len(), String::from_utf8_lossy(part)))
         .collect();
     for (path, response) in [
-        ("/text", response_with("text/html; charset=utf-8", "ETag: \"v1\"\r\nAccept-Ranges: bytes\r\n", &text)),
+        (
+            "/text",
+            response_with(
+                "text/html; charset=utf-8",
+                "ETag: \"v1\"\r\nAccept-Ranges: bytes\r\n",
+                &text,
+            ),
+        ),
         ("/json", response_with("application/problem+json", "", &text)),
         ("/tiny", response_with("text/plain", "", "short")),
         ("/image", response_with("image/png", "", &text)),
-        ("/packed", response_with("text/plain", "Content-Encoding: br\r\n", &text)),
-        ("/fixed", response_with("text/plain", "Cache-Control: no-transform\r\n", &text)),
+        (
+            "/packed",
+            response_with("text/plain", "Content-Encoding: br\r\n", &text),
+        ),
+        (
+            "/fixed",
+            response_with("text/plain", "Cache-Control: no-transform\r\n", &text),
+        ),
         (
             "/chunks",
             format!(
@@ -71,9 +89,20 @@ fn run_curl(program: &Path, address: SocketAddr, path: &str, arguments: &[&str])
         .arg(format!("http://{address}{path}"))
         .output()
         .expect("curl runs");
-    assert!(output.status.success(), "{path} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    let body = fs::read(body).map(|body| String::from_utf8_lossy(&body).into_owned()).unwrap_or_default();
-    (fs::read_to_string(head).expect("curl wrote the head").to_ascii_lowercase(), body)
+    assert!(
+        output.status.success(),
+        "{path} {arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let body = fs::read(body)
+        .map(|body| String::from_utf8_lossy(&body).into_owned())
+        .unwrap_or_default();
+    (
+        fs::read_to_string(head)
+            .expect("curl wrote the head")
+            .to_ascii_lowercase(),
+        body,
+    )
 }
 
 #[test]
@@ -111,14 +140,23 @@ fn responses_have_the_encoding_that_the_client_prefers() {
     }
     let sent: f64 = counter(&peer, "evenkeel_listener_sent_bytes_total");
     let received: f64 = counter(&peer, "evenkeel_node_received_bytes_total");
-    assert!(sent < received * 0.6, "the peer received {received} bytes from the node and sent {sent}");
+    assert!(
+        sent < received * 0.6,
+        "the peer received {received} bytes from the node and sent {sent}"
+    );
 }
 
 #[track_caller]
 fn counter(peer: &Peer, name: &str) -> f64 {
     let page = peer.get("/metrics").text();
-    let line = page.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name} in {page}"));
-    line.rsplit(' ').next().and_then(|value| value.parse().ok()).expect("a number")
+    let line = page
+        .lines()
+        .find(|line| line.starts_with(name))
+        .unwrap_or_else(|| panic!("no {name} in {page}"));
+    line.rsplit(' ')
+        .next()
+        .and_then(|value| value.parse().ok())
+        .expect("a number")
 }
 
 #[test]
@@ -131,11 +169,24 @@ fn unsuitable_responses_are_not_compressed() {
     };
     for path in ["/tiny", "/image", "/fixed"] {
         let response = client.request(request(path, "")).unwrap();
-        assert_eq!((response.field("content-encoding"), response.field("vary")), (None, None), "{path}");
+        assert_eq!(
+            (response.field("content-encoding"), response.field("vary")),
+            (None, None),
+            "{path}"
+        );
     }
-    assert_eq!(client.request(request("/text", "Cache-Control: no-transform\r\n")).unwrap().text(), text());
+    assert_eq!(
+        client
+            .request(request("/text", "Cache-Control: no-transform\r\n"))
+            .unwrap()
+            .text(),
+        text()
+    );
     let already_compressed = client.request(request("/packed", "")).unwrap();
-    assert_eq!((already_compressed.field("content-encoding"), already_compressed.text()), (Some("br"), text()));
+    assert_eq!(
+        (already_compressed.field("content-encoding"), already_compressed.text()),
+        (Some("br"), text())
+    );
     node.set_behavior(
         "/part",
         Behavior::raw(
@@ -144,7 +195,10 @@ fn unsuitable_responses_are_not_compressed() {
             Then::Keep,
         ),
     );
-    assert_eq!(client.request(request("/part", "Range: bytes=0-4\r\n")).unwrap().text(), "hello");
+    assert_eq!(
+        client.request(request("/part", "Range: bytes=0-4\r\n")).unwrap().text(),
+        "hello"
+    );
     let head = response_with("text/html", "", "").replace("Content-Length: 0", "Content-Length: 30000");
     node.set_behavior("/text", Behavior::raw(head, Then::Keep));
     let head = client.request(request("/text", "").replace("GET", "HEAD")).unwrap();
@@ -153,7 +207,11 @@ fn unsuitable_responses_are_not_compressed() {
         (Some("br"), None),
         "HEAD has the same fields as GET"
     );
-    assert_eq!(client.get("/tiny").text(), "short", "the peer sent no extra bytes before this response");
+    assert_eq!(
+        client.get("/tiny").text(),
+        "short",
+        "the peer sent no extra bytes before this response"
+    );
 }
 
 #[test]
@@ -162,26 +220,41 @@ fn a_304_response_has_the_etag_that_the_client_cached() {
     let peer = start_peer(&node, "");
     let mut client = RawClient::connect(peer.listener("web"));
     let mut get = |encoding: &str, fields: &str| {
-        client.request(format!("GET /text HTTP/1.1\r\nHost: a\r\nAccept-Encoding: {encoding}\r\n{fields}\r\n")).unwrap()
+        client
+            .request(format!(
+                "GET /text HTTP/1.1\r\nHost: a\r\nAccept-Encoding: {encoding}\r\n{fields}\r\n"
+            ))
+            .unwrap()
     };
     let cached = ["gzip", "br", "identity"].map(|encoding| {
         let page = get(encoding, "");
         (encoding, page.field("etag").expect("an ETag").to_owned())
     });
-    assert_eq!(cached.each_ref().map(|(_, tag)| tag.as_str()), ["W/\"v1\"", "W/\"v1\"", "\"v1\""]);
+    assert_eq!(
+        cached.each_ref().map(|(_, tag)| tag.as_str()),
+        ["W/\"v1\"", "W/\"v1\"", "\"v1\""]
+    );
     let not_modified =
         "HTTP/1.1 304 Not Modified\r\nETag: \"v1\"\r\nContent-Length: 30000\r\nAccept-Ranges: bytes\r\n\r\n";
     node.set_behavior("/text", Behavior::raw(not_modified, Then::Keep));
     for (encoding, tag) in cached {
         let not_modified = get(encoding, &format!("If-None-Match: {tag}\r\n"));
-        assert_eq!((not_modified.status, not_modified.field("etag")), (304, Some(tag.as_str())), "{encoding}");
+        assert_eq!(
+            (not_modified.status, not_modified.field("etag")),
+            (304, Some(tag.as_str())),
+            "{encoding}"
+        );
         let is_compressed = encoding != "identity";
         assert_eq!(
             not_modified.field("content-length").is_none(),
             is_compressed,
             "the Content-Length of the node is that of the uncompressed page"
         );
-        assert_eq!(not_modified.field("accept-ranges").is_none(), is_compressed, "{encoding}");
+        assert_eq!(
+            not_modified.field("accept-ranges").is_none(),
+            is_compressed,
+            "{encoding}"
+        );
         assert_eq!(not_modified.field("vary"), Some("Accept-Encoding"));
     }
 }
@@ -197,9 +270,16 @@ fn http_1_0_clients_and_excluded_routes_get_uncompressed_responses() {
     let request =
         |path: &str, version: &str| format!("GET {path} HTTP/{version}\r\nHost: a\r\nAccept-Encoding: gzip\r\n\r\n");
     assert_eq!(client.request(request("/text", "1.1")).unwrap().text(), text());
-    assert_eq!(client.request(request("/json", "1.1")).unwrap().text(), text(), "the content type is not in the list");
     assert_eq!(
-        client.request(request("/tiny", "1.1")).unwrap().field("content-encoding"),
+        client.request(request("/json", "1.1")).unwrap().text(),
+        text(),
+        "the content type is not in the list"
+    );
+    assert_eq!(
+        client
+            .request(request("/tiny", "1.1"))
+            .unwrap()
+            .field("content-encoding"),
         Some("gzip"),
         "min_size is 0"
     );
@@ -217,13 +297,21 @@ fn server_sent_events_are_flushed_immediately() {
     let peer = start_peer(&node, "");
     for encoding in ["gzip", "br", "zstd"] {
         let mut curl = Command::new(&program)
-            .args(["-s", "-N", "--compressed", "-H", &format!("Accept-Encoding: {encoding}")])
+            .args([
+                "-s",
+                "-N",
+                "--compressed",
+                "-H",
+                &format!("Accept-Encoding: {encoding}"),
+            ])
             .arg(format!("http://{}/events", peer.listener("web")))
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let mut line = String::new();
-        BufReader::new(curl.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        BufReader::new(curl.stdout.take().unwrap())
+            .read_line(&mut line)
+            .unwrap();
         assert_eq!(line, "data: hello\n", "{encoding}");
         curl.kill().unwrap();
         curl.wait().unwrap();
@@ -249,17 +337,28 @@ fn a_browser_decodes_and_caches_compressed_responses() {
     let program = need::program("chromium");
     let node = TestNode::start("a");
     let folder = tempfile::tempdir().unwrap();
-    let (site, log, profile) = (folder.path().join("site"), folder.path().join("log"), folder.path().join("profile"));
+    let (site, log, profile) = (
+        folder.path().join("site"),
+        folder.path().join("log"),
+        folder.path().join("profile"),
+    );
     fs::create_dir(&site).unwrap();
     fs::write(site.join("index.html"), PAGE).unwrap();
-    fs::write(site.join("frame.html"), "<!doctype html><script src=\"/app.js\"></script>").unwrap();
+    fs::write(
+        site.join("frame.html"),
+        "<!doctype html><script src=\"/app.js\"></script>",
+    )
+    .unwrap();
     fs::write(site.join("app.js"), format!("/*{}*/ window.loaded = 'script';", text())).unwrap();
     let numbers: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
     fs::write(site.join("data.json"), format!("[{}]", numbers.join(","))).unwrap();
     let format = "{method} {path} {status} {answer_header:content-encoding}";
     let settings = Settings::one("web", "http", [node.address()])
         .listener_line("compression = { }")
-        .listener_line(format!("access_log = {{ to = \"file:{}\", format = \"{format}\" }}", log.display()));
+        .listener_line(format!(
+            "access_log = {{ to = \"file:{}\", format = \"{format}\" }}",
+            log.display()
+        ));
     let routes = format!(
         "[[files]]\nname = \"site\"\nroot = {site:?}\n[[route]]\nname = \"data\"\npriority = 1\nwhen = {{ path = \
             \"/data.json\" }}\nthen = {{ files = {{ folder = \"site\", cache = \"0s\" }} }}\n[[route]]\nname = \
@@ -289,7 +388,11 @@ fn a_browser_decodes_and_caches_compressed_responses() {
         (lines.iter().filter(|line| line.contains("/data.json")).count() >= 2).then_some(lines)
     });
     let lines_with = |path: &str| -> Vec<String> { lines.iter().filter(|line| line.contains(path)).cloned().collect() };
-    assert_eq!(lines_with("/app.js"), ["GET /app.js 200 zstd"], "the browser caches the script: {lines:?}");
+    assert_eq!(
+        lines_with("/app.js"),
+        ["GET /app.js 200 zstd"],
+        "the browser caches the script: {lines:?}"
+    );
     assert_eq!(
         lines_with("/data.json"),
         ["GET /data.json 200 zstd", "GET /data.json 304 -"],

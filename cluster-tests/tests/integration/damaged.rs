@@ -18,7 +18,12 @@ use evenkeel_cluster::election::{Ballot, Vote};
 use serde_json::{Value, json};
 
 fn start_cluster() -> Cluster {
-    Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None })
+    Cluster::start(Shape {
+        peers: 3,
+        nodes: 1,
+        preset: "lan",
+        health: None,
+    })
 }
 
 fn election_folder(cluster: &Cluster, peer: usize) -> PathBuf {
@@ -29,7 +34,12 @@ fn election_folder(cluster: &Cluster, peer: usize) -> PathBuf {
 fn value_files(cluster: &Cluster, peer: usize) -> Vec<PathBuf> {
     let entries = fs::read_dir(election_folder(cluster, peer)).expect("the election folder can be read");
     let paths = entries.map(|entry| entry.expect("the entry can be read").path());
-    paths.filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("value-"))).collect()
+    paths
+        .filter(|path| {
+            path.file_name()
+                .is_some_and(|name| name.to_string_lossy().starts_with("value-"))
+        })
+        .collect()
 }
 
 /// The votes found on the disks of peers, by peer and term.
@@ -40,23 +50,36 @@ impl SeenVotes {
     /// Reads the ballot of a peer and checks that its vote in a term has not changed.
     #[track_caller]
     fn check(&mut self, peer: usize, ballot: &Path) {
-        let Ok(Ok(ballot)) = fs::read(ballot).map(|bytes| Ballot::decode(&bytes)) else { return };
+        let Ok(Ok(ballot)) = fs::read(ballot).map(|bytes| Ballot::decode(&bytes)) else {
+            return;
+        };
         if let Vote::For(candidate) = ballot.vote {
             let first = self.0.entry((peer, ballot.term)).or_insert_with(|| candidate.clone());
-            assert_eq!(*first, candidate, "a second vote of p{} in term {}", peer + 1, ballot.term);
+            assert_eq!(
+                *first,
+                candidate,
+                "a second vote of p{} in term {}",
+                peer + 1,
+                ballot.term
+            );
         }
     }
 }
 
 /// Runs `scenario` while another thread checks the ballots of all peers.
 fn with_vote_checks(cluster: &mut Cluster, scenario: impl FnOnce(&mut Cluster)) {
-    let ballots: Vec<PathBuf> = (0..3).map(|peer| election_folder(cluster, peer).join("ballot")).collect();
+    let ballots: Vec<PathBuf> = (0..3)
+        .map(|peer| election_folder(cluster, peer).join("ballot"))
+        .collect();
     let is_done = AtomicBool::new(false);
     let votes_seen = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
             let mut votes = SeenVotes::default();
             while !is_done.load(SeqCst) {
-                ballots.iter().enumerate().for_each(|(peer, ballot)| votes.check(peer, ballot));
+                ballots
+                    .iter()
+                    .enumerate()
+                    .for_each(|(peer, ballot)| votes.check(peer, ballot));
                 pause(Duration::from_millis(1));
             }
             votes.0.len()
@@ -75,7 +98,12 @@ fn with_vote_checks(cluster: &mut Cluster, scenario: impl FnOnce(&mut Cluster)) 
 fn assert_serves(cluster: &Cluster, peer: usize) {
     let listener = cluster.traffic(peer);
     let response = cluster.client().within(|| get_once(listener, "/"));
-    assert_eq!(response.map(|response| response.status), Some(200), "through {}", cluster.id(peer));
+    assert_eq!(
+        response.map(|response| response.status),
+        Some(200),
+        "through {}",
+        cluster.id(peer)
+    );
 }
 
 /// Kills the leader and restarts it, so that every peer has to vote.
@@ -113,7 +141,9 @@ fn write_region(cluster: &Cluster, peer: usize, name: &str) -> Value {
 /// Waits until all peers use the catalog revision in `written`.
 fn wait_for_revision(cluster: &Cluster, written: &Value) {
     wait_for("all peers to use the new catalog", WAIT_TIMEOUT, || {
-        (0..3).all(|peer| cluster.json(peer, "/api/v1/catalog")["revision"] == written["revision"]).then_some(())
+        (0..3)
+            .all(|peer| cluster.json(peer, "/api/v1/catalog")["revision"] == written["revision"])
+            .then_some(())
     });
 }
 
@@ -135,7 +165,9 @@ const DAMAGES: [(&str, Damage); 4] = [
         fs::write(path, bytes).expect("the file can be written");
     }),
     ("emptied", |path| fs::write(path, b"").expect("the file can be written")),
-    ("removed", |path| fs::remove_file(path).expect("the file can be removed")),
+    ("removed", |path| {
+        fs::remove_file(path).expect("the file can be removed")
+    }),
 ];
 
 #[test]
@@ -161,7 +193,10 @@ fn a_peer_with_damaged_election_files_serves_and_votes_again() {
                 if damage_name != "removed" || !damages_ballot {
                     // On a busy machine, the peer may have recovered before this request.
                     let warnings = warnings(cluster, victim) + &cluster.log(victim);
-                    assert!(warnings.contains("damaged") && warnings.contains(file_name), "{damage_name}: {warnings}");
+                    assert!(
+                        warnings.contains("damaged") && warnings.contains(file_name),
+                        "{damage_name}: {warnings}"
+                    );
                 }
                 wait_for_revision(cluster, &written);
                 // The next majority needs the damaged peer, so it has to vote again.
@@ -196,13 +231,25 @@ fn forgetting_electors_that_lost_their_disks_restores_a_leader() {
         for peer in 0..3 {
             wait_for("each peer to name the remedy", WAIT_TIMEOUT, || {
                 let waits_for = cluster.json(peer, "/api/v1/leader")["waits_for"].clone();
-                waits_for.as_str().is_some_and(|reason| reason.contains(remedy)).then_some(())
+                waits_for
+                    .as_str()
+                    .is_some_and(|reason| reason.contains(remedy))
+                    .then_some(())
             });
         }
-        let request =
-            Request { method: "DELETE", path: "/api/v1/electors/p3?forget=true", fields: Vec::new(), body: None };
+        let request = Request {
+            method: "DELETE",
+            path: "/api/v1/electors/p3?forget=true",
+            fields: Vec::new(),
+            body: None,
+        };
         let response = cluster.send(0, &request);
-        assert_eq!((response.status, &response.json["here_alone"]), (200, &json!(true)), "{}", response.json);
+        assert_eq!(
+            (response.status, &response.json["here_alone"]),
+            (200, &json!(true)),
+            "{}",
+            response.json
+        );
         cluster.wait_for_leader(&[0, 1, 2]);
         let response = cluster.send(0, &request);
         assert_eq!(response.status, 409, "there is a leader: {}", response.json);
@@ -212,7 +259,10 @@ fn forgetting_electors_that_lost_their_disks_restores_a_leader() {
         });
         let written_after = write_region(cluster, 2, "after");
         wait_for_revision(cluster, &written_after);
-        assert!(cluster.json(1, "/api/v1/catalog").to_string().contains("kept"), "committed changes are kept");
+        assert!(
+            cluster.json(1, "/api/v1/catalog").to_string().contains("kept"),
+            "committed changes are kept"
+        );
     });
 }
 
@@ -242,7 +292,9 @@ fn a_peer_with_a_full_or_read_only_disk_serves_and_recovers() {
             let written = write_region(cluster, leader, &format!("while-{}", disk_state.replace(' ', "-")));
             assert_serves(cluster, victim);
             wait_for("a warning that the disk fails", WAIT_TIMEOUT, || {
-                warnings(cluster, victim).contains("cannot write to its disk").then_some(())
+                warnings(cluster, victim)
+                    .contains("cannot write to its disk")
+                    .then_some(())
             });
             let reasons = cluster.json(victim, "/api/health")["reasons"].to_string();
             assert!(reasons.contains("disk_failing"), "{reasons}");

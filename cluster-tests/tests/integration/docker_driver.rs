@@ -32,7 +32,9 @@ fn node(name: &str) -> String {
 /// Returns settings for nodes on loopback that respond with their name and plan.
 fn settings(image: &str) -> DockerSettings {
     DockerSettings {
-        command: ["--name", "{node}.{intent}", "--listen", "0.0.0.0:8000"].map(str::to_owned).to_vec(),
+        command: ["--name", "{node}.{intent}", "--listen", "0.0.0.0:8000"]
+            .map(str::to_owned)
+            .to_vec(),
         publish: PublishMode::At(Ipv4Addr::LOCALHOST.into()),
         start_timeout: Duration::from_secs(60),
         stop_timeout: Duration::from_secs(1),
@@ -79,7 +81,10 @@ fn name_at(address: &str) -> String {
         Ok(response.lines().last().unwrap_or_default().to_owned())
     };
     // The container runs, but its server may start to listen a moment later.
-    wait_for("a response from the node", WAIT_TIMEOUT, || request_name().ok().filter(|name| !name.is_empty())).0
+    wait_for("a response from the node", WAIT_TIMEOUT, || {
+        request_name().ok().filter(|name| !name.is_empty())
+    })
+    .0
 }
 
 #[track_caller]
@@ -110,7 +115,10 @@ async fn a_switch_can_be_undone_or_finished() {
     assert_eq!(engine.states(&node), format!("{node}-first exited, {node}.i1 running"));
     let container = engine.inspect(&format!("{node}.i1"));
     let environment = container["Config"]["Env"].as_array().expect("an environment");
-    assert!(environment.iter().any(|value| value == "VPN=vpn-3 at 10.0.0.3"), "{environment:?}");
+    assert!(
+        environment.iter().any(|value| value == "VPN=vpn-3 at 10.0.0.3"),
+        "{environment:?}"
+    );
     let labels = &container["Config"]["Labels"];
     for (label, text) in [
         ("exit", "us"),
@@ -125,11 +133,20 @@ async fn a_switch_can_be_undone_or_finished() {
     }
     assert_eq!(container["HostConfig"]["Memory"], 256 << 20);
 
-    let repeated = driver.act(&Effect { again: true, ..switch.clone() }).await.expect("the repeated switch succeeds");
+    let repeated = driver
+        .act(&Effect {
+            again: true,
+            ..switch.clone()
+        })
+        .await
+        .expect("the repeated switch succeeds");
     assert_eq!(repeated.address, done.address, "the switch happens only once");
     assert_eq!(engine.count_made_by(&node, "i1"), 1);
 
-    let undo = Effect { action: DriverAction::Undo, ..switch.clone() };
+    let undo = Effect {
+        action: DriverAction::Undo,
+        ..switch.clone()
+    };
     for _ in 0..2 {
         let done = driver.act(&undo).await.expect("the undo succeeds");
         assert_eq!(name_of(&done), "node", "the original container runs again");
@@ -138,7 +155,10 @@ async fn a_switch_can_be_undone_or_finished() {
 
     switch.intent = PlanId::of_revision(2);
     driver.act(&switch).await.expect("the second switch succeeds");
-    let finish = Effect { action: DriverAction::Finish, ..switch.clone() };
+    let finish = Effect {
+        action: DriverAction::Finish,
+        ..switch.clone()
+    };
     for note in [format!("{node}-first removed"), "nothing to remove".to_owned()] {
         let done = driver.act(&finish).await.expect("the finish succeeds");
         assert_eq!((done.address, done.note), (None, note));
@@ -148,9 +168,18 @@ async fn a_switch_can_be_undone_or_finished() {
     // A node whose container died can be switched, too.
     engine.kill(&format!("{node}.i2"));
     switch.intent = PlanId::of_revision(3);
-    driver.act(&switch).await.expect("the switch from a dead container succeeds");
+    driver
+        .act(&switch)
+        .await
+        .expect("the switch from a dead container succeeds");
     assert_eq!(engine.states(&node), format!("{node}.i2 exited, {node}.i3 running"));
-    let done = driver.act(&Effect { action: DriverAction::Undo, ..switch }).await.expect("the undo succeeds");
+    let done = driver
+        .act(&Effect {
+            action: DriverAction::Undo,
+            ..switch
+        })
+        .await
+        .expect("the undo succeeds");
     assert_eq!(name_of(&done), format!("{node}.i2"));
     assert_eq!(engine.states(&node), format!("{node}.i2 running"));
 }
@@ -160,30 +189,60 @@ async fn a_switch_can_be_undone_or_finished() {
 async fn a_node_is_started_and_stopped() {
     let engine = Engine::here();
     let node = node("started");
-    let driver = driver(DockerSettings { publish: PublishMode::Nowhere, ..settings(engine.image()) });
+    let driver = driver(DockerSettings {
+        publish: PublishMode::Nowhere,
+        ..settings(engine.image())
+    });
     let mut start = effect(DriverAction::Start, &node, 1);
     start.node.address = None;
     for _ in 0..2 {
         let done = driver.act(&start).await.expect("the start succeeds");
-        assert_eq!(name_of(&done), format!("{node}.i1"), "the address of the container is used");
+        assert_eq!(
+            name_of(&done),
+            format!("{node}.i1"),
+            "the address of the container is used"
+        );
         assert_eq!(engine.states(&node), format!("{node}.i1 running"));
     }
-    let other = Effect { intent: PlanId::of_revision(2), ..start.clone() };
+    let other = Effect {
+        intent: PlanId::of_revision(2),
+        ..start.clone()
+    };
     let failed = driver.act(&other).await.expect_err("the container is already running");
-    assert!(failed.why.contains(&format!("its container {node}.i1 is already running")), "{}", failed.why);
+    assert!(
+        failed
+            .why
+            .contains(&format!("its container {node}.i1 is already running")),
+        "{}",
+        failed.why
+    );
     assert_eq!(engine.states(&node), format!("{node}.i1 running"));
 
     for _ in 0..2 {
-        let done =
-            driver.act(&Effect { action: DriverAction::Undo, ..start.clone() }).await.expect("the undo succeeds");
+        let done = driver
+            .act(&Effect {
+                action: DriverAction::Undo,
+                ..start.clone()
+            })
+            .await
+            .expect("the undo succeeds");
         assert_eq!(done.address, None, "{}", done.note);
         assert_eq!(engine.states(&node), "");
     }
 
     driver.act(&start).await.expect("the start succeeds");
-    engine.run(["run", "--detach", "--label", &format!("evenkeel.node={node}"), engine.image()]);
+    engine.run([
+        "run",
+        "--detach",
+        "--label",
+        &format!("evenkeel.node={node}"),
+        engine.image(),
+    ]);
     for _ in 0..2 {
-        driver.act(&effect(DriverAction::Stop, &node, 3)).await.expect("the stop succeeds");
+        driver
+            .act(&effect(DriverAction::Stop, &node, 3))
+            .await
+            .expect("the stop succeeds");
         assert_eq!(engine.states(&node), "");
     }
 }
@@ -200,13 +259,23 @@ async fn a_container_that_exits_fails_the_switch_with_its_log() {
     let switch = effect(DriverAction::Switch, &node, 1);
     for _ in 0..2 {
         let error = driver.act(&switch).await.expect_err("the container exits immediately");
-        for text in [&format!("container {node}.i1"), "it exited with code 2", "unexpected argument '--no-such-word'"] {
+        for text in [
+            &format!("container {node}.i1"),
+            "it exited with code 2",
+            "unexpected argument '--no-such-word'",
+        ] {
             assert!(error.why.contains(text), "{text}: {}", error.why);
         }
         assert!(!error.why.contains('\n'), "{}", error.why);
         assert_eq!(engine.states(&node), format!("{node}-first exited, {node}.i1 exited"));
     }
-    let done = driver.act(&Effect { action: DriverAction::Undo, ..switch }).await.expect("the undo succeeds");
+    let done = driver
+        .act(&Effect {
+            action: DriverAction::Undo,
+            ..switch
+        })
+        .await
+        .expect("the undo succeeds");
     assert_eq!(name_of(&done), "node");
     assert_eq!(engine.states(&node), format!("{node}-first running"));
 }
@@ -218,11 +287,21 @@ async fn a_container_that_cannot_be_created_leaves_the_node_running() {
     let node = node("missing");
     engine.run_first(&node, engine.image(), &["--publish", "127.0.0.1::8000"]);
     let assert_fails = async |settings: DockerSettings, action: DriverAction, text: &str| {
-        let error = driver(settings).act(&effect(action, &node, 1)).await.expect_err("the action fails");
+        let error = driver(settings)
+            .act(&effect(action, &node, 1))
+            .await
+            .expect_err("the action fails");
         assert!(error.why.contains(text), "{}", error.why);
-        assert!(error.why.contains("/var/run/docker.sock") || text.contains('{'), "{}", error.why);
+        assert!(
+            error.why.contains("/var/run/docker.sock") || text.contains('{'),
+            "{}",
+            error.why
+        );
     };
-    let missing = DockerSettings { image: "127.0.0.1:1/no/such:image".into(), ..settings(engine.image()) };
+    let missing = DockerSettings {
+        image: "127.0.0.1:1/no/such:image".into(),
+        ..settings(engine.image())
+    };
     assert_fails(
         missing.clone(),
         DriverAction::Switch,
@@ -241,9 +320,17 @@ async fn a_container_that_cannot_be_created_leaves_the_node_running() {
     assert_eq!(engine.states(&node), format!("{node}-first running"));
 
     // A plan that created no container must not remove the old one.
-    assert_fails(settings(engine.image()), DriverAction::Finish, "cannot remove the old containers").await;
+    assert_fails(
+        settings(engine.image()),
+        DriverAction::Finish,
+        "cannot remove the old containers",
+    )
+    .await;
     let undo = effect(DriverAction::Undo, &node, 1);
-    let done = driver(settings(engine.image())).act(&undo).await.expect("an undo without changes succeeds");
+    let done = driver(settings(engine.image()))
+        .act(&undo)
+        .await
+        .expect("an undo without changes succeeds");
     assert_eq!(name_of(&done), "node");
     assert_eq!(engine.states(&node), format!("{node}-first running"));
 }
@@ -254,7 +341,10 @@ async fn a_switch_succeeds_only_when_the_container_is_healthy() {
     let engine = Engine::here();
     let node = node("health");
     let driver = driver(settings(engine.image_with_health()));
-    let done = driver.act(&effect(DriverAction::Switch, &node, 1)).await.expect("the switch succeeds");
+    let done = driver
+        .act(&effect(DriverAction::Switch, &node, 1))
+        .await
+        .expect("the switch succeeds");
     assert!(done.note.contains("is healthy"), "{}", done.note);
     assert_eq!(engine.health(&format!("{node}.i1")), "healthy");
 
@@ -262,21 +352,38 @@ async fn a_switch_succeeds_only_when_the_container_is_healthy() {
     let name = format!("{node}.i2");
     let labels = [format!("evenkeel.node={node}"), "evenkeel.intent=i2".to_owned()];
     let labels = [["--label", labels[0].as_str()], ["--label", labels[1].as_str()]];
-    let arguments = ["create", "--name", &name].into_iter().chain(labels.as_flattened().iter().copied());
+    let arguments = ["create", "--name", &name]
+        .into_iter()
+        .chain(labels.as_flattened().iter().copied());
     engine.run(arguments.chain([engine.image_with_health()]));
     engine.make_unhealthy(&name);
-    let error = driver.act(&effect(DriverAction::Switch, &node, 2)).await.expect_err("the container is unhealthy");
+    let error = driver
+        .act(&effect(DriverAction::Switch, &node, 2))
+        .await
+        .expect_err("the container is unhealthy");
     assert!(error.why.contains("it is unhealthy"), "{}", error.why);
     assert_eq!(engine.states(&node), format!("{node}.i1 exited, {node}.i2 running"));
 
-    let done = driver.act(&effect(DriverAction::Undo, &node, 2)).await.expect("the undo succeeds");
+    let done = driver
+        .act(&effect(DriverAction::Undo, &node, 2))
+        .await
+        .expect("the undo succeeds");
     assert_eq!(name_of(&done), format!("{node}.i1"));
-    assert_eq!(engine.health(&format!("{node}.i1")), "healthy", "the undo waits until the old container is healthy");
+    assert_eq!(
+        engine.health(&format!("{node}.i1")),
+        "healthy",
+        "the undo waits until the old container is healthy"
+    );
 
     // An undo succeeds if the container was already unhealthy before.
     engine.make_unhealthy(&format!("{node}.i1"));
-    wait_until("the container to be unhealthy", || engine.health(&format!("{node}.i1")) == "unhealthy");
-    let done = driver.act(&effect(DriverAction::Undo, &node, 3)).await.expect("an undo without changes succeeds");
+    wait_until("the container to be unhealthy", || {
+        engine.health(&format!("{node}.i1")) == "unhealthy"
+    });
+    let done = driver
+        .act(&effect(DriverAction::Undo, &node, 3))
+        .await
+        .expect("an undo without changes succeeds");
     assert!(done.note.contains("unhealthy, as before"), "{}", done.note);
     let usage = usage_of(&driver, &node).await.expect("the node is running");
     assert_eq!(usage.is_healthy, Some(false));
@@ -296,15 +403,23 @@ async fn a_container_joins_all_networks_and_is_reached_on_the_first() {
         publish: PublishMode::Nowhere,
         ..settings(engine.image())
     });
-    let done = driver.act(&effect(DriverAction::Switch, &node, 1)).await.expect("the switch succeeds");
+    let done = driver
+        .act(&effect(DriverAction::Switch, &node, 1))
+        .await
+        .expect("the switch succeeds");
     let container = engine.inspect(&format!("{node}.i1"));
-    let joined = container["NetworkSettings"]["Networks"].as_object().expect("the container has networks");
+    let joined = container["NetworkSettings"]["Networks"]
+        .as_object()
+        .expect("the container has networks");
     assert_eq!(joined.len(), 2, "{joined:?}");
     let ip = joined[&networks[0]]["IPAddress"].as_str().expect("an address");
     assert_eq!(done.address, Some(format!("{ip}:8000")));
     assert_eq!(name_of(&done), format!("{node}.i1"));
     // Docker cannot remove a network while a container uses it.
-    driver.act(&effect(DriverAction::Stop, &node, 2)).await.expect("the stop succeeds");
+    driver
+        .act(&effect(DriverAction::Stop, &node, 2))
+        .await
+        .expect("the stop succeeds");
 }
 
 /// A proxy to the engine that fails after a number of requests, as if the peer crashed. The engine executes the last
@@ -328,8 +443,9 @@ impl FailingProxy {
                     if number > requests {
                         return;
                     }
-                    let mut engine =
-                        UnixStream::connect(ENGINE_SOCKET).await.expect("the engine accepts the connection");
+                    let mut engine = UnixStream::connect(ENGINE_SOCKET)
+                        .await
+                        .expect("the engine accepts the connection");
                     if number < requests {
                         let _ = copy_bidirectional(&mut client, &mut engine).await;
                     } else {
@@ -345,15 +461,24 @@ impl FailingProxy {
                 });
             }
         });
-        Self { address, requests_received }
+        Self {
+            address,
+            requests_received,
+        }
     }
 
     /// Has a driver begin an action through this proxy, and checks that the action fails.
     async fn act(&self, settings: DockerSettings, effect: &Effect) {
-        let engine = format!("http://{}", self.address).parse().expect("a valid address of an engine");
+        let engine = format!("http://{}", self.address)
+            .parse()
+            .expect("a valid address of an engine");
         // The driver asks the failed proxy for the state of its container until this timeout.
         let start_timeout = Duration::from_secs(8);
-        let driver = driver(DockerSettings { engine, start_timeout, ..settings });
+        let driver = driver(DockerSettings {
+            engine,
+            start_timeout,
+            ..settings
+        });
         driver.act(effect).await.expect_err("the proxy fails");
     }
 }
@@ -375,11 +500,20 @@ async fn an_interrupted_switch_can_be_repeated_or_undone() {
         scenarios.spawn(async move {
             let node = node(&format!("cut-{requests}"));
             engine.run_first(&node, engine.image(), &["--publish", "127.0.0.1::8000"]);
-            let settings = DockerSettings { stop_timeout: Duration::ZERO, ..settings(engine.image()) };
+            let settings = DockerSettings {
+                stop_timeout: Duration::ZERO,
+                ..settings(engine.image())
+            };
             let driver = driver(settings.clone());
             let switch = effect(DriverAction::Switch, &node, 1);
-            let again = Effect { again: true, ..switch.clone() };
-            let undo = Effect { action: DriverAction::Undo, ..again.clone() };
+            let again = Effect {
+                again: true,
+                ..switch.clone()
+            };
+            let undo = Effect {
+                action: DriverAction::Undo,
+                ..again.clone()
+            };
 
             let proxy = FailingProxy::start(requests).await;
             proxy.act(settings.clone(), &switch).await;
@@ -400,10 +534,16 @@ async fn an_interrupted_switch_can_be_repeated_or_undone() {
             assert_eq!(name_of(&done), "node");
             assert_eq!(engine.states(&node), format!("{node}-first running"));
 
-            let second = Effect { intent: PlanId::of_revision(2), ..switch };
+            let second = Effect {
+                intent: PlanId::of_revision(2),
+                ..switch
+            };
             FailingProxy::start(requests).await.act(settings, &second).await;
             let done = driver
-                .act(&Effect { action: DriverAction::Undo, ..second })
+                .act(&Effect {
+                    action: DriverAction::Undo,
+                    ..second
+                })
                 .await
                 .expect("the undo of the interrupted switch succeeds");
             assert_eq!(name_of(&done), "node");
@@ -417,7 +557,12 @@ async fn an_interrupted_switch_can_be_repeated_or_undone() {
 
 async fn usage_of(driver: &Docker, node: &str) -> Option<NodeUsage> {
     let node: NodeId = node.parse().expect("a node");
-    driver.usage().await.expect("the engine reports the usage").into_iter().find(|usage| usage.node == node)
+    driver
+        .usage()
+        .await
+        .expect("the engine reports the usage")
+        .into_iter()
+        .find(|usage| usage.node == node)
 }
 
 #[tokio::test]
@@ -427,7 +572,10 @@ async fn the_cpu_and_memory_usage_of_a_busy_node_is_reported() {
     let node = node("busy");
     let driver = driver(settings(engine.image()));
     assert_eq!(usage_of(&driver, &node).await, None);
-    let done = driver.act(&effect(DriverAction::Switch, &node, 1)).await.expect("the switch succeeds");
+    let done = driver
+        .act(&effect(DriverAction::Switch, &node, 1))
+        .await
+        .expect("the switch succeeds");
     let first = usage_of(&driver, &node).await.expect("the node is running");
     assert_eq!(
         (first.cpu_percent, first.is_healthy),
@@ -447,19 +595,30 @@ async fn the_cpu_and_memory_usage_of_a_busy_node_is_reported() {
     name_at(&address);
     let mut stream = TcpStream::connect(&address).expect("the node listens");
     stream.set_read_timeout(Some(READ_TIMEOUT)).expect("a socket");
-    stream.write_all(b"GET /bytes/100000000000 HTTP/1.1\r\nHost: node\r\n\r\n").expect("a request");
+    stream
+        .write_all(b"GET /bytes/100000000000 HTTP/1.1\r\nHost: node\r\n\r\n")
+        .expect("a request");
     let client = stream.try_clone().expect("a socket");
     let reader = std::thread::spawn(move || std::io::copy(&mut stream, &mut std::io::sink()));
     let start = evenkeel::sys::now();
     let mut cpu_percent_max = 0.0_f64;
     // The node may get little CPU time, because other tests run at the same time.
     while cpu_percent_max < 1.0 {
-        assert!(start.elapsed() < WAIT_TIMEOUT, "a busy node used only {cpu_percent_max} percent of a core");
+        assert!(
+            start.elapsed() < WAIT_TIMEOUT,
+            "a busy node used only {cpu_percent_max} percent of a core"
+        );
         let usage = usage_of(&driver, &node).await.expect("the node is running");
         cpu_percent_max = cpu_percent_max.max(usage.cpu_percent.unwrap_or_default());
     }
-    assert!(cpu_percent_max < 250.0, "{cpu_percent_max} percent of a core, by one thread");
-    driver.act(&effect(DriverAction::Stop, &node, 2)).await.expect("the stop succeeds");
+    assert!(
+        cpu_percent_max < 250.0,
+        "{cpu_percent_max} percent of a core, by one thread"
+    );
+    driver
+        .act(&effect(DriverAction::Stop, &node, 2))
+        .await
+        .expect("the stop succeeds");
     let _ = client.shutdown(Shutdown::Both);
     let _ = reader.join();
     assert_eq!(usage_of(&driver, &node).await, None);
@@ -471,14 +630,31 @@ async fn an_unreachable_engine_is_reported_with_advice() {
     let socket = folder.path().join("docker.sock");
     let driver_at = |socket: &Path| {
         let engine = socket.to_str().expect("a path").parse().expect("an engine");
-        driver(DockerSettings { engine, ..settings("image") })
+        driver(DockerSettings {
+            engine,
+            ..settings("image")
+        })
     };
-    for action in
-        [DriverAction::Switch, DriverAction::Finish, DriverAction::Undo, DriverAction::Start, DriverAction::Stop]
-    {
-        let error = driver_at(&socket).act(&effect(action, "us-1", 1)).await.expect_err("no engine listens");
-        let message = format!("action {action} of node us-1 failed: the Docker engine at unix://{}", socket.display());
-        assert!(error.why.starts_with(&message) && error.why.contains("check that it is running"), "{}", error.why);
+    for action in [
+        DriverAction::Switch,
+        DriverAction::Finish,
+        DriverAction::Undo,
+        DriverAction::Start,
+        DriverAction::Stop,
+    ] {
+        let error = driver_at(&socket)
+            .act(&effect(action, "us-1", 1))
+            .await
+            .expect_err("no engine listens");
+        let message = format!(
+            "action {action} of node us-1 failed: the Docker engine at unix://{}",
+            socket.display()
+        );
+        assert!(
+            error.why.starts_with(&message) && error.why.contains("check that it is running"),
+            "{}",
+            error.why
+        );
     }
     assert!(driver_at(&socket).usage().await.is_err());
 }

@@ -27,13 +27,20 @@ fn a_service_that_restarts_accepts_connections_until_all_of_them_are_short() {
     let socket = folder.path().join("notify");
     let _systemd = UnixDatagram::bind(&socket).unwrap();
     let settings = Settings::one("web", "http", [node.address()]).peer_line("announce = \"0s\"");
-    let mut peer = Peer::start_file(&settings.evenkeel_toml(), &[("NOTIFY_SOCKET", socket.to_str().unwrap())]);
+    let mut peer = Peer::start_file(
+        &settings.evenkeel_toml(),
+        &[("NOTIFY_SOCKET", socket.to_str().unwrap())],
+    );
     let address = peer.listener("web");
     let begin_upload = || {
         let before = node.inspect(|seen| seen.requests_total);
         let mut client = RawClient::connect(address);
-        client.send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell").unwrap();
-        wait_until("the upload to reach the node", || node.inspect(|seen| seen.requests_total) > before);
+        client
+            .send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell")
+            .unwrap();
+        wait_until("the upload to reach the node", || {
+            node.inspect(|seen| seen.requests_total) > before
+        });
         client
     };
     let finish_upload = |mut client: RawClient| {
@@ -77,16 +84,25 @@ fn requests_are_aborted_when_the_drain_timeout_ends() {
     let mut peer = start_peer(&node, &["announce = \"0s\"", "drain = \"700ms\""]);
     let mut client = RawClient::connect(peer.listener("web"));
     client.send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
-    wait_until("the node to get the request", || node.inspect(|seen| seen.requests_total) == 1);
+    wait_until("the node to get the request", || {
+        node.inspect(|seen| seen.requests_total) == 1
+    });
     let signaled = sys::now();
     peer.process().signal(Signal::TERM);
     let result = client.read_response("GET").map(|response| response.status);
     assert!(
-        matches!(result, Err(ResponseError::Closed | ResponseError::Reset | ResponseError::Cut) | Ok(503 | 504)),
+        matches!(
+            result,
+            Err(ResponseError::Closed | ResponseError::Reset | ResponseError::Cut) | Ok(503 | 504)
+        ),
         "{result:?}"
     );
     assert!(peer.process().wait(WAIT_TIMEOUT).success());
-    assert!(signaled.elapsed() > Duration::from_millis(600), "{:?}", signaled.elapsed());
+    assert!(
+        signaled.elapsed() > Duration::from_millis(600),
+        "{:?}",
+        signaled.elapsed()
+    );
 }
 
 #[test]
@@ -94,7 +110,13 @@ fn incomplete_connections_are_reset_when_the_drain_timeout_ends() {
     let node = TestNode::start("a");
     node.set_behavior(
         "/endless",
-        NodeResponse::Pattern { status: 200, fields: Vec::new(), bytes: 100_000_000, chunked: true, pause_ms: 5 },
+        NodeResponse::Pattern {
+            status: 200,
+            fields: Vec::new(),
+            bytes: 100_000_000,
+            chunked: true,
+            pause_ms: 5,
+        },
     );
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let relay_node = listener.local_addr().expect("an address");
@@ -114,10 +136,22 @@ fn incomplete_connections_are_reset_when_the_drain_timeout_ends() {
 
     peer.process().signal(Signal::TERM);
     let rest = download.read_to_end();
-    assert_eq!(rest.map(|bytes| bytes.len()), Err(ResponseError::Reset), "the HTTP/1.0 download");
-    assert_eq!(client_side.end(WAIT_TIMEOUT), End::Reset, "the client side of the TCP relay");
+    assert_eq!(
+        rest.map(|bytes| bytes.len()),
+        Err(ResponseError::Reset),
+        "the HTTP/1.0 download"
+    );
+    assert_eq!(
+        client_side.end(WAIT_TIMEOUT),
+        End::Reset,
+        "the client side of the TCP relay"
+    );
     let result = node_side.read(&mut [0; 1]).map_err(|error| error.kind());
-    assert_eq!(result, Err(ErrorKind::ConnectionReset), "the node side of the TCP relay");
+    assert_eq!(
+        result,
+        Err(ErrorKind::ConnectionReset),
+        "the node side of the TCP relay"
+    );
     assert!(peer.process().wait(WAIT_TIMEOUT).success());
 }
 
@@ -127,11 +161,15 @@ fn a_stopping_peer_serves_one_more_request_on_a_keep_alive_connection() {
     let mut peer = start_peer(&node, &["announce = \"0s\"", "drain = \"60s\""]);
     let mut client = RawClient::connect(peer.listener("web"));
     // The response is longer than what the kernel keeps for a client that does not read.
-    client.send("GET /slow/12000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    client
+        .send("GET /slow/12000000 HTTP/1.1\r\nHost: test\r\n\r\n")
+        .unwrap();
     let (_, head) = client.read_final_head().unwrap();
     assert!(head.keeps_alive(), "the response allows another request");
     peer.process().signal(Signal::TERM);
-    wait_until("the listener to close", || RawClient::try_connect(peer.listener("web")).is_err());
+    wait_until("the listener to close", || {
+        RawClient::try_connect(peer.listener("web")).is_err()
+    });
     client.body(head.response_framing("GET").unwrap(), &mut |_| ()).unwrap();
     let response = client.get("/next");
     assert_eq!(
@@ -150,14 +188,24 @@ fn a_second_signal_stops_a_peer_immediately() {
     let mut peer = start_peer(&node, &["drain = \"60s\""]);
     let mut client = RawClient::connect(peer.listener("web"));
     client.send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
-    wait_until("the node to get the request", || node.inspect(|seen| seen.requests_total) == 1);
+    wait_until("the node to get the request", || {
+        node.inspect(|seen| seen.requests_total) == 1
+    });
     peer.process().signal(Signal::TERM);
     wait_until("the peer to handle the first signal", || peer.is_shutting_down());
     // A signal within a second of the first one counts as a duplicate.
     peer.process().signal(Signal::TERM);
     let duplicate_sent = sys::now();
-    wait_until("the time for duplicates to pass", || duplicate_sent.elapsed() > Duration::from_millis(1_500));
-    assert!(peer.process().exited().is_none() && peer.is_shutting_down(), "a duplicate signal aborts no request");
+    wait_until("the time for duplicates to pass", || {
+        duplicate_sent.elapsed() > Duration::from_millis(1_500)
+    });
+    assert!(
+        peer.process().exited().is_none() && peer.is_shutting_down(),
+        "a duplicate signal aborts no request"
+    );
     peer.process().signal(Signal::TERM);
-    assert!(!peer.process().wait(WAIT_TIMEOUT).success(), "the exit status reports the aborted requests");
+    assert!(
+        !peer.process().wait(WAIT_TIMEOUT).success(),
+        "the exit status reports the aborted requests"
+    );
 }

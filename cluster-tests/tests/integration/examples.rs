@@ -28,14 +28,18 @@ fn start(example: &str, settings: &Settings) -> Process {
 /// Waits until a program has printed `text` this many times.
 #[track_caller]
 fn wait_printed(program: &mut Process, text: &str, times: usize) {
-    program.wait_log(text, WAIT_TIMEOUT, |log| (log.matches(text).count() >= times).then_some(()));
+    program.wait_log(text, WAIT_TIMEOUT, |log| {
+        (log.matches(text).count() >= times).then_some(())
+    });
 }
 
 #[test]
 fn the_front_page_and_the_manual_begin_with_the_first_example() {
     let example = include_str!("../../../examples/first_service.rs");
     let code = &example[example.find("#[tokio::main]").unwrap()..];
-    let front_page = include_str!("../../../src/lib.rs").replace("//! ", "").replace("//!", "");
+    let front_page = include_str!("../../../src/lib.rs")
+        .replace("//! ", "")
+        .replace("//!", "");
     assert!(front_page.contains(code) && include_str!("../../../docs/manual/embedding.md").contains(code));
 }
 
@@ -45,7 +49,9 @@ fn a_shop_takes_the_stock_of_its_own_region_while_there_is_one() {
     let start = |service: &str, region: &str, listen: &str| {
         let spawn = Spawn::new(service, &program, Signal::KILL).args([service, region, listen, "0", &seed]);
         let mut process = spawn.start(tempfile::tempdir().unwrap());
-        let address = process.wait_log("an address", WAIT_TIMEOUT, |log| log.trim().rsplit(' ').next()?.parse().ok());
+        let address = process.wait_log("an address", WAIT_TIMEOUT, |log| {
+            log.trim().rsplit(' ').next()?.parse().ok()
+        });
         (process, address)
     };
     let (_far, (_orders, orders)) = (start("stock", "us", &seed), start("orders", "eu", "127.0.0.1:0"));
@@ -74,11 +80,17 @@ fn a_shop_takes_the_stock_of_its_own_region_while_there_is_one() {
 
 #[test]
 fn a_grpc_client_prints_the_status_of_a_server() {
-    let (program, runtime) = (binary::build_example("grpc_client"), tokio::runtime::Runtime::new().unwrap());
+    let (program, runtime) = (
+        binary::build_example("grpc_client"),
+        tokio::runtime::Runtime::new().unwrap(),
+    );
     let (peer, _registration) = runtime.block_on(async {
         let peer = embedding::builder("server", &[]).start().await.unwrap();
         let server = axum::Router::new().fallback_service(tonic_health::server::health_reporter().1);
-        let registration = peer.register("stock", embedding::serve(server).await.port()).await.unwrap();
+        let registration = peer
+            .register("stock", embedding::serve(server).await.port())
+            .await
+            .unwrap();
         (peer, registration)
     });
     let spawn = Spawn::new("client", &program, Signal::KILL).args(["stock", &embedding::address_of(&peer).to_string()]);
@@ -112,7 +124,13 @@ fn an_mqtt_client_leaves_a_broker_that_fails_and_returns_when_it_is_back() {
     let backup = TestNode::start_at("mqtt-2", second);
     let pool = Pool::new("mqtt").unchecked().node(&first.to_string(), &[]);
     let pool = pool.node(&second.to_string(), &["backup = true"]);
-    let mut client = start("mqtt_brokers", &Settings { pools: vec![pool], ..Settings::default() });
+    let mut client = start(
+        "mqtt_brokers",
+        &Settings {
+            pools: vec![pool],
+            ..Settings::default()
+        },
+    );
     wait_printed(&mut client, "Using broker mqtt-1", 1);
 
     drop(broker);

@@ -25,7 +25,9 @@ fn post(at: SocketAddr, target: &str) -> u16 {
 /// Sends 200 requests and returns how many of them a node gets.
 fn count_requests(peer: &Peer, node: &TestNode) -> usize {
     let mut client = RawClient::connect(peer.listener("web"));
-    (0..200).filter(|_| client.get("/").field("node") == Some(node.name())).count()
+    (0..200)
+        .filter(|_| client.get("/").field("node") == Some(node.name()))
+        .count()
 }
 
 #[test]
@@ -41,7 +43,10 @@ fn a_node_that_drops_connections_gets_fewer_requests() {
         pause(Duration::from_millis(10));
     }
     let count = count_requests(&peer, &nodes[0]);
-    assert!(errors > 0 && count < 66, "{errors} errors, then {count} of 200 requests");
+    assert!(
+        errors > 0 && count < 66,
+        "{errors} errors, then {count} of 200 requests"
+    );
 }
 
 #[test]
@@ -54,24 +59,37 @@ fn a_node_that_hangs_and_passes_its_health_check_is_excluded() {
         client.set_timeout(Duration::from_millis(600));
         client.request("GET /report HTTP/1.1\r\nHost: test\r\n\r\n").is_ok()
     };
-    wait_for("the exclusion", Duration::from_secs(30), || (0..30).all(|_| is_answered()).then_some(()));
+    wait_for("the exclusion", Duration::from_secs(30), || {
+        (0..30).all(|_| is_answered()).then_some(())
+    });
 }
 
 #[test]
 fn a_node_that_sends_only_the_beginning_of_its_responses_is_excluded() {
     let nodes = TestNode::start_many(3);
-    nodes[0].set_behavior("/cut", Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 200\r\n\r\nhi", Then::Close));
+    nodes[0].set_behavior(
+        "/cut",
+        Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 200\r\n\r\nhi", Then::Close),
+    );
     let peer = start_peer(&nodes);
-    let is_complete =
-        || RawClient::connect(peer.listener("web")).request("GET /cut HTTP/1.1\r\nHost: test\r\n\r\n").is_ok();
-    wait_for("the exclusion", Duration::from_secs(30), || (0..200).all(|_| is_complete()).then_some(()));
+    let is_complete = || {
+        RawClient::connect(peer.listener("web"))
+            .request("GET /cut HTTP/1.1\r\nHost: test\r\n\r\n")
+            .is_ok()
+    };
+    wait_for("the exclusion", Duration::from_secs(30), || {
+        (0..200).all(|_| is_complete()).then_some(())
+    });
 }
 
 #[test]
 fn a_node_that_closes_idle_connections_keeps_its_share() {
     let nodes = TestNode::start_many(2);
     // Without `Connection: close`, so the peer keeps the connection until it notices.
-    nodes[0].set_behavior("/closed", Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", Then::Close));
+    nodes[0].set_behavior(
+        "/closed",
+        Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", Then::Close),
+    );
     let peer = start_peer(&nodes);
     let mut client = RawClient::connect(peer.listener("web"));
     for _ in 0..2_000 {

@@ -9,7 +9,14 @@ fn each_decoder_has_a_fuzz_target_and_each_target_a_decoder() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let files = fs::read_dir(root.join("fuzz/fuzz_targets")).expect("the folder of fuzz targets");
     let targets: BTreeSet<String> = files
-        .map(|file| file.expect("an entry").path().file_stem().expect("a file name").to_string_lossy().into_owned())
+        .map(|file| {
+            file.expect("an entry")
+                .path()
+                .file_stem()
+                .expect("a file name")
+                .to_string_lossy()
+                .into_owned()
+        })
         .collect();
     let decoders: BTreeSet<String> = [
         "src/fuzzing.rs",

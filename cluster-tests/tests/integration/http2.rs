@@ -29,7 +29,9 @@ fn settings_for(nodes: &[&TestNode]) -> Settings {
 /// Reads a counter of the peer or of its listener.
 fn counter(peer: &Peer, kind: &str) -> u64 {
     let health = peer.json("/api/health/detailed");
-    let value = health["counts"][kind].as_u64().or_else(|| health["listeners"][0]["counts"][kind].as_u64());
+    let value = health["counts"][kind]
+        .as_u64()
+        .or_else(|| health["listeners"][0]["counts"][kind].as_u64());
     value.unwrap_or_else(|| panic!("no counter {kind}: {health}"))
 }
 
@@ -44,8 +46,17 @@ fn start_tls_peer(settings: Settings) -> (Peer, Authority, TempDir) {
 fn curl(peer: &Peer, authority: Option<&Path>, arguments: &[&str]) -> String {
     let listener = peer.listener("web");
     let mut curl = Command::new("curl");
-    curl.args(["--silent", "--show-error", "--max-time", "10", "--write-out", "%{http_version} %{http_code}"]);
-    curl.arg("--resolve").arg(format!("x.test:{}:{}", listener.port(), listener.ip())).args(arguments);
+    curl.args([
+        "--silent",
+        "--show-error",
+        "--max-time",
+        "10",
+        "--write-out",
+        "%{http_version} %{http_code}",
+    ]);
+    curl.arg("--resolve")
+        .arg(format!("x.test:{}:{}", listener.port(), listener.ip()))
+        .args(arguments);
     let scheme = match authority {
         Some(authority) => {
             curl.arg("--cacert").arg(authority);
@@ -53,7 +64,10 @@ fn curl(peer: &Peer, authority: Option<&Path>, arguments: &[&str]) -> String {
         }
         None => "http",
     };
-    let output = curl.arg(format!("{scheme}://x.test:{}/", listener.port())).output().expect("curl runs");
+    let output = curl
+        .arg(format!("{scheme}://x.test:{}/", listener.port()))
+        .output()
+        .expect("curl runs");
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
@@ -64,18 +78,34 @@ fn http_2_is_used_when_the_client_selects_it_and_the_listener_allows_it() {
     let node = TestNode::start("a");
     let (peer, authority, folder) = start_tls_peer(settings_for(&[&node]));
     let trusted = authority.write(folder.path());
-    assert_eq!(curl(&peer, Some(&trusted), &[]), "a\n2 200", "curl offers both versions");
+    assert_eq!(
+        curl(&peer, Some(&trusted), &[]),
+        "a\n2 200",
+        "curl offers both versions"
+    );
     assert_eq!(curl(&peer, Some(&trusted), &["--http1.1"]), "a\n1.1 200");
     let plain = Peer::start(&settings_for(&[&node]));
     assert_eq!(curl(&plain, None, &["--http2-prior-knowledge"]), "a\n2 200");
-    assert_eq!(curl(&plain, None, &["--http2"]), "a\n1.1 200", "upgrades to h2c are ignored");
+    assert_eq!(
+        curl(&plain, None, &["--http2"]),
+        "a\n1.1 200",
+        "upgrades to h2c are ignored"
+    );
     assert_eq!(curl(&plain, None, &[]), "a\n1.1 200");
-    assert_eq!((counter(&peer, "http2_connections_total"), counter(&plain, "http2_connections_total")), (1, 1));
+    assert_eq!(
+        (
+            counter(&peer, "http2_connections_total"),
+            counter(&plain, "http2_connections_total")
+        ),
+        (1, 1)
+    );
 
     let (off, authority, folder) = start_tls_peer(settings_for(&[&node]).listener_line("http2 = false"));
     assert_eq!(curl(&off, Some(&authority.write(folder.path())), &[]), "a\n1.1 200");
     let off = Peer::start(&settings_for(&[&node]).listener_line("http2 = false"));
-    let response = RawClient::connect(off.listener("web")).request("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    let response = RawClient::connect(off.listener("web"))
+        .request("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        .unwrap();
     assert_eq!(response.status, 505);
 }
 
@@ -84,10 +114,17 @@ fn nodes_receive_http_1_requests_with_forwarding_headers() {
     let node = TestNode::start("a");
     let (peer, authority, _folder) = start_tls_peer(settings_for(&[&node]));
     let client = Http2::connect_tls(peer.listener("web"), &authority.client("x.test"));
-    let request = Request::get("https://x.test/a?b=c").header("cookie", "a=1").header("cookie", "b=2");
-    let response = client.run(http2::send_request(client.sender(), request.body(()).unwrap(), &[])).unwrap();
+    let request = Request::get("https://x.test/a?b=c")
+        .header("cookie", "a=1")
+        .header("cookie", "b=2");
+    let response = client
+        .run(http2::send_request(client.sender(), request.body(()).unwrap(), &[]))
+        .unwrap();
     assert_eq!((response.status, response.text().as_str()), (200, "a\n"));
-    assert!(response.field("date").is_some() && response.field("connection").is_none(), "{response:?}");
+    assert!(
+        response.field("date").is_some() && response.field("connection").is_none(),
+        "{response:?}"
+    );
     let seen = node.seen().requests.pop_back().expect("a request");
     assert_eq!(seen.line, "GET /a?b=c HTTP/1.1");
     for (name, value) in [
@@ -100,8 +137,17 @@ fn nodes_receive_http_1_requests_with_forwarding_headers() {
     ] {
         assert_eq!(seen.field(name), Some(value), "{name}: {seen:?}");
     }
-    assert!(seen.field("via").is_some_and(|via| via.starts_with("2.0 evenkeel-")), "{seen:?}");
-    assert_eq!(seen.fields.iter().filter(|(name, _)| name.eq_ignore_ascii_case("host")).count(), 1);
+    assert!(
+        seen.field("via").is_some_and(|via| via.starts_with("2.0 evenkeel-")),
+        "{seen:?}"
+    );
+    assert_eq!(
+        seen.fields
+            .iter()
+            .filter(|(name, _)| name.eq_ignore_ascii_case("host"))
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -109,9 +155,10 @@ fn one_connection_serves_100_concurrent_streams() {
     let (a, b) = (TestNode::start("a"), TestNode::start("b"));
     let (tls, authority, _folder) = start_tls_peer(settings_for(&[&a, &b]));
     let plain = Peer::start(&settings_for(&[&a, &b]));
-    for client in
-        [Http2::connect(plain.listener("web")), Http2::connect_tls(tls.listener("web"), &authority.client("x.test"))]
-    {
+    for client in [
+        Http2::connect(plain.listener("web")),
+        Http2::connect_tls(tls.listener("web"), &authority.client("x.test")),
+    ] {
         let body = Pattern::shared().body(300_000);
         let responses: Vec<_> = (0..100_usize)
             .map(|number| {
@@ -174,8 +221,13 @@ fn large_transfers_use_bounded_memory() {
         assert_eq!((received, difference), (100 * MIB, None));
     });
     let digest = client.run(async {
-        let (response, mut stream) =
-            client.sender().ready().await.unwrap().send_request(http2::request("POST", "/digest"), false).unwrap();
+        let (response, mut stream) = client
+            .sender()
+            .ready()
+            .await
+            .unwrap()
+            .send_request(http2::request("POST", "/digest"), false)
+            .unwrap();
         let (mut digest, mut sent) = (Digest::default(), 0);
         while sent < 100 * MIB {
             let part = Pattern::shared().at(sent, usize::try_from((MIB / 2).min(100 * MIB - sent)).unwrap());
@@ -184,27 +236,44 @@ fn large_transfers_use_bounded_memory() {
             http2::send_all(&mut stream, part, false).await.unwrap();
         }
         stream.send_data(bytes::Bytes::new(), true).unwrap();
-        (http2::whole(response.await.unwrap()).await.unwrap().text(), format!("{sent} {:x}", digest.value()))
+        (
+            http2::whole(response.await.unwrap()).await.unwrap().text(),
+            format!("{sent} {:x}", digest.value()),
+        )
     });
     assert_eq!(digest.0.trim_end(), digest.1);
     let growth = procfs::peak_resident_bytes(pid).saturating_sub(resident_before);
-    report::line(&format!("100 MiB down and up took {} KiB of memory more", growth / 1024));
+    report::line(&format!(
+        "100 MiB down and up took {} KiB of memory more",
+        growth / 1024
+    ));
     assert!(growth < 16 * MIB, "{growth} bytes");
 }
 
 #[test]
 fn stalled_clients_and_nodes_use_bounded_memory() {
     let node = TestNode::start("a");
-    node.set_behavior("/stuck", Behavior { body_read: BodyRead::Never, ..Behavior::freeze() });
+    node.set_behavior(
+        "/stuck",
+        Behavior {
+            body_read: BodyRead::Never,
+            ..Behavior::freeze()
+        },
+    );
     // The memory for bodies that are read ahead has a limit of its own. How much of it these uploads would get in
     // their first 50 ms depends on the speed of the machine.
     let mut peer = Peer::start(&settings_for(&[&node]).pool_line("buffer = 0"));
     // The client advertises huge windows and reads nothing.
     let set_large_windows = |builder: &mut h2::client::Builder| {
-        builder.initial_window_size(1 << 30).initial_connection_window_size(1 << 30).max_concurrent_streams(1_000);
+        builder
+            .initial_window_size(1 << 30)
+            .initial_connection_window_size(1 << 30)
+            .max_concurrent_streams(1_000);
     };
-    let (downloader, uploader) =
-        (Http2::connect(peer.listener("web")), Http2::with(peer.listener("web"), None, set_large_windows));
+    let (downloader, uploader) = (
+        Http2::connect(peer.listener("web")),
+        Http2::with(peer.listener("web"), None, set_large_windows),
+    );
     uploader.get("/").unwrap();
     downloader.get("/").unwrap();
     let pid = peer.process().pid();
@@ -230,11 +299,18 @@ fn stalled_clients_and_nodes_use_bounded_memory() {
         let mut sent = 0_u64;
         let mut streams = Vec::new();
         for _ in 0..50 {
-            let (response, mut stream) =
-                uploader.sender().ready().await.unwrap().send_request(http2::request("POST", "/stuck"), false).unwrap();
-            while let Ok(Ok(())) =
-                tokio::time::timeout(Duration::from_millis(50), http2::send_all(&mut stream, &[b'x'; 16_384], false))
-                    .await
+            let (response, mut stream) = uploader
+                .sender()
+                .ready()
+                .await
+                .unwrap()
+                .send_request(http2::request("POST", "/stuck"), false)
+                .unwrap();
+            while let Ok(Ok(())) = tokio::time::timeout(
+                Duration::from_millis(50),
+                http2::send_all(&mut stream, &[b'x'; 16_384], false),
+            )
+            .await
             {
                 sent += 16_384;
             }
@@ -243,7 +319,10 @@ fn stalled_clients_and_nodes_use_bounded_memory() {
         sent
     });
     let growth = procfs::peak_resident_bytes(pid).saturating_sub(resident_before);
-    report::line(&format!("50 stuck downloads and {sent} bytes of stuck uploads took {} KiB more", growth / 1024));
+    report::line(&format!(
+        "50 stuck downloads and {sent} bytes of stuck uploads took {} KiB more",
+        growth / 1024
+    ));
     assert!(growth < 48 * MIB, "{growth} bytes");
     drop(stalled_downloads);
     assert_eq!(downloader.get("/").unwrap().status, 200, "other streams still work");
@@ -257,51 +336,100 @@ fn trailers_are_forwarded_in_both_directions() {
     node.set_behavior("/call", Behavior::raw(raw, Then::Keep));
     let peer = Peer::start(&settings_for(&[&node]));
     let client = Http2::connect(peer.listener("web"));
-    let request = Request::post("http://test/call").header("te", "trailers").body(()).unwrap();
+    let request = Request::post("http://test/call")
+        .header("te", "trailers")
+        .body(())
+        .unwrap();
     let response = client.run(async {
-        let (response, mut stream) = client.sender().ready().await.unwrap().send_request(request, false).unwrap();
+        let (response, mut stream) = client
+            .sender()
+            .ready()
+            .await
+            .unwrap()
+            .send_request(request, false)
+            .unwrap();
         stream.send_data("message".into(), false).unwrap();
         let mut trailers = http::HeaderMap::new();
         trailers.insert("checksum", "1".parse().unwrap());
         stream.send_trailers(trailers).unwrap();
         http2::whole(response.await.unwrap()).await.unwrap()
     });
-    let trailers: Vec<_> =
-        response.trailers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
+    let trailers: Vec<_> = response
+        .trailers
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.to_str().unwrap()))
+        .collect();
     assert_eq!((response.status, response.text().as_str()), (200, "hello"));
     assert_eq!(trailers, [("grpc-status", "0"), ("grpc-message", "fine")]);
     let seen = node.seen().requests.pop_back().expect("a request");
     assert_eq!((seen.trailers, seen.body_bytes), (vec!["checksum: 1".to_owned()], 7));
-    assert_eq!(seen.fields.iter().find(|(name, _)| name == "TE").map(|(_, value)| value.as_str()), Some("trailers"));
+    assert_eq!(
+        seen.fields
+            .iter()
+            .find(|(name, _)| name == "TE")
+            .map(|(_, value)| value.as_str()),
+        Some("trailers")
+    );
 }
 
 #[test]
 #[ignore = "system: needs nghttp"]
 fn empty_and_interim_responses_and_expect_continue_are_forwarded() {
     let node = TestNode::start("a");
-    node.set_behavior("/hints", Behavior { interim: vec![103], ..Behavior::default() });
+    node.set_behavior(
+        "/hints",
+        Behavior {
+            interim: vec![103],
+            ..Behavior::default()
+        },
+    );
     let peer = Peer::start(&settings_for(&[&node]));
     let client = Http2::connect(peer.listener("web"));
-    let head = client.run(http2::send_request(client.sender(), http2::request("HEAD", "/bytes/5000"), &[])).unwrap();
-    assert_eq!((head.status, head.field("content-length"), head.body.len()), (200, Some("5000"), 0));
+    let head = client
+        .run(http2::send_request(
+            client.sender(),
+            http2::request("HEAD", "/bytes/5000"),
+            &[],
+        ))
+        .unwrap();
+    assert_eq!(
+        (head.status, head.field("content-length"), head.body.len()),
+        (200, Some("5000"), 0)
+    );
     for status in [204, 304, 404] {
         let response = client.get(&format!("/status/{status}")).unwrap();
         assert_eq!((response.status, response.body.len()), (status, 0));
     }
     assert_eq!(client.get("/hints").unwrap().text(), "a\n");
-    let request = Request::post("http://test/digest").header("expect", "100-continue").header("content-length", "5");
-    let response = client.run(http2::send_request(client.sender(), request.body(()).unwrap(), &[b"hello"])).unwrap();
+    let request = Request::post("http://test/digest")
+        .header("expect", "100-continue")
+        .header("content-length", "5");
+    let response = client
+        .run(http2::send_request(
+            client.sender(),
+            request.body(()).unwrap(),
+            &[b"hello"],
+        ))
+        .unwrap();
     assert!(response.text().starts_with("5 "), "{response:?}");
 
     let nghttp = need::program("nghttp");
     let url = |path: &str| format!("http://{}{path}", peer.listener("web"));
-    let output = Command::new(&nghttp).args(["--verbose", "--null-out", &url("/hints")]).output().expect("nghttp runs");
+    let output = Command::new(&nghttp)
+        .args(["--verbose", "--null-out", &url("/hints")])
+        .output()
+        .expect("nghttp runs");
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.contains(":status: 103") && output.contains(":status: 200"), "{output}");
+    assert!(
+        output.contains(":status: 103") && output.contains(":status: 200"),
+        "{output}"
+    );
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(file.path(), "hello").expect("the file can be written");
     let mut command = Command::new(&nghttp);
-    command.args(["--verbose", "--expect-continue", "--data"]).arg(file.path());
+    command
+        .args(["--verbose", "--expect-continue", "--data"])
+        .arg(file.path());
     let output = command.arg(url("/digest")).output().expect("nghttp runs");
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.contains(":status: 100") && output.contains("5 "), "{output}");
@@ -336,10 +464,18 @@ fn a_truncated_response_resets_only_its_own_stream() {
     let (other_response, other_stream) = client.begin(http2::request("POST", "/echo"));
     for path in ["/counted", "/chunked", "/open"] {
         let error = client.get(path).expect_err(path);
-        assert_eq!((error.is_reset(), error.reason()), (true, Some(Reason::INTERNAL_ERROR)), "{path}: {error}");
+        assert_eq!(
+            (error.is_reset(), error.reason()),
+            (true, Some(Reason::INTERNAL_ERROR)),
+            "{path}: {error}"
+        );
     }
     for (path, status) in [("/close", 502), ("/reset", 502)] {
-        assert_eq!(client.get(path).unwrap().status, status, "{path}: the node closed before its response");
+        assert_eq!(
+            client.get(path).unwrap().status,
+            status,
+            "{path}: the node closed before its response"
+        );
     }
     drop(other_stream);
     drop(other_response);
@@ -352,27 +488,46 @@ fn killing_a_node_during_its_response_resets_the_stream() {
     let peer = Peer::start(&Settings::one("web", "http", [node.address()]));
     let client = Http2::connect(peer.listener("web"));
     let error = client.run(async {
-        let (response, _) =
-            client.sender().ready().await.unwrap().send_request(http2::get("/slow/50000000"), true).unwrap();
+        let (response, _) = client
+            .sender()
+            .ready()
+            .await
+            .unwrap()
+            .send_request(http2::get("/slow/50000000"), true)
+            .unwrap();
         let mut body = response.await.unwrap().into_body();
         body.data().await.unwrap().unwrap();
         node.kill();
         http2::read(&mut body, |_| {}).await.unwrap_err()
     });
-    assert_eq!((error.is_reset(), error.reason()), (true, Some(Reason::INTERNAL_ERROR)), "{error}");
+    assert_eq!(
+        (error.is_reset(), error.reason()),
+        (true, Some(Reason::INTERNAL_ERROR)),
+        "{error}"
+    );
 }
 
 #[test]
 fn canceled_streams_release_their_node_connections() {
     let node = TestNode::start("a");
-    node.set_behavior("/stuck", Behavior { delay_ms: 60_000, ..Behavior::default() });
-    let pool = Pool::new("web").unchecked().node(&node.address().to_string(), &["max_connections = 2"]);
+    node.set_behavior(
+        "/stuck",
+        Behavior {
+            delay_ms: 60_000,
+            ..Behavior::default()
+        },
+    );
+    let pool = Pool::new("web")
+        .unchecked()
+        .node(&node.address().to_string(), &["max_connections = 2"]);
     let peer = Peer::start(&Settings::default().serve("http", pool.line("buffer_wait = '10ms'")));
     let client = Http2::connect(peer.listener("web"));
     let open_streams = |client: &Http2| -> Vec<_> {
         let before = node.seen().requests_total;
         let open = ["/stuck", "/slow/50000000"].map(|path| client.begin(http2::get(path)));
-        wait_until("the node to receive both requests", || node.seen().requests_total == before + 2);
+        wait_until("the node to receive both requests", || {
+            node.seen().requests_total == before + 2
+        });
         open.into()
     };
     for _ in 0..3 {
@@ -388,7 +543,9 @@ fn canceled_streams_release_their_node_connections() {
         200,
         "a closed client connection frees both"
     );
-    wait_until("all canceled streams to be counted", || counter(&peer, "clients_gone") == 8);
+    wait_until("all canceled streams to be counted", || {
+        counter(&peer, "clients_gone") == 8
+    });
 }
 
 #[test]
@@ -405,11 +562,20 @@ fn streams_get_the_same_retries_and_error_responses_as_http_1() {
     let response = client.get("/").unwrap();
     assert_eq!((response.status, response.field("retry-after")), (503, Some("1")));
     assert!(response.text().starts_with("503 Service Unavailable"), "{response:?}");
-    let head = client.run(http2::send_request(client.sender(), http2::request("HEAD", "/"), &[])).unwrap();
+    let head = client
+        .run(http2::send_request(client.sender(), http2::request("HEAD", "/"), &[]))
+        .unwrap();
     assert_eq!((head.status, head.body.len()), (503, 0));
-    assert_eq!(client.post("/", &[b'x'; 300_000]).map(|response| response.status).ok(), Some(503));
+    assert_eq!(
+        client.post("/", &[b'x'; 300_000]).map(|response| response.status).ok(),
+        Some(503)
+    );
     let connect = client
-        .run(http2::send_request(client.sender(), Request::connect("x.test:443").body(()).unwrap(), &[]))
+        .run(http2::send_request(
+            client.sender(),
+            Request::connect("x.test:443").body(()).unwrap(),
+            &[],
+        ))
         .unwrap();
     assert_eq!(connect.status, 405);
 }
@@ -422,12 +588,26 @@ fn a_listener_change_drains_its_connections() {
     let client = Http2::connect(peer.listener("web"));
     client.get("/").unwrap();
     let slow = client.run(async {
-        client.sender().ready().await.unwrap().send_request(http2::get("/slow/2000000"), true).unwrap().0.await.unwrap()
+        client
+            .sender()
+            .ready()
+            .await
+            .unwrap()
+            .send_request(http2::get("/slow/2000000"), true)
+            .unwrap()
+            .0
+            .await
+            .unwrap()
     });
-    write_settings(peer.process().folder(), &settings.listener_line("keep_alive_timeout = \"50s\"").evenkeel_toml());
+    write_settings(
+        peer.process().folder(),
+        &settings.listener_line("keep_alive_timeout = \"50s\"").evenkeel_toml(),
+    );
     peer.process().signal(Signal::HUP);
     // A client cannot open a stream after it received GOAWAY.
-    wait_until("the client to receive GOAWAY", || client.run(async { client.sender().ready().await.is_err() }));
+    wait_until("the client to receive GOAWAY", || {
+        client.run(async { client.sender().ready().await.is_err() })
+    });
     assert_eq!(client.run(http2::whole(slow)).unwrap().body.len(), 2_000_000);
     assert_eq!(client.await_end(WAIT_TIMEOUT), Ok(()));
     assert_eq!(Http2::connect(peer.listener("web")).get("/").unwrap().status, 200);
@@ -448,7 +628,16 @@ fn no_stream_fails_when_a_peer_stops() {
         .map(|client| {
             let request = http2::get("/slow/6000000");
             client.run(async {
-                client.sender().ready().await.unwrap().send_request(request, true).unwrap().0.await.unwrap()
+                client
+                    .sender()
+                    .ready()
+                    .await
+                    .unwrap()
+                    .send_request(request, true)
+                    .unwrap()
+                    .0
+                    .await
+                    .unwrap()
             })
         })
         .collect();
@@ -460,7 +649,10 @@ fn no_stream_fails_when_a_peer_stops() {
             match client.get("/") {
                 Ok(response) => assert_eq!(response.status, 200),
                 Err(error) => {
-                    assert!(error.is_go_away() && error.reason() == Some(Reason::NO_ERROR), "{error}");
+                    assert!(
+                        error.is_go_away() && error.reason() == Some(Reason::NO_ERROR),
+                        "{error}"
+                    );
                     refused += 1;
                     break;
                 }
@@ -472,22 +664,29 @@ fn no_stream_fails_when_a_peer_stops() {
         assert_eq!(client.run(http2::whole(slow)).unwrap().body.len(), 6_000_000);
         assert_eq!(client.await_end(WAIT_TIMEOUT), Ok(()));
     }
-    report::line(&format!("{completed} streams completed while the peer stopped, {refused} clients received GOAWAY"));
+    report::line(&format!(
+        "{completed} streams completed while the peer stopped, {refused} clients received GOAWAY"
+    ));
     assert!(peer.process().wait(WAIT_TIMEOUT).success());
 }
 
 #[test]
 fn idle_connections_are_closed() {
     let node = TestNode::start("a");
-    let settings =
-        settings_for(&[&node]).listener_line("keep_alive_timeout = \"1500ms\"").listener_line("head_timeout = \"2s\"");
+    let settings = settings_for(&[&node])
+        .listener_line("keep_alive_timeout = \"1500ms\"")
+        .listener_line("head_timeout = \"2s\"");
     let peer = Peer::start(&settings);
     let unused = Http2::connect(peer.listener("web"));
     let mut silent = RawClient::connect(peer.listener("web"));
     silent.send("PRI * HTTP/2.0\r\n\r\n").unwrap();
     let client = Http2::connect(peer.listener("web"));
     assert_eq!(client.get("/").unwrap().status, 200);
-    assert_eq!(client.get("/delay/2500").unwrap().status, 200, "the keep-alive timeout does not run during a request");
+    assert_eq!(
+        client.get("/delay/2500").unwrap().status,
+        200,
+        "the keep-alive timeout does not run during a request"
+    );
     assert_eq!(client.await_end(WAIT_TIMEOUT), Ok(()));
     assert_eq!(counter(&peer, "timeouts_keep_alive"), 1);
     assert_eq!(unused.await_end(WAIT_TIMEOUT), Ok(()));
@@ -511,8 +710,9 @@ fn websockets_over_http_2_reach_http_1_nodes() {
     client.get("/").unwrap();
     let websocket = |path: &str| {
         let mut request = Request::connect(format!("https://x.test{path}")).header("sec-websocket-version", "13");
-        request =
-            request.header("sec-websocket-protocol", "chat").extension(h2::ext::Protocol::from_static("websocket"));
+        request = request
+            .header("sec-websocket-protocol", "chat")
+            .extension(h2::ext::Protocol::from_static("websocket"));
         client.begin(request.body(()).unwrap())
     };
     let (response, mut stream) = websocket("/upgrade");
@@ -537,7 +737,9 @@ fn websockets_over_http_2_reach_http_1_nodes() {
         sent_all.unwrap();
         assert!(echoed == sent);
         stream.send_data(bytes::Bytes::new(), true).unwrap();
-        http2::read(&mut body, |part| assert!(part.is_empty())).await.expect("the node closes its side");
+        http2::read(&mut body, |part| assert!(part.is_empty()))
+            .await
+            .expect("the node closes its side");
     });
     let seen = node.seen().requests.pop_back().expect("a request");
     assert_eq!(seen.line, "GET /upgrade HTTP/1.1");
@@ -554,7 +756,11 @@ fn websockets_over_http_2_reach_http_1_nodes() {
         let (response, _stream) = websocket(path);
         assert_eq!(client.run(response).unwrap().status().as_u16(), status, "{path}");
     }
-    assert_eq!(counter(&peer, "upgrades_total"), 1, "only the successful upgrade is counted");
+    assert_eq!(
+        counter(&peer, "upgrades_total"),
+        1,
+        "only the successful upgrade is counted"
+    );
 }
 
 #[test]
@@ -565,9 +771,14 @@ fn all_10000_requests_of_h2load_succeed() {
     // 800 connections at once overflow the accept queue of the node, and the kernel tries again after seconds.
     let (peer, _authority, _folder) = start_tls_peer(settings_for(&[&node]).pool_line("connect_timeout = \"1m\""));
     let url = format!("https://{}/bytes/2000", peer.listener("web"));
-    let output =
-        Command::new(h2load).args(["-n", "10000", "-c", "8", "-m", "100", &url]).output().expect("h2load runs");
+    let output = Command::new(h2load)
+        .args(["-n", "10000", "-c", "8", "-m", "100", &url])
+        .output()
+        .expect("h2load runs");
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.contains("10000 succeeded, 0 failed, 0 errored, 0 timeout"), "{output}");
+    assert!(
+        output.contains("10000 succeeded, 0 failed, 0 errored, 0 timeout"),
+        "{output}"
+    );
     assert!(output.contains("Application protocol: h2"), "{output}");
 }

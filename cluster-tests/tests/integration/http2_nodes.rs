@@ -21,23 +21,34 @@ use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{need, ports, tcp_server};
 
 fn settings(pool: Pool, nodes: impl IntoIterator<Item = SocketAddr>) -> Settings {
-    Settings::default().peer_line("workers = 1").serve("http", pool.line("http2 = true").nodes(nodes))
+    Settings::default()
+        .peer_line("workers = 1")
+        .serve("http", pool.line("http2 = true").nodes(nodes))
 }
 
 /// Returns the value of a counter of the first node.
 fn node_counter(peer: &Peer, name: &str) -> f64 {
     let metrics = peer.get("/metrics").text();
-    let line = metrics.lines().find(|line| line.starts_with(name) && line.contains("\"web-1\""));
-    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("no {name} in {metrics}"))
+    let line = metrics
+        .lines()
+        .find(|line| line.starts_with(name) && line.contains("\"web-1\""));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok())
+        .unwrap_or_else(|| panic!("no {name} in {metrics}"))
 }
 
 /// Sends requests with h2load, 8 × 25 at a time, and asserts that all succeed.
 fn assert_all_succeed(peer: &Peer, requests: u32, arguments: &[&str]) {
     let h2load = need::program("h2load");
     let (url, count) = (format!("http://{}/small", peer.listener("web")), requests.to_string());
-    let output = Command::new(h2load).args(["-n", &count, "-c", "8", "-m", "25", &url]).args(arguments).output();
+    let output = Command::new(h2load)
+        .args(["-n", &count, "-c", "8", "-m", "25", &url])
+        .args(arguments)
+        .output();
     let output = String::from_utf8_lossy(&output.expect("h2load runs").stdout).into_owned();
-    assert!(output.contains(&format!("{requests} succeeded, 0 failed, 0 errored, 0 timeout")), "{output}");
+    assert!(
+        output.contains(&format!("{requests} succeeded, 0 failed, 0 errored, 0 timeout")),
+        "{output}"
+    );
 }
 
 #[test]
@@ -45,26 +56,50 @@ fn assert_all_succeed(peer: &Peer, requests: u32, arguments: &[&str]) {
 fn requests_and_checks_reach_nghttpd_over_shared_connections() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let certificate = authority.issue_in_one(folder.path(), &["127.0.0.1"]);
-    let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {:?}\n", authority.write(folder.path()));
+    let profile = format!(
+        "[[tls]]\nname = \"inner\"\nca_file = {:?}\n",
+        authority.write(folder.path())
+    );
     // The arguments of the node, TLS, and the most connections for 200 concurrent requests.
     for (arguments, tls, connections_max) in [
         (&[][..], None, 4.0),
-        (&["--padding=200", "--header-table-size=0", "--window-bits=12"], Some(&*certificate), 4.0),
+        (
+            &["--padding=200", "--header-table-size=0", "--window-bits=12"],
+            Some(&*certificate),
+            4.0,
+        ),
         (&["--max-concurrent-streams=2"], None, 200.0),
     ] {
         let node = Nghttpd::start(&[arguments, &["--echo-upload"]].concat(), tls, None);
         let pool = Pool::new("web").checked("{ type = \"http\", path = \"/health\", contains = \"up\" }");
-        let pool = if tls.is_some() { pool.line("tls = \"inner\"") } else { pool };
-        let peer = Peer::start_file(&format!("{}{profile}", settings(pool, [node.address()]).evenkeel_toml()), &[]);
-        wait_until("a successful check", || peer.json("/api/v1/nodes/web-1")["state"]["verdict"] == "up");
+        let pool = if tls.is_some() {
+            pool.line("tls = \"inner\"")
+        } else {
+            pool
+        };
+        let peer = Peer::start_file(
+            &format!("{}{profile}", settings(pool, [node.address()]).evenkeel_toml()),
+            &[],
+        );
+        wait_until("a successful check", || {
+            peer.json("/api/v1/nodes/web-1")["state"]["verdict"] == "up"
+        });
         assert_all_succeed(&peer, 10_000, &[]);
         let connections = node_counter(&peer, "evenkeel_node_connections_total");
-        assert!((1.0..=connections_max).contains(&connections), "{arguments:?}: {connections} connections");
+        assert!(
+            (1.0..=connections_max).contains(&connections),
+            "{arguments:?}: {connections} connections"
+        );
 
         let body = Pattern::shared().body(1 << 20);
         let response = RawClient::connect(peer.listener("web")).get("/1m");
-        assert!(response.body == body && response.field("content-length") == Some("1048576"), "{arguments:?}");
-        let echoed = Http2::connect(peer.listener("web")).post("/echo", &body).expect("a response");
+        assert!(
+            response.body == body && response.field("content-length") == Some("1048576"),
+            "{arguments:?}"
+        );
+        let echoed = Http2::connect(peer.listener("web"))
+            .post("/echo", &body)
+            .expect("a response");
         assert!(echoed.body == body, "{arguments:?}: {} bytes", echoed.body.len());
     }
 }
@@ -92,9 +127,19 @@ fn a_head_that_makes_nginx_close_its_connection_fails_no_other_request() {
     let peer = Peer::start(&settings(Pool::new("web").unchecked().line("retries = 0"), [address]));
     for (bytes, status) in [(10, 200), (7_500, 200), (9_000, 502), (10, 200)] {
         let request = format!("GET / HTTP/1.1\r\nHost: test\r\nCookie: {}\r\n\r\n", "x".repeat(bytes));
-        assert_eq!(RawClient::connect(peer.listener("web")).request(request).expect("a response").status, status);
+        assert_eq!(
+            RawClient::connect(peer.listener("web"))
+                .request(request)
+                .expect("a response")
+                .status,
+            status
+        );
     }
-    assert_eq!(node_counter(&peer, "evenkeel_node_connections_total"), 3.0, "the small heads share one");
+    assert_eq!(
+        node_counter(&peer, "evenkeel_node_connections_total"),
+        3.0,
+        "the small heads share one"
+    );
 }
 
 #[test]
@@ -102,11 +147,14 @@ fn websockets_use_http_1_and_a_node_without_http_2_is_named() {
     let node = TestNode::start("a");
     let mut peer = Peer::start(&settings(Pool::new("web").unchecked(), [node.address()]));
     let mut client = RawClient::connect(peer.listener("web"));
-    client.send("GET /upgrade HTTP/1.1\r\nHost: test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n").unwrap();
+    client
+        .send("GET /upgrade HTTP/1.1\r\nHost: test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+        .unwrap();
     assert_eq!(client.read_response("GET").expect("a response").status, 101);
     assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 502);
     let hint = "remove \"http2 = true\" from its pool";
-    peer.process().wait_log(hint, WAIT_TIMEOUT, |log| log.contains(hint).then_some(()));
+    peer.process()
+        .wait_log(hint, WAIT_TIMEOUT, |log| log.contains(hint).then_some(()));
 }
 
 /// The result that a client gets from a node with a script.
@@ -121,7 +169,12 @@ enum Outcome {
 type Script = fn(u32) -> Vec<Frame>;
 
 fn head(id: u32, flags: u8, more: &[(&str, &str)]) -> Frame {
-    Frame::new(HEADERS, END_HEADERS | flags, id, fields(&[&[(":status", "200")], more].concat()))
+    Frame::new(
+        HEADERS,
+        END_HEADERS | flags,
+        id,
+        fields(&[&[(":status", "200")], more].concat()),
+    )
 }
 
 fn status(id: u32, flags: u8, status: &str) -> Frame {
@@ -134,7 +187,11 @@ fn reset(id: u32, code: u8) -> Frame {
 
 /// Sends these frames the first time, and a response after that.
 fn once(id: u32, calls: &AtomicU32, first: Frame) -> Vec<Frame> {
-    vec![if calls.fetch_add(1, Relaxed).is_multiple_of(2) { first } else { head(id, END_STREAM, &[]) }]
+    vec![if calls.fetch_add(1, Relaxed).is_multiple_of(2) {
+        first
+    } else {
+        head(id, END_STREAM, &[])
+    }]
 }
 
 static REFUSED: AtomicU32 = AtomicU32::new(0);
@@ -179,7 +236,10 @@ fn serve_scripts(mut stream: TcpStream) -> io::Result<()> {
         let mut header = [0; 9];
         stream.read_exact(&mut header)?;
         let [high, middle, low, kind, flags, id @ ..] = header;
-        let (id, mut payload) = (u32::from_be_bytes(id), vec![0; u32::from_be_bytes([0, high, middle, low]) as usize]);
+        let (id, mut payload) = (
+            u32::from_be_bytes(id),
+            vec![0; u32::from_be_bytes([0, high, middle, low]) as usize],
+        );
         stream.read_exact(&mut payload)?;
         // A peer does not compress the values of fields.
         let has_path = |path: &str| kind == HEADERS && String::from_utf8_lossy(&payload).contains(path);
@@ -200,13 +260,19 @@ fn serve_scripts(mut stream: TcpStream) -> io::Result<()> {
 
 #[test]
 fn a_node_that_breaks_http_2_fails_one_request_or_its_own_connection() {
-    let peer = Peer::start(&settings(Pool::new("web").unchecked(), [tcp_server::start(serve_scripts)]));
+    let peer = Peer::start(&settings(
+        Pool::new("web").unchecked(),
+        [tcp_server::start(serve_scripts)],
+    ));
     let client = Http2::connect(peer.listener("web"));
     for (path, _, expected, is_other_unharmed) in SCRIPTS {
         let (other, mut upload) = client.begin(http2::request("POST", "/other"));
         let other = client.run(other).expect("the head of a response");
         let request = format!("POST {path} HTTP/1.1\r\nHost: test\r\nContent-Length: 2\r\n\r\nhi");
-        let over_http1 = RawClient::connect(peer.listener("web")).request(request).ok().map(|response| response.status);
+        let over_http1 = RawClient::connect(peer.listener("web"))
+            .request(request)
+            .ok()
+            .map(|response| response.status);
         let over_http2 = client.post(path, b"hi").ok().map(|response| response.status);
         for found in [over_http1, over_http2] {
             let found = found.filter(|status| (*status, expected) != (502, Outcome::Incomplete));
@@ -214,7 +280,11 @@ fn a_node_that_breaks_http_2_fails_one_request_or_its_own_connection() {
         }
         let _ = upload.send_data(bytes::Bytes::new(), true);
         let other = client.run(http2::whole(other)).map(|response| response.text());
-        assert_eq!(other.ok().as_deref(), is_other_unharmed.then_some("done"), "the other stream beside {path}");
+        assert_eq!(
+            other.ok().as_deref(),
+            is_other_unharmed.then_some("done"),
+            "the other stream beside {path}"
+        );
     }
 }
 
@@ -225,28 +295,56 @@ fn each_error_of_the_peer_is_logged_with_its_reason_at_a_limited_rate() {
     let mut peer = Peer::start(
         &settings(pool("web"), [scripts])
             .serve("http", pool("old").nodes([node.address()]))
-            .serve("http", pool("slow").line("response_timeout = \"50ms\"").nodes([node.address()]))
+            .serve(
+                "http",
+                pool("slow").line("response_timeout = \"50ms\"").nodes([node.address()]),
+            )
             .serve("http", pool("gone").nodes([ports::free()]))
             .serve("http", pool("empty")),
     );
     // The next request finds an idle connection, which the node closes.
     assert_eq!(RawClient::connect(peer.listener("old")).get("/").status, 200);
     let cases = [
-        ("web", "/reset-always", "502: the upstream server reset the stream", "node=web-1"),
-        ("web", "/refused-always", "502: the upstream server did not accept the request", "node=web-1"),
-        ("old", "/close", "502: the connection to the upstream server was lost", "node=old-1"),
-        ("slow", "/freeze", "504: the upstream server did not respond in time", "node=slow-1"),
+        (
+            "web",
+            "/reset-always",
+            "502: the upstream server reset the stream",
+            "node=web-1",
+        ),
+        (
+            "web",
+            "/refused-always",
+            "502: the upstream server did not accept the request",
+            "node=web-1",
+        ),
+        (
+            "old",
+            "/close",
+            "502: the connection to the upstream server was lost",
+            "node=old-1",
+        ),
+        (
+            "slow",
+            "/freeze",
+            "504: the upstream server did not respond in time",
+            "node=slow-1",
+        ),
         ("gone", "/", "502: cannot connect to the upstream server", "refused"),
         ("empty", "/", "503: no upstream server is available", "pool=empty"),
     ];
     for (listener, path, reason, _) in cases {
         for _ in 0..3 {
             let request = format!("POST {path} HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n");
-            let text = RawClient::connect(peer.listener(listener)).request(request).expect("a response").text();
+            let text = RawClient::connect(peer.listener(listener))
+                .request(request)
+                .expect("a response")
+                .text();
             assert!(text.contains(&reason[5..]), "{path}: {text}");
         }
     }
-    peer.process().wait_log("the last error", WAIT_TIMEOUT, |log| log.contains(cases[5].2).then_some(()));
+    peer.process().wait_log("the last error", WAIT_TIMEOUT, |log| {
+        log.contains(cases[5].2).then_some(())
+    });
     let log = peer.log();
     for (_, _, reason, place) in cases {
         let lines: Vec<&str> = log.lines().filter(|line| line.contains(reason)).collect();

@@ -43,13 +43,22 @@ fn a_node_with_a_stale_dns_address_gets_no_requests() {
     dns.set("fr.test", one, 60);
     dns.set("de.test", other, 1);
     let pool = Pool::new("exits").checked_fast();
-    let pool = pool.node(&format!("fr.test:{port}"), &[]).node(&format!("de.test:{port}"), &[]);
-    let peer = dns.start_peer(&format!("{}{ROUTES}", Settings::default().serve("http", pool).evenkeel_toml()));
-    wait_until("both nodes to respond", || is_from(&peer, "/fr", "paris") && is_from(&peer, "/de", "berlin"));
+    let pool = pool
+        .node(&format!("fr.test:{port}"), &[])
+        .node(&format!("de.test:{port}"), &[]);
+    let peer = dns.start_peer(&format!(
+        "{}{ROUTES}",
+        Settings::default().serve("http", pool).evenkeel_toml()
+    ));
+    wait_until("both nodes to respond", || {
+        is_from(&peer, "/fr", "paris") && is_from(&peer, "/de", "berlin")
+    });
 
     // The servers swap their addresses, but DNS has only the new address of the German node.
     dns.set("de.test", one, 1);
-    wait_until("the German node to respond at its new address", || is_from(&peer, "/de", "paris"));
+    wait_until("the German node to respond at its new address", || {
+        is_from(&peer, "/de", "paris")
+    });
     wait_until("requests to the French node to fail", || get(&peer, "/fr").0 == 503);
     let observations = peer.json("/api/v1/nodes/exits-1/observations").to_string();
     assert!(observations.contains("is now that of node"), "{observations}");
@@ -59,7 +68,9 @@ fn a_node_with_a_stale_dns_address_gets_no_requests() {
 
     // The peer uses the new address before the old one expires.
     dns.set("fr.test", other, 60);
-    wait_until("the French node to respond at its new address", || is_from(&peer, "/fr", "berlin"));
+    wait_until("the French node to respond at its new address", || {
+        is_from(&peer, "/fr", "berlin")
+    });
     assert!(is_from(&peer, "/de", "paris"));
 }
 
@@ -78,10 +89,14 @@ fn a_server_that_identifies_as_another_node_gets_no_requests() {
     identify(&berlin, "exits-2");
     let health =
         "{ type = \"http\", path = \"/health\", header = \"x-node: {node}\", interval = \"100ms\", fall = 255 }";
-    let pool = Pool::new("exits").checked(health).nodes([paris.address(), berlin.address()]);
+    let pool = Pool::new("exits")
+        .checked(health)
+        .nodes([paris.address(), berlin.address()]);
     let toml = format!("{}{ROUTES}", Settings::default().serve("http", pool).evenkeel_toml());
     let peer = Peer::start_file(&toml, &[]);
-    wait_until("both nodes to respond", || is_from(&peer, "/fr", "paris") && is_from(&peer, "/de", "berlin"));
+    wait_until("both nodes to respond", || {
+        is_from(&peer, "/fr", "paris") && is_from(&peer, "/de", "berlin")
+    });
 
     identify(&paris, "exits-2");
     identify(&berlin, "exits-1");
@@ -97,5 +112,7 @@ fn a_server_that_identifies_as_another_node_gets_no_requests() {
 
     identify(&paris, "exits-1");
     identify(&berlin, "exits-2");
-    wait_until("both nodes to respond", || is_from(&peer, "/fr", "paris") && is_from(&peer, "/de", "berlin"));
+    wait_until("both nodes to respond", || {
+        is_from(&peer, "/fr", "paris") && is_from(&peer, "/de", "berlin")
+    });
 }

@@ -19,8 +19,32 @@ const LAYERS: &[(u8, &[&str])] = &[
     (10, &["speed_test"]),
     (9, &["containers"]),
     (8, &["failover", "health"]),
-    (7, &["carry", "drains", "history", "problems", "rebalance", "saved", "secrets", "view_part"]),
-    (CLUSTER, &["catalog", "context", "election", "gossip", "guard", "part", "state", "supervise"]),
+    (
+        7,
+        &[
+            "carry",
+            "drains",
+            "history",
+            "problems",
+            "rebalance",
+            "saved",
+            "secrets",
+            "view_part",
+        ],
+    ),
+    (
+        CLUSTER,
+        &[
+            "catalog",
+            "context",
+            "election",
+            "gossip",
+            "guard",
+            "part",
+            "state",
+            "supervise",
+        ],
+    ),
     (5, &["driver", "link"]),
     (4, &["login", "probe", "readiness", "view"]),
     (3, &["balance", "http_client", "rate_limit", "report", "route"]),
@@ -78,7 +102,10 @@ const RUNTIME_ALLOWED: &[&str] = &[
 const ACTORS: &[&str] = &["api/server/actor.rs", "supervise/mod.rs", "supervise/task.rs"];
 
 fn layer_of(folder: &str) -> Option<u8> {
-    let listed = LAYERS.iter().find(|(_, folders)| folders.contains(&folder)).map(|(layer, _)| *layer);
+    let listed = LAYERS
+        .iter()
+        .find(|(_, folders)| folders.contains(&folder))
+        .map(|(layer, _)| *layer);
     let control = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/control");
     listed.or_else(|| control.join(folder).is_dir().then_some(PARTS))
 }
@@ -89,7 +116,12 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
         Some((folder, _)) => folder,
         None if TOP_FILES.contains(&file) => "",
         None if layer_of(file.trim_end_matches(".rs")).is_some() => file.trim_end_matches(".rs"),
-        None => return vec![format!("src/{file}: only {} lie outside of a folder", TOP_FILES.join(", "))],
+        None => {
+            return vec![format!(
+                "src/{file}: only {} lie outside of a folder",
+                TOP_FILES.join(", ")
+            )];
+        }
     };
     let Some(layer) = (if folder.is_empty() { Some(TOP) } else { layer_of(folder) }) else {
         return vec![format!("src/{file}: {folder}/ has no layer; it is not in the table")];
@@ -105,18 +137,21 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
         match layer_of(&target) {
             Some(lower) if lower < layer || folder.is_empty() || (lower, layer) == (CLUSTER, CLUSTER) => {}
             Some(same) if same == layer => {
-                violations
-                    .push(format!("src/{file}:{line}: {folder}/ names its sibling {target}/, both of layer {layer}"));
+                violations.push(format!(
+                    "src/{file}:{line}: {folder}/ names its sibling {target}/, both of layer {layer}"
+                ));
             }
             Some(upper) => {
-                violations
-                    .push(format!("src/{file}:{line}: {folder}/ of layer {layer} names {target}/ of layer {upper}"));
+                violations.push(format!(
+                    "src/{file}:{line}: {folder}/ of layer {layer} names {target}/ of layer {upper}"
+                ));
             }
             // An item of lib.rs itself, or a module of `driver/` or `proxy/`, which are crates of their own.
             None if layer >= PROCESS || matches!(folder, "driver" | "proxy") => {}
             None => {
-                violations
-                    .push(format!("src/{file}:{line}: {folder}/ of layer {layer} names crate::{target}, of the top"));
+                violations.push(format!(
+                    "src/{file}:{line}: {folder}/ of layer {layer} names crate::{target}, of the top"
+                ));
             }
         }
     }
@@ -124,12 +159,15 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
     let name = file.rsplit('/').next().unwrap_or(file);
     for Token { line, word } in &tokens {
         if *word == "ractor" && !ACTORS.contains(&file) {
-            violations
-                .push(format!("src/{file}:{line}: names ractor, which is for supervision; implement `Part` instead"));
+            violations.push(format!(
+                "src/{file}:{line}: names ractor, which is for supervision; implement `Part` instead"
+            ));
         }
         let is_edge = name == "part.rs" || file.contains("/part/") || RUNTIME_ALLOWED.contains(&file);
         if *word == "tokio" && !is_edge && RUNTIME_FREE.contains(&folder) {
-            violations.push(format!("src/{file}:{line}: names tokio, and {folder}/ decides without a runtime"));
+            violations.push(format!(
+                "src/{file}:{line}: names tokio, and {folder}/ decides without a runtime"
+            ));
         }
     }
     violations
@@ -139,7 +177,10 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
 /// for `balance/mod.rs`.
 fn module_of(file: &str) -> Vec<String> {
     let mut module: Vec<String> = file.trim_end_matches(".rs").split('/').map(str::to_owned).collect();
-    if module.last().is_some_and(|last| matches!(last.as_str(), "mod" | "lib" | "main")) {
+    if module
+        .last()
+        .is_some_and(|last| matches!(last.as_str(), "mod" | "lib" | "main"))
+    {
         module.pop();
     }
     module
@@ -176,7 +217,10 @@ fn imports_of(file: &[String], tokens: &[Token<'_>]) -> Vec<Import> {
                 imports.extend(first_names(tokens, at + 2));
             }
             name @ ("evenkeel_driver" | "evenkeel_proxy") => {
-                imports.push(Import { line: tokens[at].line, target: name.replace("evenkeel_", "") });
+                imports.push(Import {
+                    line: tokens[at].line,
+                    target: name.replace("evenkeel_", ""),
+                });
             }
             // The start of a path, unless `::` precedes it.
             start @ ("crate" | "super" | "self") if word(at + 1) == "::" && (at == 0 || word(at - 1) != "::") => {
@@ -205,7 +249,10 @@ fn imports_of(file: &[String], tokens: &[Token<'_>]) -> Vec<Import> {
 
 /// Returns the names directly after a `::`: one name, or the first name of each path in `{...}`.
 fn first_names(tokens: &[Token<'_>], at: usize) -> Vec<Import> {
-    let import = |token: &Token<'_>| Import { line: token.line, target: token.word.to_owned() };
+    let import = |token: &Token<'_>| Import {
+        line: token.line,
+        target: token.word.to_owned(),
+    };
     match tokens.get(at) {
         Some(token) if token.word == "{" => {
             let mut words = Vec::new();
@@ -244,7 +291,11 @@ struct Token<'t> {
 /// Splits code into words, `::` and single punctuation marks, without comments and strings.
 fn tokens_of(text: &str) -> Vec<Token<'_>> {
     let bytes = text.as_bytes();
-    let is_word = |at: usize| bytes.get(at).is_some_and(|b| b.is_ascii_alphanumeric() || *b == b'_' || *b >= 0x80);
+    let is_word = |at: usize| {
+        bytes
+            .get(at)
+            .is_some_and(|b| b.is_ascii_alphanumeric() || *b == b'_' || *b >= 0x80)
+    };
     let mut tokens = Vec::new();
     let mut line = 1;
     let mut at = 0;
@@ -263,14 +314,20 @@ fn tokens_of(text: &str) -> Vec<Token<'_>> {
                 at = end + 1;
                 continue;
             }
-            tokens.push(Token { line, word: &text[at..end] });
+            tokens.push(Token {
+                line,
+                word: &text[at..end],
+            });
             end
         } else if rest.starts_with("::") {
             tokens.push(Token { line, word: "::" });
             at + 2
         } else {
             if !bytes[at].is_ascii_whitespace() {
-                tokens.push(Token { line, word: &text[at..=at] });
+                tokens.push(Token {
+                    line,
+                    word: &text[at..=at],
+                });
             }
             at + 1
         };
@@ -315,7 +372,11 @@ fn literal_length(text: &str) -> Option<usize> {
         let start = prefix.len() + hashes + 1;
         if prefix.ends_with('r') {
             let close = format!("\"{}", "#".repeat(hashes));
-            return Some(text[start..].find(&close).map_or(text.len(), |at| start + at + close.len()));
+            return Some(
+                text[start..]
+                    .find(&close)
+                    .map_or(text.len(), |at| start + at + close.len()),
+            );
         }
         return Some(end_of_literal(bytes, start, b'"'));
     }
@@ -368,7 +429,9 @@ fn modules_import_only_lower_layers() {
             continue;
         }
         // All crates have the same layers.
-        let in_crate = ["cluster/", "control/", "core/"].iter().find_map(|folder| file.strip_prefix(folder));
+        let in_crate = ["cluster/", "control/", "core/"]
+            .iter()
+            .find_map(|folder| file.strip_prefix(folder));
         let file = in_crate.unwrap_or(&file).to_owned();
         let text = fs::read_to_string(&path).unwrap();
         imports += imports_of(&module_of(&file), &tokens_of(&text)).len();
@@ -406,14 +469,26 @@ fn imports_of_higher_and_sibling_modules_are_found() {
             "use evenkeel_core::sys;\nuse evenkeel_control::{failover, history};",
             "src/health/part.rs:2: health/ names its sibling failover/, both of layer 8",
         ),
-        ("model/id.rs", "use crate::*;", "src/model/id.rs:1: model/ of layer 1 names crate::*, of the top"),
+        (
+            "model/id.rs",
+            "use crate::*;",
+            "src/model/id.rs:1: model/ of layer 1 names crate::*, of the top",
+        ),
         (
             "model/id.rs",
             "fn f() { let _ = crate::start; }",
             "src/model/id.rs:1: model/ of layer 1 names crate::start, of the top",
         ),
-        ("model/id.rs", "use super::super::sys::now;", "src/model/id.rs:1: model/ of layer 1 names sys/ of layer 2"),
-        ("model/mod.rs", "use super::sys::now;", "src/model/mod.rs:1: model/ of layer 1 names sys/ of layer 2"),
+        (
+            "model/id.rs",
+            "use super::super::sys::now;",
+            "src/model/id.rs:1: model/ of layer 1 names sys/ of layer 2",
+        ),
+        (
+            "model/mod.rs",
+            "use super::sys::now;",
+            "src/model/mod.rs:1: model/ of layer 1 names sys/ of layer 2",
+        ),
         (
             "model/mod.rs",
             "pub(super) use self::super::sys;",
@@ -462,13 +537,25 @@ fn imports_of_higher_and_sibling_modules_are_found() {
 #[test]
 fn imports_of_lower_layers_and_the_same_folder_are_allowed() {
     for (file, text) in [
-        ("peer/mod.rs", "use crate::{proxy, health::Actor, model::{Node, Pool}}; use crate::peer::supervise;"),
-        ("proxy/http/exchange.rs", "use super::super::counts; use super::codec; use crate::proxy::Counts;"),
-        ("balance/node_activity.rs", "mod tests { use super::super::hash; use super::*; }"),
+        (
+            "peer/mod.rs",
+            "use crate::{proxy, health::Actor, model::{Node, Pool}}; use crate::peer::supervise;",
+        ),
+        (
+            "proxy/http/exchange.rs",
+            "use super::super::counts; use super::codec; use crate::proxy::Counts;",
+        ),
+        (
+            "balance/node_activity.rs",
+            "mod tests { use super::super::hash; use super::*; }",
+        ),
         ("lib.rs", "pub mod api; pub use config::Settings; use crate::peer::X;"),
         ("main.rs", "fn main() { evenkeel::cli::main() }"),
         ("cli/run.rs", "use crate::start; use crate::config::load;"),
-        ("model/id.rs", "// use crate::peer;\n/* crate::api /* crate::api */ crate::api */ fn f() {}"),
+        (
+            "model/id.rs",
+            "// use crate::peer;\n/* crate::api /* crate::api */ crate::api */ fn f() {}",
+        ),
         (
             "model/id.rs",
             "const A: &str = \"crate::peer \\\" crate::api\"; const B: &str = r#\"crate::api \" crate::api\"#;",
@@ -481,7 +568,10 @@ fn imports_of_lower_layers_and_the_same_folder_are_allowed() {
 
 #[test]
 fn unknown_folders_and_files_are_found() {
-    assert_eq!(violations_of("utils/mod.rs", ""), ["src/utils/mod.rs: utils/ has no layer; it is not in the table"]);
+    assert_eq!(
+        violations_of("utils/mod.rs", ""),
+        ["src/utils/mod.rs: utils/ has no layer; it is not in the table"]
+    );
     assert_eq!(
         violations_of("errors.rs", ""),
         ["src/errors.rs: only fuzzing.rs, lib.rs, main.rs, schema.rs, start.rs lie outside of a folder"]
@@ -496,7 +586,11 @@ fn forbidden_uses_of_ractor_and_tokio_are_found() {
             "use ractor::Actor;",
             "src/peer/wiring.rs:1: names ractor, which is for supervision; implement `Part` instead",
         ),
-        ("lib.rs", "pub use ractor;", "src/lib.rs:1: names ractor, which is for supervision; implement `Part` instead"),
+        (
+            "lib.rs",
+            "pub use ractor;",
+            "src/lib.rs:1: names ractor, which is for supervision; implement `Part` instead",
+        ),
         (
             "balance/queue.rs",
             "use tokio::sync::Notify;",

@@ -28,9 +28,16 @@ struct LimiterLoad {
     other_bytes: u64,
 }
 
-const SHORT_LOAD: LimiterLoad = LimiterLoad { addresses: 30_000, limiter_bytes: 9 << 20, other_bytes: 12 << 20 };
-const SOAK_LOAD: LimiterLoad =
-    LimiterLoad { addresses: 1_000_000, limiter_bytes: LIMITER_BYTES_MAX as u64, other_bytes: 24 << 20 };
+const SHORT_LOAD: LimiterLoad = LimiterLoad {
+    addresses: 30_000,
+    limiter_bytes: 9 << 20,
+    other_bytes: 12 << 20,
+};
+const SOAK_LOAD: LimiterLoad = LimiterLoad {
+    addresses: 1_000_000,
+    limiter_bytes: LIMITER_BYTES_MAX as u64,
+    other_bytes: 24 << 20,
+};
 /// The number of requests that the client pipelines.
 const BATCH: u32 = 100;
 
@@ -46,7 +53,9 @@ fn trusting_settings(node: &TestNode) -> Settings {
 
 fn start_with_routes(settings: &Settings, routes: &str) -> Peer {
     let peer = Peer::start_file(&format!("{}{routes}", settings.evenkeel_toml()), &[]);
-    wait_until("the first catalog", || peer.json("/api/v1/catalog")["source"] == "cluster");
+    wait_until("the first catalog", || {
+        peer.json("/api/v1/catalog")["source"] == "cluster"
+    });
     peer
 }
 
@@ -56,7 +65,9 @@ fn route(name: &str, then: &str) -> String {
 
 /// Sends `GET /` with these header fields, each of which ends in CR LF.
 fn get(client: &mut RawClient, fields: &str) -> Response {
-    client.request(format!("GET / HTTP/1.1\r\nHost: test\r\n{fields}\r\n")).expect("a complete response")
+    client
+        .request(format!("GET / HTTP/1.1\r\nHost: test\r\n{fields}\r\n"))
+        .expect("a complete response")
 }
 
 /// Sends requests with these header fields over one connection, and returns the statuses.
@@ -68,11 +79,15 @@ fn statuses(peer: &Peer, fields: &str, requests: usize) -> Vec<u16> {
 fn metric(peer: &Peer, name: &str) -> f64 {
     let page = peer.get("/metrics").text();
     let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name} in\n{page}"))
+    line.and_then(|value| value.parse().ok())
+        .unwrap_or_else(|| panic!("no {name} in\n{page}"))
 }
 
 fn limited_requests(peer: &Peer, route: &str, limit: &str) -> f64 {
-    metric(peer, &format!("evenkeel_requests_limited_total{{route=\"{route}\",limit=\"{limit}\"}}"))
+    metric(
+        peer,
+        &format!("evenkeel_requests_limited_total{{route=\"{route}\",limit=\"{limit}\"}}"),
+    )
 }
 
 #[test]
@@ -85,7 +100,11 @@ fn requests_over_the_rate_limit_get_429_with_retry_after() {
     }
     let rejected = get(&mut client, "");
     assert_eq!(rejected.status, 429);
-    let seconds: u64 = rejected.field("retry-after").expect("a Retry-After header").parse().expect("whole seconds");
+    let seconds: u64 = rejected
+        .field("retry-after")
+        .expect("a Retry-After header")
+        .parse()
+        .expect("whole seconds");
     // A rate of 20 per minute allows the next request after three seconds.
     assert!((1..=3).contains(&seconds), "{seconds}");
     assert!(rejected.text().contains("too many requests"), "{}", rejected.text());
@@ -103,13 +122,20 @@ fn rate_limits_count_by_client_address_or_header() {
     let routes = [
         "[[route]]\nname = \"by-key\"\nwhen = { header = { name = \"x-by\", value = \"key\" } }\n",
         &format!("then = {{ rate_limit = {{ {by_key} }}, pool = \"web\" }}\n"),
-        &route("by-address", "rate_limit = { per = \"client_ip\", rate = \"1/h\", burst = 2 }, pool = \"web\""),
+        &route(
+            "by-address",
+            "rate_limit = { per = \"client_ip\", rate = \"1/h\", burst = 2 }, pool = \"web\"",
+        ),
     ];
     let peer = start_trusting_peer(&node, &routes.concat());
     let statuses_of_three = |fields: &str| statuses(&peer, fields, 3);
     let expected = [200, 200, 429];
     for client in ["198.51.100.7", "198.51.100.8", "2001:db8::1"] {
-        assert_eq!(statuses_of_three(&format!("X-Forwarded-For: {client}\r\n")), expected, "{client}");
+        assert_eq!(
+            statuses_of_three(&format!("X-Forwarded-For: {client}\r\n")),
+            expected,
+            "{client}"
+        );
     }
     for (client, status) in [
         ("2001:db8:0:0:1234::1", 429),
@@ -118,21 +144,39 @@ fn rate_limits_count_by_client_address_or_header() {
         // Only the last address of the chain comes from a trusted proxy.
         ("203.0.113.99, 198.51.100.7", 429),
     ] {
-        assert_eq!(statuses(&peer, &format!("X-Forwarded-For: {client}\r\n"), 1), [status], "{client}");
+        assert_eq!(
+            statuses(&peer, &format!("X-Forwarded-For: {client}\r\n"), 1),
+            [status],
+            "{client}"
+        );
     }
 
     let key = |fields: &str| statuses_of_three(&format!("X-By: key\r\n{fields}"));
     let expected = [200, 200, 503];
     assert_eq!(key("X-Api-Key: gold\r\n"), expected);
     assert_eq!(key("X-Api-Key: silver\r\n"), expected);
-    assert_eq!(key("x-api-key: gold\r\nX-Forwarded-For: 198.51.100.9\r\n"), [503; 3], "the address does not matter");
-    assert_eq!(key("X-Forwarded-For: 198.51.100.10\r\n"), expected, "requests without the header count by address");
+    assert_eq!(
+        key("x-api-key: gold\r\nX-Forwarded-For: 198.51.100.9\r\n"),
+        [503; 3],
+        "the address does not matter"
+    );
+    assert_eq!(
+        key("X-Forwarded-For: 198.51.100.10\r\n"),
+        expected,
+        "requests without the header count by address"
+    );
     assert_eq!(
         key("X-Api-Key: a\r\nX-Api-Key: b\r\nX-Forwarded-For: 198.51.100.10\r\n"),
         [503; 3],
         "requests with two keys count by address"
     );
-    assert_eq!((limited_requests(&peer, "by-key", "rate"), limited_requests(&peer, "by-address", "rate")), (9.0, 6.0));
+    assert_eq!(
+        (
+            limited_requests(&peer, "by-key", "rate"),
+            limited_requests(&peer, "by-address", "rate")
+        ),
+        (9.0, 6.0)
+    );
 }
 
 #[test]
@@ -143,7 +187,10 @@ fn forwarding_headers_of_untrusted_clients_do_not_evade_limits() {
     let mut client = RawClient::connect(peer.listener("web"));
     let mut send_request = |number: u32| {
         let address = format!("203.0.113.{number}");
-        get(&mut client, &format!("X-Forwarded-For: {address}\r\nForwarded: for={address}\r\nX-Real-IP: {address}\r\n"))
+        get(
+            &mut client,
+            &format!("X-Forwarded-For: {address}\r\nForwarded: for={address}\r\nX-Real-IP: {address}\r\n"),
+        )
     };
     let statuses: Vec<u16> = (1..=5).map(|number| send_request(number).status).collect();
     assert_eq!(statuses, [200, 200, 429, 429, 429]);
@@ -154,7 +201,10 @@ fn a_request_rejected_by_one_limit_does_not_count_against_the_next() {
     let node = TestNode::start("a");
     let routes = [
         route("first", "rate_limit = { rate = \"1/h\", burst = 2 }"),
-        route("second", "rate_limit = { per = \"route\", rate = \"1/h\", burst = 3 }, pool = \"web\""),
+        route(
+            "second",
+            "rate_limit = { per = \"route\", rate = \"1/h\", burst = 3 }, pool = \"web\"",
+        ),
     ];
     let peer = start_trusting_peer(&node, &routes.concat());
     let statuses_of_five = |client: &str| statuses(&peer, &format!("X-Forwarded-For: {client}\r\n"), 5);
@@ -164,12 +214,25 @@ fn a_request_rejected_by_one_limit_does_not_count_against_the_next() {
         [200, 429, 429, 429, 429],
         "the shared limit allows only one more request"
     );
-    assert_eq!((limited_requests(&peer, "first", "rate"), limited_requests(&peer, "second", "rate")), (6.0, 1.0));
+    assert_eq!(
+        (
+            limited_requests(&peer, "first", "rate"),
+            limited_requests(&peer, "second", "rate")
+        ),
+        (6.0, 1.0)
+    );
 
     let explained = peer.json("/api/v1/explain?url=http://test/&from=198.51.100.3");
     let limits: Vec<Value> = ["route", "limit", "per", "left", "refuses"]
         .iter()
-        .map(|key| explained["limits"].as_array().expect("a list").iter().map(|limit| limit[key].clone()).collect())
+        .map(|key| {
+            explained["limits"]
+                .as_array()
+                .expect("a list")
+                .iter()
+                .map(|limit| limit[key].clone())
+                .collect()
+        })
         .collect();
     let expected = [
         json!(["first", "second"]),
@@ -180,14 +243,19 @@ fn a_request_rejected_by_one_limit_does_not_count_against_the_next() {
     ];
     assert_eq!(limits, expected, "{explained}");
     let repeated = peer.json("/api/v1/explain?url=http://test/&from=198.51.100.3");
-    assert_eq!(repeated["limits"][0], explained["limits"][0], "explain requests do not count");
+    assert_eq!(
+        repeated["limits"][0], explained["limits"][0],
+        "explain requests do not count"
+    );
 }
 
 /// Replaces the settings of a peer, reloads them, and waits until `is_applied` accepts the explanation of a request.
 fn reload(peer: &mut Peer, toml: &str, is_applied: impl Fn(&Value) -> bool) {
     write_settings(peer.process().folder(), toml);
     peer.process().signal(Signal::HUP);
-    wait_until("the new routes", || is_applied(&peer.json("/api/v1/explain?url=http://test/&from=192.0.2.1")));
+    wait_until("the new routes", || {
+        is_applied(&peer.json("/api/v1/explain?url=http://test/&from=192.0.2.1"))
+    });
 }
 
 #[test]
@@ -196,7 +264,9 @@ fn a_reload_keeps_the_counts_of_unchanged_limits() {
     let toml = trusting_settings(&node).evenkeel_toml();
     let strict = route("api", "rate_limit = { rate = \"1/h\", burst = 1 }");
     let mut peer = Peer::start_file(&format!("{toml}{strict}"), &[]);
-    wait_until("the first catalog", || peer.json("/api/v1/catalog")["source"] == "cluster");
+    wait_until("the first catalog", || {
+        peer.json("/api/v1/catalog")["source"] == "cluster"
+    });
     let fields = "X-Forwarded-For: 198.51.100.7\r\n";
     assert_eq!(statuses(&peer, fields, 2), [200, 429]);
 
@@ -206,10 +276,16 @@ fn a_reload_keeps_the_counts_of_unchanged_limits() {
         explained["routes"].as_array().is_some_and(|all| all.len() == 2)
     });
     assert_eq!(statuses(&peer, fields, 1), [429]);
-    assert_eq!(limited_requests(&peer, "api", "rate"), 2.0, "the metric keeps its value");
+    assert_eq!(
+        limited_requests(&peer, "api", "rate"),
+        2.0,
+        "the metric keeps its value"
+    );
 
     let wider = route("api", "rate_limit = { rate = \"1/h\", burst = 3 }");
-    reload(&mut peer, &format!("{toml}{wider}"), |explained| explained["limits"][0]["burst"] == 3);
+    reload(&mut peer, &format!("{toml}{wider}"), |explained| {
+        explained["limits"][0]["burst"] == 3
+    });
     assert_eq!(statuses(&peer, fields, 4), [200, 200, 200, 429]);
     reload(&mut peer, &toml, |explained| explained["limits"] == json!([]));
     assert_eq!(statuses(&peer, fields, 10), [200; 10]);
@@ -248,12 +324,18 @@ fn connection_limits_count_active_requests_and_websockets() {
     let rejected = get(&mut idle[0], &client_fields);
     assert_eq!((rejected.status, rejected.field("retry-after")), (429, Some("1")));
     assert_eq!(limited_requests(&peer, "api", "connections"), 1.0);
-    assert_eq!(get(&mut idle[1], &fields("198.51.100.8")).status, 200, "other clients are not limited");
+    assert_eq!(
+        get(&mut idle[1], &fields("198.51.100.8")).status,
+        200,
+        "other clients are not limited"
+    );
     tunnel.send("hello").expect("the data is sent");
     assert_eq!(tunnel.bytes(5), Ok(b"hello".to_vec()), "the WebSocket stays open");
 
     drop(tunnel);
-    wait_until("the closed WebSocket to stop counting", || get(&mut idle[2], &client_fields).status == 200);
+    wait_until("the closed WebSocket to stop counting", || {
+        get(&mut idle[2], &client_fields).status == 200
+    });
     waiting.reset();
     wait_until("the aborted request to stop counting", || in_flight() == 0);
 }
@@ -297,10 +379,16 @@ fn tcp_connections_over_a_limit_are_reset() {
     let in_flight = || peer.json("/api/v1/explain?listener=relay&from=127.0.0.1")["limits"][0]["in_flight"].clone();
     wait_until("the closed connection to stop counting", || in_flight() == 1);
     let third = connect_through_relay(relay);
-    assert!(third.is_some(), "the connection that the first limit rejected did not count against the second");
+    assert!(
+        third.is_some(),
+        "the connection that the first limit rejected did not count against the second"
+    );
     drop((second, third));
     wait_until("no open connections", || in_flight() == 0);
-    assert!(connect_through_relay(relay).is_none(), "the rate limit allows three connections");
+    assert!(
+        connect_through_relay(relay).is_none(),
+        "the rate limit allows three connections"
+    );
     assert_eq!(limited_requests(&peer, "seldom", "rate"), 1.0);
     let name = "evenkeel_listener_connections_refused_total{listener=\"relay\"}";
     assert_eq!(metric(&peer, name), 2.0);
@@ -324,14 +412,27 @@ fn connect_until_rejected(listener: SocketAddr, open: &mut Vec<RawClient>) -> us
 fn connections_are_limited_per_client_and_per_process() {
     let node = TestNode::start("a");
     let pool = |name: &str| Pool::new(name).unchecked().nodes([node.address()]);
-    let settings = Settings::default().serve("http", pool("web")).listener_line("max_connections_per_client = 3");
+    let settings = Settings::default()
+        .serve("http", pool("web"))
+        .listener_line("max_connections_per_client = 3");
     let settings = settings.serve("http", pool("more")).peer_line("max_connections = 5");
     let peer = start_with_routes(&settings, "");
     let mut open = Vec::new();
-    assert_eq!(connect_until_rejected(peer.listener("web"), &mut open), 3, "the limit per client");
-    assert_eq!(connect_until_rejected(peer.listener("more"), &mut open), 2, "the limit of the process");
+    assert_eq!(
+        connect_until_rejected(peer.listener("web"), &mut open),
+        3,
+        "the limit per client"
+    );
+    assert_eq!(
+        connect_until_rejected(peer.listener("more"), &mut open),
+        2,
+        "the limit of the process"
+    );
     let rejected_connections = |listener: &str| {
-        metric(&peer, &format!("evenkeel_listener_connections_refused_total{{listener=\"{listener}\"}}"))
+        metric(
+            &peer,
+            &format!("evenkeel_listener_connections_refused_total{{listener=\"{listener}\"}}"),
+        )
     };
     assert_eq!((rejected_connections("web"), rejected_connections("more")), (1.0, 1.0));
     if let Ok(mut rejected) = RawClient::try_connect(peer.listener("more")) {
@@ -339,12 +440,18 @@ fn connections_are_limited_per_client_and_per_process() {
     }
 
     drop(open.remove(0));
-    wait_until("a free connection", || connect_until_rejected(peer.listener("more"), &mut open) == 1);
+    wait_until("a free connection", || {
+        connect_until_rejected(peer.listener("more"), &mut open) == 1
+    });
 }
 
 #[test]
 fn rate_limits_stay_correct_in_bounded_memory_with_many_clients() {
-    let LimiterLoad { addresses, limiter_bytes, other_bytes } = if is_soak() { SOAK_LOAD } else { SHORT_LOAD };
+    let LimiterLoad {
+        addresses,
+        limiter_bytes,
+        other_bytes,
+    } = if is_soak() { SOAK_LOAD } else { SHORT_LOAD };
     let node = TestNode::start("a");
     let then = "rate_limit = { rate = \"6/h\", burst = 4 }, answer = { status = 204 }";
     let mut peer = start_trusting_peer(&node, &route("api", then));
@@ -356,9 +463,15 @@ fn rate_limits_stay_correct_in_bounded_memory_with_many_clients() {
     for first in (0..addresses).step_by(BATCH as usize) {
         let batch = first..first + BATCH;
         let address_of = |number: u32| std::net::Ipv4Addr::from(0x0A00_0000 + number);
-        let request =
-            |number| format!("GET / HTTP/1.1\r\nHost: test\r\nX-Forwarded-For: {}\r\n\r\n", address_of(number));
-        client.send(batch.clone().map(request).collect::<String>()).expect("the request is sent");
+        let request = |number| {
+            format!(
+                "GET / HTTP/1.1\r\nHost: test\r\nX-Forwarded-For: {}\r\n\r\n",
+                address_of(number)
+            )
+        };
+        client
+            .send(batch.clone().map(request).collect::<String>())
+            .expect("the request is sent");
         for number in batch {
             assert_eq!(
                 client.read_response("GET").expect("a response").status,
@@ -370,7 +483,11 @@ fn rate_limits_stay_correct_in_bounded_memory_with_many_clients() {
     assert_eq!(statuses(&peer, limited_fields, 1), [429], "the client is still limited");
     let growth = procfs::peak_resident_bytes(peer.process().pid()).saturating_sub(resident_before);
     let limiter_memory = metric(&peer, "evenkeel_limit_memory_bytes");
-    let figures = format!("{} KiB of limits, the process grew by {} KiB", limiter_memory / 1024.0, growth / 1024);
+    let figures = format!(
+        "{} KiB of limits, the process grew by {} KiB",
+        limiter_memory / 1024.0,
+        growth / 1024
+    );
     report::figure(&format!("{addresses} addresses against a limiter"), figures);
     assert!(limiter_memory <= limiter_bytes as f64, "{limiter_memory}");
     assert!(growth <= limiter_bytes + other_bytes, "{growth}");

@@ -29,13 +29,18 @@ const DOWNLOAD_BYTES: usize = 24 * 1024 * 1024;
 
 /// Waits until the log contains `text` at least `times` times.
 fn wait_for_log(peer: &mut Peer, text: &str, times: usize) {
-    peer.process().wait_log(text, WAIT_TIMEOUT, |log| (log.matches(text).count() >= times).then_some(()));
+    peer.process().wait_log(text, WAIT_TIMEOUT, |log| {
+        (log.matches(text).count() >= times).then_some(())
+    });
 }
 
 /// Returns the certificate that the listener presents to a new connection.
 fn presented_certificate(listener: SocketAddr, client: &TlsClient) -> Vec<u8> {
     let raw = RawClient::connect_tls(listener, client);
-    raw.tls().and_then(|tls| tls.peer_certificates()?.first()).expect("a certificate").to_vec()
+    raw.tls()
+        .and_then(|tls| tls.peer_certificates()?.first())
+        .expect("a certificate")
+        .to_vec()
 }
 
 /// Sends `word` through an echo tunnel, and returns whether it comes back.
@@ -55,10 +60,18 @@ fn upgrade(mut raw: RawClient) -> RawClient {
 #[test]
 #[ignore = "system: creates load"]
 fn changing_listeners_and_certificates_interrupts_no_client() {
-    let (authority, folder, node) = (Authority::new(), tempfile::tempdir().expect("a folder"), TestNode::start("a"));
+    let (authority, folder, node) = (
+        Authority::new(),
+        tempfile::tempdir().expect("a folder"),
+        TestNode::start("a"),
+    );
     let (certificate, key) = authority.issue_to(folder.path(), "shop", &["shop.test"]);
     let tls = format!("[listener.tls]\ncertificates = {{ certificate_file = {certificate:?}, key_file = {key:?} }}");
-    let (reloads, rate) = if is_soak() { (RELOADS.1, RATE.1) } else { (RELOADS.0, RATE.0) };
+    let (reloads, rate) = if is_soak() {
+        (RELOADS.1, RATE.1)
+    } else {
+        (RELOADS.0, RATE.0)
+    };
     let (secure, plain, temporary) = (ports::free(), ports::free(), ports::free());
     let settings = |round: u32| {
         let mut settings = Settings::default().serve("http", Pool::new("web").unchecked().nodes([node.address()]));
@@ -72,8 +85,10 @@ fn changing_listeners_and_certificates_interrupts_no_client() {
         };
         // Every other round changes a timeout and adds a listener, which the next round removes.
         let changing = format!("head_timeout = \"{}s\"", 10 + round % 2);
-        settings.listeners =
-            vec![listener("secure", secure, &[changing.clone(), tls.clone()]), listener("plain", plain, &[changing])];
+        settings.listeners = vec![
+            listener("secure", secure, &[changing.clone(), tls.clone()]),
+            listener("plain", plain, &[changing]),
+        ];
         if round % 2 == 1 {
             settings.listeners.push(listener("coming", temporary, &[]));
         }
@@ -91,7 +106,10 @@ fn changing_listeners_and_certificates_interrupts_no_client() {
                 .map(|response| response.body.len())
         }
     });
-    let loads = [Load::start(&Plan::get(secure, rate).over_tls(client.clone())), Load::start(&Plan::get(plain, rate))];
+    let loads = [
+        Load::start(&Plan::get(secure, rate).over_tls(client.clone())),
+        Load::start(&Plan::get(plain, rate)),
+    ];
     wait_until("100 responses", || loads.iter().all(|load| load.count() > 100));
 
     for round in 1..=reloads {
@@ -99,27 +117,42 @@ fn changing_listeners_and_certificates_interrupts_no_client() {
         let updates = peer.log().matches(UPDATED).count();
         // The peer detects the new certificate without a signal.
         authority.issue_to(folder.path(), "shop", &["shop.test"]);
-        wait_until("the new certificate", || presented_certificate(secure, &client) != before);
+        wait_until("the new certificate", || {
+            presented_certificate(secure, &client) != before
+        });
         wait_for_log(&mut peer, UPDATED, updates + 1);
         let updates = peer.log().matches(UPDATED).count();
         write_settings(peer.process().folder(), &settings(round));
         peer.process().signal(Signal::HUP);
         wait_for_log(&mut peer, UPDATED, updates + 1);
         if round % 2 == 1 {
-            wait_until("the new listener", || get_once(temporary, "/").is_some_and(|response| response.status == 200));
+            wait_until("the new listener", || {
+                get_once(temporary, "/").is_some_and(|response| response.status == 200)
+            });
         } else {
             wait_until("the listener to close", || RawClient::try_connect(temporary).is_err());
         }
         let word = format!("round {round}");
         assert!(echoes(&mut tunnel, &word) && echoes(&mut plain_tunnel, &word), "{word}");
         let counts: Vec<usize> = loads.iter().map(Load::count).collect();
-        wait_until("50 more responses", || loads.iter().zip(&counts).all(|(load, before)| load.count() > before + 50));
+        wait_until("50 more responses", || {
+            loads
+                .iter()
+                .zip(&counts)
+                .all(|(load, before)| load.count() > before + 50)
+        });
     }
     if is_soak() {
         let done = || loads.iter().all(|load| load.count() >= REQUESTS_SOAK);
-        wait_for("all requests of the soak run", Duration::from_secs(120), || done().then_some(()));
+        wait_for("all requests of the soak run", Duration::from_secs(120), || {
+            done().then_some(())
+        });
     }
-    assert_eq!(download.join().expect("the client thread succeeds"), Ok(DOWNLOAD_BYTES), "the download completes");
+    assert_eq!(
+        download.join().expect("the client thread succeeds"),
+        Ok(DOWNLOAD_BYTES),
+        "the download completes"
+    );
     assert!(echoes(&mut tunnel, "the end") && echoes(&mut plain_tunnel, "the end"));
     for load in loads {
         let outcomes = load.stop();
@@ -137,30 +170,51 @@ fn renaming_a_pool_fails_no_request() {
         settings.listeners[0].listen = at;
         settings.listeners[0].name = "web".to_owned();
         let web = settings.listeners[0].clone();
-        settings.listeners.push(Listener { name: "relay".to_owned(), listen: relay_address, protocol: "tcp", ..web });
+        settings.listeners.push(Listener {
+            name: "relay".to_owned(),
+            listen: relay_address,
+            protocol: "tcp",
+            ..web
+        });
         settings.evenkeel_toml()
     };
     let mut peer = Peer::start_file(&settings_with_pool("first"), &[]);
     let load = Load::start(&Plan::get(at, RATE.0));
     wait_until("100 responses", || load.count() > 100);
     let mut upload = RawClient::connect(at);
-    upload.send("POST /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\n\r\nhell").expect("the peer reads it");
+    upload
+        .send("POST /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\n\r\nhell")
+        .expect("the peer reads it");
     for (round, pool) in ["second", "third", "first", "second"].into_iter().enumerate() {
         write_settings(peer.process().folder(), &settings_with_pool(pool));
         wait_for_log(&mut peer, UPDATED, round + 1);
-        wait_until("the renamed pool", || peer.get(&format!("/api/v1/pools/{pool}")).status == 200);
+        wait_until("the renamed pool", || {
+            peer.get(&format!("/api/v1/pools/{pool}")).status == 200
+        });
         let count = load.count();
         wait_until("50 more responses", || load.count() > count + 50);
-        assert_eq!(RawClient::connect(relay_address).get("/").status, 200, "through the TCP relay to {pool}");
+        assert_eq!(
+            RawClient::connect(relay_address).get("/").status,
+            200,
+            "through the TCP relay to {pool}"
+        );
     }
     assert_eq!(failures(&load.stop(), 10), [""; 0]);
     upload.send("o").expect("the peer reads it");
-    assert_eq!(upload.read_response("POST").expect("a response").status, 200, "the upload was read before");
+    assert_eq!(
+        upload.read_response("POST").expect("a response").status,
+        200,
+        "the upload was read before"
+    );
 }
 
 #[test]
 fn invalid_certificates_and_listeners_do_not_replace_working_ones() {
-    let (authority, folder, node) = (Authority::new(), tempfile::tempdir().expect("a folder"), TestNode::start("a"));
+    let (authority, folder, node) = (
+        Authority::new(),
+        tempfile::tempdir().expect("a folder"),
+        TestNode::start("a"),
+    );
     let (certificate, key) = authority.issue_to(folder.path(), "shop", &["shop.test"]);
     let tls = format!("[listener.tls]\ncertificates = {{ certificate_file = {certificate:?}, key_file = {key:?} }}");
     let settings = Settings::one("web", "http", [node.address()]).listener_line(tls);
@@ -181,8 +235,14 @@ fn invalid_certificates_and_listeners_do_not_replace_working_ones() {
     wait_for_log(&mut peer, REJECTED, 3);
     assert!(presented_certificate(listener, &client) == first && open.get("/").status == 200);
     authority.issue_to(folder.path(), "shop", &["shop.test"]);
-    wait_until("the new certificate", || presented_certificate(listener, &client) != first);
-    assert_eq!(open.get("/").status, 200, "the connection with the old certificate stays open");
+    wait_until("the new certificate", || {
+        presented_certificate(listener, &client) != first
+    });
+    assert_eq!(
+        open.get("/").status,
+        200,
+        "the connection with the old certificate stays open"
+    );
 
     // Another socket already listens on this address.
     let other_socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -198,7 +258,11 @@ fn invalid_certificates_and_listeners_do_not_replace_working_ones() {
 
 #[test]
 fn a_changed_symlink_loads_the_new_certificate() {
-    let (authority, folder, node) = (Authority::new(), tempfile::tempdir().expect("a folder"), TestNode::start("a"));
+    let (authority, folder, node) = (
+        Authority::new(),
+        tempfile::tempdir().expect("a folder"),
+        TestNode::start("a"),
+    );
     // Kubernetes mounts secrets like this: the files link to a folder through a symlink that is replaced.
     let at = |name: &str| folder.path().join(name);
     for version in ["v1", "v2"] {
@@ -216,6 +280,8 @@ fn a_changed_symlink_loads_the_new_certificate() {
     let first = presented_certificate(peer.listener("web"), &client);
     link("v2", "..new");
     std::fs::rename(at("..new"), at("..data")).expect("the link is replaced");
-    wait_until("the new certificate", || presented_certificate(peer.listener("web"), &client) != first);
+    wait_until("the new certificate", || {
+        presented_certificate(peer.listener("web"), &client) != first
+    });
     assert!(!peer.log().contains(REJECTED), "{}", peer.log());
 }

@@ -61,7 +61,12 @@ impl EventStream {
 #[test]
 #[ignore = "system: needs root"]
 fn an_event_stream_resumes_after_the_last_event_id() {
-    let shape = Shape { peers: 2, nodes: 2, preset: "lan", health: Some(HEALTH) };
+    let shape = Shape {
+        peers: 2,
+        nodes: 2,
+        preset: "lan",
+        health: Some(HEALTH),
+    };
     let mut cluster = Cluster::start(shape);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     let down = |node: &'static str| {
@@ -71,11 +76,18 @@ fn an_event_stream_resumes_after_the_last_event_id() {
     let mut stream = EventStream::open(&api, "?kind=verdict_changed", None);
     cluster.kill_node(0);
     let (id, event) = stream.next(down("web-1"));
-    assert!(event["summary"].as_str().is_some_and(|summary| summary.contains("web-1")), "{event}");
+    assert!(
+        event["summary"]
+            .as_str()
+            .is_some_and(|summary| summary.contains("web-1")),
+        "{event}"
+    );
     drop(stream);
     cluster.kill_node(1);
     wait_until("the event that web-2 is down", || {
-        cluster.json(0, "/api/v1/events?kind=verdict_changed&node=web-2")["items"].to_string().contains("\"down\"")
+        cluster.json(0, "/api/v1/events?kind=verdict_changed&node=web-2")["items"]
+            .to_string()
+            .contains("\"down\"")
     });
     let mut resumed = EventStream::open(&api, "?kind=verdict_changed", Some(&id));
     // Peers may disagree about the first node for a moment, which causes more events.
@@ -86,18 +98,28 @@ fn an_event_stream_resumes_after_the_last_event_id() {
 #[test]
 fn rebalancing_closes_no_connections_of_an_ip_hash_pool() {
     let nodes = [TestNode::start("a"), TestNode::start("b")];
-    let pool =
-        Pool::new("broker").unchecked().line("strategy = \"ip_hash\"").nodes(nodes.iter().map(TestNode::address));
+    let pool = Pool::new("broker")
+        .unchecked()
+        .line("strategy = \"ip_hash\"")
+        .nodes(nodes.iter().map(TestNode::address));
     let peer = Peer::start(&Settings::default().serve("tcp", pool));
     let connect = |_| TcpStream::connect(peer.listener("broker")).expect("the listener accepts the connection");
     let _clients: Vec<TcpStream> = (0..6).map(connect).collect();
     let connections =
         || ["broker-1", "broker-2"].map(|node| peer.json(&format!("/api/v1/nodes/{node}"))["connections"].as_u64());
     wait_until("all connections to be at one node", || connections().contains(&Some(6)));
-    let api = Api { address: peer.api(), namespace: None };
+    let api = Api {
+        address: peer.api(),
+        namespace: None,
+    };
     let request = Request::write("POST", "/api/load-balancer/rebalance/default", json!({}));
     let response = api.request(&request, WAIT_TIMEOUT).expect("a response");
-    assert_eq!((response.status, &response.json["rebalanced_connections"]), (200, &json!(0)), "{}", response.json);
+    assert_eq!(
+        (response.status, &response.json["rebalanced_connections"]),
+        (200, &json!(0)),
+        "{}",
+        response.json
+    );
     assert!(connections().contains(&Some(6)));
 }
 
@@ -109,8 +131,14 @@ fn rebalancing_closes_connections_on_an_overloaded_node() {
         .line("strategy = \"least_connections\"")
         .nodes(nodes.iter().map(TestNode::address));
     let peer = Peer::start(&Settings::default().serve("tcp", pool));
-    let api = Api { address: peer.api(), namespace: None };
-    let post = |path: &str| api.request(&Request::write("POST", path, json!({})), WAIT_TIMEOUT).expect("a response");
+    let api = Api {
+        address: peer.api(),
+        namespace: None,
+    };
+    let post = |path: &str| {
+        api.request(&Request::write("POST", path, json!({})), WAIT_TIMEOUT)
+            .expect("a response")
+    };
     assert_eq!(post("/api/v1/nodes/broker-2/drain").status, 200);
     let connect = |_| TcpStream::connect(peer.listener("broker")).expect("the listener accepts the connection");
     let clients: Vec<TcpStream> = (0..10).map(connect).collect();
@@ -118,14 +146,23 @@ fn rebalancing_closes_connections_on_an_overloaded_node() {
     wait_until("ten connections to broker-1", || connections("broker-1") == Some(10));
     assert_eq!(post("/api/v1/nodes/broker-2/undrain").status, 200);
     let response = post("/api/load-balancer/rebalance/default");
-    assert_eq!((response.status, &response.json["rebalanced_connections"]), (200, &json!(5)), "{}", response.json);
+    assert_eq!(
+        (response.status, &response.json["rebalanced_connections"]),
+        (200, &json!(5)),
+        "{}",
+        response.json
+    );
     wait_until("five connections to broker-1", || connections("broker-1") == Some(5));
-    clients.iter().for_each(|client| client.set_nonblocking(true).expect("a socket"));
+    clients
+        .iter()
+        .for_each(|client| client.set_nonblocking(true).expect("a socket"));
     let is_closed = |client: &&TcpStream| {
         let received = client.peek(&mut [0]);
         !received.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
     };
-    wait_until("five closed connections", || clients.iter().filter(is_closed).count() == 5);
+    wait_until("five closed connections", || {
+        clients.iter().filter(is_closed).count() == 5
+    });
     let reconnected: Vec<TcpStream> = (0..5).map(connect).collect();
     wait_until("five connections to broker-2", || connections("broker-2") == Some(5));
     assert_eq!(

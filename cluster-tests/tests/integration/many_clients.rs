@@ -35,12 +35,18 @@ fn a_busy_node_keeps_its_connections_and_a_quiet_one_only_the_limit() {
     let node = TestNode::start("a");
     let settings = Settings::one("web", "http", [node.address()]).peer_line("workers = 1");
     let peer = Peer::start(&settings.pool_line("buffer = 0"));
-    let connect = || (0..200).map(|_| RawClient::connect(peer.listener("web"))).collect::<Vec<_>>();
+    let connect = || {
+        (0..200)
+            .map(|_| RawClient::connect(peer.listener("web")))
+            .collect::<Vec<_>>()
+    };
     // The node responds once it has the body.
     let begin = |clients: &mut [RawClient], in_flight: u64| {
         let head = "PUT /digest HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n";
         clients.iter_mut().for_each(|client| client.send(head).unwrap());
-        wait_until("the requests at the node", || node.inspect(|seen| seen.in_flight) == in_flight);
+        wait_until("the requests at the node", || {
+            node.inspect(|seen| seen.in_flight) == in_flight
+        });
     };
     let finish = |clients: &mut [RawClient]| {
         for client in clients {
@@ -54,7 +60,13 @@ fn a_busy_node_keeps_its_connections_and_a_quiet_one_only_the_limit() {
         begin(&mut fast, 400);
         finish(&mut fast);
     }
-    assert_eq!(node.inspect(|seen| seen.connections), 400, "the second wave must reuse the connections of the first");
+    assert_eq!(
+        node.inspect(|seen| seen.connections),
+        400,
+        "the second wave must reuse the connections of the first"
+    );
     finish(&mut slow);
-    wait_until("the others to be closed", || node.inspect(|seen| seen.connections_open) == 64);
+    wait_until("the others to be closed", || {
+        node.inspect(|seen| seen.connections_open) == 64
+    });
 }

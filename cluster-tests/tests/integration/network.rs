@@ -16,9 +16,12 @@ const PACKET_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Opens a UDP socket in the network namespace of a host.
 fn open_socket(host: &Host) -> UdpSocket {
-    let socket =
-        host.within(|| UdpSocket::bind((host.address(), 0))).expect("the socket binds to the address of the host");
-    socket.set_read_timeout(Some(PACKET_TIMEOUT)).expect("the timeout is set");
+    let socket = host
+        .within(|| UdpSocket::bind((host.address(), 0)))
+        .expect("the socket binds to the address of the host");
+    socket
+        .set_read_timeout(Some(PACKET_TIMEOUT))
+        .expect("the timeout is set");
     socket
 }
 
@@ -57,12 +60,16 @@ fn hosts_reach_each_other_and_have_separate_loopbacks() {
         .start(tempfile::tempdir().unwrap());
     for client in [0, 2, 1] {
         wait_until("a response from the node", || {
-            network.host(client).within(|| get_once(address, "/")).is_some_and(|response| response.text() == "remote\n")
+            network
+                .host(client)
+                .within(|| get_once(address, "/"))
+                .is_some_and(|response| response.text() == "remote\n")
         });
     }
     assert!(node.exited().is_none());
-    let listeners: Vec<TcpListener> =
-        (0..3).map(|host| network.host(host).within(|| TcpListener::bind("127.0.0.1:80")).unwrap()).collect();
+    let listeners: Vec<TcpListener> = (0..3)
+        .map(|host| network.host(host).within(|| TcpListener::bind("127.0.0.1:80")).unwrap())
+        .collect();
     assert_eq!(listeners.len(), 3, "each host can bind the same loopback port");
 }
 
@@ -71,15 +78,26 @@ fn hosts_reach_each_other_and_have_separate_loopbacks() {
 fn a_cut_blocks_all_traffic_between_two_hosts_until_it_is_healed() {
     let network = Network::of(3);
     let sockets: Vec<UdpSocket> = (0..3).map(|host| open_socket(network.host(host))).collect();
-    let listener = network.host(1).within(|| TcpListener::bind((network.host(1).address(), 0))).unwrap();
+    let listener = network
+        .host(1)
+        .within(|| TcpListener::bind((network.host(1).address(), 0)))
+        .unwrap();
     let address = listener.local_addr().unwrap();
-    let connect = |host: usize| network.host(host).within(|| TcpStream::connect_timeout(&address, PACKET_TIMEOUT));
+    let connect = |host: usize| {
+        network
+            .host(host)
+            .within(|| TcpStream::connect_timeout(&address, PACKET_TIMEOUT))
+    };
     assert_eq!(reachability(&sockets[0], &sockets[1]), (true, true));
     assert!(connect(0).is_ok());
 
     network.cut(0, 1);
     assert_eq!(reachability(&sockets[0], &sockets[1]), (false, false));
-    assert_eq!(reachability(&sockets[0], &sockets[2]), (true, true), "other hosts are not affected");
+    assert_eq!(
+        reachability(&sockets[0], &sockets[2]),
+        (true, true),
+        "other hosts are not affected"
+    );
     assert_eq!(connect(0).unwrap_err().kind(), ErrorKind::TimedOut);
     assert!(connect(2).is_ok());
 
@@ -126,7 +144,9 @@ fn dropping_a_network_stops_all_its_processes() {
         used.filter(|used| links.contains(used)).count()
     };
     let network = Network::of(2);
-    let links: Vec<_> = (0..2).map(|host| std::fs::read_link(network.host(host).namespace()).unwrap()).collect();
+    let links: Vec<_> = (0..2)
+        .map(|host| std::fs::read_link(network.host(host).namespace()).unwrap())
+        .collect();
     // Open files keep the kernel from reusing the namespace numbers for the network of another test.
     let open_files = [0, 1].map(|host| std::fs::File::open(network.host(host).namespace()).unwrap());
     let node = network.host(0).spawn("test-node", &binary::test_node(), Signal::TERM);
@@ -135,7 +155,11 @@ fn dropping_a_network_stops_all_its_processes() {
     wait_until("the process to enter the namespace of its host", || {
         std::fs::read_link(&node_namespace).ok().as_ref() == Some(&links[0])
     });
-    assert_eq!(count_processes(&links), 3, "one process that holds each namespace, and the node");
+    assert_eq!(
+        count_processes(&links),
+        3,
+        "one process that holds each namespace, and the node"
+    );
     drop((node, network));
     assert_eq!(count_processes(&links), 0);
     drop(open_files);

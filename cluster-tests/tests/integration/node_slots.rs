@@ -39,11 +39,17 @@ fn thousands_of_relays_reach_one_node_with_default_settings() {
         let open = |number| open_relay(peer.listener("web")).unwrap_or_else(|| panic!("{protocol}: relay {number}"));
         let relays: Vec<TcpStream> = (0..count).map(open).collect();
         assert_eq!(peer.json("/api/v1/nodes/web-1")["connections"], count, "{protocol}");
-        assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200, "{protocol}");
+        assert_eq!(
+            RawClient::connect(peer.listener("web")).get("/").status,
+            200,
+            "{protocol}"
+        );
         let health = peer.json("/api/health/detailed").to_string();
         assert!(!health.contains("nodes_full"), "{protocol}: {health}");
         drop(relays);
-        wait_until("the relays to end", || peer.json("/api/v1/nodes/web-1")["connections"] == 0);
+        wait_until("the relays to end", || {
+            peer.json("/api/v1/nodes/web-1")["connections"] == 0
+        });
     }
 }
 
@@ -58,7 +64,9 @@ fn a_limit_that_is_set_applies_to_relays() {
     ] {
         need::open_files(4_000);
         let node = TestNode::start("a");
-        let pool = Pool::new("web").unchecked().line(format!("queue_timeout = \"{timeout}\""));
+        let pool = Pool::new("web")
+            .unchecked()
+            .line(format!("queue_timeout = \"{timeout}\""));
         let peer = Peer::start(&Settings::default().serve(protocol, pool.node(&node.address().to_string(), &[line])));
         let relays: Vec<TcpStream> = (0..count + 2).map_while(|_| open_relay(peer.listener("web"))).collect();
         assert_eq!(relays.len(), count, "{protocol} with {line}");
@@ -68,8 +76,16 @@ fn a_limit_that_is_set_applies_to_relays() {
 /// Opens a connection whose client reads no data, and requests this path in `count` streams.
 fn request_without_reading(peer: &Peer, path: &str, count: u32) -> Frames {
     let mut frames = Frames::connect(peer.listener("web"));
-    assert!(frames.send(&[Frame::new(SETTINGS, 0, 0, [0, 4, 0, 0, 0, 0])]), "a window of 0");
-    let head = [(":method", "GET"), (":scheme", "http"), (":path", path), (":authority", "x.test")];
+    assert!(
+        frames.send(&[Frame::new(SETTINGS, 0, 0, [0, 4, 0, 0, 0, 0])]),
+        "a window of 0"
+    );
+    let head = [
+        (":method", "GET"),
+        (":scheme", "http"),
+        (":path", path),
+        (":authority", "x.test"),
+    ];
     assert!((0..count).all(|number| frames.head(1 + 2 * number, true, &head)));
     frames
 }
@@ -77,7 +93,12 @@ fn request_without_reading(peer: &Peer, path: &str, count: u32) -> Frames {
 fn start_peer_with_one_slot(node: &TestNode, listener_line: &str) -> Peer {
     let pool = Pool::new("web").unchecked().line("queue_timeout = \"1m\"");
     let pool = pool.node(&node.address().to_string(), &["max_connections = 1"]);
-    Peer::start(&Settings::default().peer_line("workers = 1").serve("http", pool).listener_line(listener_line))
+    Peer::start(
+        &Settings::default()
+            .peer_line("workers = 1")
+            .serve("http", pool)
+            .listener_line(listener_line),
+    )
 }
 
 #[test]
@@ -85,7 +106,9 @@ fn three_thousand_requests_wait_for_a_node_with_default_settings() {
     let node = TestNode::start("a");
     let peer = start_peer_with_one_slot(&node, "http2_max_streams = 3001");
     let _frames = request_without_reading(&peer, "/freeze", 3_001);
-    wait_until("all but one to wait", || peer.json("/api/health/detailed")["pools"][0]["waiting"] == 3_000);
+    wait_until("all but one to wait", || {
+        peer.json("/api/health/detailed")["pools"][0]["waiting"] == 3_000
+    });
     assert_eq!(peer.failures("queue_full"), 0);
 }
 
@@ -95,7 +118,9 @@ fn a_short_response_frees_its_node_before_the_client_reads_it() {
     let peer = start_peer_with_one_slot(&node, "body_rate_grace = \"1h\"");
     for (path, length) in [("/bytes/3", 3), ("/bytes/50000", 50_000), ("/chunked/40000", 40_000)] {
         let mut frames = request_without_reading(&peer, path, 4);
-        frames.find(|frame| frame.kind == HEADERS && frame.stream == 7).expect("the head of the last response");
+        frames
+            .find(|frame| frame.kind == HEADERS && frame.stream == 7)
+            .expect("the head of the last response");
         assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200, "{path}");
         assert!(frames.send(&[Frame::new(WINDOW_UPDATE, 0, 3, 60_000_u32.to_be_bytes())]));
         let mut body: Vec<u8> = Vec::new();
@@ -107,7 +132,12 @@ fn a_short_response_frees_its_node_before_the_client_reads_it() {
         assert!(body == Pattern::shared().body(length), "{path}: {} bytes", body.len());
     }
     assert_eq!(
-        node.seen().requests.iter().map(|seen| seen.connection).collect::<BTreeSet<_>>().len(),
+        node.seen()
+            .requests
+            .iter()
+            .map(|seen| seen.connection)
+            .collect::<BTreeSet<_>>()
+            .len(),
         1,
         "the connection to the node is used again"
     );
@@ -118,13 +148,21 @@ fn a_client_that_does_not_read_gives_way_to_a_request_that_waits() {
     let node = TestNode::start("a");
     let peer = start_peer_with_one_slot(&node, "body_rate_grace = \"1s\"");
     let mut frames = request_without_reading(&peer, "/bytes/90000000", 1);
-    frames.find(|frame| frame.kind == HEADERS).expect("the head of the response");
+    frames
+        .find(|frame| frame.kind == HEADERS)
+        .expect("the head of the response");
     let mut over_http1 = RawClient::connect(peer.listener("web"));
-    over_http1.send("GET /bytes/90000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    over_http1
+        .send("GET /bytes/90000000 HTTP/1.1\r\nHost: test\r\n\r\n")
+        .unwrap();
     assert_eq!(over_http1.head().expect("a response").status(), Ok(200));
     assert!(frames.find(|frame| frame.kind == RST_STREAM).is_some());
     pause(Duration::from_millis(7_200));
-    assert_eq!(peer.failures("stalled_readers_cut"), 1, "a client may pause while no request waits");
+    assert_eq!(
+        peer.failures("stalled_readers_cut"),
+        1,
+        "a client may pause while no request waits"
+    );
     assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200);
     assert_eq!(peer.failures("stalled_readers_cut"), 2);
 }
@@ -134,7 +172,9 @@ fn a_client_that_reads_steadily_keeps_its_response_while_a_request_waits() {
     let node = TestNode::start("a");
     let peer = start_peer_with_one_slot(&node, "body_rate_grace = \"1s\"");
     let mut reader = TcpStream::connect(peer.listener("web")).unwrap();
-    reader.write_all(b"GET /bytes/90000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    reader
+        .write_all(b"GET /bytes/90000000 HTTP/1.1\r\nHost: test\r\n\r\n")
+        .unwrap();
     // A fast beginning makes the buffers grow. Then the socket of the peer reports room about every two seconds.
     reader.read_exact(&mut vec![0; 10_000_000]).unwrap();
     let mut waiting = RawClient::connect(peer.listener("web"));
@@ -152,8 +192,15 @@ fn a_client_that_reads_steadily_keeps_its_response_while_a_request_waits() {
 #[ignore = "system: needs nghttpd"]
 fn streams_that_are_not_read_share_a_limit_of_memory() {
     let node = Nghttpd::start(&[], None, None);
-    let pool = Pool::new("web").unchecked().line("http2 = true").nodes([node.address()]);
-    let peer = Peer::start(&Settings::default().serve("http", pool).listener_line("http2_max_streams = 600"));
+    let pool = Pool::new("web")
+        .unchecked()
+        .line("http2 = true")
+        .nodes([node.address()]);
+    let peer = Peer::start(
+        &Settings::default()
+            .serve("http", pool)
+            .listener_line("http2_max_streams = 600"),
+    );
     let mut frames = request_without_reading(&peer, "/1m", 600);
     // Each stream holds a window of 256 KiB and some more, so between 380 and 512 fit into 128 MiB.
     wait_until("streams to end", || peer.failures("stalled_readers_cut") >= 600 - 512);

@@ -17,7 +17,11 @@ const HEALTH: &str = "{ type = \"http\", path = \"/health\", interval = \"1s\", 
 
 /// Returns settings with a pool `web` that uses the TLS profile `inner`, followed by `lines`.
 fn settings(node: &TestNode, lines: &str) -> String {
-    let pool = Pool::new("web").checked(HEALTH).line("tls = \"inner\"").line("retries = 0").nodes([node.address()]);
+    let pool = Pool::new("web")
+        .checked(HEALTH)
+        .line("tls = \"inner\"")
+        .line("retries = 0")
+        .nodes([node.address()]);
     format!("{}{lines}", Settings::default().serve("http", pool).evenkeel_toml())
 }
 
@@ -39,17 +43,24 @@ fn changes_of_a_tls_profile_apply_to_connections_to_nodes() {
         )
     };
     let mut peer = Peer::start_file(&settings(&node, &profile(&ca, "db.test")), &[]);
-    wait_until("a successful health check over TLS", || peer.json("/api/v1/nodes/web-1")["state"]["verdict"] == "up");
+    wait_until("a successful health check over TLS", || {
+        peer.json("/api/v1/nodes/web-1")["state"]["verdict"] == "up"
+    });
     assert_eq!(status(&peer), 200);
 
     // After a change of the server name or the authority, the peer must not reuse open connections.
     write_settings(peer.process().folder(), &settings(&node, &profile(&ca, "other.test")));
     wait_until("requests with the wrong server name to fail", || status(&peer) == 502);
     write_settings(peer.process().folder(), &settings(&node, &profile(&ca, "db.test")));
-    wait_until("requests with the right server name to succeed", || status(&peer) == 200);
+    wait_until("requests with the right server name to succeed", || {
+        status(&peer) == 200
+    });
     let other_ca = folder.path().join("stranger.pem");
     std::fs::write(&other_ca, Authority::new().pem()).expect("a file");
-    write_settings(peer.process().folder(), &settings(&node, &profile(&other_ca, "db.test")));
+    write_settings(
+        peer.process().folder(),
+        &settings(&node, &profile(&other_ca, "db.test")),
+    );
     wait_until("requests with the wrong authority to fail", || status(&peer) == 502);
     wait_until("health checks with the wrong authority to fail", || {
         peer.json("/api/v1/nodes/web-1")["state"]["verdict"] == "down"
@@ -67,13 +78,22 @@ fn a_peer_without_the_tls_profile_sends_nothing_to_nodes() {
     assert_eq!(status(&peer), 503);
     let health = peer.json("/api/health/detailed");
     let reasons = health["reasons"].as_array().expect("a list");
-    assert!(reasons.iter().any(|reason| reason["code"] == "pool_without_tls"), "{health}");
-    wait_until("a warning in the log", || peer.log().contains("does not use the nodes of the pool"));
+    assert!(
+        reasons.iter().any(|reason| reason["code"] == "pool_without_tls"),
+        "{health}"
+    );
+    wait_until("a warning in the log", || {
+        peer.log().contains("does not use the nodes of the pool")
+    });
     wait_until("a health check to report the missing profile", || {
         peer.get("/api/v1/nodes/web-1/observations").text().contains("[[tls]]")
     });
     let seen = node.seen();
-    assert_eq!((seen.connections, seen.checks), (0, 0), "no connection without TLS was opened");
+    assert_eq!(
+        (seen.connections, seen.checks),
+        (0, 0),
+        "no connection without TLS was opened"
+    );
 }
 
 #[test]
@@ -89,7 +109,9 @@ fn the_suggested_openssl_command_creates_a_certificate_that_can_be_trusted() {
     let observations = |peer: &Peer| peer.get("/api/v1/nodes/web-1/observations").text();
     let old = TestNode::start_tls("old", &authority.server(&["old.test"]));
     let peer = start(&old, &ca);
-    wait_until("a health check to suggest the command", || observations(&peer).contains("`openssl req "));
+    wait_until("a health check to suggest the command", || {
+        observations(&peer).contains("`openssl req ")
+    });
     let printed = observations(&peer);
     let command = printed.split('`').nth(1).expect("a command between backticks");
 
@@ -97,17 +119,27 @@ fn the_suggested_openssl_command_creates_a_certificate_that_can_be_trusted() {
     let [trusted_folder, other_folder] = ["named", "other"].map(|name| {
         let folder = folder.path().join(name);
         std::fs::create_dir(&folder).expect("a folder");
-        let output = Command::new("sh").args(["-c", command]).current_dir(&folder).output().expect("a shell runs");
+        let output = Command::new("sh")
+            .args(["-c", command])
+            .current_dir(&folder)
+            .output()
+            .expect("a shell runs");
         assert!(output.status.success(), "{command}: {output:?}");
         folder
     });
-    let serve =
-        |folder: &Path| TestNode::start_tls("new", &server_of_files(&folder.join("new.pem"), &folder.join("new.key")));
+    let serve = |folder: &Path| {
+        TestNode::start_tls(
+            "new",
+            &server_of_files(&folder.join("new.pem"), &folder.join("new.key")),
+        )
+    };
     let (trusted, untrusted) = (serve(&trusted_folder), serve(&other_folder));
     let peer = start(&trusted, &trusted_folder.join("new.pem"));
     wait_until("a response from the node", || status(&peer) == 200);
     let peer = start(&untrusted, &trusted_folder.join("new.pem"));
-    wait_until("a health check to reject the other certificate", || observations(&peer).contains("UnknownIssuer"));
+    wait_until("a health check to reject the other certificate", || {
+        observations(&peer).contains("UnknownIssuer")
+    });
     assert_ne!(status(&peer), 200);
 }
 
@@ -119,10 +151,18 @@ fn a_tcp_listener_forwards_grpc_calls_to_nodes_with_tls() {
     let server = Grpc::start(Some((&certificate, &key)));
     let pool = |name: &str| Pool::new(name).checked("{ type = \"grpc\", interval = \"100ms\", rise = 1 }");
     let calls = pool("shop").line("tls = \"inner\"").nodes([server.address()]);
-    let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {:?}\n", authority.write(folder.path()));
-    let peer = Peer::start_file(&(Settings::default().serve("tcp", calls).evenkeel_toml() + &profile), &[]);
+    let profile = format!(
+        "[[tls]]\nname = \"inner\"\nca_file = {:?}\n",
+        authority.write(folder.path())
+    );
+    let peer = Peer::start_file(
+        &(Settings::default().serve("tcp", calls).evenkeel_toml() + &profile),
+        &[],
+    );
 
     // The health checks of another peer are gRPC calls without TLS.
     let client = Peer::start(&Settings::default().serve("tcp", pool("front").nodes([peer.listener("shop")])));
-    wait_until("a response to a gRPC call", || client.json("/api/v1/nodes/front-1")["state"]["verdict"] == "up");
+    wait_until("a response to a gRPC call", || {
+        client.json("/api/v1/nodes/front-1")["state"]["verdict"] == "up"
+    });
 }

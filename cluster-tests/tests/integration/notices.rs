@@ -53,20 +53,38 @@ fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
     let login = |when: &str| format!("[[route]]\nname = 'staff'\nwhen = {{ {when} }}\nthen.login.users = 'eve'\n");
     let first = "[[route]]\nname = 'all'\nthen.pool = 'web'\n";
     for (routes, expected) in [
-        (login("host = 'crm.test'"), "requests for any other host reach pool \"web\" without this login"),
-        (first.to_owned() + &login(""), "it never matches: route \"all\" comes first"),
-        (format!("{first}when.host = 'crm.test'\n{}", login("path = '/staff/*'")), "without this protection"),
-        (login("listener = 'wbe'"), "it never matches at this peer, which has no listener \"wbe\""),
+        (
+            login("host = 'crm.test'"),
+            "requests for any other host reach pool \"web\" without this login",
+        ),
+        (
+            first.to_owned() + &login(""),
+            "it never matches: route \"all\" comes first",
+        ),
+        (
+            format!("{first}when.host = 'crm.test'\n{}", login("path = '/staff/*'")),
+            "without this protection",
+        ),
+        (
+            login("listener = 'wbe'"),
+            "it never matches at this peer, which has no listener \"wbe\"",
+        ),
         (login("scheme = 'https'"), "none of its listeners has TLS"),
     ] {
         // The last run changes nothing.
         for flag in ["--dry-run", "--yes", "--yes"] {
             let output = apply(&peer, flag, &(pool(&node) + &routes));
-            assert_eq!(output.matches("warning: the catalog: route \"staff\": ").count(), 1, "{output}");
+            assert_eq!(
+                output.matches("warning: the catalog: route \"staff\": ").count(),
+                1,
+                "{output}"
+            );
             assert!(output.contains(expected), "{output}");
         }
         wait_health(&peer, 0, &[expected]);
-        wait_until("the dashboard", || peer.get("/ui/").text().replace("&quot;", "\"").contains(expected));
+        wait_until("the dashboard", || {
+            peer.get("/ui/").text().replace("&quot;", "\"").contains(expected)
+        });
     }
     assert!(!apply(&peer, "--yes", &(pool(&node) + &login(""))).contains("warning"));
     wait_health(&peer, 0, &[]);
@@ -79,7 +97,10 @@ fn a_list_that_blocks_nobody_gets_a_warning() {
     let relay = "[[listener]]\nname = 'mqtt'\nlisten = '127.0.0.1:0'\npool = 'web'\nprotocol = 'tcp'\n";
     let peer = start_without_catalog(&format!("{relay}[[list]]\nname = 'bots'\nfile = {:?}\n", list.path()));
     for (when, expected) in [
-        ("client = '@bost'", &["this peer has no [[list]] with the name \"bost\""][..]),
+        (
+            "client = '@bost'",
+            &["this peer has no [[list]] with the name \"bost\""][..],
+        ),
         ("client = '@bots'", &["it blocks nobody at listener \"mqtt\""]),
         ("client = '@bots', listener = ['web', 'mqtt']", &[]),
         ("client = '@bots', listener = 'web'", &[]),
@@ -94,13 +115,23 @@ fn a_list_that_blocks_nobody_gets_a_warning() {
 
 #[test]
 fn no_other_host_reaches_the_logins_of_the_manual() {
-    let [page, catalog, settings] =
-        ["docs/manual/login.md", "deploy/debian/catalog.toml", "deploy/debian/evenkeel.toml"]
-            .map(|file| fs::read_to_string(Path::new(SOURCE).join(file)).unwrap());
-    let settings = settings.replace("0.0.0.0:80", "127.0.0.1:0").replace("0.0.0.0:443", "127.0.0.1:0");
+    let [page, catalog, settings] = [
+        "docs/manual/login.md",
+        "deploy/debian/catalog.toml",
+        "deploy/debian/evenkeel.toml",
+    ]
+    .map(|file| fs::read_to_string(Path::new(SOURCE).join(file)).unwrap());
+    let settings = settings
+        .replace("0.0.0.0:80", "127.0.0.1:0")
+        .replace("0.0.0.0:443", "127.0.0.1:0");
     let peer = Peer::start_file(&settings, &[API]);
-    let blocks = page.split("```toml\n# catalog.toml\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
-    let outputs: Vec<String> = blocks.map(|block| apply(&peer, "--dry-run", &(catalog.clone() + block))).collect();
+    let blocks = page
+        .split("```toml\n# catalog.toml\n")
+        .skip(1)
+        .map(|rest| rest.split_once("```").unwrap().0);
+    let outputs: Vec<String> = blocks
+        .map(|block| apply(&peer, "--dry-run", &(catalog.clone() + block)))
+        .collect();
     // The catalog of the package has no `[acme]`.
     let is_closed = |output: &String| output.matches("warning").count() == output.matches("no certificate for").count();
     assert!(outputs.len() >= 4 && outputs.iter().all(is_closed), "{outputs:#?}");
@@ -111,7 +142,9 @@ fn health_and_explain_name_a_host_without_a_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let file = cluster_tests::certificates::Authority::new().issue_in_one(folder.path(), &["*.shop.test"]);
     let listener = "[[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\npool = 'web'\n";
-    let peer = start_without_catalog(&format!("{listener}tls.certificates = {{ certificate_file = {file:?} }}\n"));
+    let peer = start_without_catalog(&format!(
+        "{listener}tls.certificates = {{ certificate_file = {file:?} }}\n"
+    ));
     let node = TestNode::start("web");
     let routes = "[[route]]\nname = 'secure'\nwhen.scheme = 'http'\nthen.redirect.to = 'https://{host}{target}'\n\
         [[route]]\nname = 'sites'\nwhen.host = ['eu.shop.test', 'blog.test']\nthen.pool = 'web'\n";
@@ -121,7 +154,10 @@ fn health_and_explain_name_a_host_without_a_certificate() {
     for scheme in ["http", "https"] {
         let [blog, shop] = ["Blog.test", "eu.shop.test"].map(|host| peer.explain(&format!("{scheme}://{host}/")));
         assert!(blog.contains(&format!("HTTPS fails, because {missing}")), "{blog}");
-        assert!(shop.contains("Matching routes") && !shop.contains("certificate"), "{shop}");
+        assert!(
+            shop.contains("Matching routes") && !shop.contains("certificate"),
+            "{shop}"
+        );
     }
 }
 
@@ -131,10 +167,17 @@ fn a_rejected_reload_and_a_restart_that_is_due_are_problems_until_the_file_is_co
     let good = LISTENER.to_owned() + &pool(&node);
     let mut peer = Peer::start_file(&good, &[API]);
     let due = "Changed settings of this peer need a restart: [upstream].";
-    let occupied = format!("[[listener]]\nname = 'second'\nlisten = '{}'\npool = 'web'\n", taken.address());
+    let occupied = format!(
+        "[[listener]]\nname = 'second'\nlisten = '{}'\npool = 'web'\n",
+        taken.address()
+    );
     for (sections, code, texts) in [
         ("[upstream]\nidle_connections = 3\n", 0, &[due][..]),
-        ("[upstream]\nidle_connections = 'few'\n", 1, &[due, "line 9: upstream.idle_connections: "]),
+        (
+            "[upstream]\nidle_connections = 'few'\n",
+            1,
+            &[due, "line 9: upstream.idle_connections: "],
+        ),
         ("", 0, &[]),
         (&occupied, 1, &[&format!("{}", taken.address())]),
         ("", 0, &[]),
@@ -164,15 +207,28 @@ fn logins_without_users_and_unreadable_secrets_are_problems() {
     wait_health(&peer, 0, &[]);
 
     let find_file = || {
-        let mut files = fs::read_dir(data.path().join("secrets")).ok()?.flatten().map(|entry| entry.path());
-        files.find(|file| file.to_str().is_some_and(|name| name.contains("user.proxy.") && name.ends_with(".json")))
+        let mut files = fs::read_dir(data.path().join("secrets"))
+            .ok()?
+            .flatten()
+            .map(|entry| entry.path());
+        files.find(|file| {
+            file.to_str()
+                .is_some_and(|name| name.contains("user.proxy.") && name.ends_with(".json"))
+        })
     };
     wait_until("the saved user", || find_file().is_some());
     drop(peer);
     let file = find_file().unwrap();
     fs::write(&file, "damaged").unwrap();
     let peer = Peer::start_file(&settings, &[API]);
-    wait_health(&peer, 1, &[listener, &format!("This peer could not read {} when it started", file.display())]);
+    wait_health(
+        &peer,
+        1,
+        &[
+            listener,
+            &format!("This peer could not read {} when it started", file.display()),
+        ],
+    );
     assert!(peer.users(&["set", "crawler", "--proxy"], PASSWORD).status.success());
     wait_health(&peer, 0, &[]);
 }
@@ -180,14 +236,27 @@ fn logins_without_users_and_unreadable_secrets_are_problems() {
 #[test]
 fn a_change_that_no_disk_has_is_in_effect_and_fails_its_command() {
     let (node, data) = (TestNode::start("web"), tempfile::tempdir().unwrap());
-    let settings = format!("[peer]\nid = 'lb-1'\ndata_dir = {:?}\n{LISTENER}{}", data.path(), pool(&node));
+    let settings = format!(
+        "[peer]\nid = 'lb-1'\ndata_dir = {:?}\n{LISTENER}{}",
+        data.path(),
+        pool(&node)
+    );
     let peer = Peer::start_file(&settings, &[API]);
     assert!(peer.users(&["set", "ada"], PASSWORD).status.success());
-    let user = fs::read_dir(data.path().join("secrets")).unwrap().next().expect("the user is saved").unwrap().path();
+    let user = fs::read_dir(data.path().join("secrets"))
+        .unwrap()
+        .next()
+        .expect("the user is saved")
+        .unwrap()
+        .path();
     // A folder at the path of a temporary file makes the write fail, also for root.
     let obstacles = [user.with_extension("json.new"), data.path().join("clients.json.new")];
     obstacles.iter().for_each(|path| fs::create_dir(path).unwrap());
-    for command in [["users", "remove", "ada"], ["users", "remove", "ada"], ["bans", "add", "203.0.113.7"]] {
+    for command in [
+        ["users", "remove", "ada"],
+        ["users", "remove", "ada"],
+        ["bans", "add", "203.0.113.7"],
+    ] {
         let (code, output) = run(&peer, &command);
         assert!(
             code == Some(1) && output.contains("in effect, but not saved on the disk of lb-1"),
@@ -212,7 +281,11 @@ fn a_change_that_no_disk_has_is_in_effect_and_fails_its_command() {
 fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
     let [first, spare, far] = ["first", "spare", "far"].map(TestNode::start);
     let server = |node: &TestNode| {
-        format!("[[server]]\nid = '{}'\nregion = 'eu'\naddress = '{}'\n", node.name(), node.address())
+        format!(
+            "[[server]]\nid = '{}'\nregion = 'eu'\naddress = '{}'\n",
+            node.name(),
+            node.address()
+        )
     };
     let settings = format!(
         "{LISTENER}{}{}[[pool]]\nname = 'web'\nfailover = {{ driver = 'static' }}\n\
@@ -227,11 +300,19 @@ fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
     let peer = Peer::start_file(&settings, &[API]);
     let metric = |name: &str| {
         let page = peer.get("/metrics").text();
-        let value = page.lines().find_map(|line| line.strip_prefix(&format!("evenkeel_{name} ")));
-        value.unwrap_or_else(|| panic!("no {name} in {page}")).parse::<f64>().unwrap()
+        let value = page
+            .lines()
+            .find_map(|line| line.strip_prefix(&format!("evenkeel_{name} ")));
+        value
+            .unwrap_or_else(|| panic!("no {name} in {page}"))
+            .parse::<f64>()
+            .unwrap()
     };
     let failed = "node_failed_checks_total{pool=\"web\",node=\"far\"}";
-    let (moves, shifts) = ("plans_total{plan=\"move\",outcome=\"done\"}", "shifts_total{cause=\"operator\"}");
+    let (moves, shifts) = (
+        "plans_total{plan=\"move\",outcome=\"done\"}",
+        "shifts_total{cause=\"operator\"}",
+    );
     wait_health(&peer, 0, &[]);
     assert_eq!([failed, moves, shifts, "recoveries_total"].map(metric), [0.0; 4]);
 
@@ -244,7 +325,10 @@ fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
     assert!(time > 0.0 && time < began.elapsed().as_secs_f64(), "{time}");
     assert!(metric(failed) < metric("node_checks_total{pool=\"web\",node=\"far\"}"));
 
-    for command in [&["failover", "move", "near"][..], &["failover", "trigger", "--from", "eu"]] {
+    for command in [
+        &["failover", "move", "near"][..],
+        &["failover", "trigger", "--from", "eu"],
+    ] {
         let (code, output) = run(&peer, command);
         assert_eq!(code, Some(0), "{output}");
     }
@@ -256,19 +340,35 @@ fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
 fn the_debug_log_names_picked_nodes_and_rebalance_names_skipped_pools() {
     let node = TestNode::start("web");
     let other = |name: &str, line: &str, region: &str| {
-        let node = format!("{{ id = '{name}-1', address = '{}', region = '{region}' }}", node.address());
+        let node = format!(
+            "{{ id = '{name}-1', address = '{}', region = '{region}' }}",
+            node.address()
+        );
         format!("[[pool]]\nname = '{name}'\n{line}\nnode = [{node}]\n")
     };
     let hashed = "strategy = 'ip_hash'";
-    let pools = [other("web", "", "eu"), other("cache", hashed, "eu"), other("elsewhere", hashed, "us")].concat();
+    let pools = [
+        other("web", "", "eu"),
+        other("cache", hashed, "eu"),
+        other("elsewhere", hashed, "us"),
+    ]
+    .concat();
     let peer = Peer::start_file(&format!("[log]\nlevel = 'debug'\n{LISTENER}{pools}"), &[API]);
     assert_eq!(get_once(peer.listener("web"), "/").unwrap().status, 200);
     wait_until("the decision", || {
-        peer.log().lines().any(|line| line.contains("Picked a node") && line.contains("web-1"))
+        peer.log()
+            .lines()
+            .any(|line| line.contains("Picked a node") && line.contains("web-1"))
     });
 
     let closed = "Connections closed for rebalancing: 0\n";
     let skipped = "Skipped pool cache: with hashing, its clients would return to the same nodes\n";
-    assert_eq!(run(&peer, &["rebalance", "eu"]), (Some(0), format!("{closed}{skipped}")));
-    assert_eq!(run(&peer, &["rebalance", "eu", "--pool", "web"]), (Some(0), closed.to_owned()));
+    assert_eq!(
+        run(&peer, &["rebalance", "eu"]),
+        (Some(0), format!("{closed}{skipped}"))
+    );
+    assert_eq!(
+        run(&peer, &["rebalance", "eu", "--pool", "web"]),
+        (Some(0), closed.to_owned())
+    );
 }

@@ -20,34 +20,62 @@ fn responses_match_the_openapi_document_for_every_role() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let roles = ["viewer", "operator", "admin"];
     let file = |role: &str| folder.path().join(role).display().to_string();
-    let users: String = roles.map(|role| evenkeel(&["token", role, &file(role), "--role", role], &[]).out).concat();
+    let users: String = roles
+        .map(|role| evenkeel(&["token", role, &file(role), "--role", role], &[]).out)
+        .concat();
     // Each run takes a minute, so only a soak run tests the roles between no user and admin.
-    let other_roles: &[Option<&str>] = if is_soak { &[Some("viewer"), Some("operator")] } else { &[] };
+    let other_roles: &[Option<&str>] = if is_soak {
+        &[Some("viewer"), Some("operator")]
+    } else {
+        &[]
+    };
     for role in [None, Some("admin")].iter().chain(other_roles).copied() {
         // Each run needs a new peer, because an admin may delete everything.
         let node = TestNode::start("web-1");
         let toml = Settings::one("web", "http", [node.address()]).evenkeel_toml();
         let peer = Peer::start_file(&format!("{toml}\n{users}"), &[]);
         let mut command = Command::new(&program);
-        command.args(["--config-file", concat!(env!("CARGO_MANIFEST_DIR"), "/schemathesis.toml"), "run"]);
+        command.args([
+            "--config-file",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/schemathesis.toml"),
+            "run",
+        ]);
         command.arg(format!("http://{}/api/openapi.json", peer.api()));
         // Without a user, nearly all responses are 401, so the examples suffice.
-        let phases = if role.is_some() || is_soak { "examples,coverage,fuzzing" } else { "examples" };
+        let phases = if role.is_some() || is_soak {
+            "examples,coverage,fuzzing"
+        } else {
+            "examples"
+        };
         command.args(["--phases", phases, "--max-examples", examples]);
         // The new process would not end with the test.
         command.args(["--exclude-path", "/api/v1/restart"]);
-        command.args(["--workers", "1", "--request-timeout", "20", "--no-color", "--generation-database", "none"]);
+        command.args([
+            "--workers",
+            "1",
+            "--request-timeout",
+            "20",
+            "--no-color",
+            "--generation-database",
+            "none",
+        ]);
         command.current_dir(folder.path());
         if let Some(seed) = seed {
             command.args(["--seed", seed]);
         }
         if let Some(role) = role {
             let token = fs::read_to_string(file(role)).expect("the token");
-            command.arg("--header").arg(format!("Authorization: Bearer {}", token.trim()));
+            command
+                .arg("--header")
+                .arg(format!("Authorization: Bearer {}", token.trim()));
         }
         let output = command.output().expect("schemathesis runs");
         let printed = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "as {role:?}: {printed}{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "as {role:?}: {printed}{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 }
 
@@ -76,16 +104,37 @@ fn a_generated_client_lists_nodes_and_drains_one() {
     let route = "[[route]]\nname = \"api\"\nwhen = { host = [\"a.test\"], header = { name = \"beta\" } }\n\
         then = { rate_limit = { rate = \"1/s\", burst = 5 } }\n";
     let peer = Peer::start(&Settings::one("web", "http", nodes.iter().map(TestNode::address)).pool_line(route));
-    let (folder, api) = (tempfile::tempdir().expect("a temporary folder"), format!("http://{}", peer.api()));
+    let (folder, api) = (
+        tempfile::tempdir().expect("a temporary folder"),
+        format!("http://{}", peer.api()),
+    );
     let run = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(programs.join(program));
-        let output = command.args(arguments).env("PATH", &programs).current_dir(folder.path()).output();
+        let output = command
+            .args(arguments)
+            .env("PATH", &programs)
+            .current_dir(folder.path())
+            .output();
         let output = output.expect("the program runs");
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{printed}{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         printed
     };
-    fs::write(folder.path().join("openapi.json"), peer.json("/api/openapi.json").to_string()).expect("a file");
-    run("openapi-python-client", &["generate", "--path", "openapi.json", "--meta", "none"]);
-    assert_eq!(run("python", &["-c", CLIENT_PROGRAM, &api]), "2 enabled True draining 30000\n['a.test'] beta 5\n");
+    fs::write(
+        folder.path().join("openapi.json"),
+        peer.json("/api/openapi.json").to_string(),
+    )
+    .expect("a file");
+    run(
+        "openapi-python-client",
+        &["generate", "--path", "openapi.json", "--meta", "none"],
+    );
+    assert_eq!(
+        run("python", &["-c", CLIENT_PROGRAM, &api]),
+        "2 enabled True draining 30000\n['a.test'] beta 5\n"
+    );
 }

@@ -54,8 +54,13 @@ fn interrupting_psql_cancels_its_query_on_every_replica() {
     // TLS passes through the peer, which cannot read the keys of half of the sessions.
     let start_psql = |number: usize| {
         let mut psql = primary.client("psql", peer.listener("db"));
-        psql.env("PGSSLMODE", if number.is_multiple_of(2) { "require" } else { "disable" });
-        psql.args(["--no-psqlrc", "--command", QUERY]).stdout(Stdio::piped()).stderr(Stdio::piped());
+        psql.env(
+            "PGSSLMODE",
+            if number.is_multiple_of(2) { "require" } else { "disable" },
+        );
+        psql.args(["--no-psqlrc", "--command", QUERY])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         psql.spawn().expect("psql is there")
     };
     let mut clients: Vec<Child> = (0..6).map(start_psql).collect();
@@ -66,7 +71,9 @@ fn interrupting_psql_cancels_its_query_on_every_replica() {
         kill_process(Pid::from_child(client), Signal::INT).expect("psql runs");
     }
     wait_until("every client to exit", || {
-        clients.iter_mut().all(|client| client.try_wait().expect("a child process has a status").is_some())
+        clients
+            .iter_mut()
+            .all(|client| client.try_wait().expect("a child process has a status").is_some())
     });
     for client in clients {
         let output = client.wait_with_output().expect("psql has ended");
@@ -78,7 +85,9 @@ fn interrupting_psql_cancels_its_query_on_every_replica() {
 /// Starts this number of sessions through a peer, each of which runs [`QUERY`].
 fn start_queries(peer: &Peer, count: usize) -> Vec<Session> {
     let mut sessions: Vec<Session> = (0..count).map(|_| Session::start(peer.listener("db"))).collect();
-    sessions.iter_mut().for_each(|session| session.send(b'Q', &[QUERY.as_bytes(), b"\0"].concat()));
+    sessions
+        .iter_mut()
+        .for_each(|session| session.send(b'Q', &[QUERY.as_bytes(), b"\0"].concat()));
     sessions
 }
 
@@ -117,7 +126,9 @@ fn cancel_requests_work_with_tcp_health_checks() {
     let (peer, other) = (start(), start());
     let sessions = start_queries(&peer, 4);
     let count_queries = |server: &&Postgres| server.query(&[COUNT_QUERY]).parse::<usize>().expect("a number");
-    wait_until("every query to run", || servers.iter().map(count_queries).sum::<usize>() == 4);
+    wait_until("every query to run", || {
+        servers.iter().map(count_queries).sum::<usize>() == 4
+    });
 
     cancel_through_both(sessions, &peer, &other);
 }
@@ -129,7 +140,9 @@ fn cancel_requests_ignore_shares_and_limits_of_routes() {
     let replica = primary.replica();
     let servers = [&primary, &replica];
     let pool = |name: &str, server: &Postgres| Pool::new(name).unchecked().nodes([server.address()]);
-    let settings = Settings::default().serve("tcp", pool("db", &primary)).serve("tcp", pool("canary", &replica));
+    let settings = Settings::default()
+        .serve("tcp", pool("db", &primary))
+        .serve("tcp", pool("canary", &replica));
     let routes = r#"
 [[route]]
 name = "few"
@@ -145,7 +158,9 @@ then = { pool = "canary" }
     wait_until("the routes to apply", || limit(1)["in_flight"] == 0);
     let mut sessions = start_queries(&peer, 6);
     let count_queries = |server: &&Postgres| server.query(&[COUNT_QUERY]).parse::<usize>().expect("a number");
-    wait_until("every query to run", || servers.iter().map(count_queries).sum::<usize>() == 6);
+    wait_until("every query to run", || {
+        servers.iter().map(count_queries).sum::<usize>() == 6
+    });
 
     for (at, session) in sessions.iter_mut().enumerate() {
         session.cancel_query(peer.listener("db"), at.is_multiple_of(2));
@@ -155,7 +170,9 @@ then = { pool = "canary" }
 
     // The rate limit has counted six sessions and no cancel request, so it allows another session.
     let mut last = start_queries(&peer, 1);
-    wait_until("the last query to run", || servers.iter().map(count_queries).sum::<usize>() == 1);
+    wait_until("the last query to run", || {
+        servers.iter().map(count_queries).sum::<usize>() == 1
+    });
     last[0].cancel_query(peer.listener("db"), false);
 }
 
@@ -175,7 +192,10 @@ impl Session {
         let start = [&length.to_be_bytes()[..], &196_608_u32.to_be_bytes(), parameters].concat();
         stream.write_all(&start).expect("the peer reads from the connection");
         let mut session = Self { stream, key: [0; 8] };
-        session.key = session.receive_until(b'K').try_into().expect("a key of protocol 3.0 has 4 bytes");
+        session.key = session
+            .receive_until(b'K')
+            .try_into()
+            .expect("a key of protocol 3.0 has 4 bytes");
         session.receive_until(b'Z');
         session
     }
@@ -183,7 +203,9 @@ impl Session {
     fn send(&mut self, kind: u8, body: &[u8]) {
         let length = u32::try_from(4 + body.len()).expect("a short message");
         let message = [&[kind][..], &length.to_be_bytes(), body].concat();
-        self.stream.write_all(&message).expect("the peer reads from the connection");
+        self.stream
+            .write_all(&message)
+            .expect("the peer reads from the connection");
     }
 
     /// Cancels the query of the session through this listener, and waits until it ends.
@@ -191,7 +213,10 @@ impl Session {
     fn cancel_query(&mut self, listener: SocketAddr, begins_with_tls: bool) {
         cancel(listener, self.key, begins_with_tls);
         let error = self.receive_until(b'E');
-        assert!(String::from_utf8_lossy(&error).contains("canceling statement due to user request"), "{error:?}");
+        assert!(
+            String::from_utf8_lossy(&error).contains("canceling statement due to user request"),
+            "{error:?}"
+        );
     }
 
     /// Waits for a message of this kind, and returns its body.
@@ -202,7 +227,9 @@ impl Session {
             self.stream.read_exact(&mut kind).expect("the server sends a message");
             self.stream.read_exact(&mut length).expect("a message has a length");
             let mut body = vec![0; u32::from_be_bytes(length) as usize - 4];
-            self.stream.read_exact(&mut body).expect("a message has the announced length");
+            self.stream
+                .read_exact(&mut body)
+                .expect("a message has the announced length");
             if kind == [expected] {
                 return body;
             }
@@ -212,7 +239,9 @@ impl Session {
 
 fn connect(listener: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(listener).expect("the listener accepts connections");
-    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout above zero");
+    stream
+        .set_read_timeout(Some(WAIT_TIMEOUT))
+        .expect("a timeout above zero");
     stream
 }
 
@@ -229,6 +258,8 @@ fn cancel(listener: SocketAddr, key: [u8; 8], begins_with_tls: bool) {
     }
     let request = [&16_u32.to_be_bytes()[..], &80_877_102_u32.to_be_bytes(), &key].concat();
     stream.write_all(&request).expect("the peer reads from the connection");
-    let length = stream.read_to_end(&mut Vec::new()).expect("the connection is closed without an error");
+    let length = stream
+        .read_to_end(&mut Vec::new())
+        .expect("the connection is closed without an error");
     assert_eq!(length, 0, "a cancel request gets no response");
 }

@@ -28,10 +28,13 @@ fn only_the_cluster_thread_has_a_raised_priority() {
     wait_until("the usual priority of the command", || read() == Some(usual));
     // The cluster thread has the usual priority for the moment in which it starts a command.
     wait_until("the priorities of the threads", || {
-        let threads = fs::read_dir(format!("/proc/{}/task", peer.pid())).unwrap().flatten().filter_map(|thread| {
-            let nice = getpriority_process(Pid::from_raw(thread.file_name().to_str()?.parse().ok()?)).ok()?;
-            Some((fs::read_to_string(thread.path().join("comm")).ok()?, nice))
-        });
+        let threads = fs::read_dir(format!("/proc/{}/task", peer.pid()))
+            .unwrap()
+            .flatten()
+            .filter_map(|thread| {
+                let nice = getpriority_process(Pid::from_raw(thread.file_name().to_str()?.parse().ok()?)).ok()?;
+                Some((fs::read_to_string(thread.path().join("comm")).ok()?, nice))
+            });
         let raised: BTreeMap<String, i32> = threads.filter(|(_, nice)| *nice != usual).collect();
         raised == BTreeMap::from([("cluster\n".to_owned(), -10)])
     });

@@ -25,9 +25,14 @@ fn deployed(file: &str) -> String {
 fn expressions() -> Vec<String> {
     let dashboard: Value = serde_json::from_str(&deployed("grafana/evenkeel.json")).expect("the dashboard is JSON");
     let panels = dashboard["panels"].as_array().expect("the dashboard has panels");
-    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().expect("each panel has targets"));
+    let targets = panels
+        .iter()
+        .flat_map(|panel| panel["targets"].as_array().expect("each panel has targets"));
     let expression = |target: &Value| {
-        target["expr"].as_str().expect("each target has an expression").replace("$__rate_interval", "30s")
+        target["expr"]
+            .as_str()
+            .expect("each target has an expression")
+            .replace("$__rate_interval", "30s")
     };
     targets.map(expression).collect()
 }
@@ -48,7 +53,11 @@ fn promtool_accepts_the_settings_and_every_dashboard_panel_has_data() {
     let (before, _) = shipped.split_once("    scheme: https").expect("the settings use TLS");
     let targets = format!("    static_configs:\n      - targets: [\"{}\"]\n", peer.api());
     write("prometheus.yml", format!("{before}{targets}").replace("10s", "1s"));
-    let check = Command::new(&promtool).arg("check").arg("config").arg(folder.path().join("prometheus.yml")).output();
+    let check = Command::new(&promtool)
+        .arg("check")
+        .arg("config")
+        .arg(folder.path().join("prometheus.yml"))
+        .output();
     let check = check.expect("promtool runs");
     assert!(check.status.success(), "{}", String::from_utf8_lossy(&check.stderr));
 
@@ -61,10 +70,14 @@ fn promtool_accepts_the_settings_and_every_dashboard_panel_has_data() {
         .arg(format!("--web.listen-address={listen}"))
         .start(tempfile::tempdir().expect("a temporary folder"));
     let run_query = |expression: &str| {
-        let output =
-            Command::new(&promtool).args(["query", "instant", &format!("http://{listen}"), expression]).output();
+        let output = Command::new(&promtool)
+            .args(["query", "instant", &format!("http://{listen}"), expression])
+            .output();
         let output = output.expect("promtool runs");
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     wait_for("a rate of requests", WAIT_TIMEOUT, || {
         run_query("rate(evenkeel_listener_requests_total[30s]) > 0").filter(|result| !result.is_empty())

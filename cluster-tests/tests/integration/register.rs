@@ -13,14 +13,22 @@ use rustix::process::Signal;
 /// Runs the command with a shell script, in which `"$@"` starts an app. Returns when the output has this text.
 fn register(api: &str, script: &str, text: &str) -> (Process, SocketAddr) {
     let app = ports::free();
-    let options =
-        format!("register --drain-timeout 5s --pool web --api {api} --address {} --port {} --", app.ip(), app.port());
+    let options = format!(
+        "register --drain-timeout 5s --pool web --api {api} --address {} --port {} --",
+        app.ip(),
+        app.port()
+    );
     let spawn = Spawn::new("register", &binary::evenkeel(), Signal::TERM).args(options.split(' '));
     // Under `nohup` the script would begin with SIGHUP ignored, and a shell cannot trap such a signal.
     let shell = ["env", "--default-signal=HUP", "sh", "-c", script, "sh"];
-    let spawn = spawn.args(shell).arg(binary::test_node()).args(["--listen", &app.to_string()]);
+    let spawn = spawn
+        .args(shell)
+        .arg(binary::test_node())
+        .args(["--listen", &app.to_string()]);
     let mut process = spawn.start(tempfile::tempdir().expect("a temporary folder"));
-    process.wait_log(text, WAIT_TIMEOUT, |log| TcpStream::connect(app).ok().filter(|_| log.contains(text)));
+    process.wait_log(text, WAIT_TIMEOUT, |log| {
+        TcpStream::connect(app).ok().filter(|_| log.contains(text))
+    });
     (process, app)
 }
 
@@ -55,6 +63,10 @@ fn sighup_reaches_the_app() {
 #[test]
 fn an_api_with_an_unknown_authority_gets_a_hint() {
     let api = TestNode::start_tls("api", &Authority::new().server(&["127.0.0.1"]));
-    let (command, _) = register(&format!("https://{}", api.address()), "exec \"$@\"", "Cannot renew the lease");
+    let (command, _) = register(
+        &format!("https://{}", api.address()),
+        "exec \"$@\"",
+        "Cannot renew the lease",
+    );
     assert!(command.log().contains("--ca-file"), "{}", command.log());
 }

@@ -42,10 +42,14 @@ impl Workspace {
         for program in ["python3", "objcopy", "dpkg-deb"] {
             need::program(program);
         }
-        let workspace = Self { folder: tempfile::tempdir().expect("a temporary folder") };
+        let workspace = Self {
+            folder: tempfile::tempdir().expect("a temporary folder"),
+        };
         fs::write(workspace.path("program.rs"), PROGRAM).expect("a temporary folder takes a file");
-        workspace.sh(r#"VERSION=$(grep -m 1 '^version' "$SOURCE/Cargo.toml" | cut -d '"' -f 2) \
-            rustc --edition 2021 -C debuginfo=line-tables-only program.rs"#);
+        workspace.sh(
+            r#"VERSION=$(grep -m 1 '^version' "$SOURCE/Cargo.toml" | cut -d '"' -f 2) \
+            rustc --edition 2021 -C debuginfo=line-tables-only program.rs"#,
+        );
         workspace
     }
 
@@ -57,16 +61,29 @@ impl Workspace {
     fn try_sh(&self, script: &str) -> Output {
         let script = format!(r#"package() {{ "$SOURCE/deploy/package" --binary program "$@"; }}; {script}"#);
         let mut command = Command::new("sh");
-        command.args(["-ec", &script]).current_dir(self.folder.path()).stdin(Stdio::null());
-        command.env("SOURCE", SOURCE).env("CARGO_TARGET_DIR", self.folder.path()).env("CARGO_NET_OFFLINE", "true");
-        command.env("DPKG_DEB_COMPRESSOR_TYPE", "gzip").output().expect("sh runs")
+        command
+            .args(["-ec", &script])
+            .current_dir(self.folder.path())
+            .stdin(Stdio::null());
+        command
+            .env("SOURCE", SOURCE)
+            .env("CARGO_TARGET_DIR", self.folder.path())
+            .env("CARGO_NET_OFFLINE", "true");
+        command
+            .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
+            .output()
+            .expect("sh runs")
     }
 
     /// Runs a script that must succeed, and returns its output.
     #[track_caller]
     fn sh(&self, script: &str) -> String {
         let output = self.try_sh(script);
-        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{script}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
@@ -96,7 +113,12 @@ fn check_names_and_checksums(workspace: &Workspace, printed: &str) {
     let version = workspace.sh("dpkg-deb --field package/*.deb Version");
     let name = format!("evenkeel-{version}-{}", std::env::consts::ARCH);
     let deb = format!("evenkeel_{version}_{}.deb", workspace.sh("dpkg --print-architecture"));
-    let files = [deb, format!("{name}-linux.tar.gz"), format!("{name}.cdx.json"), format!("{name}.debug.gz")];
+    let files = [
+        deb,
+        format!("{name}-linux.tar.gz"),
+        format!("{name}.cdx.json"),
+        format!("{name}.debug.gz"),
+    ];
 
     let printed: Vec<_> = printed.lines().filter_map(|path| path.rsplit('/').next()).collect();
     assert_eq!(printed, files[..2]);
@@ -105,7 +127,10 @@ fn check_names_and_checksums(workspace: &Workspace, printed: &str) {
         files.map(|file| file + ": OK").join("\n")
     );
     assert_eq!(workspace.sh("ls package | wc -l"), "5");
-    assert_eq!(workspace.sh("tar --list --file package/*-linux.tar.gz | cut -d / -f 1 | uniq"), name + "-linux");
+    assert_eq!(
+        workspace.sh("tar --list --file package/*-linux.tar.gz | cut -d / -f 1 | uniq"),
+        name + "-linux"
+    );
 }
 
 fn check_archive(workspace: &Workspace) {
@@ -120,13 +145,19 @@ fn check_archive(workspace: &Workspace) {
     for (in_archive, in_source) in files {
         workspace.sh(&format!(r#"cmp archive/{in_archive} "$SOURCE/{in_source}""#));
     }
-    assert!(!workspace.path("archive/docs/internals").exists(), "pages for developers are left out");
+    assert!(
+        !workspace.path("archive/docs/internals").exists(),
+        "pages for developers are left out"
+    );
 }
 
 fn check_line_numbers(workspace: &Workspace) {
     let backtrace = || workspace.sh("RUST_BACKTRACE=1 archive/evenkeel 2>&1 | sed -n '/^stack backtrace/,$p'");
     let without = backtrace();
-    assert!(without.contains("stack backtrace") && !without.contains("program.rs:3"), "{without}");
+    assert!(
+        without.contains("stack backtrace") && !without.contains("program.rs:3"),
+        "{without}"
+    );
     workspace.sh("cp package/*.debug.gz archive; gunzip archive/*.debug.gz");
     let with = backtrace();
     assert!(with.contains(": main\n") && with.contains("program.rs:3"), "{with}");
@@ -150,12 +181,21 @@ fn check_sbom(sbom: &Value) {
         ("windows-sys", false, "for another system"),
     ];
     for (name, is_linked, reason) in crates {
-        assert_eq!(components.iter().any(|component| component["name"] == name), is_linked, "{name}: {reason}");
+        assert_eq!(
+            components.iter().any(|component| component["name"] == name),
+            is_linked,
+            "{name}: {reason}"
+        );
     }
 
     let dependencies = sbom["dependencies"].as_array().expect("a list");
-    let used = dependencies.iter().flat_map(|entry| entry["dependsOn"].as_array().expect("a list"));
-    let listed: BTreeSet<_> = components.iter().map(|component| component["bom-ref"].as_str()).collect();
+    let used = dependencies
+        .iter()
+        .flat_map(|entry| entry["dependsOn"].as_array().expect("a list"));
+    let listed: BTreeSet<_> = components
+        .iter()
+        .map(|component| component["bom-ref"].as_str())
+        .collect();
     assert_eq!(used.map(Value::as_str).collect::<BTreeSet<_>>(), listed);
 }
 
@@ -165,7 +205,10 @@ fn check_licenses(workspace: &Workspace, sbom: &Value) {
     let components = sbom["components"].as_array().expect("a list");
     for component in components.iter().filter(|component| component["purl"].is_string()) {
         let [name, version] = ["name", "version"].map(|key| component[key].as_str().expect("a text"));
-        assert!(crates.contains(&format!("\n--- {name} {version}: ")), "{name} has no license text");
+        assert!(
+            crates.contains(&format!("\n--- {name} {version}: ")),
+            "{name} has no license text"
+        );
     }
     let texts = [
         ("crates.txt", "Copyright (c) Tokio Contributors"),
@@ -176,7 +219,10 @@ fn check_licenses(workspace: &Workspace, sbom: &Value) {
         ("rust-standard-library.txt", "Permission is hereby granted"),
     ];
     for (file, text) in texts {
-        assert!(workspace.read(&format!("archive/licenses/{file}")).contains(text), "{file} lacks {text:?}");
+        assert!(
+            workspace.read(&format!("archive/licenses/{file}")).contains(text),
+            "{file} lacks {text:?}"
+        );
     }
 }
 
@@ -200,7 +246,10 @@ fn the_image_has_the_licenses_of_its_libraries() {
         "common-licenses/LGPL-2.1",
     ];
     for file in licenses {
-        assert!(files.lines().any(|line| line == format!("usr/share/{file}")), "{file} is missing in:\n{files}");
+        assert!(
+            files.lines().any(|line| line == format!("usr/share/{file}")),
+            "{file} is missing in:\n{files}"
+        );
     }
 }
 
@@ -209,10 +258,17 @@ fn the_image_has_the_licenses_of_its_libraries() {
 fn a_release_rejects_a_program_that_needs_a_new_glibc() {
     let workspace = Workspace::new();
     // Each program that is linked with glibc 2.34 or later needs at least that version.
-    let needs_new_glibc = workspace.try_sh("readelf --version-info program | grep -q GLIBC_2.34").status.success();
+    let needs_new_glibc = workspace
+        .try_sh("readelf --version-info program | grep -q GLIBC_2.34")
+        .status
+        .success();
     let output = workspace.try_sh("package --release archive");
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(errors.contains("a release must run with 2.31"), needs_new_glibc, "{errors}");
+    assert_eq!(
+        errors.contains("a release must run with 2.31"),
+        needs_new_glibc,
+        "{errors}"
+    );
     assert_eq!(output.status.success(), !needs_new_glibc, "{errors}");
 }
 
@@ -241,18 +297,25 @@ fn the_steps_of_a_release_check_and_collect_its_files() {
 
 #[test]
 fn only_a_final_version_with_its_own_tag_is_published_as_the_latest() {
-    let workspace = Workspace { folder: tempfile::tempdir().unwrap() };
+    let workspace = Workspace {
+        folder: tempfile::tempdir().unwrap(),
+    };
     // These stand-ins print their arguments, so nothing leaves the machine.
-    workspace.sh(r#"mkdir bin deploy files; touch files/SHA256SUMS; cp "$SOURCE/deploy/release" deploy
-        printf '#!/bin/sh\necho "$*"\n' >bin/docker; chmod +x bin/docker; cp bin/docker bin/gh"#);
+    workspace.sh(
+        r#"mkdir bin deploy files; touch files/SHA256SUMS; cp "$SOURCE/deploy/release" deploy
+        printf '#!/bin/sh\necho "$*"\n' >bin/docker; chmod +x bin/docker; cp bin/docker bin/gh"#,
+    );
 
     for (version, is_final) in [("4.5.6", true), ("4.5.6-rc.2", false)] {
         fs::write(workspace.path("Cargo.toml"), format!("version = \"{version}\"\n")).unwrap();
-        workspace.sh(&format!("deploy/release check-tag v{version}; ! deploy/release check-tag v4.5.7"));
+        workspace.sh(&format!(
+            "deploy/release check-tag v{version}; ! deploy/release check-tag v4.5.7"
+        ));
 
-        let calls = workspace
-            .sh(r#"export PATH="$PWD/bin:$PATH" GITHUB_REPOSITORY=Ada/Keel GITHUB_ACTOR=ada GH_TOKEN=secret
-            deploy/release push files; deploy/release create files"#);
+        let calls = workspace.sh(
+            r#"export PATH="$PWD/bin:$PATH" GITHUB_REPOSITORY=Ada/Keel GITHUB_ACTOR=ada GH_TOKEN=secret
+            deploy/release push files; deploy/release create files"#,
+        );
 
         let image = format!("ghcr.io/ada/keel:{version}");
         assert!(calls.contains(&format!(" {image}-x86_64 {image}-aarch64\n")), "{calls}");
@@ -265,7 +328,9 @@ fn only_a_final_version_with_its_own_tag_is_published_as_the_latest() {
 
 #[test]
 fn the_profile_release_strips_the_program_and_dist_keeps_its_line_numbers() {
-    let workspace = Workspace { folder: tempfile::tempdir().unwrap() };
+    let workspace = Workspace {
+        folder: tempfile::tempdir().unwrap(),
+    };
     let manifest = include_str!("../../../Cargo.toml");
     let profiles = &manifest[manifest.find("[profile.release]").unwrap()..];
     let package = "[workspace]\n[package]\nname = 'evenkeel'\nedition = '2024'\n";
@@ -273,11 +338,16 @@ fn the_profile_release_strips_the_program_and_dist_keeps_its_line_numbers() {
     workspace.sh("mkdir src; echo 'fn main() {}' >src/main.rs");
 
     let compiler_call = |profile: &str| {
-        workspace.sh(&format!("RUSTC_WORKSPACE_WRAPPER= cargo check --verbose --profile {profile} 2>&1"))
+        workspace.sh(&format!(
+            "RUSTC_WORKSPACE_WRAPPER= cargo check --verbose --profile {profile} 2>&1"
+        ))
     };
 
     let release = compiler_call("release");
     assert!(release.contains("strip=symbols"), "{release}");
     let dist = compiler_call("dist");
-    assert!(dist.contains("debuginfo=line-tables-only") && !dist.contains("strip="), "{dist}");
+    assert!(
+        dist.contains("debuginfo=line-tables-only") && !dist.contains("strip="),
+        "{dist}"
+    );
 }

@@ -24,7 +24,9 @@ use serde_json::{Value, json};
 /// Starts a peer of a cluster that uses the keys in this file.
 fn start_peer(id: &str, key_file: &Path, seeds: &[SocketAddr]) -> Peer {
     let seeds: Vec<String> = seeds.iter().map(|seed| format!("\"{seed}\"")).collect();
-    let settings = Settings::default().peer_line(format!("id = \"{id}\"")).serve("http", Pool::new("web").unchecked());
+    let settings = Settings::default()
+        .peer_line(format!("id = \"{id}\""))
+        .serve("http", Pool::new("web").unchecked());
     let cluster = format!(
         "[cluster]\nlisten = \"127.0.0.1:0\"\npreset = \"wan\"\nseeds = [{}]\nkey_file = {key_file:?}\n",
         seeds.join(", ")
@@ -33,7 +35,10 @@ fn start_peer(id: &str, key_file: &Path, seeds: &[SocketAddr]) -> Peer {
 }
 
 fn write_keys(file: &Path, keys: &[&ClusterKey]) {
-    let text: String = keys.iter().map(|key| format!("{}\n", key.to_text().trim_end())).collect();
+    let text: String = keys
+        .iter()
+        .map(|key| format!("{}\n", key.to_text().trim_end()))
+        .collect();
     std::fs::write(file, text).expect("a temporary folder takes a file");
 }
 
@@ -43,8 +48,14 @@ fn list_peers(peer: &Peer) -> Vec<Value> {
 }
 
 fn cluster_address(peer: &Peer) -> SocketAddr {
-    let own = list_peers(peer).into_iter().find(|peer| peer["this"] == true).expect("a peer lists itself");
-    own["addresses"][0].as_str().and_then(|address| address.parse().ok()).expect("an address")
+    let own = list_peers(peer)
+        .into_iter()
+        .find(|peer| peer["this"] == true)
+        .expect("a peer lists itself");
+    own["addresses"][0]
+        .as_str()
+        .and_then(|address| address.parse().ok())
+        .expect("an address")
 }
 
 /// Returns whether a peer sees the other one alive, with an open link.
@@ -61,9 +72,14 @@ fn assert_link_open_since(peer: &Peer, other: &str, up: Instant) {
     // A peer that was briefly delayed is suspect, while its link stays open.
     wait_until("the other peer to be alive", || is_linked(peer, other));
     let peers = list_peers(peer);
-    let listed = peers.iter().find(|listed| listed["id"] == other).expect("the other peer is listed");
+    let listed = peers
+        .iter()
+        .find(|listed| listed["id"] == other)
+        .expect("the other peer is listed");
     assert!(
-        listed["link"]["since_ms"].as_u64().is_some_and(|since| u128::from(since) >= least_ms),
+        listed["link"]["since_ms"]
+            .as_u64()
+            .is_some_and(|since| u128::from(since) >= least_ms),
         "{least_ms}: {listed}"
     );
 }
@@ -72,7 +88,9 @@ fn assert_link_open_since(peer: &Peer, other: &str, up: Instant) {
 fn reload(peer: &mut Peer, message: &str) {
     let before = peer.process().log().matches(message).count();
     peer.process().signal(Signal::HUP);
-    peer.process().wait_log(message, WAIT_TIMEOUT, |log| (log.matches(message).count() > before).then_some(()));
+    peer.process().wait_log(message, WAIT_TIMEOUT, |log| {
+        (log.matches(message).count() > before).then_some(())
+    });
 }
 
 /// Replaces the settings of a peer, sends SIGHUP, and waits until its log has one more line with this message.
@@ -81,7 +99,9 @@ fn rewrite(peer: &mut Peer, toml: &str, message: &str) {
     let before = peer.process().log().matches(message).count();
     write_settings(peer.process().folder(), toml);
     peer.process().signal(Signal::HUP);
-    peer.process().wait_log(message, WAIT_TIMEOUT, |log| (log.matches(message).count() > before).then_some(()));
+    peer.process().wait_log(message, WAIT_TIMEOUT, |log| {
+        (log.matches(message).count() > before).then_some(())
+    });
 }
 
 const KEYS_UPDATED: &str = "cluster keys updated";
@@ -97,12 +117,28 @@ fn sighup_keeps_serving_and_reports_settings_that_need_a_restart() {
         reload(&mut peer, "nothing changed");
         assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200);
     }
-    let changed = Settings::default().serve("http", pool().line("retries = 0")).peer_line("drain = \"1s\"");
-    rewrite(&mut peer, &changed.evenkeel_toml(), "Some changed settings need a restart");
-    assert!(peer.process().log().contains("sections=\"[peer]\""), "{}", peer.process().log());
-    peer.process().wait_log("the new pool", WAIT_TIMEOUT, |log| log.contains(CATALOG_UPDATED).then_some(()));
+    let changed = Settings::default()
+        .serve("http", pool().line("retries = 0"))
+        .peer_line("drain = \"1s\"");
+    rewrite(
+        &mut peer,
+        &changed.evenkeel_toml(),
+        "Some changed settings need a restart",
+    );
+    assert!(
+        peer.process().log().contains("sections=\"[peer]\""),
+        "{}",
+        peer.process().log()
+    );
+    peer.process().wait_log("the new pool", WAIT_TIMEOUT, |log| {
+        log.contains(CATALOG_UPDATED).then_some(())
+    });
     rewrite(&mut peer, "[peer]\nid = 7\n[pool]\n", RELOAD_FAILED);
-    assert!(peer.process().log().contains("peer.id"), "the log has every error: {}", peer.process().log());
+    assert!(
+        peer.process().log().contains("peer.id"),
+        "the log has every error: {}",
+        peer.process().log()
+    );
     assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200);
     assert_eq!(peer.process().terminate().code(), Some(0));
 }
@@ -113,23 +149,36 @@ fn sighup_while_the_settings_are_loaded_reloads_them_after_the_start() {
     let file = folder.path().join("evenkeel.toml");
     // A peer that reads a pipe waits until the test writes to it.
     mknodat(CWD, &file, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).expect("a pipe can be created");
-    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(&file);
+    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL)
+        .arg("run")
+        .arg("--config")
+        .arg(&file);
     let mut peer = spawn.start(folder);
-    let mut pipe = File::options().write(true).open(&file).expect("the peer opens the pipe");
+    let mut pipe = File::options()
+        .write(true)
+        .open(&file)
+        .expect("the peer opens the pipe");
     peer.signal(Signal::HUP);
-    let settings = Settings::default().serve("http", Pool::new("web").unchecked()).evenkeel_toml();
+    let settings = Settings::default()
+        .serve("http", Pool::new("web").unchecked())
+        .evenkeel_toml();
     // The reload reads a normal file.
     std::fs::remove_file(&file).expect("the pipe can be removed");
     write_settings(peer.folder(), &settings);
     pipe.write_all(settings.as_bytes()).expect("the peer still runs");
     drop(pipe);
-    peer.wait_log("a reload", WAIT_TIMEOUT, |log| log.contains("Settings reloaded").then_some(()));
+    peer.wait_log("a reload", WAIT_TIMEOUT, |log| {
+        log.contains("Settings reloaded").then_some(())
+    });
 }
 
 /// Starts two nodes, and a peer whose settings have the first one and these lines.
 fn start_with_nodes(lines: &str) -> (Peer, [TestNode; 2]) {
     let nodes = [TestNode::start("a"), TestNode::start("b")];
-    let peer = Peer::start_file(&format!("{}{lines}", settings_with([nodes[0].address()]).evenkeel_toml()), &[]);
+    let peer = Peer::start_file(
+        &format!("{}{lines}", settings_with([nodes[0].address()]).evenkeel_toml()),
+        &[],
+    );
     wait_until("the first catalog", || catalog(&peer)["source"] == "cluster");
     (peer, nodes)
 }
@@ -145,7 +194,11 @@ fn catalog(peer: &Peer) -> Value {
 
 /// Returns the name of the node that responds.
 fn served_by(peer: &Peer) -> String {
-    RawClient::connect(peer.listener("web")).get("/").text().trim_end().to_owned()
+    RawClient::connect(peer.listener("web"))
+        .get("/")
+        .text()
+        .trim_end()
+        .to_owned()
 }
 
 #[test]
@@ -156,7 +209,11 @@ fn a_reload_updates_the_catalog_without_dropping_connections() {
     wait_until("traffic", || load.count() > 50);
     let mut client = RawClient::connect(peer.listener("web"));
     for node in [&nodes[1], &nodes[0], &nodes[1]] {
-        rewrite(&mut peer, &settings_with([node.address()]).evenkeel_toml(), CATALOG_UPDATED);
+        rewrite(
+            &mut peer,
+            &settings_with([node.address()]).evenkeel_toml(),
+            CATALOG_UPDATED,
+        );
         wait_until("traffic at the other node", || served_by(&peer) == node.name());
         assert_eq!(client.get("/").status, 200, "the client's connection stays open");
         assert_eq!(catalog(&peer)["file"]["differs"], false);
@@ -166,38 +223,62 @@ fn a_reload_updates_the_catalog_without_dropping_connections() {
     assert_eq!(failures(&load.stop(), 10), [""; 0]);
 
     // A reload reverts changes that were made through the API, even if the file did not change.
-    let api = Api { address: peer.api(), namespace: None };
+    let api = Api {
+        address: peer.api(),
+        namespace: None,
+    };
     let post = Request::write("POST", "/api/v1/pools", json!({"name": "api"}));
     assert_eq!(api.request(&post, WAIT_TIMEOUT).expect("a response").status, 201);
     assert_eq!(catalog(&peer)["file"]["differs"], true);
     reload(&mut peer, CATALOG_UPDATED);
-    wait_until("the reload to restore the catalog of the file", || catalog(&peer)["file"]["differs"] == false);
+    wait_until("the reload to restore the catalog of the file", || {
+        catalog(&peer)["file"]["differs"] == false
+    });
 
     let revision = catalog(&peer)["revision"].clone();
-    rewrite(&mut peer, "[[pool]]\nname = \"web\"\nstrategy = \"rond\"\nretires = 1\n", RELOAD_FAILED);
+    rewrite(
+        &mut peer,
+        "[[pool]]\nname = \"web\"\nstrategy = \"rond\"\nretires = 1\n",
+        RELOAD_FAILED,
+    );
     let log = peer.log();
-    assert!(log.contains("strategy") && log.contains("retires"), "the log has every error: {log}");
-    assert_eq!((served_by(&peer).as_str(), &catalog(&peer)["revision"]), ("b", &revision));
+    assert!(
+        log.contains("strategy") && log.contains("retires"),
+        "the log has every error: {log}"
+    );
+    assert_eq!(
+        (served_by(&peer).as_str(), &catalog(&peer)["revision"]),
+        ("b", &revision)
+    );
 }
 
 #[test]
 fn a_changed_comment_in_the_file_keeps_changes_made_through_the_api() {
     const UNCHANGED: &str = "Settings reloaded: nothing changed";
     let (mut peer, nodes) = start_with_nodes("");
-    let api = Api { address: peer.api(), namespace: None };
+    let api = Api {
+        address: peer.api(),
+        namespace: None,
+    };
     let post = Request::write("POST", "/api/v1/pools", json!({"name": "api"}));
     assert_eq!(api.request(&post, WAIT_TIMEOUT).expect("a response").status, 201);
-    let with_comment =
-        format!("# It is read as it is written.\n{}", settings_with([nodes[0].address()]).evenkeel_toml());
+    let with_comment = format!(
+        "# It is read as it is written.\n{}",
+        settings_with([nodes[0].address()]).evenkeel_toml()
+    );
     write_settings(peer.process().folder(), &with_comment);
-    peer.process().wait_log(UNCHANGED, WAIT_TIMEOUT, |log| log.contains(UNCHANGED).then_some(()));
+    peer.process()
+        .wait_log(UNCHANGED, WAIT_TIMEOUT, |log| log.contains(UNCHANGED).then_some(()));
     assert_eq!(peer.get("/api/v1/pools/api").status, 200);
 }
 
 #[test]
 fn without_follow_file_only_apply_changes_the_catalog() {
     let (mut peer, nodes) = start_with_nodes("[catalog]\nfollow_file = false\n");
-    let changed = format!("{}[catalog]\nfollow_file = false\n", settings_with([nodes[1].address()]).evenkeel_toml());
+    let changed = format!(
+        "{}[catalog]\nfollow_file = false\n",
+        settings_with([nodes[1].address()]).evenkeel_toml()
+    );
     rewrite(&mut peer, &changed, "`evenkeel apply FILE`");
     let file = peer.process().folder().join("evenkeel.toml");
     assert!(!peer.log().contains("need a restart"), "{}", peer.log());
@@ -238,7 +319,9 @@ fn rotating_the_cluster_key_keeps_links_open() {
     let mut first = start_peer("a", &file, &[]);
     let seed = cluster_address(&first);
     let mut second = start_peer("b", &file, &[seed]);
-    wait_until("a link between the two peers", || is_linked(&first, "b") && is_linked(&second, "a"));
+    wait_until("a link between the two peers", || {
+        is_linked(&first, "b") && is_linked(&second, "a")
+    });
     let up = sys::now();
 
     for keys in [&[&old, &new][..], &[&new, &old], &[&new]] {
@@ -248,8 +331,9 @@ fn rotating_the_cluster_key_keeps_links_open() {
         write_keys(&file, keys);
         for (peer, before) in [&mut first, &mut second].into_iter().zip(before) {
             peer.process().signal(Signal::HUP);
-            peer.process()
-                .wait_log(KEYS_UPDATED, WAIT_TIMEOUT, |log| (log.matches(KEYS_UPDATED).count() > before).then_some(()));
+            peer.process().wait_log(KEYS_UPDATED, WAIT_TIMEOUT, |log| {
+                (log.matches(KEYS_UPDATED).count() > before).then_some(())
+            });
         }
         assert_link_open_since(&first, "b", up);
         assert_link_open_since(&second, "a", up);
@@ -257,22 +341,38 @@ fn rotating_the_cluster_key_keeps_links_open() {
 
     // Now peers with the new key can join, and peers with the old key cannot.
     let third = start_peer("c", &file, &[seed]);
-    wait_until("links to the peer with the new key", || is_linked(&first, "c") && is_linked(&second, "c"));
+    wait_until("links to the peer with the new key", || {
+        is_linked(&first, "c") && is_linked(&second, "c")
+    });
     let old_file = folder.path().join("old.key");
     write_keys(&old_file, &[&old]);
     let outdated = start_peer("d", &old_file, &[seed]);
-    let sees_wrong_key = |peer: &Peer| list_peers(peer).iter().any(|listed| listed["refused"]["reason"] == "wrong_key");
-    wait_until("the peer with the old key to be rejected", || sees_wrong_key(&first) && sees_wrong_key(&outdated));
+    let sees_wrong_key = |peer: &Peer| {
+        list_peers(peer)
+            .iter()
+            .any(|listed| listed["refused"]["reason"] == "wrong_key")
+    };
+    wait_until("the peer with the old key to be rejected", || {
+        sees_wrong_key(&first) && sees_wrong_key(&outdated)
+    });
     assert!(list_peers(&first).iter().all(|listed| listed["id"] != "d"));
 
     // An invalid key file changes nothing.
     std::fs::write(&file, "no key\n").unwrap();
-    first.process().wait_log(RELOAD_FAILED, WAIT_TIMEOUT, |log| log.contains(RELOAD_FAILED).then_some(()));
-    assert!(first.process().log().contains("Error in cluster.key_file"), "{}", first.process().log());
+    first.process().wait_log(RELOAD_FAILED, WAIT_TIMEOUT, |log| {
+        log.contains(RELOAD_FAILED).then_some(())
+    });
+    assert!(
+        first.process().log().contains("Error in cluster.key_file"),
+        "{}",
+        first.process().log()
+    );
     let new_file = folder.path().join("new.key");
     write_keys(&new_file, &[&new]);
     let fifth = start_peer("e", &new_file, &[seed]);
-    wait_until("a link to a peer with the current key", || is_linked(&first, "e") && is_linked(&fifth, "a"));
+    wait_until("a link to a peer with the current key", || {
+        is_linked(&first, "e") && is_linked(&fifth, "a")
+    });
     assert_link_open_since(&first, "b", up);
     assert_link_open_since(&second, "a", up);
     drop((third, outdated));
@@ -287,14 +387,22 @@ fn the_api_shows_a_new_key_file_beside_settings_that_need_a_restart() {
     }
     let mut peer = start_peer("a", &old, &[]);
     let toml = std::fs::read_to_string(peer.process().folder().join("evenkeel.toml")).expect("the settings file");
-    let changed = toml.replace("old.key", "new.key").replace("preset = \"wan\"", "preset = \"lan\"");
+    let changed = toml
+        .replace("old.key", "new.key")
+        .replace("preset = \"wan\"", "preset = \"lan\"");
     rewrite(&mut peer, &changed, "Some changed settings need a restart");
     let value = |key: &str| {
         let config = peer.json("/api/config");
-        let setting = config["settings"].as_array().expect("a list").iter().find(|setting| setting["key"] == key);
+        let setting = config["settings"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .find(|setting| setting["key"] == key);
         setting.expect("a setting")["value"].clone()
     };
-    wait_until("the new key file", || value("cluster.key_file") == json!(format!("{new:?}")));
+    wait_until("the new key file", || {
+        value("cluster.key_file") == json!(format!("{new:?}"))
+    });
     assert_eq!(value("cluster.preset"), "\"wan\"");
 }
 
@@ -307,10 +415,17 @@ fn a_file_changed_while_the_peer_was_down_applies_from_the_first_request() {
         Peer::start(&Settings::default().with_data_folder(folder.path()).serve("http", pool))
     };
     let count_requests = |node: &TestNode| {
-        node.inspect(|seen| seen.requests.iter().filter(|request| request.line.contains("/mine")).count())
+        node.inspect(|seen| {
+            seen.requests
+                .iter()
+                .filter(|request| request.line.contains("/mine"))
+                .count()
+        })
     };
     let mut peer = start(&old);
-    wait_until("the first catalog", || peer.json("/api/v1/catalog")["source"] == "cluster");
+    wait_until("the first catalog", || {
+        peer.json("/api/v1/catalog")["source"] == "cluster"
+    });
     RawClient::connect(peer.listener("web")).get("/mine");
     assert_eq!(count_requests(&old), 1);
     let first = peer.json("/api/v1/catalog")["revision"].as_u64().expect("a revision");

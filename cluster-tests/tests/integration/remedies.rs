@@ -16,7 +16,9 @@ fn each_pool_of_a_country_gets_its_remedy() {
         let alerts = "alerts = { latency_ms = 0.0001, lasts_for = \"3s\", remedies = { latency = \"scale\" } }";
         pool.line("scaling = { driver = \"vpn\" }").line(alerts)
     };
-    let settings = Settings::default().serve("http", pool("cph", &copenhagen)).serve("http", pool("aar", &aarhus));
+    let settings = Settings::default()
+        .serve("http", pool("cph", &copenhagen))
+        .serve("http", pool("aar", &aarhus));
     let script = format!("sleep 1; echo '{}'", json!({ "address": started }));
     let driver = format!("[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n");
     let peer = Peer::start_file(&format!("{}\n{driver}", settings.evenkeel_toml()), &[]);
@@ -24,10 +26,21 @@ fn each_pool_of_a_country_gets_its_remedy() {
     // The alerts and the two plans follow each other. On busy cores, alerts are evaluated only every 5 s.
     wait_for("a second node in each pool", 3 * WAIT_TIMEOUT, || {
         let nodes = peer.json("/api/v1/nodes")["items"].clone();
-        let count = |pool: &str| nodes.as_array().into_iter().flatten().filter(|node| node["pool"] == pool).count();
+        let count = |pool: &str| {
+            nodes
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|node| node["pool"] == pool)
+                .count()
+        };
         (["cph", "aar"].map(count) == [2, 2]).then_some(())
     });
     let plans = peer.json("/api/v1/events")["items"].clone();
     let is_refusal = |event: &&Value| event["kind"] == "plan_refused";
-    assert_eq!(plans.as_array().into_iter().flatten().find(is_refusal), None, "a remedy that waits is not rejected");
+    assert_eq!(
+        plans.as_array().into_iter().flatten().find(is_refusal),
+        None,
+        "a remedy that waits is not rejected"
+    );
 }

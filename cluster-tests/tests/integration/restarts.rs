@@ -22,7 +22,12 @@ const QUERY: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03web\x07example\0\0\x01\
 #[ignore = "system: needs root"]
 fn the_first_requests_of_a_peer_avoid_nodes_that_are_down_or_drained() {
     let health = "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"3s\", rise = 1, fall = 2 }";
-    let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(health) };
+    let shape = Shape {
+        peers: 3,
+        nodes: 3,
+        preset: "lan",
+        health: Some(health),
+    };
     let mut cluster = Cluster::start(shape);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
 
@@ -47,7 +52,11 @@ fn the_first_requests_of_a_peer_avoid_nodes_that_are_down_or_drained() {
     // The peer would send a failed request to another node, so the responses alone prove nothing.
     for node in ["web-2", "web-3"] {
         let totals = &cluster.json(2, &format!("/api/v1/nodes/{node}"))["totals"];
-        assert_eq!((&totals["requests"], &totals["connect_failures"]), (&json!(0), &json!(0)), "{node}");
+        assert_eq!(
+            (&totals["requests"], &totals["connect_failures"]),
+            (&json!(0), &json!(0)),
+            "{node}"
+        );
     }
 }
 
@@ -56,12 +65,21 @@ fn the_first_dns_answer_of_a_peer_has_no_node_that_is_down() {
     let node = TestNode::start("a");
     // It lets the peer wait as long as it ever does. Nothing listens at the third address.
     let silent_node = TcpListener::bind("127.0.0.2:0").expect("a free port");
-    let nodes = [node.address(), silent_node.local_addr().unwrap(), SocketAddr::from(([127, 0, 0, 3], 1))];
-    let settings = Settings::default().serve("http", Pool::new("web").nodes(nodes)).evenkeel_toml();
+    let nodes = [
+        node.address(),
+        silent_node.local_addr().unwrap(),
+        SocketAddr::from(([127, 0, 0, 3], 1)),
+    ];
+    let settings = Settings::default()
+        .serve("http", Pool::new("web").nodes(nodes))
+        .evenkeel_toml();
     let dns = "[dns]\nlisten = \"127.0.0.1:0\"\n[[dns.name]]\nname = \"web.example\"\npool = \"web\"\ncount = 3\n";
     let folder = tempfile::tempdir().unwrap();
     let file = write_settings(folder.path(), &format!("{settings}{dns}"));
-    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(file);
+    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL)
+        .arg("run")
+        .arg("--config")
+        .arg(file);
     let mut peer = spawn.start(folder);
     let server: SocketAddr = peer.wait_log("the address of the DNS server", WAIT_TIMEOUT, |log| {
         log.lines().find_map(|line| line.strip_prefix("dns ")?.parse().ok())

@@ -49,7 +49,12 @@ impl RestartingPeer {
         let program = folder.path().join("evenkeel");
         symlink(binary::evenkeel(), &program).expect("a link to the program can be created");
         let settings = settings.with_data_folder(folder.path());
-        Self { peer: Peer::start_binary(&program, &settings), settings, program, folder }
+        Self {
+            peer: Peer::start_binary(&program, &settings),
+            settings,
+            program,
+            folder,
+        }
     }
 
     fn address(&self) -> SocketAddr {
@@ -88,7 +93,9 @@ impl RestartingPeer {
         fs::rename(new, &self.program).expect("the program can be replaced");
         let old = self.current_process().expect("the peer responds");
         send_signal(old, Signal::USR2);
-        wait_until("the new process", || self.current_process().is_some_and(|process| process != old));
+        wait_until("the new process", || {
+            self.current_process().is_some_and(|process| process != old)
+        });
     }
 
     /// Returns the id of the process that responds at the API.
@@ -110,7 +117,10 @@ impl RestartingPeer {
 impl Drop for RestartingPeer {
     fn drop(&mut self) {
         // The first process ends with the test, and the one that has replaced it does not.
-        if let Some(process) = self.current_process().filter(|process| *process != u64::from(self.peer.pid())) {
+        if let Some(process) = self
+            .current_process()
+            .filter(|process| *process != u64::from(self.peer.pid()))
+        {
             kill(process);
         }
     }
@@ -121,7 +131,10 @@ fn kill(process: u64) {
 }
 
 fn send_signal(process: u64, signal: Signal) {
-    let process = i32::try_from(process).ok().and_then(Pid::from_raw).expect("the id of a process");
+    let process = i32::try_from(process)
+        .ok()
+        .and_then(Pid::from_raw)
+        .expect("the id of a process");
     // It may have ended.
     let _ = kill_process(process, signal);
 }
@@ -136,7 +149,11 @@ struct Http2Requests {
 
 impl Http2Requests {
     fn new(to: SocketAddr) -> Self {
-        Self { to, client: Http2::connect(to), count: 0 }
+        Self {
+            to,
+            client: Http2::connect(to),
+            count: 0,
+        }
     }
 
     #[track_caller]
@@ -153,12 +170,20 @@ impl Http2Requests {
         let response = client.run(async { whole(response.await?).await });
         // The client announced that it had seen the first GOAWAY before it sent this request. The peer has not
         // processed it, and clients send such requests again (RFC 9113, section 6.8).
-        if response.as_ref().is_err_and(|error| error.is_go_away() && error.reason() == Some(Reason::NO_ERROR)) {
+        if response
+            .as_ref()
+            .is_err_and(|error| error.is_go_away() && error.reason() == Some(Reason::NO_ERROR))
+        {
             self.client = Http2::connect(self.to);
             self.send();
             return;
         }
-        assert_eq!(response.map(|response| response.status).map_err(|error| error.to_string()), Ok(200));
+        assert_eq!(
+            response
+                .map(|response| response.status)
+                .map_err(|error| error.to_string()),
+            Ok(200)
+        );
         self.count += 1;
     }
 }
@@ -166,7 +191,10 @@ impl Http2Requests {
 /// Opens a connection that the node echoes, as with a WebSocket.
 fn open_tunnel(to: SocketAddr) -> RawClient {
     let mut tunnel = RawClient::connect(to);
-    assert_eq!(WebSocket::handshake(&mut tunnel, "/upgrade", "").map(|response| response.status), Ok(101));
+    assert_eq!(
+        WebSocket::handshake(&mut tunnel, "/upgrade", "").map(|response| response.status),
+        Ok(101)
+    );
     tunnel
 }
 
@@ -199,7 +227,9 @@ fn restart_under_load(restarts: u32, interval: Duration, rate: u32, long: Durati
     for number in 0..restarts {
         pause_until(began + interval * number);
         tunnels.push((sys::now(), open_tunnel(address)));
-        downloads.push(thread::spawn(move || RawClient::connect(address).get("/download").body.len()));
+        downloads.push(thread::spawn(move || {
+            RawClient::connect(address).get("/download").body.len()
+        }));
         // The kernel distributes connections over the sockets of all workers, whatever their number is now.
         peer.write_settings(["workers = 1", "workers = 3", "workers = 2"][number as usize % 3]);
         let before = peer.current_process();
@@ -217,7 +247,10 @@ fn restart_under_load(restarts: u32, interval: Duration, rate: u32, long: Durati
             restart.join().expect("the restart succeeds");
         });
         assert_ne!(peer.current_process(), before);
-        assert!(procfs::children(peer.peer.pid()).is_empty(), "systemd must be able to adopt the new process");
+        assert!(
+            procfs::children(peer.peer.pid()).is_empty(),
+            "systemd must be able to adopt the new process"
+        );
         peer.assert_data_in_use();
         tunnels.iter_mut().for_each(|(_, tunnel)| assert_open(tunnel));
         tunnels.retain(|(opened, _)| opened.elapsed() < long);
@@ -226,13 +259,25 @@ fn restart_under_load(restarts: u32, interval: Duration, rate: u32, long: Durati
         pause_until(opened + long);
         assert_open(&mut tunnel);
     }
-    let received: Vec<u64> =
-        downloads.into_iter().map(|download| download.join().expect("a download does not panic") as u64).collect();
-    assert!(received.iter().all(|bytes| *bytes == parts * PART_BYTES), "{received:?}");
+    let received: Vec<u64> = downloads
+        .into_iter()
+        .map(|download| download.join().expect("a download does not panic") as u64)
+        .collect();
+    assert!(
+        received.iter().all(|bytes| *bytes == parts * PART_BYTES),
+        "{received:?}"
+    );
     let outcomes = load.stop();
     assert_eq!(failures(&outcomes, 10), [""; 0]);
-    report::line(&format!("{} requests, {} over HTTP/2, {restarts} restarts", outcomes.len(), http2.count));
-    assert!(peer.peer.process().wait(WAIT_TIMEOUT).success(), "the first process has finished its requests");
+    report::line(&format!(
+        "{} requests, {} over HTTP/2, {restarts} restarts",
+        outcomes.len(),
+        http2.count
+    ));
+    assert!(
+        peer.peer.process().wait(WAIT_TIMEOUT).success(),
+        "the first process has finished its requests"
+    );
 }
 
 #[test]
@@ -298,22 +343,31 @@ fn a_drain_waits_for_requests_of_the_old_process() {
     let api = peer.peer.api().to_string();
     let in_flight = || peer.peer.json("/api/v1/nodes/web-1")["in_flight"].clone();
     let mut upload = RawClient::connect(peer.address());
-    upload.send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell").unwrap();
+    upload
+        .send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell")
+        .unwrap();
     wait_until("the upload", || in_flight() == 1);
     let output = peer.restart();
     assert!(output.status.success(), "{output:?}");
     wait_until("the report of the old process", || in_flight() == 1);
-    wait_until("a leader", || evenkeel(&["leader", "--api", &api], &[]).out.starts_with("Leader: "));
+    wait_until("a leader", || {
+        evenkeel(&["leader", "--api", &api], &[]).out.starts_with("Leader: ")
+    });
     let output = thread::scope(|scope| {
         let drain = scope.spawn(|| evenkeel(&["drain", "web-1", "--api", &api], &[]));
-        wait_until("the drain", || peer.peer.json("/api/v1/nodes/web-1")["state"]["admin"] == "draining");
+        wait_until("the drain", || {
+            peer.peer.json("/api/v1/nodes/web-1")["state"]["admin"] == "draining"
+        });
         pause(Duration::from_secs(2));
         assert!(!drain.is_finished(), "the command waits for the upload");
         upload.send("o\r\n0\r\n\r\n").unwrap();
         assert_eq!(upload.read_response("POST").unwrap().status, 200);
         drain.join().expect("the command runs")
     });
-    assert!(output.status.success() && output.out.contains("is drained on every peer"), "{output:?}");
+    assert!(
+        output.status.success() && output.out.contains("is drained on every peer"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -330,14 +384,18 @@ fn logs_that_are_rotated_during_a_restart_are_reopened() {
     let output = thread::scope(|scope| {
         let restart = scope.spawn(|| peer.restart());
         // The new process has opened the file by then, and signals still go to the old one.
-        wait_until("the new process", || peer.peer.log().contains("takes the place of this one"));
+        wait_until("the new process", || {
+            peer.peer.log().contains("takes the place of this one")
+        });
         fs::rename(&file, folder.path().join("access.log.1")).unwrap();
         send_signal(peer.peer.pid().into(), Signal::USR1);
         restart.join().expect("the command runs")
     });
     assert!(output.status.success(), "{output:?}");
     assert_eq!(RawClient::connect(peer.address()).get("/after").status, 200);
-    wait_until("a line in the new file", || fs::read_to_string(&file).is_ok_and(|text| text.contains("/after")));
+    wait_until("a line in the new file", || {
+        fs::read_to_string(&file).is_ok_and(|text| text.contains("/after"))
+    });
 }
 
 #[test]
@@ -349,7 +407,9 @@ fn a_reload_during_a_restart_reaches_the_new_process() {
     let output = thread::scope(|scope| {
         let restart = scope.spawn(|| peer.restart());
         // The new process has read its settings by then, and signals still go to the old one.
-        wait_until("the new process", || peer.peer.log().contains("takes the place of this one"));
+        wait_until("the new process", || {
+            peer.peer.log().contains("takes the place of this one")
+        });
         send_signal(peer.peer.pid().into(), Signal::HUP);
         restart.join().expect("the command runs")
     });
@@ -374,9 +434,14 @@ fn a_signal_to_a_starting_peer_restarts_it_when_it_is_ready() {
     let pool = Pool::new("silent").nodes([silent_node.local_addr().unwrap()]);
     let folder = tempfile::tempdir().unwrap();
     let file = write_settings(folder.path(), &Settings::default().serve("http", pool).evenkeel_toml());
-    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(file);
+    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL)
+        .arg("run")
+        .arg("--config")
+        .arg(file);
     let mut peer = spawn.start(folder);
-    peer.wait_log("the address of the API", WAIT_TIMEOUT, |log| log.contains("\napi ").then_some(()));
+    peer.wait_log("the address of the API", WAIT_TIMEOUT, |log| {
+        log.contains("\napi ").then_some(())
+    });
     peer.signal(Signal::USR2);
     let process = peer.wait_log("the new process", WAIT_TIMEOUT, |log| {
         let (_, rest) = log.split_once("takes the place of this one process=")?;
@@ -414,7 +479,10 @@ fn a_restart_succeeds_when_the_api_gets_another_port() {
     let process = output.err.split_whitespace().nth(1).and_then(|id| id.parse().ok());
     let _process = NewProcesses(process.into_iter().collect());
     assert!(output.status.success(), "{output:?}");
-    assert!(output.out.contains(&format!("has changed to http://{address}\n")), "{output:?}");
+    assert!(
+        output.out.contains(&format!("has changed to http://{address}\n")),
+        "{output:?}"
+    );
     let status = evenkeel(&["status", "--api", &address.to_string()], &[]);
     assert!(status.status.success(), "{status:?}");
 }
@@ -422,11 +490,18 @@ fn a_restart_succeeds_when_the_api_gets_another_port() {
 #[test]
 #[ignore = "system: needs root"]
 fn peers_restart_one_after_the_other() {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
+    let cluster = Cluster::start(Shape {
+        peers: 3,
+        nodes: 1,
+        preset: "lan",
+        health: None,
+    });
     cluster.wait_for_leader(&[0, 1, 2]);
     let mut processes = NewProcesses::default();
     let is_restarted = |peer: usize, begun: &ApiResponse| {
-        let status = cluster.api(peer).request(&Request::get("/api/v1/restart"), WAIT_TIMEOUT);
+        let status = cluster
+            .api(peer)
+            .request(&Request::get("/api/v1/restart"), WAIT_TIMEOUT);
         status.is_ok_and(|now| now.json["process"] == begun.json["new_process"] && now.json["restarting"] == false)
     };
 
@@ -436,9 +511,17 @@ fn peers_restart_one_after_the_other() {
         let requests = apis.map(|api| scope.spawn(move || api.request(&restart(), WAIT_TIMEOUT)));
         requests.map(|request| request.join().unwrap().expect("the API responds"))
     });
-    processes.0.extend(responses.iter().filter_map(|response| response.json["new_process"].as_u64()));
+    processes.0.extend(
+        responses
+            .iter()
+            .filter_map(|response| response.json["new_process"].as_u64()),
+    );
     let [first, second] = if responses[0].status == 202 { [0, 1] } else { [1, 0] };
-    assert_eq!((responses[first].status, responses[second].status), (202, 409), "{responses:?}");
+    assert_eq!(
+        (responses[first].status, responses[second].status),
+        (202, 409),
+        "{responses:?}"
+    );
     assert_eq!(responses[second].json["error"]["code"], "peer_restarting");
 
     let (response, _) = wait_for("the turn of the second peer", WAIT_TIMEOUT, || {

@@ -21,9 +21,14 @@ use socket2::{Domain, Socket, Type};
 /// Returns a port that refuses connections. The socket reserves the port.
 fn refusing_port() -> (Socket, SocketAddr) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a free port");
-    let address =
-        socket.local_addr().ok().and_then(|address| address.as_socket()).expect("a bound socket has an address");
+    socket
+        .bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())
+        .expect("a free port");
+    let address = socket
+        .local_addr()
+        .ok()
+        .and_then(|address| address.as_socket())
+        .expect("a bound socket has an address");
     (socket, address)
 }
 
@@ -38,7 +43,10 @@ pub(super) fn unresponsive_port() -> (Socket, SocketAddr, Vec<TcpStream>) {
 
 /// Returns a pool of these nodes, which are all broken, and a working backup.
 fn pool(name: &str, retries: u8, nodes: &[SocketAddr], backup: &TestNode) -> Pool {
-    let pool = Pool::new(name).unchecked().line(format!("retries = {retries}")).nodes(nodes.iter().copied());
+    let pool = Pool::new(name)
+        .unchecked()
+        .line(format!("retries = {retries}"))
+        .nodes(nodes.iter().copied());
     pool.node(&backup.address().to_string(), &["backup = true"])
 }
 
@@ -59,7 +67,9 @@ fn post_over_http2(at: SocketAddr) -> u16 {
 }
 
 fn open_websocket(at: SocketAddr) -> u16 {
-    WebSocket::handshake(&mut RawClient::connect(at), "/upgrade", "").expect("a response").status
+    WebSocket::handshake(&mut RawClient::connect(at), "/upgrade", "")
+        .expect("a response")
+        .status
 }
 
 #[test]
@@ -107,20 +117,29 @@ fn nodes_whose_connections_time_out_are_skipped() {
     let addresses: Vec<SocketAddr> = ports.iter().map(|(_, address, _)| *address).collect();
     let backup = TestNode::start("backup");
     let pool = |name: &str| pool(name, 1, &addresses, &backup).line("connect_timeout = \"200ms\"");
-    let peer = Peer::start(&Settings::default().serve("http", pool("web")).serve("tcp", pool("relay")));
+    let peer = Peer::start(
+        &Settings::default()
+            .serve("http", pool("web"))
+            .serve("tcp", pool("relay")),
+    );
     assert_eq!((get(peer.listener("web")), get(peer.listener("relay"))), (200, 200));
 }
 
 #[test]
 fn nodes_with_an_untrusted_certificate_are_skipped() {
-    let (authority, other_authority, folder) =
-        (Authority::new(), Authority::new(), tempfile::tempdir().expect("a folder"));
+    let (authority, other_authority, folder) = (
+        Authority::new(),
+        Authority::new(),
+        tempfile::tempdir().expect("a folder"),
+    );
     let certificate = other_authority.server(&["db.test"]);
     let nodes: Vec<TestNode> = (0..4).map(|_| TestNode::start_tls("wrong", &certificate)).collect();
     let addresses: Vec<SocketAddr> = nodes.iter().map(TestNode::address).collect();
     let backup = TestNode::start_tls("backup", &authority.server(&["db.test"]));
     let pool = |name: &str| pool(name, 1, &addresses, &backup).line("tls = \"inner\"");
-    let settings = Settings::default().serve("http", pool("web")).serve("tcp", pool("relay"));
+    let settings = Settings::default()
+        .serve("http", pool("web"))
+        .serve("tcp", pool("relay"));
     let ca = authority.write(folder.path());
     let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {ca:?}\nserver_name = \"db.test\"\n");
     let peer = Peer::start_file(&format!("{}{profile}", settings.evenkeel_toml()), &[]);
@@ -137,7 +156,10 @@ fn a_node_whose_tls_handshake_hangs_is_left_soon() {
         // The kernel accepts the connections, as that of a frozen node does.
         let (socket, frozen) = refusing_port();
         socket.listen(64).expect("a bound socket can listen");
-        let pool = Pool::new("web").unchecked().line("strategy = \"round_robin\"").line("connect_timeout = \"5m\"");
+        let pool = Pool::new("web")
+            .unchecked()
+            .line("strategy = \"round_robin\"")
+            .line("connect_timeout = \"5m\"");
         let pool = pool.line("tls = \"inner\"").nodes([frozen, healthy.address()]);
         let settings = Settings::default().serve(protocol, pool).evenkeel_toml();
         let peer = Peer::start_file(&format!("{settings}{profile}"), &[]);
@@ -145,8 +167,16 @@ fn a_node_whose_tls_handshake_hangs_is_left_soon() {
         for send in [get, post, get, post] {
             assert_eq!(send(peer.listener("web")), 200, "{protocol}");
         }
-        assert!(began.elapsed() < Duration::from_secs(60), "{protocol}: {:?}", began.elapsed());
-        assert_eq!(peer.json("/api/v1/nodes/web-1")["state"]["local"], "ejected", "{protocol}");
+        assert!(
+            began.elapsed() < Duration::from_secs(60),
+            "{protocol}: {:?}",
+            began.elapsed()
+        );
+        assert_eq!(
+            peer.json("/api/v1/nodes/web-1")["state"]["local"],
+            "ejected",
+            "{protocol}"
+        );
         assert_ne!(peer.json("/api/v1/pools/web")["retries_total"], 0, "{protocol}");
     }
 }
@@ -156,14 +186,19 @@ fn a_request_restricted_to_a_region_reaches_the_backup_there() {
     let (_sockets, dead): (Vec<Socket>, Vec<SocketAddr>) = (0..4).map(|_| refusing_port()).unzip();
     let (near, far) = (TestNode::start("near"), TestNode::start("far"));
     let add_eu_node = |pool: Pool, address: &SocketAddr| pool.node(&address.to_string(), &["region = \"eu\""]);
-    let pool = dead.iter().fold(Pool::new("web").unchecked().line("retries = 1"), add_eu_node);
+    let pool = dead
+        .iter()
+        .fold(Pool::new("web").unchecked().line("retries = 1"), add_eu_node);
     let pool = pool.node(&near.address().to_string(), &["region = \"eu\"", "backup = true"]);
     let pool = pool.node(&far.address().to_string(), &["region = \"us\""]);
     let route = "[[route]]\nname = \"eu\"\nwhen = { path = \"/eu/*\" }\nthen = { pool = \"web\", region = \"eu\", \
         strict = true }\n";
     let settings = Settings::default().serve("http", pool).evenkeel_toml();
     let peer = Peer::start_file(&format!("{settings}{route}"), &[]);
-    assert_eq!(RawClient::connect(peer.listener("web")).get("/eu/1").field("node"), Some("near"));
+    assert_eq!(
+        RawClient::connect(peer.listener("web")).get("/eu/1").field("node"),
+        Some("near")
+    );
 }
 
 /// Starts a node that closes each connection at the moment when a second request arrives on it.
@@ -175,7 +210,9 @@ fn start_node_that_closes_idle_connections() -> SocketAddr {
             head.push(byte[0]);
         }
         let head = String::from_utf8_lossy(&head).to_ascii_lowercase();
-        let length: Option<usize> = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let length: Option<usize> = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         stream.read_exact(&mut vec![0_u8; length.unwrap_or(0)])?;
         stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")?;
         stream.read_exact(&mut byte)
@@ -189,7 +226,10 @@ fn an_upload_that_cannot_be_repeated_gets_a_new_connection() {
     let put = |body_bytes: usize| {
         let head = format!("PUT / HTTP/1.1\r\nHost: test\r\nContent-Length: {body_bytes}\r\n\r\n");
         let request = [head.into_bytes(), vec![b'x'; body_bytes]].concat();
-        RawClient::connect(peer.listener("web")).request(request).expect("a response").status
+        RawClient::connect(peer.listener("web"))
+            .request(request)
+            .expect("a response")
+            .status
     };
     assert_eq!(put(5), 200);
     pause(Duration::from_millis(2_100));
@@ -203,8 +243,14 @@ fn long_responses_do_not_use_up_the_retry_budget() {
     let peer = Peer::start(&Settings::default().serve("http", pool("web", 1, &[unavailable.address()], &backup)));
     let mut clients: Vec<RawClient> = (0..6).map(|_| RawClient::connect(peer.listener("web"))).collect();
     for client in &mut clients {
-        client.send("GET /slow/1000000000 HTTP/1.1\r\nHost: test\r\n\r\n").expect("the request is sent");
-        assert_eq!(client.head().expect("a response").status(), Ok(200), "the request is retried at the backup");
+        client
+            .send("GET /slow/1000000000 HTTP/1.1\r\nHost: test\r\n\r\n")
+            .expect("the request is sent");
+        assert_eq!(
+            client.head().expect("a response").status(),
+            Ok(200),
+            "the request is retried at the backup"
+        );
     }
 }
 
@@ -212,17 +258,25 @@ fn long_responses_do_not_use_up_the_retry_budget() {
 fn statuses_of_a_burst(peer: &Peer, meanwhile: impl FnOnce()) -> Vec<u16> {
     let mut clients: Vec<RawClient> = (0..40).map(|_| RawClient::connect(peer.listener("web"))).collect();
     for client in &mut clients {
-        client.send("GET / HTTP/1.1\r\nHost: test\r\n\r\n").expect("the request is sent");
+        client
+            .send("GET / HTTP/1.1\r\nHost: test\r\n\r\n")
+            .expect("the request is sent");
     }
     meanwhile();
-    clients.iter_mut().map(|client| client.head().expect("a response").status().expect("a status")).collect()
+    clients
+        .iter_mut()
+        .map(|client| client.head().expect("a response").status().expect("a status"))
+        .collect()
 }
 
 #[test]
 fn all_requests_of_a_killed_node_are_retried_beyond_the_retry_budget() {
     let (mut node, backup) = (NodeProcess::start("node"), TestNode::start("backup"));
     node.set_behavior("/", Behavior::freeze());
-    let pool = Pool::new("web").checked(RARE_CHECK).line("avoid_silent_nodes = false").nodes([node.address()]);
+    let pool = Pool::new("web")
+        .checked(RARE_CHECK)
+        .line("avoid_silent_nodes = false")
+        .nodes([node.address()]);
     let peer =
         Peer::start(&Settings::default().serve("http", pool.node(&backup.address().to_string(), &["backup = true"])));
     let statuses = statuses_of_a_burst(&peer, || {
@@ -240,13 +294,23 @@ fn requests_that_a_living_node_drops_are_retried_only_within_the_retry_budget() 
     node.set_behavior("/", Behavior::raw("", Then::Reset));
     // The retries keep their permits until all other requests have ended.
     backup.set_behavior("/", Behavior::delayed(3_000));
-    let pool = Pool::new("web").checked(RARE_CHECK).line("avoid_silent_nodes = false\navoid_failing_nodes = false");
-    let pool = pool.nodes([node.address()]).node(&backup.address().to_string(), &["backup = true"]);
+    let pool = Pool::new("web")
+        .checked(RARE_CHECK)
+        .line("avoid_silent_nodes = false\navoid_failing_nodes = false");
+    let pool = pool
+        .nodes([node.address()])
+        .node(&backup.address().to_string(), &["backup = true"]);
     let peer = Peer::start(&Settings::default().serve("http", pool));
-    let served = statuses_of_a_burst(&peer, || ()).into_iter().filter(|status| *status == 200).count();
+    let served = statuses_of_a_burst(&peer, || ())
+        .into_iter()
+        .filter(|status| *status == 200)
+        .count();
     assert!((3..=11).contains(&served), "{served}");
     let totals = peer.json("/api/v1/pools/web");
-    assert_eq!([&totals["retries_total"], &totals["retries_refused_total"]], [served, 40 - served]);
+    assert_eq!(
+        [&totals["retries_total"], &totals["retries_refused_total"]],
+        [served, 40 - served]
+    );
 }
 
 #[test]
@@ -259,7 +323,10 @@ fn no_session_begins_at_a_node_whose_response_was_discarded() {
     let peer = Peer::start(&Settings::default().serve("http", pool));
     let response = RawClient::connect(peer.listener("web")).get("/");
     assert_eq!((response.status, response.field("set-cookie")), (502, None));
-    assert_eq!((unavailable.seen().requests_total, broken.seen().requests_total), (1, 1));
+    assert_eq!(
+        (unavailable.seen().requests_total, broken.seen().requests_total),
+        (1, 1)
+    );
 }
 
 /// A health check that is too rare to find a frozen node.
@@ -273,7 +340,10 @@ fn start_with_backup() -> (NodeProcess, NodeProcess, Peer) {
 /// Does the same with this health check. Uploads are not buffered, so that they reach the node while it is frozen.
 fn start_with_check(health: &str) -> (NodeProcess, NodeProcess, Peer) {
     let (node, backup) = (NodeProcess::start("node"), NodeProcess::start("backup"));
-    let pool = Pool::new("web").checked(health).line("buffer = 0").nodes([node.address()]);
+    let pool = Pool::new("web")
+        .checked(health)
+        .line("buffer = 0")
+        .nodes([node.address()]);
     let pool = pool.node(&backup.address().to_string(), &["backup = true"]);
     let peer = Peer::start(&Settings::default().serve("http", pool));
     (node, backup, peer)
@@ -281,16 +351,26 @@ fn start_with_check(health: &str) -> (NodeProcess, NodeProcess, Peer) {
 
 #[test]
 fn requests_leave_a_failing_node_while_others_are_queued() {
-    let (full, failing, free) = (TestNode::start("full"), NodeProcess::start("failing"), TestNode::start("free"));
-    let pool = Pool::new("web").checked("{ type = \"http\", path = \"/health\" }").line("queue_timeout = \"5m\"");
+    let (full, failing, free) = (
+        TestNode::start("full"),
+        NodeProcess::start("failing"),
+        TestNode::start("free"),
+    );
+    let pool = Pool::new("web")
+        .checked("{ type = \"http\", path = \"/health\" }")
+        .line("queue_timeout = \"5m\"");
     let pool = pool.node(&full.address().to_string(), &["max_connections = 1"]);
-    let settings = Settings::default().serve("http", pool.nodes([failing.address(), free.address()])).evenkeel_toml();
+    let settings = Settings::default()
+        .serve("http", pool.nodes([failing.address(), free.address()]))
+        .evenkeel_toml();
     let routes = "[[route]]\nname = \"full\"\nwhen = { path = \"/delay/*\" }\nthen = { node = \"web-1\", strict = true \
         }\n[[route]]\nname = \"failing\"\nwhen = { path = \"/failing/*\" }\nthen = { node = \"web-2\" }\n";
     let peer = Peer::start_file(&format!("{settings}{routes}"), &[]);
     let _waiting = [("the request at its node", 0), ("the request in the queue", 1)].map(|(event, queued)| {
         let mut client = RawClient::connect(peer.listener("web"));
-        client.send("GET /delay/60000 HTTP/1.1\r\nHost: test\r\n\r\n").expect("the request is sent");
+        client
+            .send("GET /delay/60000 HTTP/1.1\r\nHost: test\r\n\r\n")
+            .expect("the request is sent");
         wait_until(event, || {
             full.seen().requests_total == 1 && peer.json("/api/health/detailed")["pools"][0]["waiting"] == queued
         });
@@ -298,10 +378,20 @@ fn requests_leave_a_failing_node_while_others_are_queued() {
     });
 
     failing.set_behavior("/failing/503", Behavior::status(503));
-    assert_eq!(RawClient::connect(peer.listener("web")).get("/failing/503").field("node"), Some("free"));
+    assert_eq!(
+        RawClient::connect(peer.listener("web"))
+            .get("/failing/503")
+            .field("node"),
+        Some("free")
+    );
     assert!(has_seen(&failing, "/failing/503"));
     failing.freeze();
-    assert_eq!(RawClient::connect(peer.listener("web")).get("/failing/frozen").field("node"), Some("free"));
+    assert_eq!(
+        RawClient::connect(peer.listener("web"))
+            .get("/failing/frozen")
+            .field("node"),
+        Some("free")
+    );
 }
 
 fn has_seen(node: &NodeProcess, target: &str) -> bool {
@@ -362,7 +452,10 @@ fn an_authorization_request_leaves_a_node_that_hangs() {
     let web = TestNode::start("web");
     let mut settings = Settings::one("web", "http", [web.address()]);
     let pool = Pool::new("auth").checked("{ type = \"http\", path = \"/health\", interval = \"30s\" }");
-    settings.pools.push(pool.line("strategy = \"round_robin\"").nodes([first.address(), second.address()]));
+    settings.pools.push(
+        pool.line("strategy = \"round_robin\"")
+            .nodes([first.address(), second.address()]),
+    );
     let route = "[[route]]\nname = \"private\"\nwhen = { path = \"/*\" }\nthen = { check = { pool = \"auth\", \
         path = \"/verify\", timeout = \"9s\" } }\n";
     let peer = Peer::start_file(&format!("{}{route}", settings.evenkeel_toml()), &[]);
@@ -412,7 +505,9 @@ fn a_node_that_does_not_continue_an_upload_is_suspected() {
     node.freeze();
     thread::scope(|scope| {
         let upload = scope.spawn(|| client.send(&request));
-        wait_until("the suspicion", || peer.json("/api/v1/nodes/web-1")["state"]["local"] == "ejected");
+        wait_until("the suspicion", || {
+            peer.json("/api/v1/nodes/web-1")["state"]["local"] == "ejected"
+        });
         assert_eq!(RawClient::connect(listener).get("/").field("node"), Some("backup"));
         node.thaw();
         upload.join().expect("no panic").expect("the upload continues");
@@ -424,8 +519,9 @@ fn upload_after_continue(listener: SocketAddr, method: &str, backup: &NodeProces
     let await_backup = || wait_until("the request at the backup", || has_seen(backup, "/digest"));
     if method == "POST over HTTP/2" {
         let client = Http2::connect(listener);
-        let request =
-            Request::post("http://test/digest").header("expect", "100-continue").header("content-length", "5");
+        let request = Request::post("http://test/digest")
+            .header("expect", "100-continue")
+            .header("content-length", "5");
         let (response, mut stream) = client.begin(request.body(()).expect("a valid request"));
         await_backup();
         let response = client.run(async {
@@ -436,11 +532,21 @@ fn upload_after_continue(listener: SocketAddr, method: &str, backup: &NodeProces
     }
     let mut client = RawClient::connect(listener);
     let head = "HTTP/1.1\r\nHost: test\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n";
-    client.send(format!("{method} /digest {head}")).expect("the peer reads the head");
+    client
+        .send(format!("{method} /digest {head}"))
+        .expect("the peer reads the head");
     await_backup();
-    assert_eq!(client.head().expect("an interim response").status(), Ok(100), "{method}");
+    assert_eq!(
+        client.head().expect("an interim response").status(),
+        Ok(100),
+        "{method}"
+    );
     client.send("hello").expect("the peer reads the body");
-    client.read_response(method).expect("a response").field("node").map(str::to_owned)
+    client
+        .read_response(method)
+        .expect("a response")
+        .field("node")
+        .map(str::to_owned)
 }
 
 #[test]
@@ -448,14 +554,26 @@ fn a_request_whose_client_waits_for_100_continue_leaves_a_frozen_node() {
     for method in ["PUT", "POST", "POST over HTTP/2"] {
         let (node, backup, peer) = start_with_check(RARE_CHECK);
         let listener = peer.listener("web");
-        assert_eq!(RawClient::connect(listener).get("/").field("node"), Some("node"), "{method}");
+        assert_eq!(
+            RawClient::connect(listener).get("/").field("node"),
+            Some("node"),
+            "{method}"
+        );
         node.freeze();
         let responder = upload_after_continue(listener, method, &backup);
         assert_eq!(responder.as_deref(), Some("backup"), "{method}");
-        assert_eq!(peer.json("/api/v1/pools/web")["retries_total"], 1, "{method}: the frozen node had the request");
+        assert_eq!(
+            peer.json("/api/v1/pools/web")["retries_total"],
+            1,
+            "{method}: the frozen node had the request"
+        );
         node.thaw();
         wait_until("the request at the resumed node", || has_seen(&node, "/digest"));
-        assert_eq!(node.seen().requests.back().map(|request| request.body_bytes), Some(0), "{method}");
+        assert_eq!(
+            node.seen().requests.back().map(|request| request.body_bytes),
+            Some(0),
+            "{method}"
+        );
     }
 }
 
@@ -472,7 +590,9 @@ fn a_put_is_retried_when_its_node_hangs_and_a_post_waits() {
     let (put, post) = thread::scope(|scope| {
         let post = scope.spawn(|| send("POST"));
         // After the retry of the other request, the peer would send this one to the backup too.
-        wait_until("the POST request at its node", || peer.json("/api/v1/nodes/web-1")["in_flight"] == 1);
+        wait_until("the POST request at its node", || {
+            peer.json("/api/v1/nodes/web-1")["in_flight"] == 1
+        });
         let put = send("PUT");
         node.thaw();
         (put, post.join().expect("a response to POST"))
@@ -492,17 +612,32 @@ fn a_session_keeps_its_cookie_when_a_request_leaves_its_frozen_node() {
     let peer = Peer::start(&Settings::default().serve("http", pool.nodes(nodes.iter().map(NodeProcess::address))));
     let mut client = RawClient::connect(peer.listener("web"));
     let first = client.get("/");
-    let cookie = first.field("set-cookie").and_then(|cookie| cookie.split(';').next()).expect("a cookie").to_owned();
+    let cookie = first
+        .field("set-cookie")
+        .and_then(|cookie| cookie.split(';').next())
+        .expect("a cookie")
+        .to_owned();
     let mut get_in_session = || {
         let request = format!("GET / HTTP/1.1\r\nHost: test\r\nCookie: {cookie}\r\n\r\n");
         client.request(request).expect("a response")
     };
-    let home = nodes.iter().zip(["a", "b"]).find(|(_, name)| first.field("node") == Some(*name)).expect("its node").0;
+    let home = nodes
+        .iter()
+        .zip(["a", "b"])
+        .find(|(_, name)| first.field("node") == Some(*name))
+        .expect("its node")
+        .0;
     home.freeze();
     let elsewhere = get_in_session();
     assert_ne!(elsewhere.field("node"), first.field("node"));
-    assert_eq!((elsewhere.status, elsewhere.field("set-cookie")), (200, None), "the session keeps its node");
+    assert_eq!(
+        (elsewhere.status, elsewhere.field("set-cookie")),
+        (200, None),
+        "the session keeps its node"
+    );
     assert_ne!(peer.json("/api/v1/pools/web")["retries_total"], 0);
     home.thaw();
-    wait_until("the session to return", || get_in_session().field("node") == first.field("node"));
+    wait_until("the session to return", || {
+        get_in_session().field("node") == first.field("node")
+    });
 }

@@ -29,21 +29,29 @@ fn pool(name: &str, nodes: impl IntoIterator<Item = SocketAddr>) -> Pool {
 
 /// Returns the last request that a node got.
 fn last_request(node: &TestNode) -> SeenRequest {
-    node.inspect(|seen| seen.requests.back().cloned()).expect("the node got a request")
+    node.inspect(|seen| seen.requests.back().cloned())
+        .expect("the node got a request")
 }
 
 /// Returns the values of all header fields with this name, where an underscore counts as a hyphen.
 fn values_of<'r>(request: &'r SeenRequest, name: &str) -> Vec<&'r str> {
     let matches = |candidate: &str| candidate.to_ascii_lowercase().replace('_', "-") == name;
-    request.fields.iter().filter(|(candidate, _)| matches(candidate)).map(|(_, value)| value.as_str()).collect()
+    request
+        .fields
+        .iter()
+        .filter(|(candidate, _)| matches(candidate))
+        .map(|(_, value)| value.as_str())
+        .collect()
 }
 
 /// Returns a counter of failures from the metrics of a peer.
 fn failures(peer: &Peer, kind: &str) -> f64 {
     let page = peer.get("/metrics").text();
-    let line =
-        page.lines().find(|line| line.starts_with("evenkeel_failures_total") && line.contains(&format!("\"{kind}\"")));
-    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("no {kind} in {page}"))
+    let line = page
+        .lines()
+        .find(|line| line.starts_with("evenkeel_failures_total") && line.contains(&format!("\"{kind}\"")));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok())
+        .unwrap_or_else(|| panic!("no {kind} in {page}"))
 }
 
 const AUTH_ROUTE: &str = "
@@ -71,8 +79,15 @@ fn an_authorized_request_is_forwarded_with_fields_of_the_authorization_server() 
         .unwrap();
     assert_eq!(response.status, 200);
     let cookies: Vec<&str> = response.head.all("set-cookie").collect();
-    assert_eq!(cookies, ["login=8; HttpOnly", "part=2"], "the client gets its renewed login");
-    assert!(response.head.lists("cache-control", "private"), "no cache gives the login to other clients");
+    assert_eq!(
+        cookies,
+        ["login=8; HttpOnly", "part=2"],
+        "the client gets its renewed login"
+    );
+    assert!(
+        response.head.lists("cache-control", "private"),
+        "no cache gives the login to other clients"
+    );
 
     let auth_request = last_request(&auth);
     assert_eq!(auth_request.line, "GET /verify HTTP/1.1");
@@ -92,10 +107,18 @@ fn an_authorized_request_is_forwarded_with_fields_of_the_authorization_server() 
     }
     assert_eq!(values_of(&auth_request, "x-original-uri"), ["/private/digest?a=1"]);
     assert_eq!(values_of(&auth_request, "x-forwarded-uri"), ["/private/digest?a=1"]);
-    assert_eq!(values_of(&auth_request, "x-forwarded-host"), ["shop.example"], "the host that the route applies to");
+    assert_eq!(
+        values_of(&auth_request, "x-forwarded-host"),
+        ["shop.example"],
+        "the host that the route applies to"
+    );
     let forwarded = last_request(&web);
     assert_eq!((forwarded.body_bytes, forwarded.whole), (5, true));
-    assert_eq!(values_of(&forwarded, "x-user"), ["ann"], "the client's own X-User is removed");
+    assert_eq!(
+        values_of(&forwarded, "x-user"),
+        ["ann"],
+        "the client's own X-User is removed"
+    );
     assert_eq!(forwarded.field("x-other"), None, "only configured fields are copied");
     assert_eq!(forwarded.field("if-none-match"), Some("\"a\""));
 
@@ -112,8 +135,18 @@ fn an_authorized_request_is_forwarded_with_fields_of_the_authorization_server() 
         ("/x/..%2fprivate/a", "/private/a"),
         ("/private//a%20b", "/private//a%20b"),
     ] {
-        assert_eq!(client.request(format!("GET {sent} HTTP/1.1\r\nHost: a\r\n\r\n")).unwrap().status, 200);
-        assert_eq!(values_of(&last_request(&auth), "x-original-uri"), [normalized], "{sent}");
+        assert_eq!(
+            client
+                .request(format!("GET {sent} HTTP/1.1\r\nHost: a\r\n\r\n"))
+                .unwrap()
+                .status,
+            200
+        );
+        assert_eq!(
+            values_of(&last_request(&auth), "x-original-uri"),
+            [normalized],
+            "{sent}"
+        );
         assert_eq!(last_request(&web).line, format!("GET {normalized} HTTP/1.1"));
     }
 
@@ -142,7 +175,10 @@ fn the_scheme_of_a_request_is_the_one_that_a_trusted_proxy_reports() {
         .serve("http", pool)
         .listener_line("trusted_proxies = [\"127.0.0.1\"]")
         .listener_line("security_headers = \"basic\"")
-        .listener_line(format!("access_log = {{ to = \"file:{}\", format = \"{{scheme}}\" }}", log.display()));
+        .listener_line(format!(
+            "access_log = {{ to = \"file:{}\", format = \"{{scheme}}\" }}",
+            log.display()
+        ));
     let routes = "
 [[route]]
 name = \"here\"
@@ -166,9 +202,14 @@ then = { redirect = { to = \"https://{host}{target}\", status = 301 } }
         assert_eq!(response.field("strict-transport-security").is_some(), scheme == "https");
         let cookie = response.field("set-cookie").map(|cookie| cookie.ends_with("; Secure"));
         assert_eq!(cookie, (scheme == "https").then_some(true));
-        assert_eq!(get("/here").field("location"), Some(format!("{scheme}://shop.example/there").as_str()));
+        assert_eq!(
+            get("/here").field("location"),
+            Some(format!("{scheme}://shop.example/there").as_str())
+        );
     }
-    wait_until("the log", || fs::read_to_string(&log).is_ok_and(|log| log == "https\nhttps\nhttp\nhttp\n"));
+    wait_until("the log", || {
+        fs::read_to_string(&log).is_ok_and(|log| log == "https\nhttps\nhttp\nhttp\n")
+    });
 }
 
 #[test]
@@ -179,24 +220,45 @@ fn an_unauthorized_request_gets_the_response_of_the_authorization_server() {
     let peer = start(&web, vec![pool("auth", [auth.address()])], AUTH_ROUTE);
     let mut client = RawClient::connect(peer.listener("web"));
     auth.set_behavior("/verify", Behavior::raw(denial, Then::Keep));
-    let response = client.request("POST /private/a HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello").unwrap();
+    let response = client
+        .request("POST /private/a HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")
+        .unwrap();
     assert_eq!((response.status, response.text().as_str()), (401, "who?"));
     assert_eq!(response.field("www-authenticate"), Some("Basic realm=\"a\""));
-    assert_eq!(response.field("vary"), Some("Cookie"), "caches must not give the response to other clients");
+    assert_eq!(
+        response.field("vary"),
+        Some("Cookie"),
+        "caches must not give the response to other clients"
+    );
     assert_eq!(response.field("x-reason"), Some("1"));
 
     let redirect = "HTTP/1.1 302 Found\r\nLocation: https://login.example/\r\nSet-Cookie: a=1\r\nSet-Cookie: \
         b=2\r\nContent-Length: 0\r\n\r\n";
     auth.set_behavior("/verify", Behavior::raw(redirect, Then::Keep));
     let response = client.get("/private/a");
-    assert_eq!((response.status, response.field("location")), (302, Some("https://login.example/")));
-    let cookies = response.head.fields.iter().filter(|(name, _)| name.eq_ignore_ascii_case("set-cookie")).count();
+    assert_eq!(
+        (response.status, response.field("location")),
+        (302, Some("https://login.example/"))
+    );
+    let cookies = response
+        .head
+        .fields
+        .iter()
+        .filter(|(name, _)| name.eq_ignore_ascii_case("set-cookie"))
+        .count();
     assert_eq!(cookies, 2);
 
-    let forbidden = format!("HTTP/1.1 403 Forbidden\r\nContent-Length: 100000\r\n\r\n{}", "a".repeat(100_000));
+    let forbidden = format!(
+        "HTTP/1.1 403 Forbidden\r\nContent-Length: 100000\r\n\r\n{}",
+        "a".repeat(100_000)
+    );
     auth.set_behavior("/verify", Behavior::raw(forbidden, Then::Keep));
     let response = client.get("/private/a");
-    assert_eq!((response.status, response.body.len()), (403, 0), "a large body is not forwarded");
+    assert_eq!(
+        (response.status, response.body.len()),
+        (403, 0),
+        "a large body is not forwarded"
+    );
     assert_eq!(web.inspect(|seen| seen.requests_total), 0);
     assert_eq!(client.get("/").text(), "web\n", "the connection stays open");
 }
@@ -243,12 +305,17 @@ fn requests_are_mirrored_without_delaying_clients() {
     assert_eq!(client.get("/a?b=1").text(), "web\n");
     wait_until("the mirrored request", || copies().len() == 1);
     let copy = copies().remove(0);
-    assert_eq!((copy.line.as_str(), copy.field("x-tier")), ("GET /a?b=1 HTTP/1.1", Some("new")));
+    assert_eq!(
+        (copy.line.as_str(), copy.field("x-tier")),
+        ("GET /a?b=1 HTTP/1.1", Some("new"))
+    );
     assert_eq!(copy.field("host"), Some("test"));
 
     // Bodies with Content-Length and with chunked encoding.
     let body = Pattern::shared().body(60_000);
-    client.send(b"POST /digest HTTP/1.1\r\nHost: a\r\nContent-Length: 60000\r\n\r\n").unwrap();
+    client
+        .send(b"POST /digest HTTP/1.1\r\nHost: a\r\nContent-Length: 60000\r\n\r\n")
+        .unwrap();
     client.send(&body).unwrap();
     assert_eq!(client.read_response("POST").unwrap().status, 200);
     client
@@ -258,20 +325,29 @@ fn requests_are_mirrored_without_delaying_clients() {
         )
         .unwrap();
     assert_eq!(client.read_response("PUT").unwrap().status, 200);
-    wait_until("the mirrored bodies", || copies().len() == 3 && copies().iter().all(|copy| copy.whole));
+    wait_until("the mirrored bodies", || {
+        copies().len() == 3 && copies().iter().all(|copy| copy.whole)
+    });
     let bodies = |node: &TestNode| {
         node.inspect(|seen| {
-            seen.requests.iter().map(|request| (request.body_bytes, request.body_digest)).collect::<BTreeSet<_>>()
+            seen.requests
+                .iter()
+                .map(|request| (request.body_bytes, request.body_digest))
+                .collect::<BTreeSet<_>>()
         })
     };
     assert_eq!(bodies(&shadow), bodies(&web));
 
     // Requests with a large body and WebSockets are not mirrored.
-    client.send(b"POST /digest HTTP/1.1\r\nHost: a\r\nContent-Length: 70000\r\n\r\n").unwrap();
+    client
+        .send(b"POST /digest HTTP/1.1\r\nHost: a\r\nContent-Length: 70000\r\n\r\n")
+        .unwrap();
     client.send(Pattern::shared().body(70_000)).unwrap();
     assert_eq!(client.read_response("POST").unwrap().status, 200);
     let mut socket = RawClient::connect(peer.listener("web"));
-    socket.send(b"GET /upgrade HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n").unwrap();
+    socket
+        .send(b"GET /upgrade HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n")
+        .unwrap();
     assert_eq!(socket.read_final_head().unwrap().1.status(), Ok(101));
 
     // A mirror that never responds does not delay clients.
@@ -280,7 +356,11 @@ fn requests_are_mirrored_without_delaying_clients() {
         assert_eq!(client.get("/").text(), "web\n");
     }
     wait_until("all mirrored requests", || copies().len() == 53);
-    assert_eq!(failures(&peer, "mirrors_failed"), 0.0, "no client has waited for the timeout of its copy");
+    assert_eq!(
+        failures(&peer, "mirrors_failed"),
+        0.0,
+        "no client has waited for the timeout of its copy"
+    );
 
     // Neither does one that is down. Failed and dropped copies are counted.
     drop(shadow);
@@ -338,7 +418,13 @@ fn explain_matches_the_actual_routing() {
         ("GET", "a.example.com", "/x", &[("Cookie", "a=2; beta=1")], "beta"),
         ("GET", "a.example.com", "/stable/x", &[("X-Beta", "1")], "web"),
         ("GET", "a.example.com", "/%73table/x", &[("X-Beta", "1")], "web"),
-        ("GET", "example.com", "/", &[("X-Forwarded-For", "198.51.100.7")], "beta"),
+        (
+            "GET",
+            "example.com",
+            "/",
+            &[("X-Forwarded-For", "198.51.100.7")],
+            "beta",
+        ),
         ("GET", "example.com", "/", &[("X-Forwarded-For", "203.0.113.7")], "web"),
         ("GET", "example.com", "/old/page", &[], "301"),
         ("GET", "example.com", "/?debug=1", &[], "403"),
@@ -346,7 +432,10 @@ fn explain_matches_the_actual_routing() {
         ("OPTIONS", "example.com", "/", &[("Max-Forwards", "0")], "200"),
     ] {
         let description = format!("{method} {host}{target} {fields:?}");
-        let lines: String = fields.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let lines: String = fields
+            .iter()
+            .map(|(name, value)| format!("{name}: {value}\r\n"))
+            .collect();
         let request = format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\n{lines}\r\n");
         let response = RawClient::connect(peer.listener("web")).request(request).unwrap();
         let outcome = if response.status == 200 && method != "OPTIONS" {
@@ -364,7 +453,10 @@ fn explain_matches_the_actual_routing() {
                 .replace(' ', "%20")
                 .replace(';', "%3B")
         };
-        let headers: String = fields.iter().map(|(name, value)| format!("&header={name}:{}", encode(value))).collect();
+        let headers: String = fields
+            .iter()
+            .map(|(name, value)| format!("&header={name}:{}", encode(value)))
+            .collect();
         let explanation = peer.json(&format!(
             "/api/v1/explain?method={method}&url=http://{host}{}&from=127.0.0.1{headers}",
             encode(target)
@@ -378,7 +470,9 @@ fn explain_matches_the_actual_routing() {
             assert_eq!(end["location"], location, "{description}");
         }
     }
-    let sent = nodes[1].inspect(|seen| seen.requests.back().cloned()).expect("the node got a request");
+    let sent = nodes[1]
+        .inspect(|seen| seen.requests.back().cloned())
+        .expect("the node got a request");
     assert_eq!(sent.line, "POST /v1/users HTTP/1.1");
     let log = peer.log();
     assert!(
@@ -407,8 +501,15 @@ fn a_replaced_geoip_file_changes_the_regions_of_clients() {
     let region = |client: &str| -> Value {
         peer.json(&format!("/api/v1/explain?url=http://a/&from={client}"))["client_region"].clone()
     };
-    assert_eq!((get("203.0.113.7").text().as_str(), region("203.0.113.7")), ("german\n", "de".into()));
-    assert_eq!(get("192.0.2.1").text(), "web\n", "the country of this client belongs to no region");
+    assert_eq!(
+        (get("203.0.113.7").text().as_str(), region("203.0.113.7")),
+        ("german\n", "de".into())
+    );
+    assert_eq!(
+        get("192.0.2.1").text(),
+        "web\n",
+        "the country of this client belongs to no region"
+    );
 
     // A damaged file is rejected with an error, and the old one stays in use.
     replace(&file, b"not a database");
@@ -416,7 +517,10 @@ fn a_replaced_geoip_file_changes_the_regions_of_clients() {
     assert_eq!(get("203.0.113.7").text(), "german\n");
 
     // In this format, a string of two letters begins with 0x42.
-    let at = first.windows(3).position(|bytes| bytes == b"\x42DE").expect("the file has the country");
+    let at = first
+        .windows(3)
+        .position(|bytes| bytes == b"\x42DE")
+        .expect("the file has the country");
     let mut second = first.clone();
     second[at + 1..at + 3].copy_from_slice(b"FR");
     replace(&file, &second);
@@ -441,7 +545,9 @@ fn routes_change_without_failing_requests() {
         settings.pools.push(pool("other", [nodes[1].address()]));
         settings.evenkeel_toml()
     };
-    wait_until("the first catalog", || peer.json("/api/v1/catalog")["source"] == "cluster");
+    wait_until("the first catalog", || {
+        peer.json("/api/v1/catalog")["source"] == "cluster"
+    });
     let mut client = RawClient::connect(peer.listener("web"));
     for round in 0..10 {
         let expected = if round % 2 == 0 { "other" } else { "web" };
@@ -505,7 +611,14 @@ fn other_spellings_do_not_bypass_a_route() {
     }
     for name in ["X-Forbidden", "x_forbidden", "X_FORBIDDEN"] {
         let request = format!("GET / HTTP/1.1\r\nHost: b.example\r\n{name}: 1\r\n\r\n");
-        assert_eq!(RawClient::connect(peer.listener("web")).request(request).unwrap().status, 403, "{name}");
+        assert_eq!(
+            RawClient::connect(peer.listener("web"))
+                .request(request)
+                .unwrap()
+                .status,
+            403,
+            "{name}"
+        );
     }
     for host in ["www.secret.example", "WWW.Secret.Example:80", "www.secret.example."] {
         assert_eq!(send(host, "/").0, 403, "{host}");
@@ -524,7 +637,11 @@ fn other_spellings_do_not_bypass_a_route() {
         ("c.example", "/api/x", "/v1/x"),
         ("c.example", "/api../admin/x", "/api../admin/x"),
     ] {
-        assert_eq!(line(send(host, target)), Some(format!("GET {sent} HTTP/1.1")), "{host}{target}");
+        assert_eq!(
+            line(send(host, target)),
+            Some(format!("GET {sent} HTTP/1.1")),
+            "{host}{target}"
+        );
     }
     let (_, seen) = send("a.example", "/x");
     let seen = seen.expect("the node got the request");
@@ -537,7 +654,14 @@ fn other_spellings_do_not_bypass_a_route() {
         "www.secret.example..".to_owned(),
     ] {
         let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        assert_eq!(RawClient::connect(peer.listener("web")).request(request).unwrap().status, 400, "{host}");
+        assert_eq!(
+            RawClient::connect(peer.listener("web"))
+                .request(request)
+                .unwrap()
+                .status,
+            400,
+            "{host}"
+        );
     }
 }
 
@@ -550,7 +674,10 @@ fn only_eligible_failures_use_the_fallback_pool() {
     let more_pools = vec![
         pool("spare", [spare.address()]),
         pool("gone", [closed_port]),
-        Pool::new("slow").unchecked().line("response_timeout = \"500ms\"").nodes([web.address()]),
+        Pool::new("slow")
+            .unchecked()
+            .line("response_timeout = \"500ms\"")
+            .nodes([web.address()]),
     ];
     let route = |name: &str, path: &str, pool: &str, on: &str| {
         format!(
@@ -575,7 +702,10 @@ fn only_eligible_failures_use_the_fallback_pool() {
         from_spare,
         "no node got the request before"
     );
-    assert_eq!(spare.inspect(|seen| seen.requests.back().map(|seen| seen.body_bytes)), Some(2));
+    assert_eq!(
+        spare.inspect(|seen| seen.requests.back().map(|seen| seen.body_bytes)),
+        Some(2)
+    );
     web.set_behavior("/late/x", Behavior::freeze());
     assert_eq!(send("GET /late/x HTTP/1.1\r\nHost: a\r\n\r\n"), from_spare);
     assert_eq!(
@@ -583,12 +713,23 @@ fn only_eligible_failures_use_the_fallback_pool() {
         504,
         "the node may have processed the request"
     );
-    for (status, uses_spare) in [(200, false), (404, false), (500, true), (502, false), (503, true), (504, true)] {
+    for (status, uses_spare) in [
+        (200, false),
+        (404, false),
+        (500, true),
+        (502, false),
+        (503, true),
+        (504, true),
+    ] {
         let request = format!("GET /status/{status} HTTP/1.1\r\nHost: a\r\n\r\n");
         // By default, the spare node would respond to this path with that status too.
         spare.set_behavior(&format!("/status/{status}"), Behavior::default());
         let (actual, text) = send(&request);
-        assert_eq!((actual, text == "spare\n"), (if uses_spare { 200 } else { status }, uses_spare), "{status}");
+        assert_eq!(
+            (actual, text == "spare\n"),
+            (if uses_spare { 200 } else { status }, uses_spare),
+            "{status}"
+        );
     }
 }
 
@@ -601,7 +742,11 @@ fn a_new_listener_never_responds_without_its_routes() {
         settings.listeners[0].listen = web_address;
         if has_new_listener {
             let first = settings.listeners[0].clone();
-            settings.listeners.push(Listener { name: "pub".to_owned(), listen: new_address, ..first });
+            settings.listeners.push(Listener {
+                name: "pub".to_owned(),
+                listen: new_address,
+                ..first
+            });
             let route = "[[route]]\nname = \"guard\"\nwhen = { listener = \"pub\" }\nthen = { refuse = 403 }\n";
             return format!("{}{route}", settings.evenkeel_toml());
         }
@@ -633,12 +778,24 @@ fn a_redirect_to_the_host_needs_a_valid_host_field() {
     let routes = "[[route]]\nname = \"moved\"\nthen = { redirect = { to = \"https://{host}{target}\" } }\n";
     let peer = start(&web, Vec::new(), routes);
     for (request, status, location) in [
-        ("GET /a?b HTTP/1.1\r\nHost: x.example:80\r\n\r\n", 302, Some("https://x.example/a?b")),
-        ("OPTIONS * HTTP/1.1\r\nHost: x.example\r\n\r\n", 302, Some("https://x.example")),
+        (
+            "GET /a?b HTTP/1.1\r\nHost: x.example:80\r\n\r\n",
+            302,
+            Some("https://x.example/a?b"),
+        ),
+        (
+            "OPTIONS * HTTP/1.1\r\nHost: x.example\r\n\r\n",
+            302,
+            Some("https://x.example"),
+        ),
         ("GET /a HTTP/1.0\r\n\r\n", 400, None),
         ("GET /a HTTP/1.1\r\nHost:\r\n\r\n", 400, None),
     ] {
         let response = RawClient::connect(peer.listener("web")).request(request).unwrap();
-        assert_eq!((response.status, response.field("location")), (status, location), "{request:?}");
+        assert_eq!(
+            (response.status, response.field("location")),
+            (status, location),
+            "{request:?}"
+        );
     }
 }

@@ -33,8 +33,11 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
-        let (authority, folder, web) =
-            (Authority::new(), tempfile::tempdir().expect("a temporary folder"), TestNode::start("web app"));
+        let (authority, folder, web) = (
+            Authority::new(),
+            tempfile::tempdir().expect("a temporary folder"),
+            TestNode::start("web app"),
+        );
         let (mail_address, inner) = (ports::free(), ports::free());
         let (certificate, key) = authority.issue_to(folder.path(), "mail", &["mail.test"]);
         let mut mail = Spawn::new("s_server", &need::program("openssl"), Signal::KILL)
@@ -48,7 +51,10 @@ impl Site {
         });
         // The certificate of the peer also covers the name that is passed through, as a wildcard does.
         let file = authority.issue_in_one(folder.path(), &["shop.test", "mail.test"]);
-        let (tls, unchecked) = (format!("{{ certificates.certificate_file = {file:?} }}"), "health.type = 'none'");
+        let (tls, unchecked) = (
+            format!("{{ certificates.certificate_file = {file:?} }}"),
+            "health.type = 'none'",
+        );
         let toml = format!(
             r#"api.listen = "127.0.0.1:0"
 listener = [
@@ -75,7 +81,13 @@ route = [
             local = "['127.0.0.0/8']",
             mail = "{ pool = 'mail', passthrough = true }",
         );
-        Self { peer: Peer::start_file(&toml, &[]), web, authority, folder, _mail: mail }
+        Self {
+            peer: Peer::start_file(&toml, &[]),
+            web,
+            authority,
+            folder,
+            _mail: mail,
+        }
     }
 
     /// Returns the output of a client program that requests `https://host/` at this address.
@@ -85,19 +97,48 @@ route = [
         let url = format!("https://{host}:{port}/");
         match program {
             "curl" => command
-                .args(["--silent", "--show-error", "--max-time", "20", "--noproxy", "*", "--resolve"])
+                .args([
+                    "--silent",
+                    "--show-error",
+                    "--max-time",
+                    "20",
+                    "--noproxy",
+                    "*",
+                    "--resolve",
+                ])
                 .args([format!("{host}:{port}:{}", at.ip()), url])
                 .arg("--cacert")
                 .arg(ca),
             "openssl" => command
-                .args(["s_client", "-quiet", "-verify_return_error", "-connect", &at.to_string(), "-servername", host])
+                .args([
+                    "s_client",
+                    "-quiet",
+                    "-verify_return_error",
+                    "-connect",
+                    &at.to_string(),
+                    "-servername",
+                    host,
+                ])
                 .args(["-verify_hostname", host, "-CAfile"])
                 .arg(ca),
             _ => command
-                .args(["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run"])
-                .args(["--disable-background-networking", "--no-proxy-server", "--ignore-certificate-errors"])
+                .args([
+                    "--headless=new",
+                    "--no-sandbox",
+                    "--disable-gpu",
+                    "--disable-dev-shm-usage",
+                    "--no-first-run",
+                ])
+                .args([
+                    "--disable-background-networking",
+                    "--no-proxy-server",
+                    "--ignore-certificate-errors",
+                ])
                 .arg(format!("--host-resolver-rules=MAP *.test {}, MAP * ~NOTFOUND", at.ip()))
-                .arg(format!("--user-data-dir={}", self.folder.path().join("profile").display()))
+                .arg(format!(
+                    "--user-data-dir={}",
+                    self.folder.path().join("profile").display()
+                ))
                 .args(["--dump-dom", &url]),
         };
         let mut child = command
@@ -107,7 +148,10 @@ route = [
             .spawn()
             .expect("the client starts");
         // Only openssl reads it.
-        let _ = write!(child.stdin.take().expect("its input is a pipe"), "GET / HTTP/1.0\r\nHost: {host}\r\n\r\n");
+        let _ = write!(
+            child.stdin.take().expect("its input is a pipe"),
+            "GET / HTTP/1.0\r\nHost: {host}\r\n\r\n"
+        );
         let output = child.wait_with_output().expect("the client ends");
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
@@ -117,8 +161,10 @@ route = [
         let client = self.authority.client(name);
         let mut config = Arc::unwrap_or_clone(client.config);
         config.alpn_protocols = vec![b"http/1.1".to_vec(), vec![b'x'; 200], vec![b'y'; 200]];
-        let (mut tls, mut hello) =
-            (ClientConnection::new(Arc::new(config), client.name).expect("the settings are valid"), Vec::new());
+        let (mut tls, mut hello) = (
+            ClientConnection::new(Arc::new(config), client.name).expect("the settings are valid"),
+            Vec::new(),
+        );
         tls.write_tls(&mut hello).expect("a vector takes all bytes");
         assert!(hello.len() >= 1_800, "{} bytes", hello.len());
         (tls, hello)
@@ -134,7 +180,10 @@ fn clients_reach_a_web_app_and_a_tls_server_on_one_port() {
         for listener in ["https", "shared"] {
             for (host, expected) in [("shop.test", "web app"), ("mail.test", OPENSSL_PAGE)] {
                 let output = site.request(program, host, site.peer.listener(listener));
-                assert!(output.contains(expected), "{program} for {host} at {listener}: {output}");
+                assert!(
+                    output.contains(expected),
+                    "{program} for {host} at {listener}: {output}"
+                );
             }
         }
     }
@@ -175,7 +224,9 @@ fn a_decrypted_request_for_a_name_that_is_passed_through_gets_421() {
     let site = Site::start();
     let mut client = RawClient::connect_tls(site.peer.listener("https"), &site.authority.client("shop.test"));
     for (host, status) in [("mail.test", 421), ("MAIL.test.:443", 421), ("shop.test", 200)] {
-        let response = client.request(format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n")).unwrap();
+        let response = client
+            .request(format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n"))
+            .unwrap();
         assert_eq!(response.status, status, "{host}");
     }
     assert_eq!(site.web.seen().requests_total, 1);
@@ -186,7 +237,11 @@ fn a_decrypted_request_for_a_name_that_is_passed_through_gets_421() {
 fn what_is_no_tls_goes_to_the_pool_of_a_tcp_listener() {
     let site = Site::start();
     // The clients of SSH and OpenVPN, and one that waits for its server.
-    for first in [&b"SSH-2.0-OpenSSH_9.2\r\n"[..], b"\0\x0e\x38\x01\x02\x03\x04\x05\x06\x07\x08\0\0\0\0\0", b""] {
+    for first in [
+        &b"SSH-2.0-OpenSSH_9.2\r\n"[..],
+        b"\0\x0e\x38\x01\x02\x03\x04\x05\x06\x07\x08\0\0\0\0\0",
+        b"",
+    ] {
         let mut client = RawClient::connect(site.peer.listener("shared"));
         client.send(first).unwrap();
         assert_eq!(client.bytes(6 + first.len()).unwrap(), [b"hello ", first].concat());
@@ -194,11 +249,18 @@ fn what_is_no_tls_goes_to_the_pool_of_a_tcp_listener() {
     let mut late = RawClient::connect(site.peer.listener("shared"));
     assert_eq!(late.bytes(6).unwrap(), b"hello ");
     late.send(site.long_hello("mail.test").1).unwrap();
-    assert_eq!(late.end(WAIT_TIMEOUT), End::Reset, "a late name must not get past its routes");
+    assert_eq!(
+        late.end(WAIT_TIMEOUT),
+        End::Reset,
+        "a late name must not get past its routes"
+    );
     let mut client = RawClient::connect(site.peer.listener("tls"));
     client.send("SSH-2.0-OpenSSH_9.2\r\n").unwrap();
     let received = client.read_to_end().unwrap_or_default();
-    assert!(!received.starts_with(b"hello"), "a listener with TLS accepts nothing else");
+    assert!(
+        !received.starts_with(b"hello"),
+        "a listener with TLS accepts nothing else"
+    );
 }
 
 #[test]
@@ -206,15 +268,36 @@ fn what_is_no_tls_goes_to_the_pool_of_a_tcp_listener() {
 fn explain_shows_what_happens_to_a_connection() {
     let site = Site::start();
     for (arguments, expected) in [
-        ("https://mail.test/", "Route mail forwards to pool mail without decrypting"),
-        ("https://mail.test/ --from 203.0.113.8", "Route block rejects the request with 403"),
-        ("https://mail.test/ --server-name shop.test", "Route mail rejects the request with 421"),
+        (
+            "https://mail.test/",
+            "Route mail forwards to pool mail without decrypting",
+        ),
+        (
+            "https://mail.test/ --from 203.0.113.8",
+            "Route block rejects the request with 403",
+        ),
+        (
+            "https://mail.test/ --server-name shop.test",
+            "Route mail rejects the request with 421",
+        ),
         ("https://shop.test/", "forwards to pool web: node"),
-        ("--server-name mail.test", "Route tcp-mail forwards to pool mail without decrypting"),
-        ("--server-name shop.test --listener https", "The listener decrypts the connection"),
-        ("--server-name shop.test --listener shared", "The node gets a PROXY header (v2)"),
+        (
+            "--server-name mail.test",
+            "Route tcp-mail forwards to pool mail without decrypting",
+        ),
+        (
+            "--server-name shop.test --listener https",
+            "The listener decrypts the connection",
+        ),
+        (
+            "--server-name shop.test --listener shared",
+            "The node gets a PROXY header (v2)",
+        ),
         ("--listener shared", "The listener forwards to pool ssh"),
-        ("--listener shared --proxy 10.0.0.1", "listener shared reads no PROXY header"),
+        (
+            "--listener shared --proxy 10.0.0.1",
+            "listener shared reads no PROXY header",
+        ),
         ("--server-name a/b", "Invalid server name"),
     ] {
         let text = site.peer.explain(arguments);
@@ -236,10 +319,19 @@ fn half_a_client_hello_occupies_little_memory_for_ten_seconds() {
         client
     };
     let mut clients: Vec<RawClient> = (0..CLIENTS).map(connect).collect();
-    let waited = wait_until("the timeouts", || site.peer.failures("timeouts_handshake") == CLIENTS as u64);
+    let waited = wait_until("the timeouts", || {
+        site.peer.failures("timeouts_handshake") == CLIENTS as u64
+    });
     let growth = procfs::peak_resident_bytes(site.peer.pid()).saturating_sub(before);
-    report::line(&format!("{CLIENTS} halves of a ClientHello took {} KiB, for {waited:?}", growth / 1024));
-    assert!(clients.iter_mut().all(|client| matches!(client.end(WAIT_TIMEOUT), End::Closed | End::Reset)));
+    report::line(&format!(
+        "{CLIENTS} halves of a ClientHello took {} KiB, for {waited:?}",
+        growth / 1024
+    ));
+    assert!(
+        clients
+            .iter_mut()
+            .all(|client| matches!(client.end(WAIT_TIMEOUT), End::Closed | End::Reset))
+    );
     // A busy machine needs some time to accept the connections, and to answer the API.
     assert!(waited < Duration::from_secs(15), "{waited:?}");
     assert!(growth < 56 << 20, "{growth} bytes");

@@ -33,8 +33,17 @@ address = "10.0.1.10"
 weight = 0
 "#;
 /// Texts that the errors must contain.
-const EXPECTED_TEXTS: [&str; 9] =
-    ["Ams 1", "regoin", "region", "99999", "htpp", "wbe", "round_robbin", "slow_start", "weight"];
+const EXPECTED_TEXTS: [&str; 9] = [
+    "Ams 1",
+    "regoin",
+    "region",
+    "99999",
+    "htpp",
+    "wbe",
+    "round_robbin",
+    "slow_start",
+    "weight",
+];
 
 #[test]
 fn check_and_run_report_the_same_errors() {
@@ -48,12 +57,23 @@ fn check_and_run_report_the_same_errors() {
         |printed: &cluster_tests::peer::CommandOutput| format!("{}{}", printed.out, printed.err).trim().to_owned();
     assert_eq!(output(&check), output(&run), "both commands print the same errors");
     for word in EXPECTED_TEXTS {
-        assert!(output(&check).contains(word), "{word:?} is missing:\n{}", output(&check));
+        assert!(
+            output(&check).contains(word),
+            "{word:?} is missing:\n{}",
+            output(&check)
+        );
     }
     for line in ["3", "4", "7", "8", "9", "12", "13", "16", "17"] {
-        assert!(output(&check).contains(&format!(" line {line}:")), "line {line} is missing:\n{}", output(&check));
+        assert!(
+            output(&check).contains(&format!(" line {line}:")),
+            "line {line} is missing:\n{}",
+            output(&check)
+        );
     }
-    assert!(output(&check).contains("round_robin"), "the error suggests the nearest valid value");
+    assert!(
+        output(&check).contains("round_robin"),
+        "the error suggests the nearest valid value"
+    );
 }
 
 #[test]
@@ -83,20 +103,39 @@ fn check_warns_about_a_missing_folder_and_an_unreachable_route() {
         assert_eq!(check.status.code(), Some(0), "{}{}", check.out, check.err);
         let output: Value = serde_json::from_str(&check.out).unwrap();
         let items = output["warnings"].as_array().unwrap().iter();
-        items.map(|warning| warning["key"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+        items
+            .map(|warning| warning["key"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
     };
-    let (log, route) = ("listener \"web\" access_log.to".to_owned(), "route \"private\"".to_owned());
-    assert!(warnings().contains(&log) && warnings().contains(&route), "{:?}", warnings());
+    let (log, route) = (
+        "listener \"web\" access_log.to".to_owned(),
+        "route \"private\"".to_owned(),
+    );
+    assert!(
+        warnings().contains(&log) && warnings().contains(&route),
+        "{:?}",
+        warnings()
+    );
     let output = evenkeel(&["check", file], &[]).out;
     assert!(
         output.contains(&format!("there is no folder {}", logs.display())) && output.contains("route \"files\""),
         "{output}"
     );
     let run = evenkeel(&["run", "--config", file], &[]);
-    assert_eq!(run.status.code(), Some(1), "the peer must not start: {}{}", run.out, run.err);
+    assert_eq!(
+        run.status.code(),
+        Some(1),
+        "the peer must not start: {}{}",
+        run.out,
+        run.err
+    );
 
     std::fs::create_dir(&logs).unwrap();
-    assert!(!warnings().contains(&log) && warnings().contains(&route), "{:?}", warnings());
+    assert!(
+        !warnings().contains(&log) && warnings().contains(&route),
+        "{:?}",
+        warnings()
+    );
 }
 
 #[test]
@@ -106,7 +145,11 @@ fn an_unknown_environment_variable_prevents_the_start() {
     let variable = "EVENKEEL_API_USER";
     let run = evenkeel(&["run", "--config", file.to_str().unwrap()], &[(variable, "true")]);
     assert_eq!(run.status.code(), Some(64), "{}{}", run.out, run.err);
-    assert!(run.err.contains(variable) && run.err.contains("there is no such setting"), "{}", run.err);
+    assert!(
+        run.err.contains(variable) && run.err.contains("there is no such setting"),
+        "{}",
+        run.err
+    );
 }
 
 #[test]
@@ -124,7 +167,10 @@ fn a_peer_runs_with_only_regional_endpoints() {
 fn run_with_regional_endpoints() {
     let (us, eu) = (TestNode::start("us"), TestNode::start("eu"));
     let regions = format!("us-east:http://{},eu-west:{}", us.address(), eu.address());
-    let peer = Peer::start_bare(&[("REGIONAL_ENDPOINTS", &regions), ("LOAD_BALANCING_STRATEGY", "round_robin")]);
+    let peer = Peer::start_bare(&[
+        ("REGIONAL_ENDPOINTS", &regions),
+        ("LOAD_BALANCING_STRATEGY", "round_robin"),
+    ]);
     assert_eq!(peer.listener("regions").to_string(), "127.0.0.1:8000");
     assert_eq!(peer.api().to_string(), "127.0.0.1:8080");
     let mut client = RawClient::connect(peer.listener("regions"));
@@ -164,20 +210,41 @@ fn https_nodes_need_a_trusted_certificate_for_their_name() {
         assert_eq!(client.get("/").text(), "tls\n");
     }
     let seen = node.seen();
-    assert_eq!(seen.requests[0].field("host"), Some(endpoint.trim_start_matches("eu:https://")));
-    assert!(seen.connections < 10, "TLS connections are reused: {}", seen.connections);
+    assert_eq!(
+        seen.requests[0].field("host"),
+        Some(endpoint.trim_start_matches("eu:https://"))
+    );
+    assert!(
+        seen.connections < 10,
+        "TLS connections are reused: {}",
+        seen.connections
+    );
 
     let untrusted_certificate = Authority::new().server(&["localhost"]);
     let untrusted = TestNode::start_tls("stranger", &untrusted_certificate);
     let misnamed = TestNode::start_tls("misnamed", &authority.server(&["other.example"]));
-    for (node, name) in [(&untrusted, "localhost"), (&misnamed, "localhost"), (&node, "127.0.0.1")] {
+    for (node, name) in [
+        (&untrusted, "localhost"),
+        (&misnamed, "localhost"),
+        (&node, "127.0.0.1"),
+    ] {
         node.forget();
         let address = format!("eu:https://{name}:{}", node.address().port());
         let peer = regional_peer(&[("REGIONAL_ENDPOINTS", &address), ("SSL_CERT_FILE", ca_file)]);
         let response = RawClient::connect(peer.listener("regions")).get("/");
-        assert!(matches!(response.status, 502 | 503), "{} as {name}: {}", node.name(), response.status);
+        assert!(
+            matches!(response.status, 502 | 503),
+            "{} as {name}: {}",
+            node.name(),
+            response.status
+        );
         let seen = node.seen();
-        assert_eq!((seen.requests.len(), seen.checks), (0, 0), "{} as {name} gets no requests", node.name());
+        assert_eq!(
+            (seen.requests.len(), seen.checks),
+            (0, 0),
+            "{} as {name} gets no requests",
+            node.name()
+        );
         let nodes = peer.json("/api/v1/nodes");
         assert_ne!(nodes["items"][0]["state"]["verdict"], "up", "{} as {name}", node.name());
     }
@@ -208,15 +275,29 @@ fn check_json_has_the_same_keys_for_valid_and_invalid_files() {
         let file = write_settings(folder.path(), &text);
         let file = file.to_str().unwrap();
         let check = evenkeel(&["check", file, "--json"], &[("EVENKEEL_API", "127.0.0.1:9")]);
-        assert_eq!(check.status.code(), Some(if ok { 0 } else { 64 }), "{}{}", check.out, check.err);
+        assert_eq!(
+            check.status.code(),
+            Some(if ok { 0 } else { 64 }),
+            "{}{}",
+            check.out,
+            check.err
+        );
         let output: Value = serde_json::from_str(&check.out).unwrap();
         assert_eq!(
             (&output["ok"], &output["file"], &output["shape_only"]),
             (&json!(ok), &json!(file), &json!(shape_only))
         );
-        assert_eq!((output["faults"].as_array().unwrap().is_empty(), &output["unlisted"]), (ok, &json!(0)), "{output}");
+        assert_eq!(
+            (output["faults"].as_array().unwrap().is_empty(), &output["unlisted"]),
+            (ok, &json!(0)),
+            "{output}"
+        );
         // The warning about the pool without nodes does not depend on errors in other sections.
-        assert_eq!(output["warnings"].as_array().unwrap().len(), usize::from(!shape_only), "{output}");
+        assert_eq!(
+            output["warnings"].as_array().unwrap().len(),
+            usize::from(!shape_only),
+            "{output}"
+        );
         keys.push(output.as_object().unwrap().keys().cloned().collect());
     }
     assert!(keys.iter().all(|list| *list == keys[0]), "{keys:?}");
@@ -228,26 +309,45 @@ fn check_values_shows_the_origin_of_each_value() {
     let text = "[[pool]]\nname = \"web\"\nretries = 5\nhealth = { send = \"AUTH hunter2\" }\n";
     let file = write_settings(folder.path(), text);
     let file = file.to_str().unwrap();
-    let check = evenkeel(&["check", file, "--values", "--id", "ams-1"], &[("EVENKEEL_LOG_LEVEL", "debug")]);
+    let check = evenkeel(
+        &["check", file, "--values", "--id", "ams-1"],
+        &[("EVENKEEL_LOG_LEVEL", "debug")],
+    );
     assert_eq!(check.status.code(), Some(0), "{}{}", check.out, check.err);
     let row = |key: &str| {
-        let line = check.out.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix("  "));
-        line.unwrap_or_else(|| panic!("{key} is missing:\n{}", check.out)).trim().to_owned()
+        let line = check
+            .out
+            .lines()
+            .find_map(|line| line.strip_prefix(key)?.strip_prefix("  "));
+        line.unwrap_or_else(|| panic!("{key} is missing:\n{}", check.out))
+            .trim()
+            .to_owned()
     };
     for (key, value, origin) in [
         ("peer.id", "\"ams-1\"", "flag --id"),
         ("log.level", "\"debug\"", "environment EVENKEEL_LOG_LEVEL"),
         ("log.format", "\"text\"", "default"),
         ("pool \"web\" retries", "5", &format!("{file} line 3")),
-        ("pool \"web\" health.send", "(12 bytes, not shown)", &format!("{file} line 4")),
+        (
+            "pool \"web\" health.send",
+            "(12 bytes, not shown)",
+            &format!("{file} line 4"),
+        ),
     ] {
         let output = row(key);
         assert!(output.starts_with(value) && output.ends_with(origin), "{key}: {output}");
     }
     let json = evenkeel(&["check", file, "--values", "--json"], &[]);
     let output: Value = serde_json::from_str(&json.out).unwrap();
-    let retries = output["values"].as_array().unwrap().iter().find(|value| value["key"] == "pool \"web\" retries");
-    assert_eq!(retries.unwrap()["origin"], json!({"from": "file", "path": file, "line": 3}));
+    let retries = output["values"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|value| value["key"] == "pool \"web\" retries");
+    assert_eq!(
+        retries.unwrap()["origin"],
+        json!({"from": "file", "path": file, "line": 3})
+    );
     for result in [&check, &json] {
         assert!(!result.out.contains("hunter2"), "{}", result.out);
     }
@@ -268,11 +368,19 @@ fn errors_about_missing_files_and_bad_addresses_suggest_a_fix() {
     let similar = write_settings(folder.path(), "");
     let with_suggestion = evenkeel(&["check", missing], &[]);
     let name = similar.file_name().unwrap().to_string_lossy();
-    assert!(with_suggestion.err.contains(&format!("did you mean {name}?")), "{}", with_suggestion.err);
+    assert!(
+        with_suggestion.err.contains(&format!("did you mean {name}?")),
+        "{}",
+        with_suggestion.err
+    );
 
     let status = evenkeel(&["status", "--api", "foo"], &[]);
     assert_eq!(status.status.code(), Some(64));
-    assert!(status.err.contains("host:port") && status.err.contains("foo:8080"), "{}", status.err);
+    assert!(
+        status.err.contains("host:port") && status.err.contains("foo:8080"),
+        "{}",
+        status.err
+    );
 }
 
 /// Returns settings with a listener and a pool of this node.
@@ -289,12 +397,21 @@ fn the_pool_option_filters_and_rejects_unknown_pools() {
     for command in ["status", "pools", "nodes"] {
         let result = evenkeel(&[command, "--api", &api, "--pool", "spars"], &[]);
         assert_eq!(result.status.code(), Some(1), "{command}: {}{}", result.out, result.err);
-        assert!(result.err.contains("spars") && result.err.contains("spare"), "{command}: {}", result.err);
+        assert!(
+            result.err.contains("spars") && result.err.contains("spare"),
+            "{command}: {}",
+            result.err
+        );
         assert_eq!(result.out, "", "{command}");
     }
     let output = evenkeel(&["status", "--api", &api, "--pool", "spare", "--json"], &[]);
     let output: Value = serde_json::from_str(&output.out).unwrap();
-    let pools: Vec<_> = output["pools"].as_array().unwrap().iter().map(|pool| &pool["name"]).collect();
+    let pools: Vec<_> = output["pools"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|pool| &pool["name"])
+        .collect();
     assert_eq!((pools, &output["listeners"]), (vec![&json!("spare")], &json!([])));
 }
 
@@ -304,7 +421,11 @@ fn a_peer_keeps_serving_when_standard_output_is_closed() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings_with(node.address()).with_fixed_ports();
     let file = write_settings(folder.path(), &settings.evenkeel_toml());
-    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(file).unread();
+    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL)
+        .arg("run")
+        .arg("--config")
+        .arg(file)
+        .unread();
     let mut peer = spawn.start(folder);
     // The peer writes twice: its addresses, and `ready`.
     peer.wait_log("warnings about standard output", WAIT_TIMEOUT, |log| {
@@ -322,8 +443,16 @@ fn a_demo_without_a_terminal_lists_no_keys() {
         log.contains("To stop the demo").then_some(())
     });
     assert_eq!(demo.terminate().code(), Some(0));
-    assert!(demo.log().contains("curl") && !demo.log().contains("Keys"), "{}", demo.log());
-    assert!(demo.log().contains("in a browser to see the dashboard"), "{}", demo.log());
+    assert!(
+        demo.log().contains("curl") && !demo.log().contains("Keys"),
+        "{}",
+        demo.log()
+    );
+    assert!(
+        demo.log().contains("in a browser to see the dashboard"),
+        "{}",
+        demo.log()
+    );
 }
 
 #[test]
@@ -339,6 +468,9 @@ fn the_settings_of_the_package_may_name_pools_that_only_the_catalog_has() {
         let file = format!("{package}{user}{sources}{first_catalog}");
         let peer = Peer::start_file(&file, &[("EVENKEEL_API_LISTEN", "127.0.0.1:0")]);
         assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 503);
-        assert_eq!(peer.log().contains("`evenkeel apply` has to add it"), !first_catalog.is_empty());
+        assert_eq!(
+            peer.log().contains("`evenkeel apply` has to add it"),
+            !first_catalog.is_empty()
+        );
     }
 }

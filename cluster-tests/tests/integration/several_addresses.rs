@@ -57,9 +57,20 @@ impl Site {
         let servers: Vec<TestNode> = ports.iter().enumerate().map(start).collect();
         let ips: Vec<Ipv4Addr> = (0..ports.len()).map(|number| network.host(number + 2).ipv4()).collect();
         set_records(&dns, &ips);
-        let pool = Pool::new("web").checked_fast().line("strategy = \"round_robin\"").node(address, &[]);
-        let peer = dns.start_peer_on(network.host(0), &Settings::default().serve("http", pool).evenkeel_toml());
-        Self { peer, dns, servers, network }
+        let pool = Pool::new("web")
+            .checked_fast()
+            .line("strategy = \"round_robin\"")
+            .node(address, &[]);
+        let peer = dns.start_peer_on(
+            network.host(0),
+            &Settings::default().serve("http", pool).evenkeel_toml(),
+        );
+        Self {
+            peer,
+            dns,
+            servers,
+            network,
+        }
     }
 
     /// Returns the host of the peer, on which its clients run too.
@@ -69,18 +80,23 @@ impl Site {
 
     /// Returns the addresses of these servers.
     fn ips(&self, servers: &[usize]) -> Vec<Ipv4Addr> {
-        servers.iter().map(|number| self.network.host(number + 2).ipv4()).collect()
+        servers
+            .iter()
+            .map(|number| self.network.host(number + 2).ipv4())
+            .collect()
     }
 
     fn start_load(&self) -> Load {
-        self.host().within(|| Load::start(&Plan::get(self.peer.listener("web"), RATE)))
+        self.host()
+            .within(|| Load::start(&Plan::get(self.peer.listener("web"), RATE)))
     }
 
     /// Starts requests that each take five seconds. The threads return their status.
     fn start_slow_requests(&self, count: usize) -> Vec<JoinHandle<u16>> {
         let listener = self.peer.listener("web");
         let request = move || RawClient::connect(listener).get("/delay/5000").status;
-        self.host().within(|| (0..count).map(|_| std::thread::spawn(request)).collect())
+        self.host()
+            .within(|| (0..count).map(|_| std::thread::spawn(request)).collect())
     }
 
     fn verdicts(&self) -> BTreeMap<String, String> {
@@ -101,7 +117,9 @@ fn verdicts(peer: &Peer) -> BTreeMap<String, String> {
     let node = peer.json("/api/v1/nodes/web-1");
     let text = |address: &Value, key: &str| address[key].as_str().expect("a text").to_owned();
     let addresses = node["per_address"].as_array().expect("a list").iter();
-    addresses.map(|address| (text(address, "address"), text(address, "verdict"))).collect()
+    addresses
+        .map(|address| (text(address, "address"), text(address, "verdict")))
+        .collect()
 }
 
 /// Returns how many of these requests each server got.
@@ -130,7 +148,10 @@ fn each_address_gets_its_share_while_dns_changes_under_load() {
     site.await_servers(&[0, 1, 2]);
     let load = site.start_load();
     let all = next_shares(&load, 600);
-    assert!(all.len() == 3 && all.values().all(|count| count.abs_diff(200) <= 20), "{all:?}");
+    assert!(
+        all.len() == 3 && all.values().all(|count| count.abs_diff(200) <= 20),
+        "{all:?}"
+    );
 
     // These requests last longer than some of their addresses are in DNS.
     let slow = site.start_slow_requests(6);
@@ -139,12 +160,20 @@ fn each_address_gets_its_share_while_dns_changes_under_load() {
     set(&[0, 3]);
     site.await_servers(&[0, 3]);
     let later = next_shares(&load, 600);
-    assert!(later.len() == 2 && later.values().all(|count| *count >= 200), "{later:?}");
+    assert!(
+        later.len() == 2 && later.values().all(|count| *count >= 200),
+        "{later:?}"
+    );
     for request in slow {
         assert_eq!(request.join().expect("the client does not panic"), 200);
     }
     let is_slow = |request: &SeenRequest| request.line.contains("/delay/5000");
-    let received = site.servers.iter().flat_map(|server| server.seen().requests).filter(is_slow).count();
+    let received = site
+        .servers
+        .iter()
+        .flat_map(|server| server.seen().requests)
+        .filter(is_slow)
+        .count();
     assert_eq!(received, 6, "a request at a removed address is not sent again");
 
     // The service has one machine, and then none of the earlier ones.
@@ -160,7 +189,10 @@ fn each_address_gets_its_share_while_dns_changes_under_load() {
     let counted = node["totals"]["requests"].as_u64().expect("a number");
     // A request that is sent again counts twice.
     let sent = total.len() as u64 + 6;
-    assert!((sent..=sent + sent / 100).contains(&counted), "{counted} counted for all addresses, {sent} sent");
+    assert!(
+        (sent..=sent + sent / 100).contains(&counted),
+        "{counted} counted for all addresses, {sent} sent"
+    );
 }
 
 #[test]
@@ -179,7 +211,9 @@ fn a_new_address_gets_no_requests_before_it_responds() {
 
     let host = site.network.host(3);
     let _new = host.within(|| TestNode::start_at("new", SocketAddr::new(host.address(), PORT)));
-    wait_until("requests at the new address", || next_shares(&load, 100).keys().eq(["new"]));
+    wait_until("requests at the new address", || {
+        next_shares(&load, 100).keys().eq(["new"])
+    });
     assert_eq!(failures(&load.stop(), 5), [""; 0]);
 }
 
@@ -195,14 +229,21 @@ fn a_name_server_that_fails_changes_nothing() {
         site.dns.set_mode(mode);
         pause(if is_soak() { FAILURE_SOAK } else { FAILURE });
         let is_asked = || (site.dns.queries() >= before + 2).then_some(());
-        wait_for(&format!("queries to a server that is {mode:?}"), NEXT_QUERY_MAX, is_asked);
+        wait_for(
+            &format!("queries to a server that is {mode:?}"),
+            NEXT_QUERY_MAX,
+            is_asked,
+        );
         site.await_servers(&[0, 1]);
     }
     let outcomes = load.stop();
     report::line(&format!("{} requests while the name server failed", outcomes.len()));
     assert_eq!(failures(&outcomes, 5), [""; 0]);
     let shares = shares(&outcomes);
-    assert!(shares.len() == 2 && shares.values().all(|count| count * 9 >= outcomes.len() * 4), "{shares:?}");
+    assert!(
+        shares.len() == 2 && shares.values().all(|count| count * 9 >= outcomes.len() * 4),
+        "{shares:?}"
+    );
 
     site.dns.set_all("web.test", &site.ips(&[1]), 1);
     site.dns.set_mode(ServerMode::Normal);
@@ -217,16 +258,25 @@ fn a_peer_starts_with_its_last_addresses_while_no_name_server_responds() {
     let names = ["one", "two"];
     let pools = names.iter().zip(&servers).map(|(name, server)| {
         dns.set(&format!("{name}.test"), Ipv4Addr::LOCALHOST, 1);
-        Pool::new(name).checked_fast().node(&format!("{name}.test:{}", server.address().port()), &[])
+        Pool::new(name)
+            .checked_fast()
+            .node(&format!("{name}.test:{}", server.address().port()), &[])
     });
     let settings = Settings::default().with_data_folder(folder.path());
-    let toml = pools.fold(settings, |settings, pool| settings.serve("http", pool)).evenkeel_toml();
-    let responds =
-        |peer: &Peer| names.iter().all(|name| RawClient::connect(peer.listener(name)).get("/").status == 200);
+    let toml = pools
+        .fold(settings, |settings, pool| settings.serve("http", pool))
+        .evenkeel_toml();
+    let responds = |peer: &Peer| {
+        names
+            .iter()
+            .all(|name| RawClient::connect(peer.listener(name)).get("/").status == 200)
+    };
     let mut peer = dns.start_peer(&toml);
     wait_until("both nodes to respond", || responds(&peer));
     let saved = || std::fs::read_to_string(folder.path().join("state/names.json")).unwrap_or_default();
-    wait_for("the saved names", NEXT_QUERY_MAX, || names.iter().all(|name| saved().contains(name)).then_some(()));
+    wait_for("the saved names", NEXT_QUERY_MAX, || {
+        names.iter().all(|name| saved().contains(name)).then_some(())
+    });
 
     peer.process().kill();
     dns.set_mode(ServerMode::Silent);
@@ -240,10 +290,16 @@ fn a_peer_starts_with_its_last_addresses_while_no_name_server_responds() {
 fn srv_records_set_ports_weights_and_priorities() {
     const NAME: &str = "_http._tcp.web.test";
     const PORTS: [u16; 3] = [9_001, 9_002, 9_003];
-    const SERVICES: [(u16, u16, u16, &str); 3] =
-        [(10, 3, PORTS[0], "a.test"), (10, 1, PORTS[1], "b.test"), (20, 1, PORTS[2], "c.test")];
+    const SERVICES: [(u16, u16, u16, &str); 3] = [
+        (10, 3, PORTS[0], "a.test"),
+        (10, 1, PORTS[1], "b.test"),
+        (20, 1, PORTS[2], "c.test"),
+    ];
     let set_records = |dns: &NameServer, ips: &[Ipv4Addr]| {
-        SERVICES.iter().zip(ips).for_each(|(service, ip)| dns.set(service.3, *ip, 1));
+        SERVICES
+            .iter()
+            .zip(ips)
+            .for_each(|(service, ip)| dns.set(service.3, *ip, 1));
         dns.set_services(NAME, &SERVICES, 1);
     };
     let site = Site::start(&PORTS, NAME, set_records);
@@ -251,14 +307,25 @@ fn srv_records_set_ports_weights_and_priorities() {
     let load = site.start_load();
     let by_weight = next_shares(&load, 400);
     let share = |name: &str| by_weight.get(name).copied().unwrap_or_default();
-    assert!(share("node-0").abs_diff(300) <= 20 && share("node-1").abs_diff(100) <= 20, "{by_weight:?}");
-    assert_eq!(share("node-2"), 0, "instances with a higher priority number are backups");
+    assert!(
+        share("node-0").abs_diff(300) <= 20 && share("node-1").abs_diff(100) <= 20,
+        "{by_weight:?}"
+    );
+    assert_eq!(
+        share("node-2"),
+        0,
+        "instances with a higher priority number are backups"
+    );
 
     // The weights change, and then only the backup is left.
-    site.dns.set_services(NAME, &[(10, 1, PORTS[0], "a.test"), (10, 1, PORTS[1], "b.test")], 1);
+    site.dns
+        .set_services(NAME, &[(10, 1, PORTS[0], "a.test"), (10, 1, PORTS[1], "b.test")], 1);
     site.await_servers(&[0, 1]);
     let equal = next_shares(&load, 400);
-    assert!(equal.len() == 2 && equal.values().all(|count| count.abs_diff(200) <= 20), "{equal:?}");
+    assert!(
+        equal.len() == 2 && equal.values().all(|count| count.abs_diff(200) <= 20),
+        "{equal:?}"
+    );
     site.dns.set_services(NAME, &SERVICES[2..], 1);
     site.await_servers(&[2]);
     assert_eq!(next_shares(&load, 100).keys().collect::<Vec<_>>(), ["node-2"]);
@@ -268,9 +335,13 @@ fn srv_records_set_ports_weights_and_priorities() {
 #[test]
 fn localhost_is_one_node() {
     let server = TestNode::start("local");
-    let pool = Pool::new("web").checked_fast().node(&format!("localhost:{}", server.address().port()), &[]);
+    let pool = Pool::new("web")
+        .checked_fast()
+        .node(&format!("localhost:{}", server.address().port()), &[]);
     let peer = Peer::start(&Settings::default().serve("http", pool));
-    wait_until("the node to be up", || peer.json("/api/v1/nodes/web-1")["state"]["verdict"] == "up");
+    wait_until("the node to be up", || {
+        peer.json("/api/v1/nodes/web-1")["state"]["verdict"] == "up"
+    });
     assert!(verdicts(&peer).is_empty());
     assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200);
 }
@@ -286,14 +357,26 @@ fn a_peer_whose_only_address_is_dead_sends_it_no_requests() {
     wrong.set("web.test", dead, 1);
     right.set("web.test", Ipv4Addr::LOCALHOST, 1);
     let name = format!("web.test:{port}");
-    let web = Pool::new("web").checked_fast().node(&name, &[]).node(&spare.address().to_string(), &["backup = true"]);
-    let closed = Pool::new("closed").checked_fast().line("panic = \"closed\"").node(&name, &[]);
+    let web = Pool::new("web")
+        .checked_fast()
+        .node(&name, &[])
+        .node(&spare.address().to_string(), &["backup = true"]);
+    let closed = Pool::new("closed")
+        .checked_fast()
+        .line("panic = \"closed\"")
+        .node(&name, &[]);
     let open = Pool::new("open").checked_fast().node(&name, &[]);
-    let settings = Settings::default().serve("http", web).serve("http", closed).serve("http", open).evenkeel_toml();
+    let settings = Settings::default()
+        .serve("http", web)
+        .serve("http", closed)
+        .serve("http", open)
+        .evenkeel_toml();
     let sections = &settings[settings.find("[api]").expect("this section follows [peer]")..];
     let cluster = Loopback::new(3);
     let started = [&wrong, &right, &right].into_iter().enumerate();
-    let started: Vec<_> = started.map(|(peer, dns)| dns.spawn_peer(&cluster.toml(peer, sections))).collect();
+    let started: Vec<_> = started
+        .map(|(peer, dns)| dns.spawn_peer(&cluster.toml(peer, sections)))
+        .collect();
     let peers: Vec<Peer> = started.into_iter().map(Peer::await_ready_of).collect();
 
     let verdict = |peer: &Peer| peer.json("/api/v1/nodes/web-1")["state"]["verdict"].clone();
@@ -307,7 +390,10 @@ fn a_peer_whose_only_address_is_dead_sends_it_no_requests() {
         assert!(is_settled(), "the votes of the others are about another address");
         pause(Duration::from_millis(100));
     }
-    assert_eq!(verdicts(&peers[0]), [(format!("{dead}:{port}"), "down".to_owned())].into());
+    assert_eq!(
+        verdicts(&peers[0]),
+        [(format!("{dead}:{port}"), "down".to_owned())].into()
+    );
     let table = evenkeel(&["nodes", "--pool", "web", "--api", &peers[0].api().to_string()], &[]).out;
     let has_row = |line: &str| line.contains(&format!("{dead}:{port}")) && line.contains("down");
     assert!(table.lines().any(has_row), "{table}");
@@ -315,7 +401,11 @@ fn a_peer_whose_only_address_is_dead_sends_it_no_requests() {
     let ask = |peer: &Peer, pool: &str| {
         let began = sys::now();
         let response = RawClient::connect(peer.listener(pool)).get("/");
-        assert!(began.elapsed() < LOCAL_RESPONSE_MAX, "a response of {pool} took {:?}", began.elapsed());
+        assert!(
+            began.elapsed() < LOCAL_RESPONSE_MAX,
+            "a response of {pool} took {:?}",
+            began.elapsed()
+        );
         (response.status, response.field("node").unwrap_or_default().to_owned())
     };
     for _ in 0..20 {

@@ -30,7 +30,10 @@ fn assert_simulation(arguments: &str) {
     let last = last.into_iter().rev().collect::<Vec<_>>().join("\n");
     assert!(output.status.success(), "simulate {arguments}\n{last}\n{errors}");
     let is_figure = |line: &&str| !line.starts_with(' ');
-    lines.lines().filter(is_figure).for_each(|line| report::line(&format!("{arguments}: {line}")));
+    lines
+        .lines()
+        .filter(is_figure)
+        .for_each(|line| report::line(&format!("{arguments}: {line}")));
 }
 
 /// Returns the seeds of a test: the one in `CLUSTER_SEED`, `fresh` random ones with `EVENKEEL_SOAK=1`, or else `fixed`.
@@ -61,7 +64,9 @@ fn shared_state_survives_faults_of_peers_disks_clocks_and_links() {
     for (peers, fixed) in [(2, &[2, 7, 100_837][..]), (3, &[3, 100_619]), (5, &[1])] {
         for seed in seeds(fixed, 700) {
             let minutes = minutes(0.1, 1.0);
-            assert_simulation(&format!("--seed {seed} --peers {peers} --minutes {minutes} --scenario shared-state"));
+            assert_simulation(&format!(
+                "--seed {seed} --peers {peers} --minutes {minutes} --scenario shared-state"
+            ));
         }
     }
 }
@@ -76,7 +81,10 @@ fn peers_agree_within_two_seconds_after_random_faults_end() {
 #[test]
 fn peers_with_delayed_catalogs_reach_the_same_verdicts() {
     for seed in 1..=if is_soak() { 100 } else { 1 } {
-        assert_simulation(&format!("--seed {seed} --minutes {} --nodes 24 --scenario catalogs", minutes(1.0, 2.0)));
+        assert_simulation(&format!(
+            "--seed {seed} --minutes {} --nodes 24 --scenario catalogs",
+            minutes(1.0, 2.0)
+        ));
     }
 }
 
@@ -113,6 +121,9 @@ fn many_peers_discover_each_other_and_detect_a_death_within_two_seconds() {
 #[test]
 fn unused_peers_with_the_same_seeds_form_one_cluster_and_lose_no_catalog() {
     for seed in seeds(&[1, 2], 200) {
-        assert_simulation(&format!("--seed {seed} --minutes {} --scenario unused-peers", minutes(1.5, 5.0)));
+        assert_simulation(&format!(
+            "--seed {seed} --minutes {} --scenario unused-peers",
+            minutes(1.5, 5.0)
+        ));
     }
 }

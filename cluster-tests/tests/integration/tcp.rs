@@ -37,7 +37,9 @@ fn start_server(
         let serving: Vec<_> = (0..connections)
             .map(|_| {
                 let (stream, _) = listener.accept().expect("a connection");
-                stream.set_read_timeout(Some(SILENCE_MAX)).expect("a timeout above zero");
+                stream
+                    .set_read_timeout(Some(SILENCE_MAX))
+                    .expect("a timeout above zero");
                 let serve = serve.clone();
                 thread::spawn(move || serve(stream))
             })
@@ -55,7 +57,9 @@ fn assert_pattern(got: &[u8], length: usize) {
 
 fn read_all(mut stream: &TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
-    stream.read_to_end(&mut bytes).expect("the connection ends without an error");
+    stream
+        .read_to_end(&mut bytes)
+        .expect("the connection ends without an error");
     bytes
 }
 
@@ -74,7 +78,11 @@ fn mqtt_messages_pass_through_the_relay() {
     for topic in ["large", "small"] {
         let mut publish = mosquitto::client("mosquitto_pub", listener);
         publish.args(["-t", topic, "-r"]);
-        let publish = if topic == "large" { publish.arg("-f").arg(&file) } else { publish.args(["-m", "hello"]) };
+        let publish = if topic == "large" {
+            publish.arg("-f").arg(&file)
+        } else {
+            publish.args(["-m", "hello"])
+        };
         assert!(publish.status().unwrap().success());
     }
     for (topic, expected) in [("large", payload.as_slice()), ("small", b"hello")] {
@@ -82,16 +90,26 @@ fn mqtt_messages_pass_through_the_relay() {
             .args(["-t", topic, "-C", "1", "-N", "-W", "10"])
             .output()
             .unwrap();
-        assert!(received.status.success(), "{}", String::from_utf8_lossy(&received.stderr));
-        assert!(received.stdout == expected, "{} bytes of {topic} arrived", received.stdout.len());
+        assert!(
+            received.status.success(),
+            "{}",
+            String::from_utf8_lossy(&received.stderr)
+        );
+        assert!(
+            received.stdout == expected,
+            "{} bytes of {topic} arrived",
+            received.stdout.len()
+        );
     }
 
     let mut subscribe = mosquitto::client("mosquitto_sub", listener);
-    subscribe.args(["-t", "live/#", "-C", "100", "-W", "20", "-i", "live"]).stdout(Stdio::piped());
+    subscribe
+        .args(["-t", "live/#", "-C", "100", "-W", "20", "-i", "live"])
+        .stdout(Stdio::piped());
     let subscriber = subscribe.spawn().unwrap();
-    broker
-        .process()
-        .wait_log("the subscription", WAIT_TIMEOUT, |log| log.contains("Sending SUBACK to live").then_some(()));
+    broker.process().wait_log("the subscription", WAIT_TIMEOUT, |log| {
+        log.contains("Sending SUBACK to live").then_some(())
+    });
     let lines: String = (1..=100).map(|number| format!("message {number}\n")).collect();
     let mut publisher = mosquitto::client("mosquitto_pub", listener)
         .args(["-t", "live/a", "-l"])
@@ -104,7 +122,11 @@ fn mqtt_messages_pass_through_the_relay() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let received = String::from_utf8(output.stdout).unwrap();
     let received: Vec<&str> = received.lines().collect();
-    assert_eq!(received, lines.lines().collect::<Vec<_>>(), "each message arrives once and in order");
+    assert_eq!(
+        received,
+        lines.lines().collect::<Vec<_>>(),
+        "each message arrives once and in order"
+    );
 }
 
 #[test]
@@ -116,7 +138,13 @@ fn postgresql_and_pgbench_work_through_the_relay() {
 
     // Reads 30 MB of rows, which must be the same as without the relay.
     let rows = "copy (select i, repeat(md5(i::text), 10) from generate_series(1, 90000) i) to stdout";
-    let read_rows = |server| database.client("psql", server).args(["-At", "-c", rows]).output().unwrap();
+    let read_rows = |server| {
+        database
+            .client("psql", server)
+            .args(["-At", "-c", rows])
+            .output()
+            .unwrap()
+    };
     let (direct, relayed) = (read_rows(database.address()), read_rows(listener));
     assert!(relayed.status.success(), "{}", String::from_utf8_lossy(&relayed.stderr));
     assert!(
@@ -131,17 +159,40 @@ fn postgresql_and_pgbench_work_through_the_relay() {
     std::fs::write(&file, &direct.stdout).unwrap();
     let load = format!("create table t (i int, s text); \\copy t from '{}'", path(&file));
     for command in load.split("; ") {
-        let result = database.client("psql", listener).args(["-c", command]).output().unwrap();
-        assert!(result.status.success(), "{command}: {}", String::from_utf8_lossy(&result.stderr));
+        let result = database
+            .client("psql", listener)
+            .args(["-c", command])
+            .output()
+            .unwrap();
+        assert!(
+            result.status.success(),
+            "{command}: {}",
+            String::from_utf8_lossy(&result.stderr)
+        );
     }
     let sum = "select count(*), md5(string_agg(s, ',' order by i)) from t";
     let expected =
         "select count(*), md5(string_agg(repeat(md5(i::text), 10), ',' order by i)) from generate_series(1, 90000) i";
-    let output = |sql| database.client("psql", listener).args(["-At", "-c", sql]).output().unwrap().stdout;
+    let output = |sql| {
+        database
+            .client("psql", listener)
+            .args(["-At", "-c", sql])
+            .output()
+            .unwrap()
+            .stdout
+    };
     assert_eq!(output(sum), output(expected));
 
-    let initialize = database.client("pgbench", listener).args(["-i", "-q", "postgres"]).output().unwrap();
-    assert!(initialize.status.success(), "{}", String::from_utf8_lossy(&initialize.stderr));
+    let initialize = database
+        .client("pgbench", listener)
+        .args(["-i", "-q", "postgres"])
+        .output()
+        .unwrap();
+    assert!(
+        initialize.status.success(),
+        "{}",
+        String::from_utf8_lossy(&initialize.stderr)
+    );
     let arguments = ["-c", "8", "-j", "2", "-t", "50", "postgres"];
     for connect_each in [false, true] {
         let mut bench = database.client("pgbench", listener);
@@ -205,27 +256,43 @@ fn a_reset_is_passed_on_to_the_other_side() {
         stream.read_exact(&mut first).unwrap();
         if first == [b'c'] {
             reports.send(Ok(1)).unwrap();
-            reports.send(stream.read(&mut [0; 16]).map_err(|error| error.kind())).unwrap();
+            reports
+                .send(stream.read(&mut [0; 16]).map_err(|error| error.kind()))
+                .unwrap();
         } else {
             stream.write_all(b"half").unwrap();
             stream.read_exact(&mut first).unwrap();
-            socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+            socket2::SockRef::from(&stream)
+                .set_linger(Some(Duration::ZERO))
+                .unwrap();
         }
     });
     let front = start_relay([address]);
 
     let mut client = RawClient::connect(front.listener("relay"));
     client.send("c").unwrap();
-    assert_eq!(results.recv_timeout(WAIT_TIMEOUT).unwrap(), Ok(1), "the node got the first byte before the reset");
+    assert_eq!(
+        results.recv_timeout(WAIT_TIMEOUT).unwrap(),
+        Ok(1),
+        "the node got the first byte before the reset"
+    );
     client.reset();
     let result = results.recv_timeout(WAIT_TIMEOUT).unwrap();
-    assert_eq!(result, Err(std::io::ErrorKind::ConnectionReset), "the node sees a reset, not an orderly close");
+    assert_eq!(
+        result,
+        Err(std::io::ErrorKind::ConnectionReset),
+        "the node sees a reset, not an orderly close"
+    );
 
     let mut client = RawClient::connect(front.listener("relay"));
     client.send("n").unwrap();
     assert_eq!(client.bytes(4).unwrap(), b"half");
     client.send("n").unwrap();
-    assert_eq!(client.read_to_end(), Err(ResponseError::Reset), "the client sees a reset, not an orderly close");
+    assert_eq!(
+        client.read_to_end(),
+        Err(ResponseError::Reset),
+        "the client sees a reset, not an orderly close"
+    );
     serving.join().unwrap();
 }
 
@@ -290,7 +357,9 @@ fn a_client_that_leaves_the_queue_never_reaches_the_node() {
     let pool = pool.node(&address.to_string(), &["max_connections = 1"]);
     let peer = Peer::start(&Settings::default().serve("tcp", pool));
     let wait_for_queue = |count: u64| {
-        wait_until("the queue length", || peer.json("/api/health/detailed")["pools"][0]["waiting"] == count);
+        wait_until("the queue length", || {
+            peer.json("/api/health/detailed")["pools"][0]["waiting"] == count
+        });
     };
     let connect = || {
         let mut client = RawClient::connect(peer.listener("relay"));
@@ -298,7 +367,9 @@ fn a_client_that_leaves_the_queue_never_reaches_the_node() {
         client
     };
     let active = connect();
-    wait_until("the only connection slot to be used", || peer.json("/api/v1/nodes")["items"][0]["in_flight"] == 1);
+    wait_until("the only connection slot to be used", || {
+        peer.json("/api/v1/nodes")["items"][0]["in_flight"] == 1
+    });
     let (canceled, queued) = (connect(), connect());
     wait_for_queue(2);
     canceled.reset();
@@ -315,11 +386,17 @@ fn a_node_that_refuses_connections_is_skipped() {
     let (address, serving) = start_server(20, |mut stream| stream.write_all(b"here").unwrap());
     let settings = Settings::default().serve(
         "tcp",
-        Pool::new("relay").unchecked().line("strategy = \"round_robin\"").nodes([ports::free(), address]),
+        Pool::new("relay")
+            .unchecked()
+            .line("strategy = \"round_robin\"")
+            .nodes([ports::free(), address]),
     );
     let front = Front::start(&settings);
     for _ in 0..20 {
-        assert_eq!(RawClient::connect(front.listener("relay")).read_to_end().unwrap(), b"here");
+        assert_eq!(
+            RawClient::connect(front.listener("relay")).read_to_end().unwrap(),
+            b"here"
+        );
     }
     serving.join().unwrap();
 }
@@ -363,7 +440,12 @@ fn only_idle_connections_time_out() {
 fn connections_are_closed_if_the_machine_of_their_node_is_dead() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = listener.local_addr().unwrap();
-    let pool = |name: &str| Pool::new(name).unchecked().line("connect_timeout = \"100ms\"").nodes([node]);
+    let pool = |name: &str| {
+        Pool::new(name)
+            .unchecked()
+            .line("connect_timeout = \"100ms\"")
+            .nodes([node])
+    };
     let settings = Settings::default().serve("tcp", pool("usual"));
     let peer = Peer::start(&settings.serve("tcp", pool("cut").line("cut_when_down = true")));
     let mut clients = ["usual", "cut"].map(|name| {
@@ -398,11 +480,17 @@ fn connections_leave_a_node_that_is_down_once_another_is_up() {
     for node in &nodes {
         node.set_behavior("/health", Behavior::status(503));
     }
-    let pool = |name: &str| Pool::new(name).checked_fast().nodes(nodes.iter().map(TestNode::address));
+    let pool = |name: &str| {
+        Pool::new(name)
+            .checked_fast()
+            .nodes(nodes.iter().map(TestNode::address))
+    };
     let settings = Settings::default().serve("tcp", pool("usual"));
     let peer = Peer::start(&settings.serve("tcp", pool("cut").line("cut_when_down = true")));
     for node in ["usual-1", "usual-2", "cut-1", "cut-2"] {
-        wait_until("the node to be down", || peer.json(&format!("/api/v1/nodes/{node}"))["state"]["verdict"] == "down");
+        wait_until("the node to be down", || {
+            peer.json(&format!("/api/v1/nodes/{node}"))["state"]["verdict"] == "down"
+        });
     }
 
     let connect_to_replica = |listener: &str| {
@@ -433,7 +521,10 @@ fn a_node_that_sends_first_does_not_wait_for_the_end_of_the_handshake() {
     let front = start_relay([address]);
     let wait_for_greeting = |_| {
         let began = sys::now();
-        assert_eq!(RawClient::connect(front.listener("relay")).read_to_end().unwrap(), b"220 ready");
+        assert_eq!(
+            RawClient::connect(front.listener("relay")).read_to_end().unwrap(),
+            b"220 ready"
+        );
         sys::now() - began
     };
     // By itself, the kernel sends a delayed acknowledgment after 200 ms.

@@ -28,7 +28,10 @@ fn wait_for_leader(peers: &[Peer], after: u64) -> (String, u64) {
     let leader_at = |peer: &Peer| {
         peer.json("/api/v1/catalog")["revision"].as_u64()?;
         let known = peer.json("/api/v1/leader");
-        Some((known["leader"]["id"].as_str()?.to_owned(), known["term"].as_u64().filter(|term| *term > after)?))
+        Some((
+            known["leader"]["id"].as_str()?.to_owned(),
+            known["term"].as_u64().filter(|term| *term > after)?,
+        ))
     };
     let agreed =
         || leader_at(&peers[0]).filter(|first| peers.iter().all(|peer| leader_at(peer).as_ref() == Some(first)));
@@ -65,9 +68,15 @@ fn a_new_leader_moves_a_dead_node_and_the_old_one_catches_up() {
     peers.push(Peer::await_ready_of(cluster.spawn(killed, &program, &sections)));
     wait_until_all_use(&peers, &spare);
     for peer in &peers {
-        wait_until("the end of the plan", || peer.json("/api/v1/failover")["plans"] == json!([]));
+        wait_until("the end of the plan", || {
+            peer.json("/api/v1/failover")["plans"] == json!([])
+        });
         let attempts = &peer.json("/api/v1/failover")["attempts"];
-        assert_eq!((&attempts[0]["outcome"], &attempts[1]), (&json!("done"), &json!(null)), "{attempts}");
+        assert_eq!(
+            (&attempts[0]["outcome"], &attempts[1]),
+            (&json!("done"), &json!(null)),
+            "{attempts}"
+        );
     }
 }
 
@@ -79,8 +88,13 @@ fn changes_at_any_peer_reach_all_and_survive_the_death_of_all() {
     let (_, term) = wait_for_leader(&peers, 0);
     for (number, peer) in peers.iter().enumerate() {
         let pool = json!({ "name": format!("added-{number}") });
-        let api = Api { address: peer.api(), namespace: None };
-        let response = api.request(&Request::write("POST", "/api/v1/pools", pool), WAIT_TIMEOUT).unwrap();
+        let api = Api {
+            address: peer.api(),
+            namespace: None,
+        };
+        let response = api
+            .request(&Request::write("POST", "/api/v1/pools", pool), WAIT_TIMEOUT)
+            .unwrap();
         assert_eq!(response.status, 201, "{}", response.json);
     }
     let has_all = |peer: &Peer| (0..3).all(|number| peer.get(&format!("/api/v1/pools/added-{number}")).status == 200);

@@ -34,7 +34,9 @@ fn wait_spans(collector: &Process) -> Vec<Value> {
         // The collector may be printing another line.
         let (lines, _) = log.rsplit_once('\n').unwrap_or_default();
         let spans = lines.lines().filter_map(|line| line.strip_prefix("span "));
-        spans.map(|span| serde_json::from_str(span).expect("a span is JSON")).collect()
+        spans
+            .map(|span| serde_json::from_str(span).expect("a span is JSON"))
+            .collect()
     };
     wait_for("spans at the collector", WAIT_TIMEOUT, || {
         Some(exported()).filter(|exported| exported.iter().any(is_retry))
@@ -45,8 +47,11 @@ fn wait_spans(collector: &Process) -> Vec<Value> {
 /// Returns the field `traceparent` of the last request that a node got.
 #[track_caller]
 fn last_traceparent(node: &TestNode) -> String {
-    let traceparent =
-        node.inspect(|seen| seen.requests.back().and_then(|last| last.field("traceparent").map(str::to_owned)));
+    let traceparent = node.inspect(|seen| {
+        seen.requests
+            .back()
+            .and_then(|last| last.field("traceparent").map(str::to_owned))
+    });
     traceparent.expect("a node gets the trace context")
 }
 
@@ -57,7 +62,11 @@ fn a_retried_request_is_one_trace_with_a_span_for_each_attempt() {
     let collector = python::start("collector.py", [collector_at.to_string()]);
     let (bad, good) = (TestNode::start("bad"), TestNode::start("good"));
     bad.set_behavior("/cart?token=secret", Behavior::raw("", Then::Reset));
-    let peer = start_traced([bad.address(), good.address()], collector_at, "follow = \"everybody\"\n");
+    let peer = start_traced(
+        [bad.address(), good.address()],
+        collector_at,
+        "follow = \"everybody\"\n",
+    );
     let mut client = RawClient::connect(peer.listener("web"));
     let request = format!(
         "GET /cart?token=secret HTTP/1.1\r\nHost: shop.example:81\r\ntraceparent: \
@@ -68,24 +77,53 @@ fn a_retried_request_is_one_trace_with_a_span_for_each_attempt() {
         peer.json("/api/v1/pools/web")["retries_total"] != 0
     });
     let spans = wait_spans(&collector);
-    let retry = spans.iter().find(|span| is_retry(span)).expect("the collector has the span of a retry");
-    let server_span = spans.iter().find(|span| span["span"] == retry["parent"]).expect("the span of the request");
-    assert_eq!((&server_span["trace"], &server_span["parent"]), (&TRACE_ID.into(), &"00f067aa0ba902b7".into()));
-    assert_eq!((&server_span["kind"], &server_span["name"]), (&"SPAN_KIND_SERVER".into(), &"GET".into()));
-    for (key, value) in [("url.path", "/cart"), ("server.address", "shop.example"), ("evenkeel.node", "web-2")] {
+    let retry = spans
+        .iter()
+        .find(|span| is_retry(span))
+        .expect("the collector has the span of a retry");
+    let server_span = spans
+        .iter()
+        .find(|span| span["span"] == retry["parent"])
+        .expect("the span of the request");
+    assert_eq!(
+        (&server_span["trace"], &server_span["parent"]),
+        (&TRACE_ID.into(), &"00f067aa0ba902b7".into())
+    );
+    assert_eq!(
+        (&server_span["kind"], &server_span["name"]),
+        (&"SPAN_KIND_SERVER".into(), &"GET".into())
+    );
+    for (key, value) in [
+        ("url.path", "/cart"),
+        ("server.address", "shop.example"),
+        ("evenkeel.node", "web-2"),
+    ] {
         assert_eq!(server_span["attributes"][key], value, "{key} of {server_span}");
     }
     assert_eq!(server_span["attributes"]["http.response.status_code"], 200);
     assert_eq!(
-        (&server_span["resource"]["service.name"], &server_span["resource"]["service.instance.id"]),
+        (
+            &server_span["resource"]["service.name"],
+            &server_span["resource"]["service.instance.id"]
+        ),
         (&"evenkeel".into(), &"ams-1".into())
     );
-    let attempts: Vec<&Value> = spans.iter().filter(|span| span["parent"] == server_span["span"]).collect();
+    let attempts: Vec<&Value> = spans
+        .iter()
+        .filter(|span| span["parent"] == server_span["span"])
+        .collect();
     assert_eq!(attempts.len(), 2, "{spans:?}");
     assert!(attempts.iter().all(|span| span["kind"] == "SPAN_KIND_CLIENT"));
-    assert_eq!((&attempts[0]["is_error"], &attempts[1]["is_error"]), (&true.into(), &false.into()));
+    assert_eq!(
+        (&attempts[0]["is_error"], &attempts[1]["is_error"]),
+        (&true.into(), &false.into())
+    );
     let parent = format!("00-{TRACE_ID}-{}-01", retry["span"].as_str().expect("an id"));
-    assert_eq!(last_traceparent(&good), parent, "the parent is the span of the attempt that reached the node");
+    assert_eq!(
+        last_traceparent(&good),
+        parent,
+        "the parent is the span of the attempt that reached the node"
+    );
     assert!(!collector.log().contains("secret"));
 }
 
@@ -98,12 +136,20 @@ fn the_peer_decides_on_sampling_and_a_missing_collector_fails_no_request() {
     let request = format!("GET / HTTP/1.1\r\nHost: a\r\ntraceparent: 00-{TRACE_ID}-00f067aa0ba902b7-01\r\n\r\n");
     assert_eq!(client.request(request).unwrap().status, 200);
     let traceparent = last_traceparent(&node);
-    assert!(traceparent.starts_with(&format!("00-{TRACE_ID}-")) && traceparent.ends_with("-00"), "{traceparent}");
-    assert!(!traceparent.contains("00f067aa0ba902b7"), "an unsampled request gets a new parent id: {traceparent}");
+    assert!(
+        traceparent.starts_with(&format!("00-{TRACE_ID}-")) && traceparent.ends_with("-00"),
+        "{traceparent}"
+    );
+    assert!(
+        !traceparent.contains("00f067aa0ba902b7"),
+        "an unsampled request gets a new parent id: {traceparent}"
+    );
 
     let recording_peer = start_traced([node.address()], collector_at, "");
     let mut client = RawClient::connect(recording_peer.listener("web"));
     (0..20).for_each(|_| assert_eq!(client.get("/").status, 200));
     let dropped = "evenkeel_traces_dropped_spans_total{why=\"refused\"} 40";
-    wait_until("the dropped spans to be counted", || recording_peer.get("/metrics").text().contains(dropped));
+    wait_until("the dropped spans to be counted", || {
+        recording_peer.get("/metrics").text().contains(dropped)
+    });
 }

@@ -50,14 +50,22 @@ impl Cluster {
         let addresses = PEERS.map(|_| ports::free());
         let spawn = |at: usize| {
             let folder = tempfile::tempdir().expect("a temporary folder");
-            let file = write_settings(folder.path(), &(settings(at, &addresses, &folders.join(PEERS[at])) + sections));
+            let file = write_settings(
+                folder.path(),
+                &(settings(at, &addresses, &folders.join(PEERS[at])) + sections),
+            );
             let spawn = Spawn::new(format!("evenkeel {}", PEERS[at]), &binary::evenkeel(), Signal::KILL);
             let spawn = spawn.arg("run").arg("--config").arg(file);
-            variables.iter().fold(spawn, |spawn, (name, value)| spawn.env(name, value)).start(folder)
+            variables
+                .iter()
+                .fold(spawn, |spawn, (name, value)| spawn.env(name, value))
+                .start(folder)
         };
         // A new cluster waits for all of its electors.
         let started: Vec<Process> = (0..PEERS.len()).map(spawn).collect();
-        Self { peers: started.into_iter().map(Peer::await_ready_of).collect() }
+        Self {
+            peers: started.into_iter().map(Peer::await_ready_of).collect(),
+        }
     }
 
     /// Waits until all peers know the same leader, and returns its id.
@@ -65,7 +73,10 @@ impl Cluster {
         let leader = |peer: &Peer| peer.json("/api/v1/leader")["leader"]["id"].as_str().map(str::to_owned);
         let find_leader = || {
             let first = leader(&self.peers[0])?;
-            self.peers.iter().all(|peer| leader(peer).as_ref() == Some(&first)).then_some(first)
+            self.peers
+                .iter()
+                .all(|peer| leader(peer).as_ref() == Some(&first))
+                .then_some(first)
         };
         wait_for("one leader", WAIT_TIMEOUT, find_leader).0
     }
@@ -75,23 +86,48 @@ impl Cluster {
     fn wait_for_members(&self) {
         let sees_all = |peer: &Peer| {
             let list = peer.json("/api/v1/peers");
-            list["items"].as_array().into_iter().flatten().filter(|row| row["state"] == "alive").count() == PEERS.len()
+            list["items"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|row| row["state"] == "alive")
+                .count()
+                == PEERS.len()
         };
         wait_until("all peers to see each other", || self.peers.iter().all(sees_all));
     }
 
     /// Sends a write to the first peer.
     fn write(&self, method: &str, path: &str, body: Value) {
-        let api = Api { address: self.peers[0].api(), namespace: None };
-        let response = api.request(&Request::write(method, path, body), WAIT_TIMEOUT).expect("the API responds");
-        assert!((200..300).contains(&response.status), "{method} {path}: {} {}", response.status, response.json);
+        let api = Api {
+            address: self.peers[0].api(),
+            namespace: None,
+        };
+        let response = api
+            .request(&Request::write(method, path, body), WAIT_TIMEOUT)
+            .expect("the API responds");
+        assert!(
+            (200..300).contains(&response.status),
+            "{method} {path}: {} {}",
+            response.status,
+            response.json
+        );
     }
 
     /// Moves `web-1` to this server and waits until `is_done` returns true for the current plans. Only the first peer
     /// has the driver for the move, and the driver remembers earlier operations on the node.
     fn move_node(&self, server: &str, is_done: impl Fn(&[Value]) -> bool) {
-        self.write("POST", "/api/v1/nodes/web-1/move", json!({ "to": server, "ignore_limits": true }));
-        let plans = || self.peers[0].json("/api/v1/failover")["plans"].as_array().cloned().unwrap_or_default();
+        self.write(
+            "POST",
+            "/api/v1/nodes/web-1/move",
+            json!({ "to": server, "ignore_limits": true }),
+        );
+        let plans = || {
+            self.peers[0].json("/api/v1/failover")["plans"]
+                .as_array()
+                .cloned()
+                .unwrap_or_default()
+        };
         wait_until("the node to be moved", || is_done(&plans()));
     }
 }
@@ -123,7 +159,11 @@ fn settings(at: usize, addresses: &[SocketAddr; 3], data: &Path) -> String {
 fn content(peer: &Peer) -> Value {
     let catalog = peer.json("/api/v1/catalog");
     let history = peer.json("/api/v1/catalog/history")["items"].clone();
-    let revisions = history.as_array().into_iter().flatten().map(|record| record["revision"].to_string());
+    let revisions = history
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|record| record["revision"].to_string());
     let desired = revisions.map(|revision| {
         let then = peer.json(&format!("/api/v1/catalog/history/{revision}"))["desired"].clone();
         (revision, then)
@@ -148,7 +188,13 @@ fn all_pages(peer: &Peer, path: &str) -> Vec<Value> {
             let page = peer.json(&format!("{path}{DAY}{after}"));
             (page["missing_peers"] == json!([])).then_some(page)
         });
-        items.extend(page["items"].as_array().unwrap_or_else(|| panic!("{path}: {page}")).iter().cloned());
+        items.extend(
+            page["items"]
+                .as_array()
+                .unwrap_or_else(|| panic!("{path}: {page}"))
+                .iter()
+                .cloned(),
+        );
         match page["next"].as_str() {
             Some(next) => after = format!("&after={next}"),
             None => return items,
@@ -170,9 +216,9 @@ fn event_keys(content: &Value) -> BTreeSet<String> {
 /// the record was made.
 fn contains(now: &Value, before: &Value) -> bool {
     match (now, before) {
-        (Value::Object(now), Value::Object(before)) => {
-            before.iter().all(|(key, before)| now.get(key).is_some_and(|now| contains(now, before)))
-        }
+        (Value::Object(now), Value::Object(before)) => before
+            .iter()
+            .all(|(key, before)| now.get(key).is_some_and(|now| contains(now, before))),
         (Value::Array(now), Value::Array(before)) => {
             now.len() >= before.len() && now.iter().zip(before).all(|(now, before)| contains(now, before))
         }
@@ -182,18 +228,27 @@ fn contains(now: &Value, before: &Value) -> bool {
 
 fn releases() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
-    let entries =
-        fs::read_dir(folder).expect("a folder of releases").map(|entry| entry.expect("the entry can be read").path());
-    let mut releases: Vec<PathBuf> = entries.filter(|entry| entry.join("data_folder.json").is_file()).collect();
+    let entries = fs::read_dir(folder)
+        .expect("a folder of releases")
+        .map(|entry| entry.expect("the entry can be read").path());
+    let mut releases: Vec<PathBuf> = entries
+        .filter(|entry| entry.join("data_folder.json").is_file())
+        .collect();
     releases.sort();
     releases
 }
 
 /// Returns the files that peers have marked as damaged below a folder.
 fn damaged(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
     let found = entries.flat_map(|path| {
-        let is_damaged = path.file_name().is_some_and(|name| name.to_string_lossy().contains("damaged"));
+        let is_damaged = path
+            .file_name()
+            .is_some_and(|name| name.to_string_lossy().contains("damaged"));
         if is_damaged { vec![path] } else { damaged(&path) }
     });
     found.collect()
@@ -207,8 +262,16 @@ fn a_cluster_continues_with_the_data_folders_of_every_release() {
         let folders = tempfile::tempdir().expect("a temporary folder");
         for peer in PEERS {
             let archive = release.join(format!("data_folder_{peer}.tar.gz"));
-            let unpacked = Command::new("tar").arg("-xmzf").arg(archive).arg("-C").arg(folders.path()).status();
-            assert!(unpacked.is_ok_and(|status| status.success()), "the data folder of {peer} is unpacked");
+            let unpacked = Command::new("tar")
+                .arg("-xmzf")
+                .arg(archive)
+                .arg("-C")
+                .arg(folders.path())
+                .status();
+            assert!(
+                unpacked.is_ok_and(|status| status.success()),
+                "the data folder of {peer} is unpacked"
+            );
         }
         let recorded = fs::read(release.join("data_folder.json")).expect("the recorded responses of the release");
         expect_cluster_continues(folders.path(), &serde_json::from_slice(&recorded).expect("JSON"));
@@ -222,13 +285,20 @@ fn expect_cluster_continues(folders: &Path, recorded: &Value) {
     cluster.wait_for_leader();
     cluster.wait_for_members();
     for peer in &cluster.peers {
-        shared.into_iter().for_each(|shared| shared_state::expect_kept(peer, shared));
+        shared
+            .into_iter()
+            .for_each(|shared| shared_state::expect_kept(peer, shared));
         wait_until("the committed catalog", || {
             peer.json("/api/v1/catalog")["revision"].as_u64() >= recorded["revision"].as_u64()
         });
         let now = content(peer);
         for part in ["etag", "desired", "history", "desired_then", "samples"] {
-            assert!(contains(&now[part], &recorded[part]), "{part} was {}\nand is now {}", recorded[part], now[part]);
+            assert!(
+                contains(&now[part], &recorded[part]),
+                "{part} was {}\nand is now {}",
+                recorded[part],
+                now[part]
+            );
         }
         for part in ["nodes", "servers", "attempts"] {
             let (now, before) = (&now["managed"][part], &recorded["managed"][part]);
@@ -244,20 +314,40 @@ fn expect_cluster_continues(folders: &Path, recorded: &Value) {
             alert["name"] == "node_down:gone" && raised_at.starts_with("2100-01-01T12:")
         };
         wait_until("the active alert with its original time", || {
-            peer.json("/api/v1/alerts")["items"].as_array().is_some_and(|alerts| alerts.iter().any(is_original))
+            peer.json("/api/v1/alerts")["items"]
+                .as_array()
+                .is_some_and(|alerts| alerts.iter().any(is_original))
         });
     }
-    let printed = evenkeel(&["catalog", "history"], &[("EVENKEEL_API", &cluster.peers[1].api().to_string())]);
-    let rows: Vec<&str> = printed.out.lines().skip(1).filter_map(|row| row.split_whitespace().next()).collect();
+    let printed = evenkeel(
+        &["catalog", "history"],
+        &[("EVENKEEL_API", &cluster.peers[1].api().to_string())],
+    );
+    let rows: Vec<&str> = printed
+        .out
+        .lines()
+        .skip(1)
+        .filter_map(|row| row.split_whitespace().next())
+        .collect();
     let records = recorded["history"].as_array().expect("a list");
-    assert_eq!(rows, records.iter().map(|record| record["revision"].to_string()).collect::<Vec<_>>(), "{printed:?}");
+    assert_eq!(
+        rows,
+        records
+            .iter()
+            .map(|record| record["revision"].to_string())
+            .collect::<Vec<_>>(),
+        "{printed:?}"
+    );
 
     // The cluster accepts writes on top of the old data, and the driver accepts the fencing token.
     cluster.write("PUT", "/api/v1/regions/later", json!({}));
     cluster.move_node("rack-3", |plans| plans.iter().any(|plan| plan["step"] == "verify"));
     for peer in &cluster.peers {
         let log = peer.log();
-        let bad: Vec<&str> = log.lines().filter(|line| line.contains(" ERROR ") || line.contains("damage")).collect();
+        let bad: Vec<&str> = log
+            .lines()
+            .filter(|line| line.contains(" ERROR ") || line.contains("damage"))
+            .collect();
         assert!(bad.is_empty(), "{bad:#?}");
     }
     let damaged = damaged(folders);
@@ -271,7 +361,9 @@ fn record_the_data_folders() {
         let value = environment::variable(name).unwrap_or_else(|| panic!("set {name}"));
         value.into_string().expect("a text")
     };
-    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(variable("RELEASE"));
+    let release = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/released")
+        .join(variable("RELEASE"));
     let clock = [
         ("LD_PRELOAD", variable("LIBFAKETIME")),
         ("FAKETIME", CLOCK.to_owned()),
@@ -284,32 +376,44 @@ fn record_the_data_folders() {
         let mut node = spawn
             .args(["--name", "web", "--listen", listen, "--more", "0"])
             .start(tempfile::tempdir().expect("a temporary folder"));
-        node.wait_log("the control address", WAIT_TIMEOUT, |log| log.contains("control ").then_some(()));
+        node.wait_log("the control address", WAIT_TIMEOUT, |log| {
+            log.contains("control ").then_some(())
+        });
         node
     });
     let (catalog, root) = shared_state::order_certificate(&PEERS.map(|peer| folders.path().join(peer)));
     let mut cluster = Cluster::start(folders.path(), &format!("{}{catalog}", shared_state::LISTENER), &clock);
     cluster.wait_for_leader();
     let revision = |peer: &Peer| peer.json("/api/v1/catalog")["revision"].as_u64();
-    wait_until("a first catalog", || cluster.peers.iter().all(|peer| revision(peer).is_some()));
+    wait_until("a first catalog", || {
+        cluster.peers.iter().all(|peer| revision(peer).is_some())
+    });
     cluster.write("PUT", "/api/v1/regions/south", json!({}));
     let node = json!({ "address": NODES[0], "server": "rack-1", "weight": 7 });
     cluster.write("PUT", "/api/v1/nodes/web-1", node);
     cluster.move_node("rack-2", <[Value]>::is_empty);
     cluster.write("POST", "/api/v1/servers/rack-1/blacklist", json!({ "reason": "disk" }));
     for peer in &cluster.peers {
-        (0..20)
-            .for_each(|_| assert_eq!(get_once(peer.listener("web"), "/").map(|response| response.status), Some(200)));
+        (0..20).for_each(|_| {
+            assert_eq!(
+                get_once(peer.listener("web"), "/").map(|response| response.status),
+                Some(200)
+            )
+        });
     }
     cluster.write("POST", "/api/v1/nodes/web-2/drain", json!({}));
     let is_reported = |kind: &str| {
         let events = all_pages(&cluster.peers[0], "/api/v1/history/events?");
-        events.iter().any(|event| event["kind"] == kind && event["told_by"].as_array().map(Vec::len) >= Some(1))
+        events
+            .iter()
+            .any(|event| event["kind"] == kind && event["told_by"].as_array().map(Vec::len) >= Some(1))
     };
     for kind in ["alert_raised", "verdict_changed", "plan_ended", "catalog_changed"] {
         wait_for(kind, 3 * WAIT_TIMEOUT, || is_reported(kind).then_some(()));
     }
-    let cookie = shared_state::create(&cluster.peers[0], &root, |method, path, body| cluster.write(method, path, body));
+    let cookie = shared_state::create(&cluster.peers[0], &root, |method, path, body| {
+        cluster.write(method, path, body)
+    });
     // Waits until the samples include the last requests and all peers have them.
     pause(Duration::from_secs(6));
     let mut recorded = content(&cluster.peers[0]);
@@ -326,8 +430,24 @@ fn record_the_data_folders() {
     for peer in PEERS {
         let archive = release.join(format!("data_folder_{peer}.tar.gz"));
         let mut tar = Command::new("tar");
-        tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=2000-01-01", "--exclude=lock"]);
-        let packed = tar.args(["-I", "gzip -9n", "-cf"]).arg(archive).arg("-C").arg(folders.path()).arg(peer).status();
-        assert!(packed.is_ok_and(|status| status.success()), "the data folder of {peer} is packed");
+        tar.args([
+            "--sort=name",
+            "--owner=0",
+            "--group=0",
+            "--numeric-owner",
+            "--mtime=2000-01-01",
+            "--exclude=lock",
+        ]);
+        let packed = tar
+            .args(["-I", "gzip -9n", "-cf"])
+            .arg(archive)
+            .arg("-C")
+            .arg(folders.path())
+            .arg(peer)
+            .status();
+        assert!(
+            packed.is_ok_and(|status| status.success()),
+            "the data folder of {peer} is packed"
+        );
     }
 }

@@ -66,10 +66,16 @@ mod shop_e8904392;
 
 /// Returns the sources of the settings: a file, a variable, a flag, and a data folder.
 fn sources(folder: &Path, file: PathBuf) -> Sources {
-    let flags = Flags { id: Some("embedded".to_owned()), ..Flags::default() };
+    let flags = Flags {
+        id: Some("embedded".to_owned()),
+        ..Flags::default()
+    };
     let mut sources = Sources::of_process(Some(file), flags);
     sources.environment = [("EVENKEEL_PEER_REGION", "eu")].into_iter().collect::<Environment>();
-    sources.machine = Machine { state: StateFolder::Own(folder.join("state")), ..Machine::default() };
+    sources.machine = Machine {
+        state: StateFolder::Own(folder.join("state")),
+        ..Machine::default()
+    };
     assert_eq!(sources.file(), Some(folder.join("evenkeel.toml").as_path()));
     sources
 }
@@ -100,7 +106,11 @@ fn cause(error: &StartError) -> &'static str {
         let (address, error): (&Listen, &io::Error) = (address, error);
         shown(error);
         let is_socket = matches!(address, Listen::Unix(_));
-        return if is_socket { "the socket of the API" } else { "the address of the API" };
+        return if is_socket {
+            "the socket of the API"
+        } else {
+            "the address of the API"
+        };
     }
     if let StartError::Thread(error) = error {
         let error: &io::Error = error;
@@ -110,7 +120,11 @@ fn cause(error: &StartError) -> &'static str {
     if let StartError::Child(error) = error {
         let error: &AddError = error;
         shown(error);
-        return if matches!(error, AddError::NotStarted { .. }) { "a part" } else { "the peer is stopping" };
+        return if matches!(error, AddError::NotStarted { .. }) {
+            "a part"
+        } else {
+            "the peer is stopping"
+        };
     }
     if let StartError::Peer(error) = error {
         let error: &peer::StartError = error;
@@ -126,7 +140,10 @@ fn cause(error: &StartError) -> &'static str {
             (matches!(error, peer::StartError::Child(_)), "a part"),
             (matches!(error, peer::StartError::Supervisor(_)), "the supervisor"),
         ];
-        return causes.iter().find(|(holds, _)| *holds).map_or("another cause", |(_, cause)| cause);
+        return causes
+            .iter()
+            .find(|(holds, _)| *holds)
+            .map_or("another cause", |(_, cause)| cause);
     }
     "another cause"
 }
@@ -135,7 +152,11 @@ fn cause(error: &StartError) -> &'static str {
 fn readiness(handles: &Handles) -> &'static str {
     let Err(why) = handles.ready() else { return "ready" };
     let is_its_own_end = [NotReady::Starting, NotReady::Draining].contains(&why);
-    if is_its_own_end || why == NotReady::PartGivenUp { why.name() } else { "another cause" }
+    if is_its_own_end || why == NotReady::PartGivenUp {
+        why.name()
+    } else {
+        "another cause"
+    }
 }
 
 fn get_json(api: SocketAddr, path: &str) -> Value {
@@ -147,87 +168,173 @@ fn get_json(api: SocketAddr, path: &str) -> Value {
 
 #[test]
 fn a_program_written_for_a_release_compiles_and_runs_a_peer() {
-    let (node, folder) = (TestNode::start("web-1"), tempfile::tempdir().expect("a temporary folder"));
+    let (node, folder) = (
+        TestNode::start("web-1"),
+        tempfile::tempdir().expect("a temporary folder"),
+    );
     let loaded: Loaded =
         load(folder.path(), &toml(free_address(), free_address(), node.address())).expect("settings without a fault");
-    let Loaded { settings, warnings, values, files, .. } = loaded;
+    let Loaded {
+        settings,
+        warnings,
+        values,
+        files,
+        ..
+    } = loaded;
     assert_eq!((warnings.as_slice(), files.len()), (&[] as &[Warning], 0));
-    let id =
-        values.iter().find(|value| value.key == "peer.id").expect("the list contains every setting with its origin");
+    let id = values
+        .iter()
+        .find(|value| value.key == "peer.id")
+        .expect("the list contains every setting with its origin");
     let Setting { value, origin, .. } = id;
-    assert_eq!((value.as_str(), origin), ("\"embedded\"", &Origin::Flag { name: "--id" }));
-    assert_eq!((settings.peer.id.as_str(), settings.peer.region.as_str()), ("embedded", "eu"));
+    assert_eq!(
+        (value.as_str(), origin),
+        ("\"embedded\"", &Origin::Flag { name: "--id" })
+    );
+    assert_eq!(
+        (settings.peer.id.as_str(), settings.peer.region.as_str()),
+        ("embedded", "eu")
+    );
     assert!(matches!(settings.api.listen(), Listen::Ip(address) if address.ip().is_loopback()));
 
     let runtime = Runtime::new().expect("a runtime");
     let running: Running = runtime.block_on(evenkeel::start(settings.clone())).expect("a peer");
     let (handles, peer, api): (&Handles, &Peer, &BoundApi) = (running.handles(), running.peer(), running.api());
     runtime.block_on(handles.readiness.settled());
-    assert_eq!((readiness(handles), peer.handles().id.as_str(), handles.region.as_str()), ("ready", "embedded", "eu"));
+    assert_eq!(
+        (readiness(handles), peer.handles().id.as_str(), handles.region.as_str()),
+        ("ready", "embedded", "eu")
+    );
     let started: Instant = handles.started;
     assert!(started.elapsed().as_nanos() > 0 && handles.cluster.is_none());
 
     let listeners = handles.listeners.now();
-    let BoundListener { name, address, protocol, pool, .. } = &listeners[0];
+    let BoundListener {
+        name,
+        address,
+        protocol,
+        pool,
+        ..
+    } = &listeners[0];
     assert_eq!((name.as_str(), *protocol, pool.as_str()), ("web", "http", "web"));
     assert_eq!(RawClient::connect(*address).get("/").text(), "web-1\n");
 
     let api_address: SocketAddr = running.api_address().expect("the API has an address");
-    assert_eq!((api.address(), api.url(), api.is_open()), (Some(api_address), format!("http://{api_address}"), true));
+    assert_eq!(
+        (api.address(), api.url(), api.is_open()),
+        (Some(api_address), format!("http://{api_address}"), true)
+    );
     api.tell(values);
     assert_eq!(get_json(api_address, "/api/v1/nodes")["items"][0]["id"], "web-1");
-    assert!(get_json(api_address, "/api/config").to_string().contains("embedded"), "the API shows the settings");
+    assert!(
+        get_json(api_address, "/api/config").to_string().contains("embedded"),
+        "the API shows the settings"
+    );
 
     reload(&running, &folder, &settings, node.address());
     assert!(runtime.block_on(running.stop()), "no connection had to be closed");
     // A process that another test starts has the listening socket for a moment, too.
-    wait_until("the API to end with the peer", || RawClient::try_connect(api_address).is_err());
+    wait_until("the API to end with the peer", || {
+        RawClient::try_connect(api_address).is_err()
+    });
 }
 
 /// Applies a changed settings file while the peer runs, as `evenkeel run` does on SIGHUP.
 fn reload(running: &Running, folder: &TempDir, before: &Settings, node: SocketAddr) {
     let more = "[[listener]]\nname = \"more\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n";
-    let loaded = load(folder.path(), &format!("{}{more}", toml(free_address(), free_address(), node)))
-        .expect("settings without a fault");
+    let loaded = load(
+        folder.path(),
+        &format!("{}{more}", toml(free_address(), free_address(), node)),
+    )
+    .expect("settings without a fault");
     let (peer, settings) = (running.peer(), loaded.settings);
     assert_ne!(&settings, before);
     let listeners = peer.bind(&settings.peer.proxy.listeners).expect("free ports");
     peer.listen(&listeners, false);
-    peer.set_profiles(&settings.peer.tls).expect("TLS profiles are optional");
+    peer.set_profiles(&settings.peer.tls)
+        .expect("TLS profiles are optional");
     peer.set_drivers(settings.peer.drivers);
     peer.set_receivers(settings.peer.receivers);
     peer.set_geo(settings.peer.geo);
     peer.set_speed(settings.peer.speed);
     peer.file_was_read(&settings.peer.desired, settings.peer.follow_file);
-    running.api().set(&settings.api).expect("an API of this machine needs no user");
+    running
+        .api()
+        .set(&settings.api)
+        .expect("an API of this machine needs no user");
     peer.reopen_logs();
-    let more = || running.handles().listeners.now().iter().find(|of| of.name.as_str() == "more").map(|of| of.address);
+    let more = || {
+        running
+            .handles()
+            .listeners
+            .now()
+            .iter()
+            .find(|of| of.name.as_str() == "more")
+            .map(|of| of.address)
+    };
     wait_until("the new listener", || more().is_some());
-    assert_eq!(RawClient::connect(more().expect("the listener exists")).get("/").status, 200);
+    assert_eq!(
+        RawClient::connect(more().expect("the listener exists")).get("/").status,
+        200
+    );
 }
 
 #[test]
 fn a_program_written_for_a_release_gets_the_causes_of_errors() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let refused: Refused = load(folder.path(), "[peer]\nworkers = 0\n[[pool]]\nname = \"web\"\n").expect_err("a fault");
-    let Refused { faults, warnings, files, .. } = &refused;
-    let Faults { faults, unlisted, shape_only, .. } = faults;
-    assert_eq!((faults.len(), *unlisted, *shape_only, files.len()), (1, 0, false, 0), "{refused}");
-    let Fault { origin, key, found, wrong, allowed, hint, .. } = &faults[0];
-    assert!(matches!(origin, Origin::File { line: 2, path } if path.ends_with("evenkeel.toml")), "{origin}");
-    assert_eq!((key.as_str(), found.as_deref(), wrong.is_empty()), ("peer.workers", Some("0"), false));
+    let Refused {
+        faults,
+        warnings,
+        files,
+        ..
+    } = &refused;
+    let Faults {
+        faults,
+        unlisted,
+        shape_only,
+        ..
+    } = faults;
+    assert_eq!(
+        (faults.len(), *unlisted, *shape_only, files.len()),
+        (1, 0, false, 0),
+        "{refused}"
+    );
+    let Fault {
+        origin,
+        key,
+        found,
+        wrong,
+        allowed,
+        hint,
+        ..
+    } = &faults[0];
+    assert!(
+        matches!(origin, Origin::File { line: 2, path } if path.ends_with("evenkeel.toml")),
+        "{origin}"
+    );
+    assert_eq!(
+        (key.as_str(), found.as_deref(), wrong.is_empty()),
+        ("peer.workers", Some("0"), false)
+    );
     let _: (&Option<String>, &Option<String>) = (allowed, hint);
     let shown: Vec<String> = warnings.iter().map(|warning: &Warning| warning.to_string()).collect();
-    assert!(shown.iter().any(|warning| warning.contains("web")), "a pool without nodes causes a warning: {shown:?}");
+    assert!(
+        shown.iter().any(|warning| warning.contains("web")),
+        "a pool without nodes causes a warning: {shown:?}"
+    );
 
     let (node, runtime) = (TestNode::start("web-1"), Runtime::new().expect("a runtime"));
     let taken = TcpListener::bind(free_address()).expect("a free port");
     let taken = taken.local_addr().expect("its address");
-    for (listen, api, expected) in
-        [(free_address(), taken, "the address of the API"), (taken, free_address(), "the address of a listener")]
-    {
+    for (listen, api, expected) in [
+        (free_address(), taken, "the address of the API"),
+        (taken, free_address(), "the address of a listener"),
+    ] {
         let loaded = load(folder.path(), &toml(listen, api, node.address())).expect("settings without a fault");
-        let error = runtime.block_on(evenkeel::start(loaded.settings)).expect_err("the address is in use");
+        let error = runtime
+            .block_on(evenkeel::start(loaded.settings))
+            .expect_err("the address is in use");
         assert_eq!(cause(&error), expected, "{error}");
     }
 }

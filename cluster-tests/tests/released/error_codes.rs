@@ -34,11 +34,16 @@ fn released_error_codes_keep_their_statuses() {
     codes.record_missing_copy();
     codes.record_too_many_streams();
     codes.record_missing_leader();
-    let mut rare: Map<String, Value> =
-        SERVER_ERROR_CODES.iter().map(|(code, status)| ((*code).to_owned(), json!(status))).collect();
+    let mut rare: Map<String, Value> = SERVER_ERROR_CODES
+        .iter()
+        .map(|(code, status)| ((*code).to_owned(), json!(status)))
+        .collect();
     for situation in ["a body that stops", "a revision without a copy"] {
         let error_response = &codes.0[situation];
-        rare.insert(error_response["code"].as_str().expect("a code").to_owned(), error_response["status"].clone());
+        rare.insert(
+            error_response["code"].as_str().expect("a code").to_owned(),
+            error_response["status"].clone(),
+        );
     }
     let now = json!({ "situations": codes.0, "rare": rare });
     released::compare("error_codes.json", &now, |released, now| {
@@ -49,7 +54,10 @@ fn released_error_codes_keep_their_statuses() {
 }
 
 fn api_of(peer: &Peer) -> Api {
-    Api { address: peer.api(), namespace: None }
+    Api {
+        address: peer.api(),
+        namespace: None,
+    }
 }
 
 /// Status and code of each error response, by situation.
@@ -63,11 +71,17 @@ impl Codes {
             assert!(error[key].is_string(), "{situation}: {status} without {key}: {body}");
         }
         let error_response = json!({ "status": status, "code": error["code"] });
-        assert_eq!(self.0.insert(situation.to_owned(), error_response), None, "{situation} is recorded once");
+        assert_eq!(
+            self.0.insert(situation.to_owned(), error_response),
+            None,
+            "{situation} is recorded once"
+        );
     }
 
     fn send(&mut self, situation: &str, api: &Api, request: &Request<'_>) {
-        let response = api.request(request, RESPONSE_TIMEOUT).unwrap_or_else(|error| panic!("{situation}: {error:?}"));
+        let response = api
+            .request(request, RESPONSE_TIMEOUT)
+            .unwrap_or_else(|error| panic!("{situation}: {error:?}"));
         self.record(situation, response.status, &response.json);
     }
 
@@ -75,17 +89,30 @@ impl Codes {
     fn send_head(&mut self, situation: &str, api: &Api, head: &str) {
         let response = RawClient::connect(api.address).request(format!("{head}\r\n\r\n"));
         let response = response.unwrap_or_else(|error| panic!("{situation}: {error:?}"));
-        self.record(situation, response.status, &serde_json::from_slice(&response.body).unwrap_or_default());
+        self.record(
+            situation,
+            response.status,
+            &serde_json::from_slice(&response.body).unwrap_or_default(),
+        );
     }
 
     /// Records the errors of a single peer that allows everything to everybody.
     fn record_errors_of_one_peer(&mut self) {
         let node = TestNode::start("web-1");
-        let down = Pool::new("down").checked_fast().node(&ports::free().to_string(), &["region = \"us\""]);
-        let settings = Settings::one("web", "http", [node.address()]).serve("http", down).peer_line("id = \"ams-1\"");
-        let peer = Peer::start_file(&format!("{}\n[catalog]\nfollow_file = false\n", settings.evenkeel_toml()), &[]);
+        let down = Pool::new("down")
+            .checked_fast()
+            .node(&ports::free().to_string(), &["region = \"us\""]);
+        let settings = Settings::one("web", "http", [node.address()])
+            .serve("http", down)
+            .peer_line("id = \"ams-1\"");
+        let peer = Peer::start_file(
+            &format!("{}\n[catalog]\nfollow_file = false\n", settings.evenkeel_toml()),
+            &[],
+        );
         wait_until("the first catalog", || peer.json("/api/v1/catalog")["revision"] == 1);
-        wait_until("a dead node", || peer.json("/api/v1/nodes/down-1")["state"]["verdict"] == "down");
+        wait_until("a dead node", || {
+            peer.json("/api/v1/nodes/down-1")["state"]["verdict"] == "down"
+        });
         let api = &api_of(&peer);
         let mut stopped_client = RawClient::connect(api.address);
         stopped_client.set_timeout(BODY_TIMEOUT);
@@ -114,37 +141,85 @@ impl Codes {
         let other_pool = || json!({ "name": "other" });
         let write = Request::write;
         for (situation, request) in [
-            ("unknown plan", write("POST", "/api/v1/failover/plans/none/resolve", json!({}))),
-            ("a plan that is not there", write("POST", "/api/v1/failover/plans/i99/resolve", json!({}))),
-            ("no server to move a node to", write("POST", "/api/v1/nodes/web-1/move", json!({}))),
-            ("the last elector removed", write("DELETE", "/api/v1/electors/ams-1", json!({}))),
+            (
+                "unknown plan",
+                write("POST", "/api/v1/failover/plans/none/resolve", json!({})),
+            ),
+            (
+                "a plan that is not there",
+                write("POST", "/api/v1/failover/plans/i99/resolve", json!({})),
+            ),
+            (
+                "no server to move a node to",
+                write("POST", "/api/v1/nodes/web-1/move", json!({})),
+            ),
+            (
+                "the last elector removed",
+                write("DELETE", "/api/v1/electors/ams-1", json!({})),
+            ),
             ("method not allowed", write("DELETE", "/api/v1/catalog", json!({}))),
             ("a body without its field", write("PUT", "/api/v1/catalog", json!({}))),
-            ("a resource with a fault", write("PUT", "/api/v1/pools/web", json!({ "retries": 99 }))),
+            (
+                "a resource with a fault",
+                write("PUT", "/api/v1/pools/web", json!({ "retries": 99 })),
+            ),
             ("a new resource that exists", write("POST", "/api/v1/pools", pool())),
-            ("If-None-Match: * and it exists", write("PUT", "/api/v1/pools/web", pool()).field("If-None-Match", "*")),
-            ("If-Match: * and it is missing", write("PUT", "/api/v1/pools/other", other_pool()).field("If-Match", "*")),
-            ("a resource deleted that is missing", write("DELETE", "/api/v1/regions/none", json!({}))),
-            ("a wrong field", write("POST", "/api/v1/pools", other_pool()).field("If-Match", "none")),
-            ("a page of another site", write("POST", "/api/v1/pools", pool()).field("Origin", "http://evil.example")),
+            (
+                "If-None-Match: * and it exists",
+                write("PUT", "/api/v1/pools/web", pool()).field("If-None-Match", "*"),
+            ),
+            (
+                "If-Match: * and it is missing",
+                write("PUT", "/api/v1/pools/other", other_pool()).field("If-Match", "*"),
+            ),
+            (
+                "a resource deleted that is missing",
+                write("DELETE", "/api/v1/regions/none", json!({})),
+            ),
+            (
+                "a wrong field",
+                write("POST", "/api/v1/pools", other_pool()).field("If-Match", "none"),
+            ),
+            (
+                "a page of another site",
+                write("POST", "/api/v1/pools", pool()).field("Origin", "http://evil.example"),
+            ),
         ] {
             self.send(situation, api, &request);
         }
 
-        let catalog = api.request(&Request::get("/api/v1/catalog"), RESPONSE_TIMEOUT).expect("the catalog");
+        let catalog = api
+            .request(&Request::get("/api/v1/catalog"), RESPONSE_TIMEOUT)
+            .expect("the catalog");
         let etag = catalog.etag.expect("the catalog has an ETag");
         let keyed = |pool: Value| write("POST", "/api/v1/pools", pool).field("Idempotency-Key", "one-and-the-same");
         let response = api.request(&keyed(other_pool()), RESPONSE_TIMEOUT).expect("a response");
         assert_eq!(response.status, 201, "{}", response.json);
-        self.send("an Idempotency-Key of another write", api, &keyed(json!({ "name": "third" })));
+        self.send(
+            "an Idempotency-Key of another write",
+            api,
+            &keyed(json!({ "name": "third" })),
+        );
         let desired = json!({ "desired": catalog.json["desired"] });
-        self.send("an ETag of before", api, &write("PUT", "/api/v1/catalog", desired).field("If-Match", &etag));
+        self.send(
+            "an ETag of before",
+            api,
+            &write("PUT", "/api/v1/catalog", desired).field("If-Match", &etag),
+        );
         let large = json!({ "desired": { "pool": [{ "name": "a".repeat(4 * 1024 * 1024) }] } });
-        self.send("a catalog that is too large", api, &write("PUT", "/api/v1/catalog", large));
+        self.send(
+            "a catalog that is too large",
+            api,
+            &write("PUT", "/api/v1/catalog", large),
+        );
 
         let put = "PUT /api/v1/catalog HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000000";
         self.send_head("a body that is too large", api, put);
-        self.send_head("the name of another host", api, "GET /api/v1/nodes HTTP/1.1\r\nHost: evil.example");
+        self.send_head(
+            "the name of another host",
+            api,
+            "GET /api/v1/nodes HTTP/1.1\r\nHost: evil.example",
+        );
         self.send_head("no Host", api, "GET /api/v1/nodes HTTP/1.0");
         let error_response = stopped_client.read_response("POST").expect("an error response");
         self.record(
@@ -158,7 +233,11 @@ impl Codes {
     fn record_listener_errors(&mut self) {
         let peer = Peer::start(&Settings::one("mqtt", "tcp", []));
         let api = &api_of(&peer);
-        self.send("no listener takes it", api, &Request::get("/api/v1/explain?url=http://shop.example/"));
+        self.send(
+            "no listener takes it",
+            api,
+            &Request::get("/api/v1/explain?url=http://shop.example/"),
+        );
         let other = Request::get("/api/v1/explain?listener=mqtt&url=http://shop.example/");
         self.send("a listener of another protocol", api, &other);
     }
@@ -168,15 +247,24 @@ impl Codes {
         let file = folder.path().join("token").display().to_string();
         let user = evenkeel(&["token", "ci", &file, "--role", "viewer"], &[]).out;
         let token = std::fs::read_to_string(&file).expect("the token");
-        let peer = Peer::start_file(&format!("{}\n{user}", Settings::one("web", "http", []).evenkeel_toml()), &[]);
+        let peer = Peer::start_file(
+            &format!("{}\n{user}", Settings::one("web", "http", []).evenkeel_toml()),
+            &[],
+        );
         let api = &api_of(&peer);
         self.send("not logged in", api, &Request::get("/api/v1/nodes"));
         let viewer = Request::write("DELETE", "/api/v1/pools/web", json!({}));
-        self.send("the role is too low", api, &viewer.field("Authorization", format!("Bearer {}", token.trim())));
+        self.send(
+            "the role is too low",
+            api,
+            &viewer.field("Authorization", format!("Bearer {}", token.trim())),
+        );
         let guess = || Request::get("/api/v1/nodes").field("Authorization", "Bearer guess");
         // The limit may allow another guess a moment later.
         let (limited, _) = wait_for("guesses to be limited", WAIT_TIMEOUT, || {
-            api.request(&guess(), RESPONSE_TIMEOUT).ok().filter(|response| response.status == 429)
+            api.request(&guess(), RESPONSE_TIMEOUT)
+                .ok()
+                .filter(|response| response.status == 429)
         });
         self.record("too many guesses", limited.status, &limited.json);
     }
@@ -186,7 +274,10 @@ impl Codes {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let peer = Peer::start(&Settings::one("web", "http", []).with_data_folder(folder.path()));
         let (api, first) = (&api_of(&peer), Request::get("/api/v1/catalog/history/1"));
-        let is_there = || api.request(&first, RESPONSE_TIMEOUT).is_ok_and(|response| response.status == 200);
+        let is_there = || {
+            api.request(&first, RESPONSE_TIMEOUT)
+                .is_ok_and(|response| response.status == 200)
+        };
         wait_until("the first revision", is_there);
         let copies = folder.path().join("state/catalog");
         // The peer serves the revision from memory until its copy is written.
@@ -201,9 +292,13 @@ impl Codes {
     /// number of connections per address is limited.
     fn record_too_many_streams(&mut self) {
         let peer = Peer::start(&Settings::one("web", "http", []));
-        let addresses = [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3)].into_iter().cycle();
-        let streams: Vec<TcpStream> =
-            addresses.take(API_STREAMS_MAX).map(|from| event_stream(from, peer.api())).collect();
+        let addresses = [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3)]
+            .into_iter()
+            .cycle();
+        let streams: Vec<TcpStream> = addresses
+            .take(API_STREAMS_MAX)
+            .map(|from| event_stream(from, peer.api()))
+            .collect();
         let another = Request::get("/api/v1/events").field("Accept", "text/event-stream");
         self.send("too many event streams", &api_of(&peer), &another);
         drop(streams);
@@ -219,7 +314,10 @@ impl Codes {
                 {key:?}\n",
             others[0], others[1]
         );
-        let peer = Peer::start_file(&format!("{}{cluster}", Settings::one("web", "http", []).evenkeel_toml()), &[]);
+        let peer = Peer::start_file(
+            &format!("{}{cluster}", Settings::one("web", "http", []).evenkeel_toml()),
+            &[],
+        );
         let write = Request::write("POST", "/api/v1/pools", json!({ "name": "other" }));
         self.send("nobody leads", &api_of(&peer), &write);
     }
@@ -239,10 +337,14 @@ fn remove_copies(folder: &Path) {
 /// Opens an event stream from this address, and returns it once the API has begun its response.
 fn event_stream(from: Ipv4Addr, api: SocketAddr) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    socket.bind(&SocketAddr::from((from, 0)).into()).expect("an address of this machine");
+    socket
+        .bind(&SocketAddr::from((from, 0)).into())
+        .expect("an address of this machine");
     socket.connect(&api.into()).expect("the API listens");
     let mut stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a time-out above zero");
+    stream
+        .set_read_timeout(Some(RESPONSE_TIMEOUT))
+        .expect("a time-out above zero");
     let head = "GET /api/v1/events HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n";
     stream.write_all(head.as_bytes()).expect("the API reads");
     let mut status = [0; 12];

@@ -52,18 +52,30 @@ impl Codes {
         self.run("unknown flag", &["status", "--loud"], &[]);
         self.run("missing argument", &["drain"], &[]);
         self.run("wrong value of a flag", &["status", "--api", "ftp://127.0.0.1"], &[]);
-        self.run("--watch for a command that changes something", &["drain", "web-1", "--watch"], &[]);
+        self.run(
+            "--watch for a command that changes something",
+            &["drain", "web-1", "--watch"],
+            &[],
+        );
         self.run("unknown context", &["status", "--context", "none"], &[]);
     }
 
     fn record_settings_errors(&mut self, folder: &Path) {
         let good = Settings::one("web", "http", []).evenkeel_toml();
-        for (name, toml) in [("good", good.as_str()), ("faulty", "[peer]\nid = 7\n"), ("broken", "[peer")] {
+        for (name, toml) in [
+            ("good", good.as_str()),
+            ("faulty", "[peer]\nid = 7\n"),
+            ("broken", "[peer"),
+        ] {
             let own = folder.join(name);
             std::fs::create_dir(&own).expect("a temporary folder takes a folder");
             let file = write_settings(&own, toml).display().to_string();
             self.run(&format!("check: {name} settings"), &["check", &file], &[]);
-            self.run(&format!("check --json: {name} settings"), &["check", &file, "--json"], &[]);
+            self.run(
+                &format!("check --json: {name} settings"),
+                &["check", &file, "--json"],
+                &[],
+            );
             if name != "good" {
                 self.run(&format!("run: {name} settings"), &["run", "--config", &file], &[]);
                 self.run(&format!("apply: {name} settings"), &["apply", &file], &[]);
@@ -80,11 +92,18 @@ impl Codes {
     /// Records the exit codes of commands at a healthy peer: success, rejected, not found, not allowed.
     fn record_commands_at_a_peer(&mut self, folder: &Path) {
         let nodes = TestNode::start_many(2);
-        let pool = Pool::new("web").checked_fast().nodes(nodes.iter().map(TestNode::address));
+        let pool = Pool::new("web")
+            .checked_fast()
+            .nodes(nodes.iter().map(TestNode::address));
         let pool = pool.node(&ports::free().to_string(), &[]);
-        let settings =
-            Settings::default().serve("http", pool).peer_line("id = \"ams-1\"").peer_line("announce = \"0s\"");
-        let toml = format!("{}\n[catalog]\nfollow_file = false\n{LOOPBACK_TESTS}", settings.evenkeel_toml());
+        let settings = Settings::default()
+            .serve("http", pool)
+            .peer_line("id = \"ams-1\"")
+            .peer_line("announce = \"0s\"");
+        let toml = format!(
+            "{}\n[catalog]\nfollow_file = false\n{LOOPBACK_TESTS}",
+            settings.evenkeel_toml()
+        );
         let peer = Peer::start_file(&toml, &[]);
         wait_until("the first catalog", || peer.json("/api/v1/catalog")["revision"] == 1);
         let api = peer.api().to_string();
@@ -110,18 +129,26 @@ impl Codes {
 
         let changed_folder = folder.join("wanted");
         std::fs::create_dir(&changed_folder).expect("a temporary folder takes a folder");
-        let file =
-            write_settings(&changed_folder, &toml.replace("[[pool]]", "[[pool]]\nretries = 1")).display().to_string();
+        let file = write_settings(&changed_folder, &toml.replace("[[pool]]", "[[pool]]\nretries = 1"))
+            .display()
+            .to_string();
         self.run("apply: only shown", &["apply", &file, "--dry-run"], &api_variable);
         self.run("apply: nobody to say yes", &["apply", &file], &api_variable);
         self.run("apply: done", &["apply", &file, "--yes"], &api_variable);
         self.run("apply: nothing to change", &["apply", &file], &api_variable);
 
         let mut command = Command::new(binary::evenkeel());
-        command.args(["status", "--api", &api]).env_clear().stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+            .args(["status", "--api", &api])
+            .env_clear()
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut command = command.spawn().expect("evenkeel runs");
         drop(command.stdout.take());
-        self.record("standard output is closed", command.wait().expect("the command ends").code());
+        self.record(
+            "standard output is closed",
+            command.wait().expect("the command ends").code(),
+        );
 
         let token_file = folder.join("token").display().to_string();
         let user = evenkeel(&["token", "ci", &token_file, "--role", "viewer"], &[]);
@@ -139,12 +166,21 @@ impl Codes {
         let node = TestNode::start("web-1");
         let up = || Pool::new("up").checked_fast().nodes([node.address()]);
         let down = || Pool::new("down").checked_fast().nodes([ports::free()]);
-        for (status, pools) in [("healthy", vec![up()]), ("degraded", vec![up(), down()]), ("unhealthy", vec![down()])]
-        {
-            let settings = pools.into_iter().fold(Settings::default(), |settings, pool| settings.serve("http", pool));
+        for (status, pools) in [
+            ("healthy", vec![up()]),
+            ("degraded", vec![up(), down()]),
+            ("unhealthy", vec![down()]),
+        ] {
+            let settings = pools
+                .into_iter()
+                .fold(Settings::default(), |settings, pool| settings.serve("http", pool));
             let peer = Peer::start(&settings);
             wait_until(status, || peer.json("/api/health")["status"] == status);
-            self.run(&format!("health: {status}"), &["health", "--api", &peer.api().to_string()], &[]);
+            self.run(
+                &format!("health: {status}"),
+                &["health", "--api", &peer.api().to_string()],
+                &[],
+            );
         }
     }
 
@@ -167,17 +203,27 @@ impl Codes {
 
     fn record_run(&mut self) {
         let node = TestNode::start("web-1");
-        let settings = Settings::one("web", "http", [node.address()]).with_fixed_ports().peer_line("announce = \"0s\"");
+        let settings = Settings::one("web", "http", [node.address()])
+            .with_fixed_ports()
+            .peer_line("announce = \"0s\"");
         let mut peer = Peer::start(&settings);
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let file = write_settings(folder.path(), &settings.evenkeel_toml()).display().to_string();
+        let file = write_settings(folder.path(), &settings.evenkeel_toml())
+            .display()
+            .to_string();
         let state = folder.path().join("state").display().to_string();
-        self.run("run: the address is taken", &["run", "--config", &file], &[("STATE_DIRECTORY", &state)]);
+        self.run(
+            "run: the address is taken",
+            &["run", "--config", &file],
+            &[("STATE_DIRECTORY", &state)],
+        );
         self.record("run: SIGTERM", peer.process().terminate().code());
 
         let mut peer = Peer::start(&settings);
         let mut client = RawClient::connect(peer.listener("web"));
-        client.send("GET /slow/50000000 HTTP/1.1\r\nHost: test\r\n\r\n").expect("the peer accepts a request");
+        client
+            .send("GET /slow/50000000 HTTP/1.1\r\nHost: test\r\n\r\n")
+            .expect("the peer accepts a request");
         client.read_final_head().expect("the response begins");
         peer.process().signal(Signal::TERM);
         wait_until("the peer to handle the first signal", || peer.is_shutting_down());

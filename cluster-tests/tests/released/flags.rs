@@ -29,7 +29,10 @@ fn add_commands(words: &[&str], commands: &mut Map<String, Value>) {
     let printed = evenkeel(&[words, &["--help"]].concat(), &[]);
     assert_eq!(printed.status.code(), Some(0), "{words:?} --help: {}", printed.err);
     let help = Help::read(&printed.out);
-    commands.insert(words.join(" "), json!({ "arguments": help.arguments, "flags": help.flags }));
+    commands.insert(
+        words.join(" "),
+        json!({ "arguments": help.arguments, "flags": help.flags }),
+    );
     // `help` has the same subcommands again.
     for command in help.commands.iter().filter(|name| *name != "help") {
         add_commands(&[words, &[command]].concat(), commands);
@@ -53,7 +56,11 @@ impl Help {
             if !line.starts_with(' ') {
                 // The help of the program has its commands in groups with other titles.
                 let is_group = line.ends_with(':') && text.contains("\nEvery day:\n");
-                section = if is_group && !["Options:", "Examples:"].contains(&line) { "Commands:" } else { line };
+                section = if is_group && !["Options:", "Examples:"].contains(&line) {
+                    "Commands:"
+                } else {
+                    line
+                };
                 continue;
             }
             let entry = line.trim_start();
@@ -121,7 +128,11 @@ impl Help {
 fn without_empty(object: Value) -> Value {
     let Value::Object(members) = object else { return object };
     let says = |value: &Value| !value.is_null() && *value != false && *value != json!([]);
-    members.into_iter().filter(|(_, value)| says(value)).collect::<Map<_, _>>().into()
+    members
+        .into_iter()
+        .filter(|(_, value)| says(value))
+        .collect::<Map<_, _>>()
+        .into()
 }
 
 /// Returns the text in brackets after `word`.
@@ -135,9 +146,13 @@ fn values(text: &str) -> Vec<String> {
     if let Some(listed) = text_in_brackets(text, "possible values: ") {
         return listed.split(", ").map(str::to_owned).collect();
     }
-    let Some((_, listed)) = text.split_once("Possible values:") else { return Vec::new() };
+    let Some((_, listed)) = text.split_once("Possible values:") else {
+        return Vec::new();
+    };
     let words = listed.split(" - ").skip(1);
-    words.filter_map(|word| Some(word.split([':', ' ']).next()?.trim().to_owned())).collect()
+    words
+        .filter_map(|word| Some(word.split([':', ' ']).next()?.trim().to_owned()))
+        .collect()
 }
 
 fn differences(released: &Value, now: &Value, samples: &mut Samples) -> Vec<String> {
@@ -152,9 +167,15 @@ fn differences(released: &Value, now: &Value, samples: &mut Samples) -> Vec<Stri
         // The command may still accept flags that its help no longer lists.
         let help = now.get(words.join(" "));
         let flags = recorded["flags"].as_object().expect("flags by their names");
-        let are_accepted = samples.combine(flags).is_some_and(|flags| check_command_line(&words, &flags).is_ok());
+        let are_accepted = samples
+            .combine(flags)
+            .is_some_and(|flags| check_command_line(&words, &flags).is_ok());
         for (name, flag) in flags {
-            let accepted = if are_accepted { Ok(()) } else { samples.try_flag(&words, name, flag) };
+            let accepted = if are_accepted {
+                Ok(())
+            } else {
+                samples.try_flag(&words, name, flag)
+            };
             if let Err(error) = accepted {
                 differences.push(format!("{command} {name} is rejected: {error}"));
             } else if let Some(shown) = help.and_then(|help| help["flags"].get(name)) {
@@ -166,7 +187,9 @@ fn differences(released: &Value, now: &Value, samples: &mut Samples) -> Vec<Stri
         }
         let (arguments, shown) = (&recorded["arguments"], help.map(|help| &help["arguments"]));
         differences.extend(
-            shown.and_then(|shown| find_broken_argument(arguments, shown)).map(|what| format!("{command}: {what}")),
+            shown
+                .and_then(|shown| find_broken_argument(arguments, shown))
+                .map(|what| format!("{command}: {what}")),
         );
     }
     differences
@@ -176,7 +199,11 @@ fn differences(released: &Value, now: &Value, samples: &mut Samples) -> Vec<Stri
 fn find_broken_argument(released: &Value, now: &Value) -> Option<String> {
     let (released, now) = (released.as_array()?, now.as_array()?);
     if released.len() > now.len() {
-        return Some(format!("it accepted {} arguments and now accepts {}", released.len(), now.len()));
+        return Some(format!(
+            "it accepted {} arguments and now accepts {}",
+            released.len(),
+            now.len()
+        ));
     }
     let is_required = |argument: &Value| argument["required"] == true;
     let words = |argument: &Value| argument["values"].as_array().cloned().unwrap_or_default();
@@ -194,7 +221,9 @@ fn find_broken_argument(released: &Value, now: &Value) -> Option<String> {
             }
             Some(before) => {
                 let accepted = words(argument);
-                let gone = words(before).into_iter().find(|word| !accepted.is_empty() && !accepted.contains(word));
+                let gone = words(before)
+                    .into_iter()
+                    .find(|word| !accepted.is_empty() && !accepted.contains(word));
                 if let Some(gone) = gone {
                     return Some(format!("argument {} no longer accepts {gone}", at + 1));
                 }
@@ -213,8 +242,12 @@ impl Samples {
     /// Returns all flags of a command for one attempt, if each was tried before. Flags with listed values are tried one
     /// by one.
     fn combine(&self, flags: &Map<String, Value>) -> Option<Vec<&str>> {
-        let sample =
-            |(name, flag): (&String, &Value)| self.0.get(name).map(String::as_str).filter(|_| flag["values"].is_null());
+        let sample = |(name, flag): (&String, &Value)| {
+            self.0
+                .get(name)
+                .map(String::as_str)
+                .filter(|_| flag["values"].is_null())
+        };
         // `--help` ends the parsing, and `takes` adds it at the end anyway.
         flags.iter().filter(|(name, _)| *name != "--help").map(sample).collect()
     }
@@ -224,7 +257,12 @@ impl Samples {
         if let Some(short) = flag["short"].as_str() {
             check_command_line(words, &[short])?;
         }
-        let named: Vec<&str> = flag["values"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let named: Vec<&str> = flag["values"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect();
         if flag["value"] != "required" {
             check_command_line(words, &[name])?;
             self.0.insert(name.to_owned(), name.to_owned());
@@ -233,7 +271,9 @@ impl Samples {
             return Ok(());
         }
         if !named.is_empty() {
-            return named.iter().try_for_each(|value| check_command_line(words, &[&format!("{name}={value}")]));
+            return named
+                .iter()
+                .try_for_each(|value| check_command_line(words, &[&format!("{name}={value}")]));
         }
         // The format of the value is not recorded, so one of the samples must be valid.
         let mut last_error = String::new();
@@ -278,7 +318,12 @@ fn released_variables_select_the_api_and_the_user_of_commands() {
     assert_eq!(evenkeel(&context, &[("XDG_CONFIG_HOME", &home)]).status.code(), Some(0));
     let other = ["context", "set", "other", "--api", "127.0.0.1:1"];
     assert_eq!(evenkeel(&other, &[("XDG_CONFIG_HOME", &home)]).status.code(), Some(0));
-    assert_eq!(evenkeel(&["context", "use", "other"], &[("XDG_CONFIG_HOME", &home)]).status.code(), Some(0));
+    assert_eq!(
+        evenkeel(&["context", "use", "other"], &[("XDG_CONFIG_HOME", &home)])
+            .status
+            .code(),
+        Some(0)
+    );
 
     let run_status = |variables: &[(&str, &str)]| evenkeel(&["status"], variables).status.code();
     let address = ("EVENKEEL_API", api.as_str());
@@ -286,18 +331,44 @@ fn released_variables_select_the_api_and_the_user_of_commands() {
     for variables in [
         &[address, ("EVENKEEL_TOKEN", token.trim())][..],
         &[address, ("EVENKEEL_TOKEN_FILE", &token_file)],
-        &[address, ("EVENKEEL_USER", "ada"), ("EVENKEEL_PASSWORD", "correct horse battery")],
-        &[address, ("EVENKEEL_USER", "ada"), ("EVENKEEL_PASSWORD_FILE", &password_file)],
+        &[
+            address,
+            ("EVENKEEL_USER", "ada"),
+            ("EVENKEEL_PASSWORD", "correct horse battery"),
+        ],
+        &[
+            address,
+            ("EVENKEEL_USER", "ada"),
+            ("EVENKEEL_PASSWORD_FILE", &password_file),
+        ],
         &[("XDG_CONFIG_HOME", &home), ("EVENKEEL_CONTEXT", "prod")],
     ] {
-        assert_eq!(run_status(variables), Some(0), "{:?}", variables.iter().map(|(name, _)| name).collect::<Vec<_>>());
+        assert_eq!(
+            run_status(variables),
+            Some(0),
+            "{:?}",
+            variables.iter().map(|(name, _)| name).collect::<Vec<_>>()
+        );
     }
 
     let authority = Authority::new();
-    let (both, ca_file) = (authority.issue_in_one(folder.path(), &["localhost"]), authority.write(folder.path()));
-    let peer = Peer::start_file(&format!("{toml}[api.tls]\ncertificates = {{ certificate_file = {both:?} }}\n"), &[]);
+    let (both, ca_file) = (
+        authority.issue_in_one(folder.path(), &["localhost"]),
+        authority.write(folder.path()),
+    );
+    let peer = Peer::start_file(
+        &format!("{toml}[api.tls]\ncertificates = {{ certificate_file = {both:?} }}\n"),
+        &[],
+    );
     let api = format!("https://localhost:{}", peer.api().port());
-    assert_eq!(run_status(&[("EVENKEEL_API", &api)]), Some(1), "the machine does not trust the test authority");
+    assert_eq!(
+        run_status(&[("EVENKEEL_API", &api)]),
+        Some(1),
+        "the machine does not trust the test authority"
+    );
     let ca_file = ca_file.display().to_string();
-    assert_eq!(run_status(&[("EVENKEEL_API", &api), ("EVENKEEL_CA_FILE", &ca_file)]), Some(0));
+    assert_eq!(
+        run_status(&[("EVENKEEL_API", &api), ("EVENKEEL_CA_FILE", &ca_file)]),
+        Some(0)
+    );
 }

@@ -143,10 +143,22 @@ const DELETED_REGION: &str = "asia";
 /// Writes whose responses have no fields in the OpenAPI document: method, path and body.
 const WRITES: [(&str, &str, &str); 10] = [
     ("PUT", "/api/v1/lb/strategy", r#"{ "strategy": "nearest" }"#),
-    ("POST", "/api/v1/lb/regions", r#"{ "region": "africa", "endpoint": "http://@node-3@" }"#),
-    ("POST", "/api/v1/lb/regions", r#"{ "region": "asia", "endpoint": "http://@node-3@" }"#),
+    (
+        "POST",
+        "/api/v1/lb/regions",
+        r#"{ "region": "africa", "endpoint": "http://@node-3@" }"#,
+    ),
+    (
+        "POST",
+        "/api/v1/lb/regions",
+        r#"{ "region": "asia", "endpoint": "http://@node-3@" }"#,
+    ),
     ("DELETE", "/api/v1/lb/regions/asia", ""),
-    ("PUT", "/api/load-balancer/strategy/eu?pool=web", r#"{ "strategy": "random" }"#),
+    (
+        "PUT",
+        "/api/load-balancer/strategy/eu?pool=web",
+        r#"{ "strategy": "random" }"#,
+    ),
     ("POST", "/api/load-balancer/rebalance/eu?pool=web", ""),
     (
         "POST",
@@ -172,22 +184,41 @@ struct Cluster {
 impl Cluster {
     fn start() -> Self {
         let nodes = TestNode::start_many(3);
-        let words = ["@node-1@", "@node-2@", "@node-3@"].into_iter().zip(nodes.iter().map(TestNode::address));
+        let words = ["@node-1@", "@node-2@", "@node-3@"]
+            .into_iter()
+            .zip(nodes.iter().map(TestNode::address));
         let words = words.chain([("@nobody@", ports::free())]);
-        let sections =
-            words.fold(SECTIONS.to_owned(), |text, (word, address)| text.replace(word, &address.to_string()));
+        let sections = words.fold(SECTIONS.to_owned(), |text, (word, address)| {
+            text.replace(word, &address.to_string())
+        });
         let (program, loopback) = (binary::evenkeel(), Loopback::new(2));
         let peers = loopback.start(&[&program, &program], &sections);
         let folder = tempfile::tempdir().expect("a temporary folder");
-        write_settings(folder.path(), &sections.replace("name = \"gone\"", "name = \"gone\"\nretries = 1"));
+        write_settings(
+            folder.path(),
+            &sections.replace("name = \"gone\"", "name = \"gone\"\nretries = 1"),
+        );
         let (revision, shapes) = (String::new(), Map::new());
-        let cluster = Self { peers, _loopback: loopback, nodes, folder, revision, shapes };
+        let cluster = Self {
+            peers,
+            _loopback: loopback,
+            nodes,
+            folder,
+            revision,
+            shapes,
+        };
         wait_until("nodes to be up", || {
             let nodes = cluster.json("/api/v1/pools/web/nodes");
-            nodes["items"].as_array().is_some_and(|all| all.iter().all(|node| node["state"]["verdict"] == "up"))
+            nodes["items"]
+                .as_array()
+                .is_some_and(|all| all.iter().all(|node| node["state"]["verdict"] == "up"))
         });
         // Alerts change the catalog too, and must not do so during other changes.
-        wait_until("alerts", || cluster.json("/api/v1/alerts")["items"].as_array().is_some_and(|all| all.len() == 2));
+        wait_until("alerts", || {
+            cluster.json("/api/v1/alerts")["items"]
+                .as_array()
+                .is_some_and(|all| all.len() == 2)
+        });
         cluster
     }
 
@@ -199,10 +230,14 @@ impl Cluster {
     /// then.
     fn run(&self, command: &str) -> Value {
         let file = self.folder.path().join("evenkeel.toml").display().to_string();
-        let (api, home) = (self.peers[0].api().to_string(), self.folder.path().display().to_string());
+        let (api, home) = (
+            self.peers[0].api().to_string(),
+            self.folder.path().display().to_string(),
+        );
         let words = command.split_whitespace();
-        let words: Vec<String> =
-            words.map(|word| word.replace("@file@", &file).replace("@revision@", &self.revision)).collect();
+        let words: Vec<String> = words
+            .map(|word| word.replace("@file@", &file).replace("@revision@", &self.revision))
+            .collect();
         let words: Vec<&str> = words.iter().map(String::as_str).chain(["--json"]).collect();
         let print = || {
             let CommandOutput { out, err, .. } =
@@ -239,13 +274,28 @@ impl Cluster {
             self.record(command, &printed);
             self.wait_plans(plans);
         }
-        let api = Api { address: self.peers[0].api(), namespace: None };
+        let api = Api {
+            address: self.peers[0].api(),
+            namespace: None,
+        };
         for (method, path, body) in WRITES {
             // Uses the address of a running node, because a node that is down might raise an alert.
             let body = serde_json::from_str(&body.replace("@node-3@", &self.nodes[2].address().to_string())).ok();
-            let response =
-                api.request(&Request { method, body, ..Request::get(path) }, RESPONSE_TIMEOUT).expect("a response");
-            assert!((200..300).contains(&response.status), "{method} {path}: {}", response.json);
+            let response = api
+                .request(
+                    &Request {
+                        method,
+                        body,
+                        ..Request::get(path)
+                    },
+                    RESPONSE_TIMEOUT,
+                )
+                .expect("a response");
+            assert!(
+                (200..300).contains(&response.status),
+                "{method} {path}: {}",
+                response.json
+            );
             self.record(&format!("{method} {path}"), &response.json);
         }
         self.run_without_peer();
@@ -257,7 +307,10 @@ impl Cluster {
         let faulty = "[peer]\nworkers = 0\n[[pool]]\nname = \"web\"\n";
         std::fs::write(folder.join("faulty.toml"), faulty).expect("a temporary folder takes a file");
         for file in ["evenkeel.toml", "faulty.toml"] {
-            let checked = evenkeel(&["check", &folder.join(file).display().to_string(), "--values", "--json"], &[]);
+            let checked = evenkeel(
+                &["check", &folder.join(file).display().to_string(), "--values", "--json"],
+                &[],
+            );
             self.record(
                 &format!("check {file}"),
                 &serde_json::from_str(&checked.out).expect("the command prints JSON"),
@@ -273,9 +326,13 @@ impl Cluster {
         let paths = document["paths"].as_object().expect("paths").clone();
         // Other tests cover these two paths.
         let is_read = |path: &str| !matches!(path, "/metrics" | "/api/openapi.json");
-        let read = paths.into_iter().filter(move |(path, methods)| methods["get"].is_object() && is_read(path));
+        let read = paths
+            .into_iter()
+            .filter(move |(path, methods)| methods["get"].is_object() && is_read(path));
         read.map(|(path, _)| {
-            let path_with_values = PARAMETERS.iter().fold(path.clone(), |path, (word, name)| path.replace(word, name));
+            let path_with_values = PARAMETERS
+                .iter()
+                .fold(path.clone(), |path, (word, name)| path.replace(word, name));
             let query = match path.as_str() {
                 "/api/v1/explain" => format!("{path_with_values}?url=http://shop.example/"),
                 "/api/v1/events" | "/api/v1/history/events" => format!("{path_with_values}?kind=plan_ended"),
@@ -306,7 +363,9 @@ fn shape(response: &Value) -> Value {
                 // Reports may contain the deleted region, if anything was measured there.
                 let lasting = members.into_iter().filter(|(name, _)| name != DELETED_REGION);
                 let renamed = lasting.map(|(name, shape)| {
-                    let is_started = name.strip_prefix("web-i").is_some_and(|rest| rest.parse::<u64>().is_ok());
+                    let is_started = name
+                        .strip_prefix("web-i")
+                        .is_some_and(|rest| rest.parse::<u64>().is_ok());
                     (if is_started { "web-i*".to_owned() } else { name }, rename(shape))
                 });
                 Value::Object(renamed.collect())
@@ -323,8 +382,12 @@ fn released_fields_of_json_output_and_api_responses_are_kept() {
     let mut cluster = Cluster::start();
     cluster.run_changes();
     let collect_shapes = || {
-        let printed = READING_COMMANDS.iter().map(|command| ((*command).to_owned(), cluster.run(command)));
-        let shapes = printed.chain(cluster.read()).map(|(what, response)| (what, shape(&response)));
+        let printed = READING_COMMANDS
+            .iter()
+            .map(|command| ((*command).to_owned(), cluster.run(command)));
+        let shapes = printed
+            .chain(cluster.read())
+            .map(|(what, response)| (what, shape(&response)));
         Value::Object(cluster.shapes.clone().into_iter().chain(shapes).collect())
     };
     released::compare_in_time("json_output.json", collect_shapes, |released, now| {

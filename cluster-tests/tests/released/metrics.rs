@@ -39,7 +39,11 @@ address = "@nobody@"
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
     // A recording needs the labels of all metrics.
-    compare_metrics(&if released::recording().is_some() { start_databases() } else { Vec::new() });
+    compare_metrics(&if released::recording().is_some() {
+        start_databases()
+    } else {
+        Vec::new()
+    });
 }
 
 #[test]
@@ -55,11 +59,21 @@ fn start_databases() -> Vec<Postgres> {
 
 /// Compares the metrics of a peer with the recorded ones. Without databases, the labels of theirs are not compared.
 fn compare_metrics(databases: &[Postgres]) {
-    let (node, folder) = (TestNode::start("web-1"), tempfile::tempdir().expect("a temporary folder"));
-    let mut pools = pool("web", "type = \"http\", path = \"/health\"", &node.address().to_string());
+    let (node, folder) = (
+        TestNode::start("web-1"),
+        tempfile::tempdir().expect("a temporary folder"),
+    );
+    let mut pools = pool(
+        "web",
+        "type = \"http\", path = \"/health\"",
+        &node.address().to_string(),
+    );
     for (at, database) in databases.iter().enumerate() {
-        pools +=
-            &pool(&format!("db-{at}"), "type = \"postgres\", user = \"postgres\"", &database.address().to_string());
+        pools += &pool(
+            &format!("db-{at}"),
+            "type = \"postgres\", user = \"postgres\"",
+            &database.address().to_string(),
+        );
     }
     let sections = SECTIONS
         .replace("@log@", &folder.path().join("access.log").display().to_string())
@@ -121,7 +135,10 @@ fn metrics(peer: &Peer) -> Value {
             _ => (*family).to_owned(),
         };
         let name = if *kind == "counter" { &sample } else { *family };
-        (name.to_owned(), json!({ "type": kind, "labels": labels.get(sample.as_str()) }))
+        (
+            name.to_owned(),
+            json!({ "type": kind, "labels": labels.get(sample.as_str()) }),
+        )
     });
     shown.collect::<serde_json::Map<_, _>>().into()
 }
@@ -129,7 +146,9 @@ fn metrics(peer: &Peer) -> Value {
 /// Returns the names in `name{first="...",second="..."} 1`. A value may contain any character, and quotes only if they
 /// are escaped.
 fn label_names(sample: &str) -> Vec<&str> {
-    let Some((_, mut rest)) = sample.split_once('{') else { return Vec::new() };
+    let Some((_, mut rest)) = sample.split_once('{') else {
+        return Vec::new();
+    };
     let mut names = Vec::new();
     while let Some((name, value)) = rest.split_once("=\"") {
         names.push(name.trim_start_matches(','));
@@ -138,7 +157,11 @@ fn label_names(sample: &str) -> Vec<&str> {
             *is_escaped = letter == '\\' && !*is_escaped;
             Some((at, ends))
         });
-        let end = end.filter(|(_, ends)| *ends).map(|(at, _)| at).next().unwrap_or(value.len() - 1);
+        let end = end
+            .filter(|(_, ends)| *ends)
+            .map(|(at, _)| at)
+            .next()
+            .unwrap_or(value.len() - 1);
         rest = &value[end + 1..];
     }
     names

@@ -47,7 +47,9 @@ fn soak_the_latest_release_shares_users_bans_and_certificates_with_the_current_s
 
             // The other version opens the data folder, without a peer to ask.
             let bans = || fs::read_to_string(world.shared.data_folder(0).join("clients.json")).unwrap_or_default();
-            wait_until("both removals of bans to be saved", || bans().matches("\"is_removed\":true").count() == 2);
+            wait_until("both removals of bans to be saved", || {
+                bans().matches("\"is_removed\":true").count() == 2
+            });
             (0..2).for_each(|peer| world.kill_peer(peer));
             world.programs[0].clone_from(second);
             world.start_peer(0);
@@ -58,20 +60,47 @@ fn soak_the_latest_release_shares_users_bans_and_certificates_with_the_current_s
 }
 
 fn add(world: &AcmeWorld, peer: usize, user: &str, client: &str) {
-    write(world, peer, "POST", "/api/v1/site-users", json!({ "users": [format!("{user}:{HASH}")] }));
-    write(world, peer, "POST", "/api/v1/bans", json!({ "client": client, "duration": "1h" }));
+    write(
+        world,
+        peer,
+        "POST",
+        "/api/v1/site-users",
+        json!({ "users": [format!("{user}:{HASH}")] }),
+    );
+    write(
+        world,
+        peer,
+        "POST",
+        "/api/v1/bans",
+        json!({ "client": client, "duration": "1h" }),
+    );
 }
 
 fn remove(world: &AcmeWorld, peer: usize, user: &str, client: &str) {
     write(world, peer, "DELETE", &format!("/api/v1/site-users/{user}"), json!({}));
-    write(world, peer, "DELETE", &format!("/api/v1/bans?client={client}"), json!({}));
+    write(
+        world,
+        peer,
+        "DELETE",
+        &format!("/api/v1/bans?client={client}"),
+        json!({}),
+    );
 }
 
 #[track_caller]
 fn write(world: &AcmeWorld, peer: usize, method: &str, path: &str, body: Value) {
-    let api = Api { address: world.peer(peer).api(), namespace: None };
-    let response = api.request(&Request::write(method, path, body), WAIT_TIMEOUT).expect("the peer responds");
-    assert!(matches!(response.status, 200 | 201), "{method} {path}: {}", response.json);
+    let api = Api {
+        address: world.peer(peer).api(),
+        namespace: None,
+    };
+    let response = api
+        .request(&Request::write(method, path, body), WAIT_TIMEOUT)
+        .expect("the peer responds");
+    assert!(
+        matches!(response.status, 200 | 201),
+        "{method} {path}: {}",
+        response.json
+    );
 }
 
 /// Waits until each running peer lists exactly these users and bans.
@@ -81,12 +110,18 @@ fn wait_for_state(world: &AcmeWorld, users: &[&str], banned: &[&str]) {
         let list = |path: &str, key: &str| {
             let response = world.peer(peer).json(path);
             let items = response["items"].as_array().expect("the response is a list");
-            let mut values: Vec<String> =
-                items.iter().filter_map(|item| item[key].as_str().map(str::to_owned)).collect();
+            let mut values: Vec<String> = items
+                .iter()
+                .filter_map(|item| item[key].as_str().map(str::to_owned))
+                .collect();
             values.sort();
             values
         };
-        wait_until(&format!("{users:?} at peer {peer}"), || list("/api/v1/site-users", "name") == users);
-        wait_until(&format!("{banned:?} at peer {peer}"), || list("/api/v1/bans", "client") == banned);
+        wait_until(&format!("{users:?} at peer {peer}"), || {
+            list("/api/v1/site-users", "name") == users
+        });
+        wait_until(&format!("{banned:?} at peer {peer}"), || {
+            list("/api/v1/bans", "client") == banned
+        });
     }
 }

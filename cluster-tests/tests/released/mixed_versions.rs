@@ -26,7 +26,10 @@ fn soak_a_released_peer_works_with_peers_of_the_current_source() {
         let mut cluster = Cluster::start(program);
         for is_old in [true, false] {
             cluster.elect(is_old);
-            report::line(&format!("a peer of {} is the leader", if is_old { &release } else { "this source" }));
+            report::line(&format!(
+                "a peer of {} is the leader",
+                if is_old { &release } else { "this source" }
+            ));
             cluster.expect_health();
             cluster.expect_writes(is_old);
             cluster.expect_drains();
@@ -53,7 +56,10 @@ impl Cluster {
         let servers: Vec<NodeProcess> = (0..4).map(|at| NodeProcess::start(&format!("s-{at}"))).collect();
         let spare = NodeProcess::start("web-2");
         let listed = servers.iter().enumerate().map(|(at, server)| {
-            format!("[[server]]\nid = \"s-{at}\"\nregion = \"default\"\naddress = \"{}\"\n", server.address())
+            format!(
+                "[[server]]\nid = \"s-{at}\"\nregion = \"default\"\naddress = \"{}\"\n",
+                server.address()
+            )
         });
         let sections = format!(
             "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \
@@ -68,8 +74,17 @@ impl Cluster {
         let (loopback, now) = (Loopback::new(3).with_short_timers(), binary::evenkeel());
         let programs = [released, now.clone(), now];
         let peers = loopback.start(&programs.each_ref().map(PathBuf::as_path), &sections);
-        let cluster = Self { loopback, programs, sections, peers, servers, _spare: spare };
-        cluster.wait_everywhere("the first catalog", |peer| peer.json("/api/v1/catalog")["revision"].is_u64());
+        let cluster = Self {
+            loopback,
+            programs,
+            sections,
+            peers,
+            servers,
+            _spare: spare,
+        };
+        cluster.wait_everywhere("the first catalog", |peer| {
+            peer.json("/api/v1/catalog")["revision"].is_u64()
+        });
         cluster
     }
 
@@ -79,18 +94,29 @@ impl Cluster {
     }
 
     fn request(&self, peer: usize, request: &Request<'_>) -> ApiResponse {
-        let api = Api { address: self.peers[peer].api(), namespace: None };
+        let api = Api {
+            address: self.peers[peer].api(),
+            namespace: None,
+        };
         let response = api.request(request, WAIT_TIMEOUT);
         response.unwrap_or_else(|error| {
-            panic!("{} {} at {}: {error:?}", request.method, request.path, self.loopback.id(peer))
+            panic!(
+                "{} {} at {}: {error:?}",
+                request.method,
+                request.path,
+                self.loopback.id(peer)
+            )
         })
     }
 
     /// Returns the leader that all peers agree on.
     fn leader(&self) -> usize {
         let agreed = || {
-            let known: Vec<Value> =
-                self.peers.iter().map(|peer| peer.json("/api/v1/leader")["leader"]["id"].clone()).collect();
+            let known: Vec<Value> = self
+                .peers
+                .iter()
+                .map(|peer| peer.json("/api/v1/leader")["leader"]["id"].clone())
+                .collect();
             let leader = (0..self.peers.len()).find(|&peer| known[0] == self.loopback.id(peer))?;
             known.iter().all(|id| *id == known[0]).then_some(leader)
         };
@@ -131,8 +157,9 @@ impl Cluster {
                 .as_array()
                 .is_some_and(|all| all.iter().filter(|row| row["state"] == "alive").count() == 3);
             let nodes = peer.json("/api/v1/nodes");
-            let up =
-                nodes["items"].as_array().is_some_and(|all| all.iter().all(|node| node["state"]["verdict"] == "up"));
+            let up = nodes["items"]
+                .as_array()
+                .is_some_and(|all| all.iter().all(|node| node["state"]["verdict"] == "up"));
             alive && up && peer.json("/api/health")["status"] == "healthy"
         });
         for peer in &self.peers {
@@ -143,13 +170,21 @@ impl Cluster {
     /// Sends a write to each peer, and checks that all peers apply it.
     fn expect_writes(&self, is_old: bool) {
         for peer_index in 0..self.peers.len() {
-            let name = format!("{}-by-{}", if is_old { "old" } else { "new" }, self.loopback.id(peer_index));
-            let response =
-                self.request(peer_index, &Request::write("POST", "/api/v1/regions", json!({ "name": name })));
+            let name = format!(
+                "{}-by-{}",
+                if is_old { "old" } else { "new" },
+                self.loopback.id(peer_index)
+            );
+            let response = self.request(
+                peer_index,
+                &Request::write("POST", "/api/v1/regions", json!({ "name": name })),
+            );
             assert_eq!(response.status, 201, "{}", response.json);
             self.wait_everywhere(&name, |peer| {
                 let regions = peer.json("/api/v1/regions");
-                regions["items"].as_array().is_some_and(|all| all.iter().any(|region| region["name"] == name.as_str()))
+                regions["items"]
+                    .as_array()
+                    .is_some_and(|all| all.iter().any(|region| region["name"] == name.as_str()))
             });
         }
     }
@@ -165,19 +200,26 @@ impl Cluster {
             refused.json
         );
         self.peers[OLD].process().kill();
-        wait_until("the dead peer", || self.peers[1].get("/api/v1/peers").text().contains("\"dead\""));
+        wait_until("the dead peer", || {
+            self.peers[1].get("/api/v1/peers").text().contains("\"dead\"")
+        });
         assert_eq!(add(self).status, 409, "a peer that is down counts");
         self.peers[OLD] = Peer::await_ready_of(self.loopback.spawn(OLD, &self.programs[OLD], &self.sections));
         self.expect_health();
         self.peers[OLD].process().terminate();
         wait_until("the pool", || add(self).status == 201);
         self.peers[OLD] = Peer::await_ready_of(self.loopback.spawn(OLD, &self.programs[OLD], &self.sections));
-        wait_until("the problem", || self.peers[1].get("/api/v1/problems").text().contains("peers_outdated"));
+        wait_until("the problem", || {
+            self.peers[1].get("/api/v1/problems").text().contains("peers_outdated")
+        });
     }
 
     fn expect_drains(&self) {
         for peer_index in 0..self.peers.len() {
-            let response = self.request(peer_index, &Request::write("POST", "/api/v1/nodes/web-2/drain", json!({})));
+            let response = self.request(
+                peer_index,
+                &Request::write("POST", "/api/v1/nodes/web-2/drain", json!({})),
+            );
             assert_eq!(response.status, 200, "{}", response.json);
             self.wait_everywhere("a drained node", |peer| {
                 let drain = peer.json("/api/v1/nodes/web-2")["drain"].clone();
@@ -190,16 +232,24 @@ impl Cluster {
                     "a drained node gets no new requests"
                 );
             }
-            let response = self.request(peer_index, &Request::write("POST", "/api/v1/nodes/web-2/undrain", json!({})));
+            let response = self.request(
+                peer_index,
+                &Request::write("POST", "/api/v1/nodes/web-2/undrain", json!({})),
+            );
             assert_eq!(response.status, 200, "{}", response.json);
-            self.wait_everywhere("a node in use", |peer| peer.json("/api/v1/nodes/web-2")["drain"].is_null());
+            self.wait_everywhere("a node in use", |peer| {
+                peer.json("/api/v1/nodes/web-2")["drain"].is_null()
+            });
         }
     }
 
     /// Kills the server of a node, and checks that the node moves to another server.
     fn expect_failover(&mut self) {
         let server = self.peers[OLD].json("/api/v1/nodes/web-1")["server"].clone();
-        let at = server.as_str().and_then(|id| id.strip_prefix("s-")?.parse::<usize>().ok()).expect("its server");
+        let at = server
+            .as_str()
+            .and_then(|id| id.strip_prefix("s-")?.parse::<usize>().ok())
+            .expect("its server");
         self.servers[at].kill();
         self.wait_everywhere("the node on another server", |peer| {
             let node = peer.json("/api/v1/nodes/web-1");

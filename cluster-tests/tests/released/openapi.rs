@@ -28,7 +28,12 @@ fn clients_of_released_openapi_documents_still_work() {
     let mut now = without_texts(&peer.json("/api/openapi.json"));
     now.as_object_mut().expect("the document is an object").remove("info");
     released::compare("openapi.json", &now, |released, now| {
-        let mut comparison = Comparison { released, now, compared: BTreeSet::new(), broken: Vec::new() };
+        let mut comparison = Comparison {
+            released,
+            now,
+            compared: BTreeSet::new(),
+            broken: Vec::new(),
+        };
         comparison.compare_operations();
         comparison.compare_names();
         comparison.broken
@@ -41,9 +46,13 @@ fn without_texts(value: &Value) -> Value {
         Value::Object(map) => {
             let kept = map.iter().filter(|(name, _)| !TEXTS.contains(&name.as_str()));
             let cleaned = kept.map(|(name, value)| match (name.as_str(), value) {
-                ("properties" | "schemas", Value::Object(named)) => {
-                    (name.clone(), named.iter().map(|(name, value)| (name.clone(), without_texts(value))).collect())
-                }
+                ("properties" | "schemas", Value::Object(named)) => (
+                    name.clone(),
+                    named
+                        .iter()
+                        .map(|(name, value)| (name.clone(), without_texts(value)))
+                        .collect(),
+                ),
                 _ => (name.clone(), without_texts(value)),
             });
             Value::Object(cleaned.collect())
@@ -106,7 +115,9 @@ impl<'d> Comparison<'d> {
             }
         }
         let find = |among: &'d Value, parameter: &Value| {
-            items(among).iter().find(|other| other["name"] == parameter["name"] && other["in"] == parameter["in"])
+            items(among)
+                .iter()
+                .find(|other| other["name"] == parameter["name"] && other["in"] == parameter["in"])
         };
         for parameter in items(&released["parameters"]) {
             let name = format!("{at} parameter {}", text(&parameter["name"]));
@@ -121,7 +132,10 @@ impl<'d> Comparison<'d> {
         }
         for parameter in items(&now["parameters"]) {
             if parameter["required"] == true && find(&released["parameters"], parameter).is_none() {
-                self.report(&format!("{at} parameter {}", text(&parameter["name"])), "is new and required");
+                self.report(
+                    &format!("{at} parameter {}", text(&parameter["name"])),
+                    "is new and required",
+                );
             }
         }
 
@@ -154,7 +168,11 @@ impl<'d> Comparison<'d> {
     fn compare_schema(&mut self, at: &str, released: &'d Value, now: &'d Value, sender: Sender) {
         // A name may be empty for settings that the release did not accept: the pool of a listener.
         let is_newly_empty = now["anyOf"][1]["const"] == "" && released["anyOf"].is_null();
-        let now = if sender == Sender::Peer && is_newly_empty { &now["anyOf"][0] } else { now };
+        let now = if sender == Sender::Peer && is_newly_empty {
+            &now["anyOf"][0]
+        } else {
+            now
+        };
         if let Some(name) = released["$ref"].as_str() {
             if now["$ref"] != name {
                 self.report(at, &format!("was {} and is {now}", schema_name(name)));
@@ -276,7 +294,10 @@ impl<'d> Comparison<'d> {
             }
         }
         if !released["default"].is_null() && now["default"] != released["default"] {
-            self.report(at, &format!("the default was {} and is {}", released["default"], now["default"]));
+            self.report(
+                at,
+                &format!("the default was {} and is {}", released["default"], now["default"]),
+            );
         }
         for key in ["pattern", "format"] {
             if !now[key].is_null() && now[key] != released[key] {
@@ -308,7 +329,9 @@ fn schema_name(reference: &str) -> &str {
 
 /// Resolves a reference; any other schema is returned as it is.
 fn resolve<'d>(document: &'d Value, value: &'d Value) -> &'d Value {
-    let Some(reference) = value["$ref"].as_str() else { return value };
+    let Some(reference) = value["$ref"].as_str() else {
+        return value;
+    };
     let found = document.pointer(reference.trim_start_matches('#'));
     found.unwrap_or_else(|| panic!("{reference} does not exist"))
 }
@@ -338,8 +361,14 @@ fn kind(schema: &Value) -> String {
         None => {
             let types: Vec<&str> = types(schema).into_iter().collect();
             let constants = members(&schema["properties"]).filter(|(_, field)| !field["const"].is_null());
-            let constants: String = constants.map(|(name, field)| format!(" {name}={}", field["const"])).collect();
-            format!("{}{}{constants}", types.join("|"), schema["format"].as_str().unwrap_or_default())
+            let constants: String = constants
+                .map(|(name, field)| format!(" {name}={}", field["const"]))
+                .collect();
+            format!(
+                "{}{}{constants}",
+                types.join("|"),
+                schema["format"].as_str().unwrap_or_default()
+            )
         }
     }
 }
@@ -354,5 +383,7 @@ fn possible_values(schema: &Value) -> Option<BTreeSet<String>> {
     }
     let listed = items(&schema["oneOf"]);
     let words: Option<Vec<_>> = listed.iter().map(possible_values).collect();
-    words.filter(|words| !words.is_empty()).map(|words| words.into_iter().flatten().collect())
+    words
+        .filter(|words| !words.is_empty())
+        .map(|words| words.into_iter().flatten().collect())
 }

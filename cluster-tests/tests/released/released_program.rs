@@ -17,7 +17,10 @@ pub(super) fn released_programs() -> Vec<(String, PathBuf)> {
     if let Some(named) = variable(BINARY) {
         return vec![(named.to_string_lossy().into_owned(), named.into())];
     }
-    RELEASES.iter().map(|release| ((*release).to_owned(), build(release))).collect()
+    RELEASES
+        .iter()
+        .map(|release| ((*release).to_owned(), build(release)))
+        .collect()
 }
 
 /// Returns the program of the latest release, or the one that the variable names.
@@ -34,8 +37,14 @@ fn build(release: &str) -> PathBuf {
         git
     };
     let commit = format!("{release}^{{commit}}");
-    let is_here = git(&["cat-file", "-e", &commit]).stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-    assert!(is_here, "the history has no {release}; `git fetch --unshallow` gets it, or {BINARY} names its program");
+    let is_here = git(&["cat-file", "-e", &commit])
+        .stderr(Stdio::null())
+        .status()
+        .is_ok_and(|status| status.success());
+    assert!(
+        is_here,
+        "the history has no {release}; `git fetch --unshallow` gets it, or {BINARY} names its program"
+    );
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released").join(release);
     let source = folder.join("source");
     std::fs::create_dir_all(&source).expect("a folder below the target folder");
@@ -43,14 +52,39 @@ fn build(release: &str) -> PathBuf {
         "builds evenkeel of {release} in {}: that takes some minutes once",
         folder.display()
     ));
-    let mut archive = git(&["archive", release]).stdout(Stdio::piped()).spawn().expect("git runs");
+    let mut archive = git(&["archive", release])
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("git runs");
     let packed = archive.stdout.take().expect("its standard output");
-    let unpacked = Command::new("tar").arg("-x").arg("-C").arg(&source).stdin(packed).status().expect("tar runs");
-    assert!(unpacked.success() && archive.wait().expect("git ends").success(), "the source of {release} is unpacked");
+    let unpacked = Command::new("tar")
+        .arg("-x")
+        .arg("-C")
+        .arg(&source)
+        .stdin(packed)
+        .status()
+        .expect("tar runs");
+    assert!(
+        unpacked.success() && archive.wait().expect("git ends").success(),
+        "the source of {release} is unpacked"
+    );
     let cargo = variable("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo);
-    build.args(["build", "--quiet", "--locked", "--package", "evenkeel", "--bin", "evenkeel", "--target-dir"]);
-    let built = build.arg(folder.join("target")).current_dir(&source).status().expect("cargo runs");
+    build.args([
+        "build",
+        "--quiet",
+        "--locked",
+        "--package",
+        "evenkeel",
+        "--bin",
+        "evenkeel",
+        "--target-dir",
+    ]);
+    let built = build
+        .arg(folder.join("target"))
+        .current_dir(&source)
+        .status()
+        .expect("cargo runs");
     assert!(built.success(), "{release} builds");
     folder.join("target/debug/evenkeel")
 }

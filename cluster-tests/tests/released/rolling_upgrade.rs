@@ -77,7 +77,9 @@ impl Drop for LoadGuard<'_> {
 
 /// Returns whether a peer reports that it accepts traffic.
 fn is_healthy(api: SocketAddr) -> bool {
-    let Ok(mut client) = RawClient::try_connect(api) else { return false };
+    let Ok(mut client) = RawClient::try_connect(api) else {
+        return false;
+    };
     let response = client.request("GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     response.is_ok_and(|response| response.status == 200)
 }
@@ -100,10 +102,13 @@ fn soak_a_rolling_upgrade_under_load_loses_no_request() {
 
 fn upgrade_under_load(release: &str, program: &Path) {
     let nodes = ["web-1", "web-2"].map(TestNode::start);
-    let pool = nodes
-        .iter()
-        .enumerate()
-        .map(|(index, node)| format!("[[pool.node]]\nid = \"web-{}\"\naddress = \"{}\"\n", index + 1, node.address()));
+    let pool = nodes.iter().enumerate().map(|(index, node)| {
+        format!(
+            "[[pool.node]]\nid = \"web-{}\"\naddress = \"{}\"\n",
+            index + 1,
+            node.address()
+        )
+    });
     let sections = format!(
         "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n\
          [[pool]]\nname = \"web\"\n{}",
@@ -112,12 +117,21 @@ fn upgrade_under_load(release: &str, program: &Path) {
     let loopback = Loopback::new(PEERS).with_short_timers().with_announce("1s");
     let mut peers = loopback.start(&[program; PEERS], &sections);
     wait_until("a complete cluster", || peers.iter().all(sees_a_complete_cluster));
-    let api = Api { address: peers[0].api(), namespace: None };
-    let written = api.request(&Request::write("POST", "/api/v1/regions", json!({ "name": "moon" })), WAIT_TIMEOUT);
+    let api = Api {
+        address: peers[0].api(),
+        namespace: None,
+    };
+    let written = api.request(
+        &Request::write("POST", "/api/v1/regions", json!({ "name": "moon" })),
+        WAIT_TIMEOUT,
+    );
     assert_eq!(written.expect("a response").status, 201);
 
     let clients = Clients::default();
-    peers.iter().enumerate().for_each(|(index, peer)| clients.set_peer(index, Some(peer)));
+    peers
+        .iter()
+        .enumerate()
+        .for_each(|(index, peer)| clients.set_peer(index, Some(peer)));
     let current = binary::evenkeel();
     thread::scope(|scope| {
         let _load = LoadGuard(&clients);
@@ -130,11 +144,23 @@ fn upgrade_under_load(release: &str, program: &Path) {
         }
     });
     let lost = clients.lost.into_inner().unwrap_or_else(PoisonError::into_inner);
-    assert!(lost.is_empty(), "{} requests were lost: {:?}", lost.len(), &lost[..lost.len().min(10)]);
+    assert!(
+        lost.is_empty(),
+        "{} requests were lost: {:?}",
+        lost.len(),
+        &lost[..lost.len().min(10)]
+    );
     for peer in &peers {
         let regions = peer.json("/api/v1/regions");
-        let names = regions["items"].as_array().expect("a list has items").iter().map(|region| &region["name"]);
-        assert!(names.clone().any(|name| name == "moon"), "the catalog outlives the upgrade: {regions}");
+        let names = regions["items"]
+            .as_array()
+            .expect("a list has items")
+            .iter()
+            .map(|region| &region["name"]);
+        assert!(
+            names.clone().any(|name| name == "moon"),
+            "the catalog outlives the upgrade: {regions}"
+        );
     }
     report::figure(
         &format!("requests during the upgrade from {release}, none of them lost"),
@@ -150,7 +176,11 @@ fn upgrade(
     (program, sections): (&Path, &str),
     clients: &Clients,
 ) {
-    assert_eq!(peers[index].process().terminate().code(), Some(0), "the peer ends without an error");
+    assert_eq!(
+        peers[index].process().terminate().code(),
+        Some(0),
+        "the peer ends without an error"
+    );
     clients.set_peer(index, None);
     peers[index] = Peer::await_ready_of(loopback.spawn(index, program, sections));
     clients.set_peer(index, Some(&peers[index]));

@@ -67,12 +67,22 @@ fn released_settings_keep_their_values_defaults_and_variables() {
     let all = released::recorded(FILE);
     if let Some(release) = released::recording() {
         let own = all.iter().find(|recorded| recorded.release == release);
-        let own =
-            tables(&own.expect("settings.json is written by hand first, as docs/internals/released.md says").data);
-        assert_eq!(missing_keys(&own), [""; 0], "{FILE} of {release} has no values for these keys");
+        let own = tables(
+            &own.expect("settings.json is written by hand first, as docs/internals/released.md says")
+                .data,
+        );
+        assert_eq!(
+            missing_keys(&own),
+            [""; 0],
+            "{FILE} of {release} has no values for these keys"
+        );
         released::record(
             FILE,
-            &json!(own.iter().map(|table| fixture.with_current_defaults(table)).collect::<Vec<_>>()),
+            &json!(
+                own.iter()
+                    .map(|table| fixture.with_current_defaults(table))
+                    .collect::<Vec<_>>()
+            ),
         );
     }
     // Most settings are the same in several releases.
@@ -88,12 +98,21 @@ fn released_settings_keep_their_values_defaults_and_variables() {
 
 #[test]
 fn each_new_key_of_the_catalog_declares_its_level() {
-    let released: Vec<Table> = released::recorded(FILE).iter().flat_map(|of| tables(&of.data)).collect();
+    let released: Vec<Table> = released::recorded(FILE)
+        .iter()
+        .flat_map(|of| tables(&of.data))
+        .collect();
     let sections = describe(CatalogParts::read);
-    let keys = sections.iter().flat_map(|of| of.keys.iter().map(|key| (format!("{}.{}", of.name, key.name), key)));
+    let keys = sections
+        .iter()
+        .flat_map(|of| of.keys.iter().map(|key| (format!("{}.{}", of.name, key.name), key)));
     let new = missing_keys(&released);
     let undeclared = keys.filter(|(name, key)| new.contains(name) && key.level <= Some(CatalogLevel::V0_2));
-    assert_eq!(undeclared.map(|(name, _)| name).collect::<Vec<_>>(), [""; 0], "these keys need `Field::since`");
+    assert_eq!(
+        undeclared.map(|(name, _)| name).collect::<Vec<_>>(),
+        [""; 0],
+        "these keys need `Field::since`"
+    );
 }
 
 fn tables(data: &Value) -> Vec<Table> {
@@ -102,7 +121,15 @@ fn tables(data: &Value) -> Vec<Table> {
 
 fn settings(table: &Table) -> Vec<Setting<'_>> {
     let key = |value: &Value| serde_json::from_value(value.clone()).expect("a key of the settings");
-    table.keys.iter().map(|(name, value)| Setting { table, name, key: key(value) }).collect()
+    table
+        .keys
+        .iter()
+        .map(|(name, value)| Setting {
+            table,
+            name,
+            key: key(value),
+        })
+        .collect()
 }
 
 /// Returns the keys of the reference, each with its table and its documented default, which is a value or a
@@ -119,7 +146,11 @@ fn reference() -> Vec<(String, String, String)> {
         if let [key, _, default, _, ..] = cells[..]
             && let Some(key) = key.strip_prefix("| `")
         {
-            keys.push((head.clone(), key.trim_end_matches('`').to_owned(), default.replace('`', "")));
+            keys.push((
+                head.clone(),
+                key.trim_end_matches('`').to_owned(),
+                default.replace('`', ""),
+            ));
         }
     }
     keys
@@ -133,7 +164,9 @@ fn without_brackets(table: &str) -> String {
 /// Returns the keys of the reference that are missing in the tables.
 fn missing_keys(tables: &[Table]) -> Vec<String> {
     let has = |head: &str, key: &str| {
-        tables.iter().any(|table| without_brackets(&table.table) == head && table.keys.contains_key(key))
+        tables
+            .iter()
+            .any(|table| without_brackets(&table.table) == head && table.keys.contains_key(key))
     };
     let missing_keys = reference().into_iter().filter(|(head, key, _)| !has(head, key));
     missing_keys.map(|(head, key, _)| format!("{head}.{key}")).collect()
@@ -144,8 +177,14 @@ impl Setting<'_> {
     fn file(&self, value: Option<&str>) -> (String, usize) {
         let Self { table, name, key } = self;
         let line = value.map(|value| format!("{name} = {value}"));
-        let lines: Vec<&str> =
-            table.before.iter().chain([&table.table]).chain(&key.beside).chain(&line).map(String::as_str).collect();
+        let lines: Vec<&str> = table
+            .before
+            .iter()
+            .chain([&table.table])
+            .chain(&key.beside)
+            .chain(&line)
+            .map(String::as_str)
+            .collect();
         (lines.join("\n"), lines.len())
     }
 
@@ -157,7 +196,11 @@ impl Setting<'_> {
 /// Returns the value in the format of an environment variable.
 fn as_variable(value: &str) -> String {
     let listed = value.trim_matches(['[', ']']);
-    listed.split(',').map(|item| item.trim().trim_matches('"')).collect::<Vec<_>>().join(",")
+    listed
+        .split(',')
+        .map(|item| item.trim().trim_matches('"'))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Files that settings refer to, and documented defaults.
@@ -174,15 +217,27 @@ impl Fixture {
         let path = |name: &str| folder.path().join(name);
         let authority = Authority::new();
         authority.issue_to(folder.path(), "server", &["localhost"]);
-        authority.issue_to(folder.path(), "peer", &certificate_names("ams-1").each_ref().map(String::as_str));
+        authority.issue_to(
+            folder.path(),
+            "peer",
+            &certificate_names("ams-1").each_ref().map(String::as_str),
+        );
         let both = authority.issue_in_one(folder.path(), &["localhost"]);
         assert_eq!(both, path("both.pem"));
         let geo_file = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/core/geo/fixture.mmdb");
         fs::copy(geo_file, path("geo.mmdb")).expect("a file with addresses");
-        assert_eq!(evenkeel(&["keygen", &path("cluster.key").display().to_string()], &[]).status.code(), Some(0));
+        assert_eq!(
+            evenkeel(&["keygen", &path("cluster.key").display().to_string()], &[])
+                .status
+                .code(),
+            Some(0)
+        );
         let token = evenkeel(&["token", "ci", &path("token").display().to_string()], &[]).out;
         let fixture = Self {
-            password_hash: quoted(&released::user_with_password("ada", "correct horse battery"), "password_hash"),
+            password_hash: quoted(
+                &released::user_with_password("ada", "correct horse battery"),
+                "password_hash",
+            ),
             token_sha256: quoted(&token, "token_sha256"),
             documented: reference(),
             folder,
@@ -209,13 +264,23 @@ impl Fixture {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = write_settings(folder.path(), &self.fill_in(toml));
         let environment = variables.iter().copied().collect::<Environment>();
-        config::load(&Sources { file: Some(file), environment, ..Sources::default() })
+        config::load(&Sources {
+            file: Some(file),
+            environment,
+            ..Sources::default()
+        })
     }
 
     fn fill_in(&self, text: &str) -> String {
         let folder = self.folder.path().display().to_string();
-        let words = [("{folder}", &folder), ("{hash}", &self.password_hash), ("{token}", &self.token_sha256)];
-        words.iter().fold(text.to_owned(), |text, (word, value)| text.replace(word, value))
+        let words = [
+            ("{folder}", &folder),
+            ("{hash}", &self.password_hash),
+            ("{token}", &self.token_sha256),
+        ];
+        words
+            .iter()
+            .fold(text.to_owned(), |text, (word, value)| text.replace(word, value))
     }
 
     /// Returns the differences from a release. Uses one thread per core.
@@ -238,12 +303,20 @@ impl Fixture {
         let mut broken = Vec::new();
         for value in &setting.key.values {
             if let Err(refused) = self.load(&setting.file(Some(value)).0, &[]) {
-                broken.push(format!("{} = {value} is rejected: {}", setting.shown(), shown(&refused)));
+                broken.push(format!(
+                    "{} = {value} is rejected: {}",
+                    setting.shown(),
+                    shown(&refused)
+                ));
             }
         }
         let default = self.default_of(setting);
         if setting.key.default.is_some() && default != setting.key.default {
-            broken.push(format!("{}: the default was {:?} and is {default:?}", setting.shown(), setting.key.default));
+            broken.push(format!(
+                "{}: the default was {:?} and is {default:?}",
+                setting.shown(),
+                setting.key.default
+            ));
         }
         for variable in &setting.key.variables {
             let value = self.fill_in(&as_variable(&setting.key.values[0]));
@@ -264,8 +337,14 @@ impl Fixture {
         };
         self.loaded_default_of(setting).or_else(|| {
             let head = without_brackets(&setting.table.table);
-            let documented = self.documented.iter().find(|(table, key, _)| *table == head && key == setting.name);
-            documented.map(|(_, _, default)| default.as_str()).filter(is_value).map(str::to_owned)
+            let documented = self
+                .documented
+                .iter()
+                .find(|(table, key, _)| *table == head && key == setting.name);
+            documented
+                .map(|(_, _, default)| default.as_str())
+                .filter(is_value)
+                .map(str::to_owned)
         })
     }
 
@@ -286,30 +365,48 @@ impl Fixture {
             let default = self.default_of(&setting);
             (setting.name.to_owned(), json!(Key { default, ..setting.key }))
         };
-        Table { keys: settings(table).into_iter().map(with_default).collect(), ..table.clone() }
+        Table {
+            keys: settings(table).into_iter().map(with_default).collect(),
+            ..table.clone()
+        }
     }
 }
 
 fn shown(refused: &Refused) -> String {
-    let faults = refused.faults.faults.iter().map(|fault| format!("{}: {}", fault.key, fault.wrong));
+    let faults = refused
+        .faults
+        .faults
+        .iter()
+        .map(|fault| format!("{}: {}", fault.key, fault.wrong));
     faults.collect::<Vec<_>>().join("; ")
 }
 
 fn is_set_by(loaded: &Loaded, variable: &str) -> bool {
-    loaded.values.iter().any(|value| matches!(&value.origin, Origin::Environment { name } if name == variable))
+    loaded
+        .values
+        .iter()
+        .any(|value| matches!(&value.origin, Origin::Environment { name } if name == variable))
 }
 
 /// Returns the text in quotes that belongs to a key.
 fn quoted(toml: &str, key: &str) -> String {
-    let line = toml.lines().find(|line| line.starts_with(key)).unwrap_or_else(|| panic!("no {key} in {toml}"));
+    let line = toml
+        .lines()
+        .find(|line| line.starts_with(key))
+        .unwrap_or_else(|| panic!("no {key} in {toml}"));
     line.split('"').nth(1).expect("a text in quotes").to_owned()
 }
 
 #[test]
 fn released_variables_without_a_settings_key_still_work() {
     let fixture = Fixture::new();
-    let endpoints = [("REGIONAL_ENDPOINTS", "us-east:http://127.0.0.1:9,eu-west:https://eu.example.com")];
-    let loaded = fixture.load("", &endpoints).expect("a variable alone configures a pool");
+    let endpoints = [(
+        "REGIONAL_ENDPOINTS",
+        "us-east:http://127.0.0.1:9,eu-west:https://eu.example.com",
+    )];
+    let loaded = fixture
+        .load("", &endpoints)
+        .expect("a variable alone configures a pool");
     assert!(is_set_by(&loaded, "REGIONAL_ENDPOINTS"));
     for (value, is_accepted) in [("true", true), ("false", false)] {
         let enabled = [endpoints[0], ("LOAD_BALANCER_ENABLED", value)];

@@ -38,7 +38,11 @@ pub(super) fn order_certificate(data_folders: &[PathBuf]) -> (String, String) {
         });
         world.kill_peer(0);
         for folder in data_folders.iter().map(|folder| folder.join("secrets")) {
-            DirBuilder::new().recursive(true).mode(0o700).create(&folder).expect("can create a data folder");
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&folder)
+                .expect("can create a data folder");
             for file in files() {
                 fs::copy(file.path(), folder.join(file.file_name())).expect("can copy a secret");
             }
@@ -56,21 +60,41 @@ pub(super) fn order_certificate(data_folders: &[PathBuf]) -> (String, String) {
 /// Creates users, bans and a registered instance through the function `write`, and removes some again. Returns the
 /// cookie of a user who has logged in.
 pub(super) fn create(peer: &Peer, root: &str, write: impl Fn(&str, &str, Value)) -> String {
-    write("POST", "/api/v1/site-users", json!({ "users": [format!("ada:{HASH}"), format!("bob:{HASH}")] }));
+    write(
+        "POST",
+        "/api/v1/site-users",
+        json!({ "users": [format!("ada:{HASH}"), format!("bob:{HASH}")] }),
+    );
     write("DELETE", "/api/v1/site-users/bob", json!({}));
-    write("POST", "/api/v1/proxy-users", json!({ "users": [format!("scraper:{HASH}")] }));
+    write(
+        "POST",
+        "/api/v1/proxy-users",
+        json!({ "users": [format!("scraper:{HASH}")] }),
+    );
     for client in ["198.51.100.0/24", "2001:db8::7", "203.0.113.7"] {
-        write("POST", "/api/v1/bans", json!({ "client": client, "duration": "30d", "reason": "scans" }));
+        write(
+            "POST",
+            "/api/v1/bans",
+            json!({ "client": client, "duration": "30d", "reason": "scans" }),
+        );
     }
     write("DELETE", "/api/v1/bans?client=203.0.113.7", json!({}));
     let instance = json!({ "address": "127.1.0.9", "port": 10, "weight": 3, "ttl": "1h" });
     write("PUT", "/api/v1/pools/gone/nodes/self", instance);
 
     let page = send(peer, root, "GET /", "Accept: text/html\r\n", "").text();
-    let state = page.split("value=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("the page has a form");
+    let state = page
+        .split("value=\"")
+        .nth(1)
+        .and_then(|rest| rest.split('"').next())
+        .expect("the page has a form");
     let form = format!("state={state}&user=ada&password={}", PASSWORD.replace(' ', "+"));
     let response = send(peer, root, "POST /.evenkeel/login", "", &form);
-    response.field("set-cookie").and_then(|cookie| cookie.split(';').next()).expect("a cookie").to_owned()
+    response
+        .field("set-cookie")
+        .and_then(|cookie| cookie.split(';').next())
+        .expect("a cookie")
+        .to_owned()
 }
 
 /// Returns the data with which [`expect_kept`] compares a later version.
@@ -83,8 +107,17 @@ pub(super) fn expect_kept(peer: &Peer, recorded: &Value) {
     wait_until("the registered instance", || lists(peer)["instances"] != json!([]));
     assert_eq!(lists(peer), recorded["lists"]);
     let [root, cookie] = ["root", "cookie"].map(|key| recorded[key].as_str().expect("a text"));
-    let basic = |user: &str| format!("Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:{PASSWORD}")));
-    for (fields, status) in [(basic("ada"), 200), (format!("Cookie: {cookie}\r\n"), 200), (basic("bob"), 401)] {
+    let basic = |user: &str| {
+        format!(
+            "Authorization: Basic {}\r\n",
+            STANDARD.encode(format!("{user}:{PASSWORD}"))
+        )
+    };
+    for (fields, status) in [
+        (basic("ada"), 200),
+        (format!("Cookie: {cookie}\r\n"), 200),
+        (basic("bob"), 401),
+    ] {
         assert_eq!(send(peer, root, "GET /", &fields, "").status, status, "{fields}");
     }
 }
@@ -94,8 +127,14 @@ fn lists(peer: &Peer) -> Value {
     let items = |path: &str, keys: &[&str]| -> Vec<Value> {
         let list = peer.json(&format!("/api/v1/{path}"));
         let select = |item: &Value| keys.iter().map(|key| ((*key).to_owned(), item[key].clone())).collect();
-        let items = list["items"].as_array().unwrap_or_else(|| panic!("{path}: {list}")).iter();
-        items.filter(|item| item["source"]["kind"] != "catalog").map(|item| Value::Object(select(item))).collect()
+        let items = list["items"]
+            .as_array()
+            .unwrap_or_else(|| panic!("{path}: {list}"))
+            .iter();
+        items
+            .filter(|item| item["source"]["kind"] != "catalog")
+            .map(|item| Value::Object(select(item)))
+            .collect()
     };
     json!({
         "site_users": items("site-users", &["name", "changed"]),
@@ -108,7 +147,10 @@ fn lists(peer: &Peer) -> Value {
 
 /// Sends a request over HTTPS, as a client that trusts only `root`.
 pub(super) fn send(peer: &Peer, root: &str, line: &str, fields: &str, body: &str) -> Response {
-    let request = format!("{line} HTTP/1.1\r\nHost: {HOST}\r\n{fields}Content-Length: {}\r\n\r\n{body}", body.len());
+    let request = format!(
+        "{line} HTTP/1.1\r\nHost: {HOST}\r\n{fields}Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
     let mut client = RawClient::connect_tls(peer.listener("https"), &TlsClient::trusting(root, HOST));
     client.request(request).expect("the peer responds")
 }

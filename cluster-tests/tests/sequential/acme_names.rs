@@ -16,8 +16,16 @@ const ALIAS: &str = "alias.example.org";
 
 /// Returns the number of orders for exactly these names.
 fn count_orders(world: &AcmeWorld, names: &[&str]) -> usize {
-    let identifiers: Value = names.iter().map(|name| json!({ "type": "dns", "value": name })).collect();
-    world.proxy.requests(NEW_ORDER).iter().filter(|order| order["identifiers"] == identifiers).count()
+    let identifiers: Value = names
+        .iter()
+        .map(|name| json!({ "type": "dns", "value": name }))
+        .collect();
+    world
+        .proxy
+        .requests(NEW_ORDER)
+        .iter()
+        .filter(|order| order["identifiers"] == identifiers)
+        .count()
 }
 
 #[test]
@@ -33,14 +41,25 @@ fn one_listener_serves_a_file_an_imported_and_an_ordered_certificate() {
             world.start_peer(0);
 
             let (chain, key) = world.other_authority().issue_to(folder.path(), "bought", &[imported]);
-            assert!(world.command(&["certificates", "import", chain.to_str().unwrap(), key.to_str().unwrap()]).0);
+            assert!(
+                world
+                    .command(&["certificates", "import", chain.to_str().unwrap(), key.to_str().unwrap()])
+                    .0
+            );
             world.apply(&certificate(&[imported, MAIN]));
 
             world.wait_for_certificate(MAIN);
             for name in [in_file, imported] {
-                assert!(served_certificate(0, &world.other_authority().client(name)).is_some(), "{name}");
+                assert!(
+                    served_certificate(0, &world.other_authority().client(name)).is_some(),
+                    "{name}"
+                );
             }
-            assert_eq!(count_orders(&world, &[imported, MAIN]), 0, "an imported name is not ordered");
+            assert_eq!(
+                count_orders(&world, &[imported, MAIN]),
+                0,
+                "an imported name is not ordered"
+            );
 
             assert!(world.command(&["certificates", "remove-import", imported]).0);
             world.wait_for_certificate(imported);
@@ -59,9 +78,14 @@ fn bad_aliases_are_left_out_and_their_retries_issue_nothing() {
 
             let status = world.status(MAIN);
             assert_eq!(status["state"], "valid");
-            assert_eq!(status["left_out"], json!(["blocked.example.com", "closed.example.com", ALIAS]));
+            assert_eq!(
+                status["left_out"],
+                json!(["blocked.example.com", "closed.example.com", ALIAS])
+            );
             let expected = "There is no valid certificate for closed.example.com, alias.example.org:";
-            wait_until(expected, || world.peer(0).get("/api/v1/problems").text().contains(expected));
+            wait_until(expected, || {
+                world.peer(0).get("/api/v1/problems").text().contains(expected)
+            });
 
             let attempts = count_orders(&world, &names);
             assert!(world.command(&["certificates", "renew", MAIN]).0);
@@ -89,14 +113,18 @@ fn the_main_name_fails_no_handshake_when_its_alias_moves_away() {
 
             world.set_records(&format!("{ALIAS}. 1 A 127.0.0.99"));
             let mut of_alias = Vec::new();
-            wait_for("the end of the certificate of the alias", Duration::from_secs(180), || {
-                let served = served_certificate(0, &world.server.client(ALIAS));
-                served_certificate(0, &world.server.client(MAIN)).expect("a handshake for the main name");
+            wait_for(
+                "the end of the certificate of the alias",
+                Duration::from_secs(180),
+                || {
+                    let served = served_certificate(0, &world.server.client(ALIAS));
+                    served_certificate(0, &world.server.client(MAIN)).expect("a handshake for the main name");
 
-                let Some(served) = served else { return Some(()) };
-                of_alias = served;
-                None
-            });
+                    let Some(served) = served else { return Some(()) };
+                    of_alias = served;
+                    None
+                },
+            );
 
             let end_ms = ValidityPeriod::from_certificate(&of_alias).unwrap().end_ms();
             assert!(end_ms <= sys::wall_now_ms(), "the alias has lost a valid certificate");
@@ -122,8 +150,12 @@ fn neither_a_hanging_order_nor_the_limit_of_another_domain_delays_a_certificate(
             world.apply(&hanging);
             wait_until("the order", || !world.proxy.is_interfering());
 
-            world.proxy.interfere(Some((NEW_ORDER, Interference::DomainLimit("example.net"))));
-            let limited: String = (0..9).map(|number| certificate(&[&format!("n{number}.example.net")])).collect();
+            world
+                .proxy
+                .interfere(Some((NEW_ORDER, Interference::DomainLimit("example.net"))));
+            let limited: String = (0..9)
+                .map(|number| certificate(&[&format!("n{number}.example.net")]))
+                .collect();
             world.apply(&format!("{hanging}{limited}{}", certificate(&[MAIN])));
             world.wait_for_certificate(MAIN);
 
@@ -142,7 +174,10 @@ fn a_name_whose_dns_record_cannot_be_written_is_left_out() {
             world.kill_peer(0);
             world.start_peer(0);
 
-            world.apply(&format!("dns_command = 'dns'\n{}", certificate(&[MAIN, "*.example.org"])));
+            world.apply(&format!(
+                "dns_command = 'dns'\n{}",
+                certificate(&[MAIN, "*.example.org"])
+            ));
             world.wait_for_certificate(MAIN);
             assert_eq!(world.status(MAIN)["left_out"], json!(["*.example.org"]));
         });

@@ -31,9 +31,10 @@ fn name_of_follower(world: &AcmeWorld, label: &str) -> String {
 #[ignore = "system: needs caddy"]
 fn three_peers_get_a_certificate_with_one_order_for_each_kind_of_challenge() {
     run_beside_others(|| {
-        for (kind, [new_account, new_order]) in
-            [(ServerKind::Caddy, ["new-account", "new-order"]), (PEBBLE, [NEW_ACCOUNT, NEW_ORDER])]
-        {
+        for (kind, [new_account, new_order]) in [
+            (ServerKind::Caddy, ["new-account", "new-order"]),
+            (PEBBLE, [NEW_ACCOUNT, NEW_ORDER]),
+        ] {
             AcmeWorld::run(kind, 3, |world| {
                 let [http, alpn] = ["http", "alpn"].map(|label| name_of_follower(&world, label));
                 let wildcard = certificate(&["shop.example.com", "*.shop.example.com"]);
@@ -45,7 +46,11 @@ fn three_peers_get_a_certificate_with_one_order_for_each_kind_of_challenge() {
                 for name in [&http, &alpn, "shop.example.com", "any.shop.example.com"] {
                     world.wait_for_certificate(name);
                 }
-                assert_eq!([new_account, new_order].map(|path| world.proxy.requests(path).len()), [1, 3], "{kind:?}");
+                assert_eq!(
+                    [new_account, new_order].map(|path| world.proxy.requests(path).len()),
+                    [1, 3],
+                    "{kind:?}"
+                );
                 wait_until("the status", || world.status("shop.example.com")["state"] == "valid");
                 let (_, list) = world.command(&["certificates"]);
                 assert_eq!(list.matches(" renew at ").count(), 3, "{list}");
@@ -65,7 +70,11 @@ fn a_wildcard_is_issued_with_the_printed_record_and_serves_the_names_that_it_cov
             world.sections = format!("default = {covered:?}\n");
             world.kill_peer(0);
             world.start_peer(0);
-            world.apply(&certificate(&[covered, "*.apps.example.com", "a.mail.apps.example.com"]));
+            world.apply(&certificate(&[
+                covered,
+                "*.apps.example.com",
+                "a.mail.apps.example.com",
+            ]));
             world.wait_for_certificate(covered);
             let names =
                 ["*.apps.example.com", "a.mail.apps.example.com"].map(|of| json!({ "type": "dns", "value": of }));
@@ -77,7 +86,10 @@ fn a_wildcard_is_issued_with_the_printed_record_and_serves_the_names_that_it_cov
 
             let mut client = world.server.client(covered);
             Arc::make_mut(&mut client.config).enable_sni = false;
-            assert!(served_certificate(0, &client).is_some(), "a covered name can be the default");
+            assert!(
+                served_certificate(0, &client).is_some(),
+                "a covered name can be the default"
+            );
         });
     });
 }
@@ -89,7 +101,9 @@ fn no_attempt_is_lost_if_the_authority_lacks_a_challenge_or_refuses_a_replacemen
         AcmeWorld::run(PEBBLE, 1, |world| {
             let (name, later) = ("c.p1.example.com", jiff::Timestamp::from_second(4_000_000_000).unwrap());
             world.proxy.suggest_renewal([later, later + Duration::from_secs(1)]);
-            world.proxy.interfere(Some(("authZ", Interference::Withhold("http-01"))));
+            world
+                .proxy
+                .interfere(Some(("authZ", Interference::Withhold("http-01"))));
             world.apply(&certificate(&[name]));
             world.wait_for_certificate(name);
             wait_until("the status", || world.status(name)["state"] == "valid");
@@ -97,12 +111,21 @@ fn no_attempt_is_lost_if_the_authority_lacks_a_challenge_or_refuses_a_replacemen
 
             let served = || served_certificate(0, &world.server.client(name)).expect("a handshake");
             let first = served();
-            world.proxy.interfere(Some((NEW_ORDER, Interference::RefuseReplacement)));
+            world
+                .proxy
+                .interfere(Some((NEW_ORDER, Interference::RefuseReplacement)));
             assert!(world.command(&["certificates", "renew", name]).0);
             wait_until("the renewal", || served() != first);
-            let replaces: Vec<bool> =
-                world.proxy.requests(NEW_ORDER).iter().map(|of| of["replaces"].is_string()).collect();
-            assert_eq!((replaces, world.proxy.requests(NEW_ACCOUNT).len()), (vec![false, true, false], 1));
+            let replaces: Vec<bool> = world
+                .proxy
+                .requests(NEW_ORDER)
+                .iter()
+                .map(|of| of["replaces"].is_string())
+                .collect();
+            assert_eq!(
+                (replaces, world.proxy.requests(NEW_ACCOUNT).len()),
+                (vec![false, true, false], 1)
+            );
             assert!(!world.peer(0).log().contains("order of a certificate failed"));
         });
     });
@@ -114,22 +137,45 @@ fn the_next_leader_gets_the_certificate_if_the_leader_is_killed_at_any_step() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |mut world| {
             world.apply("");
-            for (number, step) in
-                [NEW_ACCOUNT, NEW_ORDER, "authZ", "chalZ", "my-order", "finalize", "certZ"].into_iter().enumerate()
+            for (number, step) in [
+                NEW_ACCOUNT,
+                NEW_ORDER,
+                "authZ",
+                "chalZ",
+                "my-order",
+                "finalize",
+                "certZ",
+            ]
+            .into_iter()
+            .enumerate()
             {
                 let (leader, name) = (world.leader(), name_of_follower(&world, &format!("step{number}")));
                 world.proxy.interfere(Some((step, Interference::SwallowOnce)));
-                wait_until("the certificate to be added", || world.command(&["certificates", "add", &name]).0);
+                wait_until("the certificate to be added", || {
+                    world.command(&["certificates", "add", &name]).0
+                });
                 wait_until(step, || !world.proxy.is_interfering());
                 world.kill_peer(leader);
                 world.wait_for_certificate(&name);
                 // A peer without secrets has it for its first client, and so has the last, which is as good as new.
                 let folder = world.shared.data_folder(leader);
-                fs::remove_dir_all(if step == "certZ" { folder } else { folder.join("secrets") }).unwrap_or_default();
+                fs::remove_dir_all(if step == "certZ" {
+                    folder
+                } else {
+                    folder.join("secrets")
+                })
+                .unwrap_or_default();
                 world.start_peer(leader);
-                assert!(served_certificate(leader, &world.server.client(&name)).is_some(), "{step}");
+                assert!(
+                    served_certificate(leader, &world.server.client(&name)).is_some(),
+                    "{step}"
+                );
             }
-            assert_eq!(world.proxy.requests(NEW_ACCOUNT).len(), 2, "only the first leader has lost its account");
+            assert_eq!(
+                world.proxy.requests(NEW_ACCOUNT).len(),
+                2,
+                "only the first leader has lost its account"
+            );
         });
     });
 }
@@ -163,10 +209,15 @@ fn one_of_two_peers_renews_without_a_leader_and_fails_no_handshake() {
 
 /// Returns the values in all files of a peer's secrets.
 pub(super) fn saved_secrets(world: &AcmeWorld, peer: usize) -> String {
-    let files = fs::read_dir(world.shared.data_folder(peer).join("secrets")).into_iter().flatten().flatten();
+    let files = fs::read_dir(world.shared.data_folder(peer).join("secrets"))
+        .into_iter()
+        .flatten()
+        .flatten();
     let secrets =
         files.filter_map(|file| serde_json::from_slice::<serde_json::Value>(&fs::read(file.path()).ok()?).ok());
-    secrets.filter_map(|secret| Some(format!("{}\n", secret["value"].as_str()?))).collect()
+    secrets
+        .filter_map(|secret| Some(format!("{}\n", secret["value"].as_str()?)))
+        .collect()
 }
 
 #[test]
@@ -187,7 +238,13 @@ fn a_certificate_is_renewed_when_the_authority_suggests_it() {
                 (seen.len() == 2 && served.iter().all(|of| *of == served[0])).then_some(())
             });
             let orders = world.proxy.requests(NEW_ORDER);
-            assert_eq!(orders.iter().map(|order| order["replaces"].is_string()).collect::<Vec<_>>(), [false, true]);
+            assert_eq!(
+                orders
+                    .iter()
+                    .map(|order| order["replaces"].is_string())
+                    .collect::<Vec<_>>(),
+                [false, true]
+            );
         });
     });
 }
@@ -213,7 +270,9 @@ fn a_session_is_resumed_at_every_peer_and_names_can_change() {
             wait_until("a failed order", || world.status(name)["error"].is_string());
             world.wait_for_certificate(name);
             assert!(world.command(&["certificates", "remove", name]).0);
-            wait_until("the end of the site", || served_certificate(0, &world.server.client(name)).is_none());
+            wait_until("the end of the site", || {
+                served_certificate(0, &world.server.client(name)).is_none()
+            });
         });
     });
 }
@@ -234,9 +293,13 @@ fn the_file_of_one_peer_serves_all_until_it_is_renewed() {
             world.proxy.interfere(Some(("", Interference::Close)));
             world.apply(&certificate(&[name]));
             for peer in 0..3 {
-                wait_until("the file", || served_certificate(peer, &world.other_authority().client(name)).is_some());
+                wait_until("the file", || {
+                    served_certificate(peer, &world.other_authority().client(name)).is_some()
+                });
             }
-            wait_until("its renewal to be planned", || world.status(name)["next_step"] == "renew");
+            wait_until("its renewal to be planned", || {
+                world.status(name)["next_step"] == "renew"
+            });
             world.proxy.interfere(None);
             assert!(world.command(&["certificates", "renew", name]).0);
             world.wait_for_certificate(name);

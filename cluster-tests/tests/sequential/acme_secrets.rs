@@ -18,23 +18,41 @@ use super::acme_orders::{NEW_ORDER, PEBBLE, certificate, saved_secrets};
 const NAME: &str = "shop.example.com";
 
 fn files_below(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
+    let paths = fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    paths
+        .flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] })
+        .collect()
 }
 
 /// Returns a part of the private keys of the certificate and of the account: as bytes, and in both kinds of base64.
 fn key_samples(secrets: &str) -> Vec<Vec<u8>> {
-    let of_certificate =
-        read_private_keys(secrets.as_bytes()).expect("the secrets have both keys")[0].secret_der().to_vec();
+    let of_certificate = read_private_keys(secrets.as_bytes()).expect("the secrets have both keys")[0]
+        .secret_der()
+        .to_vec();
     let of_account = secrets
         .split("\"key_pkcs8\":\"")
         .nth(1)
         .and_then(|rest| rest.split('"').next())
         .expect("the secrets have both keys");
-    let keys = [of_certificate, URL_SAFE_NO_PAD.decode(of_account).expect("the secrets have both keys")];
+    let keys = [
+        of_certificate,
+        URL_SAFE_NO_PAD.decode(of_account).expect("the secrets have both keys"),
+    ];
     // In PKCS #8, these bytes are in the middle of the private number, and at the start of the second line of PEM.
     let parts = keys.iter().map(|key| &key[48..66]);
-    parts.flat_map(|part| [part.to_vec(), STANDARD.encode(part).into(), URL_SAFE_NO_PAD.encode(part).into()]).collect()
+    parts
+        .flat_map(|part| {
+            [
+                part.to_vec(),
+                STANDARD.encode(part).into(),
+                URL_SAFE_NO_PAD.encode(part).into(),
+            ]
+        })
+        .collect()
 }
 
 #[test]
@@ -46,7 +64,10 @@ fn private_keys_are_only_in_the_files_of_the_secrets() {
             world.wait_for_certificate(NAME);
             let mut places: Vec<(String, Vec<u8>)> =
                 vec![("gossip".to_owned(), world.shared.gossip_state(0).into_bytes())];
-            assert!(places[0].1.windows(8).any(|part| part == b"software"), "gossip was read");
+            assert!(
+                places[0].1.windows(8).any(|part| part == b"software"),
+                "gossip was read"
+            );
             for peer in 0..3 {
                 wait_until("the files", || saved_secrets(&world, peer).contains("PRIVATE KEY"));
                 let document = world.peer(peer).json("/api/openapi.json");
@@ -64,7 +85,11 @@ fn private_keys_are_only_in_the_files_of_the_secrets() {
                 for file in files_below(&world.shared.data_folder(peer)) {
                     match file.parent().is_some_and(|folder| folder.ends_with("secrets")) {
                         true => {
-                            assert!(fs::metadata(&file).into_iter().all(|of| of.permissions().mode() & 0o777 == 0o600));
+                            assert!(
+                                fs::metadata(&file)
+                                    .into_iter()
+                                    .all(|of| of.permissions().mode() & 0o777 == 0o600)
+                            );
                         }
                         false => places.push((file.display().to_string(), fs::read(&file).unwrap_or_default())),
                     }
@@ -73,11 +98,21 @@ fn private_keys_are_only_in_the_files_of_the_secrets() {
             }
             let secrets = saved_secrets(&world, 0);
             let samples = key_samples(&secrets);
-            let has_key =
-                |bytes: &[u8]| samples.iter().any(|sample| bytes.windows(sample.len()).any(|part| part == sample));
-            assert!(has_key(secrets.as_bytes()) && places.len() > 100, "the search works, in {} places", places.len());
-            let found: Vec<&String> =
-                places.iter().filter(|(_, bytes)| has_key(bytes)).map(|(place, _)| place).collect();
+            let has_key = |bytes: &[u8]| {
+                samples
+                    .iter()
+                    .any(|sample| bytes.windows(sample.len()).any(|part| part == sample))
+            };
+            assert!(
+                has_key(secrets.as_bytes()) && places.len() > 100,
+                "the search works, in {} places",
+                places.len()
+            );
+            let found: Vec<&String> = places
+                .iter()
+                .filter(|(_, bytes)| has_key(bytes))
+                .map(|(place, _)| place)
+                .collect();
             assert!(found.is_empty(), "{found:?}");
         });
     });
@@ -97,9 +132,14 @@ fn a_witness_gets_no_key_and_its_status_hides_no_lost_certificate() {
             // The other peers may still take it for a peer with listeners.
             world.apply(&certificate(&[name]));
             world.wait_for_certificate(host);
-            wait_until("the status at the witness", || saved_secrets(&world, 0).contains("renew_ms"));
+            wait_until("the status at the witness", || {
+                saved_secrets(&world, 0).contains("renew_ms")
+            });
             assert_eq!(world.status(name)["state"], "valid");
-            assert!(!saved_secrets(&world, 0).to_lowercase().contains("key"), "the witness has a key");
+            assert!(
+                !saved_secrets(&world, 0).to_lowercase().contains("key"),
+                "the witness has a key"
+            );
 
             // Peer 1 misses a renewal, and the only peer with the new certificate is lost.
             let (first, planned) = (served_certificate(1, &world.server.client(host)), world.status(name));
@@ -144,7 +184,10 @@ fn invented_names_cause_no_order_and_need_no_memory() {
             cluster_tests::report::print_notice(&format!(
                 "10,000 invented names: {before_kib} KiB before, {after_kib} KiB after"
             ));
-            assert!(after_kib < before_kib + 2_048, "{before_kib} KiB before, {after_kib} KiB after");
+            assert!(
+                after_kib < before_kib + 2_048,
+                "{before_kib} KiB before, {after_kib} KiB after"
+            );
             assert_eq!(files_below(&world.shared.data_folder(0).join("secrets")), files);
             assert!(world.peer(0).log().len() < log.len() + 1_000);
             assert_eq!(world.proxy.requests(NEW_ORDER).len(), 1);

@@ -38,12 +38,22 @@ fn stolen_certificates_are_revoked_only_when_all_peers_have_those_of_a_new_accou
             assert_refused(&world, &REVOKE, "replace-account` first");
 
             world.proxy.interfere(Some(("my-account", Interference::RateLimit(1))));
-            assert_refused(&world, &["certificates", "replace-account"], "Cannot replace the account");
+            assert_refused(
+                &world,
+                &["certificates", "replace-account"],
+                "Cannot replace the account",
+            );
 
             world.proxy.interfere(Some((NEW_ORDER, Interference::Close)));
             let (has_succeeded, output) = world.command(&["certificates", "replace-account"]);
-            assert!(has_succeeded && output.starts_with("The cluster orders 1 certificate "), "{output}");
-            assert_eq!(world.proxy.requests("my-account").pop(), Some(json!({ "status": "deactivated" })));
+            assert!(
+                has_succeeded && output.starts_with("The cluster orders 1 certificate "),
+                "{output}"
+            );
+            assert_eq!(
+                world.proxy.requests("my-account").pop(),
+                Some(json!({ "status": "deactivated" }))
+            );
             wait_until("a failed order", || world.status(KEPT)["error"].is_string());
             assert_refused(&world, &REVOKE, "no new certificate for kept.p1.example.com");
 
@@ -54,7 +64,11 @@ fn stolen_certificates_are_revoked_only_when_all_peers_have_those_of_a_new_accou
 
             let follower = if world.leader() == 1 { 2 } else { 1 };
             world.kill_peer(follower);
-            assert_refused(&world, &REVOKE, &format!("not confirmed by {}", world.shared.id(follower)));
+            assert_refused(
+                &world,
+                &REVOKE,
+                &format!("not confirmed by {}", world.shared.id(follower)),
+            );
             world.start_peer(follower);
             assert_refused(&world, &REVOKE[..2], "Confirmation required");
             wait_until("the revocation", || world.command(&REVOKE).0);
@@ -68,7 +82,10 @@ fn stolen_certificates_are_revoked_only_when_all_peers_have_those_of_a_new_accou
             }
 
             world.apply(&both);
-            assert!(served(&world, FORMER) != stolen[1], "a revoked certificate is in use again");
+            assert!(
+                served(&world, FORMER) != stolen[1],
+                "a revoked certificate is in use again"
+            );
         });
     });
 }

@@ -68,11 +68,15 @@ fn lose_disks(cluster: &mut Cluster) {
 
 fn cut_off_machine(cluster: &mut Cluster) {
     let is_recorded = || cluster.json(0, "/api/v1/catalog")["managed"]["containers"]["moving"].is_object();
-    wait_for("the leader to record where the node runs", WAIT_TIMEOUT, || is_recorded().then_some(()));
+    wait_for("the leader to record where the node runs", WAIT_TIMEOUT, || {
+        is_recorded().then_some(())
+    });
     for other in (0..PEERS).filter(|other| *other != MACHINE) {
         cluster.network().cut(MACHINE, other);
     }
-    wait_for("the node to be moved", WHOLE_AGAIN_MAX, || (running_copies(cluster) == 2).then_some(()));
+    wait_for("the node to be moved", WHOLE_AGAIN_MAX, || {
+        (running_copies(cluster) == 2).then_some(())
+    });
     cluster.network().heal();
 }
 
@@ -208,7 +212,9 @@ fn run_driver(cluster: &Cluster, peer: usize, action: &str) -> String {
 
 /// Returns the number of machines on which the node of the driver runs.
 fn running_copies(cluster: &Cluster) -> usize {
-    (0..PEERS).filter(|peer| run_driver(cluster, *peer, "locate").contains("moving")).count()
+    (0..PEERS)
+        .filter(|peer| run_driver(cluster, *peer, "locate").contains("moving"))
+        .count()
 }
 
 fn start_cluster() -> Cluster {
@@ -216,8 +222,20 @@ fn start_cluster() -> Cluster {
         let command = json!(driver_command(peer));
         format!("[[driver]]\nname = \"machines\"\ntype = \"exec\"\nlocates = true\ncommand = {command}\n")
     };
-    let special = ClusterOptions { catalog: CATALOG, sections: Some(driver), ..ClusterOptions::default() };
-    Cluster::start_with_options(Shape { peers: 5, nodes: 2, preset: "lan", health: None }, special)
+    let special = ClusterOptions {
+        catalog: CATALOG,
+        sections: Some(driver),
+        ..ClusterOptions::default()
+    };
+    Cluster::start_with_options(
+        Shape {
+            peers: 5,
+            nodes: 2,
+            preset: "lan",
+            health: None,
+        },
+        special,
+    )
 }
 
 /// Returns everything that is not as before.
@@ -234,7 +252,11 @@ fn differences(cluster: &Cluster) -> Vec<String> {
         if leader["electors"].as_array().map(Vec::len) != Some(PEERS) || leader["warnings"] != json!([]) {
             found.push(format!("{id}: {leader}"));
         }
-        revisions.push((leader["leader"]["id"].clone(), catalog["revision"].clone(), catalog["etag"].clone()));
+        revisions.push((
+            leader["leader"]["id"].clone(),
+            catalog["revision"].clone(),
+            catalog["etag"].clone(),
+        ));
     }
     revisions.dedup();
     if revisions.len() != 1 {
@@ -261,7 +283,11 @@ fn run((name, cause, spared): Fault) {
         if left.is_empty() {
             break;
         }
-        assert!(ended.elapsed() < WHOLE_AGAIN_MAX, "after \"{name}\":\n{}", left.join("\n"));
+        assert!(
+            ended.elapsed() < WHOLE_AGAIN_MAX,
+            "after \"{name}\":\n{}",
+            left.join("\n")
+        );
         pause(Duration::from_secs(1));
     }
     report::line(&format!("{name}: all as before after {:.0?}", ended.elapsed()));
@@ -281,7 +307,9 @@ fn soak_a_cluster_is_whole_two_minutes_after_any_fault() {
         thread::scope(|scope| {
             for fault in FAULTS {
                 let thread = thread::Builder::new().name(fault.0.to_owned());
-                thread.spawn_scoped(scope, move || run(fault)).expect("can start a thread");
+                thread
+                    .spawn_scoped(scope, move || run(fault))
+                    .expect("can start a thread");
             }
         });
     });

@@ -26,7 +26,12 @@ fn webhook_section(peer: usize) -> String {
 }
 
 fn start_cluster() -> Cluster {
-    let shape = Shape { peers: 3, nodes: NODES, preset: "lan", health: Some(HEALTH) };
+    let shape = Shape {
+        peers: 3,
+        nodes: NODES,
+        preset: "lan",
+        health: Some(HEALTH),
+    };
     // The nodes have no region, so alerts must not depend on the region of the leader.
     let peer_regions = vec!["here", "there", "elsewhere"];
     let special = ClusterOptions {
@@ -47,12 +52,18 @@ fn start_cluster() -> Cluster {
 /// counts once.
 fn count_notifications(cluster: &Cluster, condition: &str) -> BTreeMap<String, usize> {
     let requests = cluster.spare_record(0).requests;
-    let ids =
-        requests.iter().map(|request| request.field("idempotency-key").expect("a notification has an id").to_owned());
+    let ids = requests.iter().map(|request| {
+        request
+            .field("idempotency-key")
+            .expect("a notification has an id")
+            .to_owned()
+    });
     let ids: BTreeSet<String> = ids.filter(|id| id.starts_with(condition)).collect();
     let mut counts = BTreeMap::new();
     for id in ids {
-        *counts.entry(id.rsplit('-').next().unwrap_or_default().to_owned()).or_default() += 1;
+        *counts
+            .entry(id.rsplit('-').next().unwrap_or_default().to_owned())
+            .or_default() += 1;
     }
     counts
 }
@@ -66,7 +77,10 @@ fn find_alert(cluster: &Cluster, peer: usize, condition: &str) -> Option<Value> 
 fn list_events(cluster: &Cluster, peer: usize, kind: &str, condition: &str) -> Vec<Value> {
     let events = cluster.json(peer, &format!("/api/v1/events?kind={kind}"));
     let events = events["items"].as_array().cloned().expect("the value is a list");
-    events.into_iter().filter(|event| event["condition"] == condition).collect()
+    events
+        .into_iter()
+        .filter(|event| event["condition"] == condition)
+        .collect()
 }
 
 #[test]
@@ -82,31 +96,48 @@ fn an_alert_is_raised_and_cleared_once_although_the_leader_dies() {
             let find_whole = |peer| find_alert(&cluster, peer, "node_down").filter(|alert| alert["count"] == 2);
             (0..3).map(find_whole).collect::<Option<Vec<_>>>()
         });
-        report::figure("time from the death of half of the nodes to the alert at every peer", format!("{took:?}"));
+        report::figure(
+            "time from the death of half of the nodes to the alert at every peer",
+            format!("{took:?}"),
+        );
         assert_eq!(alerts[0]["of"], json!(["web-1", "web-2"]), "{}", alerts[0]);
         let summary = alerts[0]["summary"].as_str().unwrap_or_default();
-        assert!(summary.starts_with("2 of 4 nodes of pool web are down: web-1"), "{summary}");
+        assert!(
+            summary.starts_with("2 of 4 nodes of pool web are down: web-1"),
+            "{summary}"
+        );
         wait_until("the notification about the alert", || {
             count_notifications(&cluster, "node_down").contains_key("raised")
         });
 
-        let peers: Vec<usize> =
-            if leader == 2 { vec![0, 1, 2] } else { (0..3).filter(|peer| *peer != leader).collect() };
+        let peers: Vec<usize> = if leader == 2 {
+            vec![0, 1, 2]
+        } else {
+            (0..3).filter(|peer| *peer != leader).collect()
+        };
         if leader != 2 {
             cluster.kill_peer(leader);
             cluster.wait_for_leader(&peers);
         }
         (0..2).for_each(|node| cluster.start_node(node));
         let (_, took) = wait_for("the end of the alert", 2 * WAIT_TIMEOUT, || {
-            peers.iter().all(|&peer| find_alert(&cluster, peer, "node_down").is_none()).then_some(())
+            peers
+                .iter()
+                .all(|&peer| find_alert(&cluster, peer, "node_down").is_none())
+                .then_some(())
         });
-        report::figure("time from the restart of the nodes to the end of the alert", format!("{took:?}"));
+        report::figure(
+            "time from the restart of the nodes to the end of the alert",
+            format!("{took:?}"),
+        );
         wait_until("the notification about the end of the alert", || {
             count_notifications(&cluster, "node_down").contains_key("cleared")
         });
         for &peer in &peers {
             for kind in ["alert_raised", "alert_cleared"] {
-                wait_until("one event of each kind", || list_events(&cluster, peer, kind, "node_down").len() == 1);
+                wait_until("one event of each kind", || {
+                    list_events(&cluster, peer, kind, "node_down").len() == 1
+                });
             }
         }
         if leader != 2 {
@@ -115,8 +146,16 @@ fn an_alert_is_raised_and_cleared_once_although_the_leader_dies() {
                 count_notifications(&cluster, "peer_lost").contains_key("raised")
             });
             cluster.restart_peer(leader);
-            let is_cleared = || count_notifications(&cluster, "peer_lost").contains_key("cleared").then_some(());
-            wait_for("the notification about the return of the peer", 2 * WAIT_TIMEOUT, is_cleared);
+            let is_cleared = || {
+                count_notifications(&cluster, "peer_lost")
+                    .contains_key("cleared")
+                    .then_some(())
+            };
+            wait_for(
+                "the notification about the return of the peer",
+                2 * WAIT_TIMEOUT,
+                is_cleared,
+            );
         }
         assert_eq!(
             count_notifications(&cluster, "node_down"),
@@ -135,10 +174,15 @@ fn a_missing_leader_raises_an_alert_and_unsent_alerts_follow() {
         let raised_at = |peer: usize, condition: &str| find_alert(&cluster, peer, condition).is_some();
         wait_until("the alert", || raised_at(2, "node_down"));
         [0, 1].into_iter().for_each(|peer| cluster.kill_peer(peer));
-        let (alert, took) = wait_for("the last peer to raise an alert without a leader", 4 * WAIT_TIMEOUT, || {
-            find_alert(&cluster, 2, "no_leader")
-        });
-        report::figure("time from the death of two of three peers to the alert", format!("{took:?}"));
+        let (alert, took) = wait_for(
+            "the last peer to raise an alert without a leader",
+            4 * WAIT_TIMEOUT,
+            || find_alert(&cluster, 2, "no_leader"),
+        );
+        report::figure(
+            "time from the death of two of three peers to the alert",
+            format!("{took:?}"),
+        );
         assert_eq!(alert["level"], "critical");
         assert!(
             find_alert(&cluster, 2, "node_down").is_some(),
@@ -146,7 +190,9 @@ fn a_missing_leader_raises_an_alert_and_unsent_alerts_follow() {
         );
         cluster.start_spare(0);
         wait_for("the notification about the missing leader", 2 * WAIT_TIMEOUT, || {
-            count_notifications(&cluster, "no_leader").contains_key("raised").then_some(())
+            count_notifications(&cluster, "no_leader")
+                .contains_key("raised")
+                .then_some(())
         });
         // The peer that sent this notification has to send the next one too, although it restarts in between.
         cluster.restart_peer(2);
@@ -154,10 +200,14 @@ fn a_missing_leader_raises_an_alert_and_unsent_alerts_follow() {
         wait_for("a leader to clear the alert", 2 * WAIT_TIMEOUT, || {
             find_alert(&cluster, 2, "no_leader").is_none().then_some(())
         });
-        wait_for("the notifications that were not delivered before", 4 * WAIT_TIMEOUT, || {
-            let is_cleared = count_notifications(&cluster, "no_leader").contains_key("cleared");
-            (is_cleared && count_notifications(&cluster, "node_down").contains_key("raised")).then_some(())
-        });
+        wait_for(
+            "the notifications that were not delivered before",
+            4 * WAIT_TIMEOUT,
+            || {
+                let is_cleared = count_notifications(&cluster, "no_leader").contains_key("cleared");
+                (is_cleared && count_notifications(&cluster, "node_down").contains_key("raised")).then_some(())
+            },
+        );
     });
 }
 
@@ -185,7 +235,12 @@ address = \"10.77.0.5:9100\"
             spares: 1,
             ..ClusterOptions::default()
         };
-        let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: Some(CHECK) };
+        let shape = Shape {
+            peers: 3,
+            nodes: 1,
+            preset: "lan",
+            health: Some(CHECK),
+        };
         let cluster = Cluster::start_with_options(shape, special);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let body = r#"{"cpu_percent":100,"memory_mb":9000}"#;
@@ -193,12 +248,21 @@ address = \"10.77.0.5:9100\"
             "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        cluster.set_node_behavior(0, "/load", Behavior::from(NodeResponse::Raw { bytes: response, then: Then::Keep }));
+        cluster.set_node_behavior(
+            0,
+            "/load",
+            Behavior::from(NodeResponse::Raw {
+                bytes: response,
+                then: Then::Keep,
+            }),
+        );
         // Active requests are part of the score, too.
         let clients: Vec<RawClient> = cluster.client().within(|| {
             let send_request = |_| {
                 let mut client = RawClient::connect(cluster.traffic(0));
-                client.send("GET /delay/600000 HTTP/1.1\r\nHost: a\r\n\r\n").expect("the peer accepts the request");
+                client
+                    .send("GET /delay/600000 HTTP/1.1\r\nHost: a\r\n\r\n")
+                    .expect("the peer accepts the request");
                 client
             };
             (0..25).map(send_request).collect()
@@ -209,10 +273,18 @@ address = \"10.77.0.5:9100\"
         });
         assert_eq!(node()["server"], "s-0", "load alone must not be critical: {}", node());
         // Connections that lose their first packet take one second longer.
-        (0..3).for_each(|peer| cluster.network().lose(cluster.peer_host(peer), cluster.node_host(0), 25));
-        let (_, took) =
-            wait_for("the node on its other server", 6 * WAIT_TIMEOUT, || (node()["server"] == "s-1").then_some(()));
-        report::figure("time from the start of packet loss until the node is on another server", format!("{took:?}"));
+        (0..3).for_each(|peer| {
+            cluster
+                .network()
+                .lose(cluster.peer_host(peer), cluster.node_host(0), 25)
+        });
+        let (_, took) = wait_for("the node on its other server", 6 * WAIT_TIMEOUT, || {
+            (node()["server"] == "s-1").then_some(())
+        });
+        report::figure(
+            "time from the start of packet loss until the node is on another server",
+            format!("{took:?}"),
+        );
         drop(clients);
         let (status, _) = wait_for("the plan to end", WAIT_TIMEOUT, || {
             let status = cluster.send(2, &Request::get("/api/v1/failover")).json;

@@ -67,7 +67,12 @@ fn sees_dead(cluster: &Cluster, observer: usize, peer: usize) -> bool {
 #[ignore = "system: needs root"]
 fn reads_take_at_most_a_second_and_writes_are_rejected_while_peers_are_lost() {
     run_beside_others(|| {
-        let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: None };
+        let shape = Shape {
+            peers: 3,
+            nodes: 1,
+            preset: "lan",
+            health: None,
+        };
         let mut cluster = Cluster::start(shape);
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         let (reader, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -77,7 +82,9 @@ fn reads_take_at_most_a_second_and_writes_are_rejected_while_peers_are_lost() {
         wait_until("the paused peer to be dead", || sees_dead(&cluster, reader, other));
         read_all(&cluster, reader, Some(other));
         cluster.peer(other).process().signal(Signal::CONT);
-        wait_until("the resumed peer to be alive", || cluster.peer_state_at(reader, other).as_deref() == Some("alive"));
+        wait_until("the resumed peer to be alive", || {
+            cluster.peer_state_at(reader, other).as_deref() == Some("alive")
+        });
 
         let hosts = [leader, reader, other].map(|peer| cluster.peer_host(peer));
         cluster.network().cut(hosts[1], hosts[0]);

@@ -17,19 +17,32 @@ use evenkeel::sys;
 fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
     run_alone(|| {
         let began = sys::now();
-        let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: None };
+        let shape = Shape {
+            peers: 3,
+            nodes: 2,
+            preset: "lan",
+            health: None,
+        };
         let cluster = Cluster::start_unformed(shape, ClusterOptions::default());
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let took = began.elapsed();
         let names = |peer: usize, path: &str| -> Vec<String> {
             let items = cluster.json(peer, path)["items"].clone();
-            items.as_array().unwrap().iter().map(|item| item["id"].as_str().unwrap().to_owned()).collect()
+            items
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|item| item["id"].as_str().unwrap().to_owned())
+                .collect()
         };
         for peer in 0..3 {
             assert_eq!(names(peer, "/api/v1/peers"), ["p1", "p2", "p3"]);
             assert_eq!(names(peer, "/api/v1/nodes"), ["web-1", "web-2"]);
         }
-        report::figure("time until all peers agree, with the start of the network and the nodes", format!("{took:?}"));
+        report::figure(
+            "time until all peers agree, with the start of the network and the nodes",
+            format!("{took:?}"),
+        );
         assert_in_time!(took < Duration::from_secs(2), "{took:?}");
     });
 }
@@ -38,7 +51,12 @@ fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
 #[ignore = "system: needs root"]
 fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
     run_beside_others(|| {
-        let shape = Shape { peers: 5, nodes: 1, preset: "lan", health: None };
+        let shape = Shape {
+            peers: 5,
+            nodes: 1,
+            preset: "lan",
+            health: None,
+        };
         let mut cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let mut slowest = Duration::ZERO;
@@ -54,12 +72,18 @@ fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
             report::figure("time until all peers see it as dead", format!("{took:?}"));
             slowest = slowest.max(took);
             for observer in cluster.running() {
-                assert_eq!(cluster.json(observer, "/api/v1/nodes")["missing_peers"][0], cluster.id(killed_peer));
+                assert_eq!(
+                    cluster.json(observer, "/api/v1/nodes")["missing_peers"][0],
+                    cluster.id(killed_peer)
+                );
             }
             let began = sys::now();
             cluster.restart_peer(killed_peer);
             cluster.wait_for_agreement(WAIT_TIMEOUT);
-            report::figure("time from its start until all peers see it alive", format!("{:?}", began.elapsed()));
+            report::figure(
+                "time from its start until all peers see it alive",
+                format!("{:?}", began.elapsed()),
+            );
         }
         assert_in_time!(slowest <= Duration::from_secs(1), "{slowest:?}");
     });
@@ -69,17 +93,30 @@ fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
 #[ignore = "system: needs root"]
 fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
     run_beside_others(|| {
-        let shape = Shape { peers: 5, nodes: 1, preset: "lan", health: None };
+        let shape = Shape {
+            peers: 5,
+            nodes: 1,
+            preset: "lan",
+            health: None,
+        };
         let cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
-        let addresses: Vec<_> = (0..5).map(|peer| cluster.traffic(peer)).zip([170, 10, 10, 5, 5]).collect();
+        let addresses: Vec<_> = (0..5)
+            .map(|peer| cluster.traffic(peer))
+            .zip([170, 10, 10, 5, 5])
+            .collect();
         let send_request = |address| {
             let mut client = RawClient::connect(address);
-            client.send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n").expect("the peer accepts the request");
+            client
+                .send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n")
+                .expect("the peer accepts the request");
             client
         };
         let clients: Vec<RawClient> = cluster.client().within(|| {
-            addresses.iter().flat_map(|&(address, count)| (0..count).map(move |_| send_request(address))).collect()
+            addresses
+                .iter()
+                .flat_map(|&(address, count)| (0..count).map(move |_| send_request(address)))
+                .collect()
         });
         let began = sys::now();
         let connection_count = |peer: usize| cluster.json(peer, "/api/v1/nodes")["items"][0]["connections"].as_u64();
@@ -104,7 +141,12 @@ fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
 #[ignore = "system: needs root"]
 fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
     run_beside_others(|| {
-        let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: None };
+        let shape = Shape {
+            peers: 3,
+            nodes: 3,
+            preset: "lan",
+            health: None,
+        };
         let mut cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let rate = 500 / 3;
@@ -119,7 +161,9 @@ fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
                     scope.spawn(move || {
                         cluster_tests::network::enter(&client);
                         let load = Load::start(&Plan::get(address, rate));
-                        wait_for("the end of the test", Duration::from_secs(60), || stop.load(Relaxed).then_some(()));
+                        wait_for("the end of the test", Duration::from_secs(60), || {
+                            stop.load(Relaxed).then_some(())
+                        });
                         load.stop()
                     })
                 })
@@ -129,7 +173,9 @@ fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
             let killed = sys::now();
             cluster.kill_node(0);
             let is_down_everywhere = || (0..3).all(|peer| cluster.node_state_at(peer, 0).0 == "down");
-            wait_for("every peer to see the node as down", WAIT_TIMEOUT, || is_down_everywhere().then_some(()));
+            wait_for("every peer to see the node as down", WAIT_TIMEOUT, || {
+                is_down_everywhere().then_some(())
+            });
             let detected_after = killed.elapsed();
             pause(Duration::from_secs(1));
             for (peer, before) in before.iter().enumerate() {
@@ -157,6 +203,9 @@ fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
 fn count_own_checks(cluster: &Cluster, peer: usize) -> u64 {
     let list = cluster.json(peer, "/api/v1/nodes/web-1/observations");
     let rows = list["items"].as_array().expect("the value is a list");
-    let own = rows.iter().find(|row| row["observer"] == cluster.id(peer)).expect("every peer observes the node");
+    let own = rows
+        .iter()
+        .find(|row| row["observer"] == cluster.id(peer))
+        .expect("every peer observes the node");
     own["checks_total"].as_u64().expect("a peer counts its own checks")
 }

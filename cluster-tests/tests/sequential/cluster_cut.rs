@@ -19,7 +19,12 @@ const HEALTH: &str = "{ type = \"http\", path = \"/health\", interval = \"500ms\
 const AGREED_MAX: Duration = Duration::from_secs(2);
 
 fn start_five_peers(nodes: u8) -> Cluster {
-    let cluster = Cluster::start(Shape { peers: 5, nodes, preset: "lan", health: Some(HEALTH) });
+    let cluster = Cluster::start(Shape {
+        peers: 5,
+        nodes,
+        preset: "lan",
+        health: Some(HEALTH),
+    });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster
 }
@@ -48,7 +53,12 @@ fn assert_peers_serve(cluster: &Cluster, peers: impl IntoIterator<Item = usize>)
     for peer in peers {
         let address = cluster.traffic(peer);
         let response = cluster.client().within(|| get_once(address, "/"));
-        assert_eq!(response.map(|response| response.status), Some(200), "through {}", cluster.id(peer));
+        assert_eq!(
+            response.map(|response| response.status),
+            Some(200),
+            "through {}",
+            cluster.id(peer)
+        );
     }
 }
 
@@ -65,14 +75,21 @@ fn a_node_is_down_only_if_a_majority_cannot_reach_it() {
         pause(Duration::from_secs(2));
         for peer in 0..5 {
             let (verdict, local) = cluster.node_state_at(peer, 0);
-            assert_eq!((verdict.as_str(), local.as_str()), ("up", if peer == 0 { "ejected" } else { "admitted" }));
+            assert_eq!(
+                (verdict.as_str(), local.as_str()),
+                ("up", if peer == 0 { "ejected" } else { "admitted" })
+            );
         }
         assert_peers_serve(&cluster, 0..5);
 
         cluster.network().cut(1, node);
         pause(Duration::from_secs(2));
         for peer in 0..5 {
-            assert_eq!(cluster.node_state_at(peer, 0).0, "up", "two of five peers must not take a node down");
+            assert_eq!(
+                cluster.node_state_at(peer, 0).0,
+                "up",
+                "two of five peers must not take a node down"
+            );
         }
         cluster.network().cut(2, node);
         let cut = sys::now();
@@ -81,10 +98,16 @@ fn a_node_is_down_only_if_a_majority_cannot_reach_it() {
                 (cluster.node_state_at(peer, 0).0 == "down").then_some(())
             });
         }
-        report::figure("time until all five peers avoid the node", format!("{:?}", cut.elapsed()));
+        report::figure(
+            "time until all five peers avoid the node",
+            format!("{:?}", cut.elapsed()),
+        );
         assert_peers_serve(&cluster, 0..5);
         cluster.network().heal();
-        report::figure("time until all peers agree again", format!("{:?}", cluster.wait_for_agreement(WAIT_TIMEOUT)));
+        report::figure(
+            "time until all peers agree again",
+            format!("{:?}", cluster.wait_for_agreement(WAIT_TIMEOUT)),
+        );
     });
 }
 
@@ -96,7 +119,10 @@ fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() 
         partition(&cluster);
         wait_for("both sides to see each other as dead", WAIT_TIMEOUT, || {
             let dead = |by: usize, of: usize| cluster.peer_state_at(by, of).as_deref() == Some("dead");
-            LINKS_BETWEEN_SIDES.iter().all(|&(one, other)| dead(one, other) && dead(other, one)).then_some(())
+            LINKS_BETWEEN_SIDES
+                .iter()
+                .all(|&(one, other)| dead(one, other) && dead(other, one))
+                .then_some(())
         });
         assert_peers_serve(&cluster, 0..5);
         heal_and_expect_agreement(&cluster, "all agree after the cut is healed");
@@ -110,7 +136,12 @@ fn more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
         // Longer than the timeout of a dial and the pause after it, so that dials are in progress when the network is
         // healed.
         const PARTITIONED_FOR: Duration = Duration::from_secs(7);
-        let shape = Shape { peers: 10, nodes: 1, preset: "lan", health: Some(HEALTH) };
+        let shape = Shape {
+            peers: 10,
+            nodes: 1,
+            preset: "lan",
+            health: Some(HEALTH),
+        };
         let cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         for (one, other) in (0..5).flat_map(|one| (5..10).map(move |other| (one, other))) {
@@ -151,11 +182,18 @@ fn a_one_way_network_failure_marks_no_peer_dead() {
 fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
     run_beside_others(|| {
         const REGION: &str = "/api/v1/regions/eu";
-        let cluster = Cluster::start(Shape { peers: 5, nodes: 1, preset: "wan", health: None });
+        let cluster = Cluster::start(Shape {
+            peers: 5,
+            nodes: 1,
+            preset: "wan",
+            health: None,
+        });
         let ((leader, term), _) = cluster.wait_for_leader(&[0, 1, 2, 3, 4]);
         let (behind, third) = ((leader + 1) % 5, (leader + 2) % 5);
         cluster.network().cut_one_way(leader, behind);
-        wait_for("the peer to lose the leader", WAIT_TIMEOUT, || cluster.leader_at(behind).is_none().then_some(()));
+        wait_for("the peer to lose the leader", WAIT_TIMEOUT, || {
+            cluster.leader_at(behind).is_none().then_some(())
+        });
 
         let put = |peer: usize, capacity: &str| {
             let response = cluster.send(peer, &Request::write("PUT", REGION, json!({ "capacity": capacity })));
@@ -168,7 +206,11 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
         });
         assert_eq!(put(behind, "8/s"), first + 1);
         assert_eq!(cluster.json(leader, REGION)["capacity"], "8/s");
-        assert_eq!(cluster.leader_at(third), Some((leader, term)), "one broken path must not cost a leader its role");
+        assert_eq!(
+            cluster.leader_at(third),
+            Some((leader, term)),
+            "one broken path must not cost a leader its role"
+        );
         cluster.network().heal();
         assert_eq!(cluster.wait_for_leader(&[0, 1, 2, 3, 4]).0, (leader, term));
         cluster.wait_for_agreement(WAIT_TIMEOUT);
@@ -193,11 +235,17 @@ fn soak_peers_agree_within_two_seconds_after_a_flapping_partition() {
             pause_until(next_change);
         }
         let took = cluster.wait_for_agreement(WAIT_TIMEOUT);
-        report::figure("time until all peers agree after the flapping ends", format!("{took:?}"));
+        report::figure(
+            "time until all peers agree after the flapping ends",
+            format!("{took:?}"),
+        );
         assert_in_time!(took <= AGREED_MAX, "{took:?}");
         for peer in 0..5 {
             let children = cluster.json(peer, "/api/health/detailed")["children"].clone();
-            assert!(children.as_array().unwrap().iter().all(|child| child["restarts"] == 0), "{children}");
+            assert!(
+                children.as_array().unwrap().iter().all(|child| child["restarts"] == 0),
+                "{children}"
+            );
         }
     });
 }

@@ -35,16 +35,29 @@ const PAUSE_BETWEEN_BURSTS: Duration = Duration::from_millis(5);
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 fn datagram_count() -> usize {
-    if cluster_tests::environment::is_soak() { 900_000 } else { 20_000 }
+    if cluster_tests::environment::is_soak() {
+        900_000
+    } else {
+        20_000
+    }
 }
 
 fn stream_count() -> usize {
-    if cluster_tests::environment::is_soak() { 100_000 } else { 2_000 }
+    if cluster_tests::environment::is_soak() {
+        100_000
+    } else {
+        2_000
+    }
 }
 
 /// Starts two peers and one node. The malformed traffic comes from the host of clients.
 fn start_two_peers(special: ClusterOptions) -> Cluster {
-    let shape = Shape { peers: 2, nodes: 1, preset: "lan", health: None };
+    let shape = Shape {
+        peers: 2,
+        nodes: 1,
+        preset: "lan",
+        health: None,
+    };
     let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster
@@ -76,7 +89,11 @@ fn check_cluster_during<T: Send>(cluster: &mut Cluster, send_traffic: impl FnOnc
 fn count_refusals(cluster: &Cluster, reason: &str) -> u64 {
     let count = |peer: usize| -> u64 {
         let list = cluster.json(peer, "/api/v1/peers");
-        let rows = list["items"].as_array().unwrap().iter().filter(|row| row["refused"]["reason"] == reason);
+        let rows = list["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|row| row["refused"]["reason"] == reason);
         rows.filter_map(|row| row["refused"]["count"].as_u64()).sum()
     };
     count(0) + count(1)
@@ -104,7 +121,10 @@ fn wrong_key() -> TrustSource {
 
 fn runtime() -> tokio::runtime::Runtime {
     // The runtime uses only the current thread, because that thread is in the network namespace of the test.
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
 }
 
 /// Captures the first packets of real connections, at sockets that never respond.
@@ -123,7 +143,11 @@ fn capture_initial_packets() -> Vec<Vec<u8>> {
             .collect();
         let mut packets: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
         for ((link, _), socket) in links.iter().zip(&sockets) {
-            link.send(MessageTarget::Address(socket.local_addr().unwrap()), Channel::Gossip, b"hello"[..].into());
+            link.send(
+                MessageTarget::Address(socket.local_addr().unwrap()),
+                Channel::Gossip,
+                b"hello"[..].into(),
+            );
         }
         wait_until_async("a packet at every socket", || {
             for (index, socket) in sockets.iter().enumerate() {
@@ -218,18 +242,32 @@ fn malformed_datagrams_do_not_disturb_the_cluster() {
 fn peers_with_a_wrong_key_are_refused_and_rarely_logged() {
     run_beside_others(|| {
         const PEERS: usize = 8;
-        let connections = if cluster_tests::environment::is_soak() { 2_000 } else { 100 };
+        let connections = if cluster_tests::environment::is_soak() {
+            2_000
+        } else {
+            100
+        };
         let mut cluster = start_two_peers(ClusterOptions::default());
         check_cluster_during(&mut cluster, |targets| {
             runtime().block_on(async {
                 for round in 0..connections / PEERS {
                     let links: Vec<(QuicLink, Inboxes)> = (0..PEERS)
                         // One of them claims the id of a running peer.
-                        .map(|index| if index == 0 { "p1".to_owned() } else { format!("stranger-{round}-{index}") })
+                        .map(|index| {
+                            if index == 0 {
+                                "p1".to_owned()
+                            } else {
+                                format!("stranger-{round}-{index}")
+                            }
+                        })
                         .map(|id| QuicLink::start(&link_settings(&id, wrong_key())).unwrap())
                         .collect();
                     for (index, (link, _)) in links.iter().enumerate() {
-                        link.send(MessageTarget::Address(targets[index % 2]), Channel::Gossip, b"hello"[..].into());
+                        link.send(
+                            MessageTarget::Address(targets[index % 2]),
+                            Channel::Gossip,
+                            b"hello"[..].into(),
+                        );
                     }
                     let all_refused = || links.iter().all(|(link, _)| !link.known().refusals.is_empty());
                     wait_until_async("every peer with a wrong key to learn that it is refused", all_refused).await;
@@ -243,7 +281,11 @@ fn peers_with_a_wrong_key_are_refused_and_rarely_logged() {
             "{refusals} refusals were counted for {connections} connections"
         );
         for peer in 0..2 {
-            let lines = cluster.log(peer).lines().filter(|line| line.contains("wrong_key")).count();
+            let lines = cluster
+                .log(peer)
+                .lines()
+                .filter(|line| line.contains("wrong_key"))
+                .count();
             assert!((1..=3).contains(&lines), "{lines} log lines about a wrong key");
         }
     });
@@ -275,14 +317,20 @@ fn encode_hello(id: &str) -> Vec<u8> {
 #[ignore = "system: needs root"]
 fn random_messages_from_a_trusted_peer_do_not_disturb_the_cluster() {
     run_beside_others(|| {
-        let special = ClusterOptions { authority: Some(Authority::new()), ..ClusterOptions::default() };
+        let special = ClusterOptions {
+            authority: Some(Authority::new()),
+            ..ClusterOptions::default()
+        };
         let mut cluster = start_two_peers(special);
         let trust = issue_certificate(cluster.authority(), "noise");
         check_cluster_during(&mut cluster, |targets| {
             runtime().block_on(async {
                 let (link, _inboxes) = QuicLink::start(&link_settings("noise", trust)).unwrap();
                 let mut rng = Rng::with_seed(SEED);
-                let hint = FailureHint::new(vec!["web-1".parse().unwrap(); 3]).unwrap().encode().unwrap();
+                let hint = FailureHint::new(vec!["web-1".parse().unwrap(); 3])
+                    .unwrap()
+                    .encode()
+                    .unwrap();
                 for number in 0..stream_count() {
                     let channel = Channel::ALL[number % Channel::ALL.len()];
                     let length = rng.usize(..channel.bytes_max().min(2_000));
@@ -305,9 +353,16 @@ fn random_messages_from_a_trusted_peer_do_not_disturb_the_cluster() {
                         pause_async(PAUSE_BETWEEN_BURSTS).await;
                     }
                 }
-                let sent: u64 = Channel::ALL.iter().map(|channel| link.known().counts.of(*channel).sent).sum();
+                let sent: u64 = Channel::ALL
+                    .iter()
+                    .map(|channel| link.known().counts.of(*channel).sent)
+                    .sum();
                 report::figure("random messages that were delivered", sent);
-                assert!(sent >= stream_count() as u64 / 2, "only {sent} of {} messages were sent", stream_count());
+                assert!(
+                    sent >= stream_count() as u64 / 2,
+                    "only {sent} of {} messages were sent",
+                    stream_count()
+                );
                 assert_eq!(link.known().counts.losses, 0, "random messages must not close the link");
                 link.close().await;
             });
@@ -332,9 +387,14 @@ fn mutate_header(rng: &mut Rng, message: &[u8]) -> Vec<u8> {
 #[ignore = "system: needs root"]
 fn protocol_violations_by_a_trusted_peer_do_not_disturb_the_cluster() {
     run_beside_others(|| {
-        let special = ClusterOptions { authority: Some(Authority::new()), ..ClusterOptions::default() };
+        let special = ClusterOptions {
+            authority: Some(Authority::new()),
+            ..ClusterOptions::default()
+        };
         let mut cluster = start_two_peers(special);
-        let issued = cluster.authority().issue(&certificate_names("rogue").each_ref().map(String::as_str));
+        let issued = cluster
+            .authority()
+            .issue(&certificate_names("rogue").each_ref().map(String::as_str));
         let pem = cluster.authority().pem();
         let malformed_hellos = check_cluster_during(&mut cluster, |targets| {
             runtime().block_on(async {
@@ -374,7 +434,9 @@ fn protocol_violations_by_a_trusted_peer_do_not_disturb_the_cluster() {
 /// protocol.
 fn create_endpoint(authority: &str, (certificate, key): &(String, String)) -> quinn::Endpoint {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
+    roots
+        .add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap())
+        .unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -402,11 +464,15 @@ async fn connect(endpoint: &quinn::Endpoint, address: SocketAddr) -> quinn::Conn
 
 /// Sends a hello and returns the response, which is empty if the peer closes the connection.
 async fn send_hello(connection: &quinn::Connection, message: &[u8]) -> Vec<u8> {
-    let Ok((mut sender, mut receiver)) = connection.open_bi().await else { return Vec::new() };
+    let Ok((mut sender, mut receiver)) = connection.open_bi().await else {
+        return Vec::new();
+    };
     let _ = sender.write_all(message).await;
     let _ = sender.finish();
     let response = tokio::time::timeout(WAIT_TIMEOUT, receiver.read_to_end(4_096)).await;
-    response.expect("the peer responds to a hello or closes the connection").unwrap_or_default()
+    response
+        .expect("the peer responds to a hello or closes the connection")
+        .unwrap_or_default()
 }
 
 /// Sends malformed hellos and returns their number.
@@ -446,7 +512,9 @@ async fn send_malformed_streams(connection: &quinn::Connection, rng: &mut Rng, c
             let _ = stream.finish();
             continue;
         }
-        let Ok(Ok(mut stream)) = tokio::time::timeout(limit, connection.open_uni()).await else { continue };
+        let Ok(Ok(mut stream)) = tokio::time::timeout(limit, connection.open_uni()).await else {
+            continue;
+        };
         let _ = tokio::time::timeout(limit, stream.write_all(&bytes)).await;
         match rng.u8(..10) {
             0 => drop(stream.reset(9_u32.into())),
@@ -463,7 +531,10 @@ async fn send_malformed_streams(connection: &quinn::Connection, rng: &mut Rng, c
 fn captured_packets_are_quic_initial_packets() {
     let packets = capture_initial_packets();
     for packet in packets {
-        assert!(packet.len() >= 1_200, "QUIC pads its initial packet to at least 1,200 bytes");
+        assert!(
+            packet.len() >= 1_200,
+            "QUIC pads its initial packet to at least 1,200 bytes"
+        );
         assert_eq!(packet[0] & 0xc0, 0xc0, "an initial packet has a long header");
         assert_eq!(packet[1..5], [0, 0, 0, 1], "the version is QUIC 1");
     }

@@ -27,7 +27,11 @@ const CPU_PERCENT_MAX: f64 = 30.0;
 
 /// Returns the number of peers and of nodes.
 fn size() -> (u8, u16) {
-    if cluster_tests::environment::is_soak() { (20, 1_000) } else { (4, 250) }
+    if cluster_tests::environment::is_soak() {
+        (20, 1_000)
+    } else {
+        (4, 250)
+    }
 }
 
 /// CPU time and traffic of a peer since its start.
@@ -69,7 +73,10 @@ fn parse_count(value: &Value) -> u64 {
 /// Returns how many nodes are in this state and how many peers are alive, as one peer sees it.
 fn count_nodes_and_peers(cluster: &Cluster, peer: usize, state: &str) -> (u64, u64) {
     let response = cluster.json(peer, "/api/v1/cluster");
-    (parse_count(&response["nodes"][state]), parse_count(&response["peers"]["alive"]))
+    (
+        parse_count(&response["nodes"][state]),
+        parse_count(&response["peers"]["alive"]),
+    )
 }
 
 fn wait_for_all_peers(cluster: &Cluster, what: &str, condition: impl Fn(usize) -> bool) -> Duration {
@@ -90,9 +97,17 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
         // The peers and nodes take most of a core, and the peers lose their links with less.
         need::open_files(8_192);
         let (count, nodes) = size();
-        let shape = Shape { peers: count, nodes: 1, preset: "lan", health: None };
-        let special =
-            ClusterOptions { crowd: nodes - 1, sections: Some(disable_speed_tests), ..ClusterOptions::default() };
+        let shape = Shape {
+            peers: count,
+            nodes: 1,
+            preset: "lan",
+            health: None,
+        };
+        let special = ClusterOptions {
+            crowd: nodes - 1,
+            sections: Some(disable_speed_tests),
+            ..ClusterOptions::default()
+        };
         let mut cluster = Cluster::start_unformed(shape, special);
         let all = u64::from(nodes);
         let took = wait_for_all_peers(&cluster, "a verdict on every node at every peer", |peer| {
@@ -106,7 +121,10 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
         let took = wait_for_all_peers(&cluster, "every peer to see all peers alive and all nodes up", |peer| {
             count_nodes_and_peers(&cluster, peer, "up") == (all, u64::from(count))
         });
-        report::figure("time from then until every peer sees all peers alive", format!("{took:?}"));
+        report::figure(
+            "time from then until every peer sees all peers alive",
+            format!("{took:?}"),
+        );
 
         pause(SETTLE_TIME);
         let running = cluster.running();
@@ -118,7 +136,11 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
         let after: Vec<ResourceUsage> = running.iter().map(|&peer| measure_usage(&mut cluster, peer)).collect();
         let seconds = began.elapsed().as_secs_f64();
         let highest_rate = |difference: &dyn Fn(&ResourceUsage, &ResourceUsage) -> f64| {
-            before.iter().zip(&after).map(|(before, after)| difference(before, after) / seconds).fold(0.0, f64::max)
+            before
+                .iter()
+                .zip(&after)
+                .map(|(before, after)| difference(before, after) / seconds)
+                .fold(0.0, f64::max)
         };
         let bytes = highest_rate(&|before, after| (after.link_bytes - before.link_bytes) as f64);
         let gossip = highest_rate(&|before, after| (after.gossip_bytes - before.gossip_bytes) as f64);
@@ -126,8 +148,14 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
         let wire = highest_rate(&|before, after| (after.wire_bytes.1 - before.wire_bytes.1) as f64);
         let cpu = highest_rate(&|before, after| 100.0 * (after.cpu - before.cpu).as_secs_f64());
         let cluster_cpu = highest_rate(&|before, after| 100.0 * (after.cluster_cpu - before.cluster_cpu).as_secs_f64());
-        report::figure("most bytes per second of a peer to other peers (100 KB/s)", format!("{bytes:.0}"));
-        report::figure("of these, bytes and messages of gossip", format!("{gossip:.0} B/s, {messages:.0}/s"));
+        report::figure(
+            "most bytes per second of a peer to other peers (100 KB/s)",
+            format!("{bytes:.0}"),
+        );
+        report::figure(
+            "of these, bytes and messages of gossip",
+            format!("{gossip:.0} B/s, {messages:.0}/s"),
+        );
         report::figure("bytes per second on the wire, with health checks", format!("{wire:.0}"));
         report::figure("CPU, percent of a core, all threads (1)", format!("{cpu:.2}"));
         report::figure("of this, the cluster thread", format!("{cluster_cpu:.2}"));
@@ -135,7 +163,10 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
         cluster.kill_node(0);
         let killed = sys::now();
         wait_for("the first peer to see a node down", AGREED_MAX, || {
-            running.iter().any(|&peer| count_nodes_and_peers(&cluster, peer, "down").0 == 1).then_some(())
+            running
+                .iter()
+                .any(|&peer| count_nodes_and_peers(&cluster, peer, "down").0 == 1)
+                .then_some(())
         });
         let first = killed.elapsed();
         let spread = wait_for_all_peers(&cluster, "every peer to see the node down", |peer| {
@@ -145,7 +176,10 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
             "time until a health check finds a node that is down, without requests to it",
             format!("{first:?}"),
         );
-        report::figure("time until every peer knows, after the first (2 s)", format!("{spread:?}"));
+        report::figure(
+            "time until every peer knows, after the first (2 s)",
+            format!("{spread:?}"),
+        );
         for (&peer, log_length) in running.iter().zip(log_lengths) {
             let log = cluster.log(peer);
             assert!(
@@ -155,7 +189,10 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
             );
         }
 
-        assert!(bytes <= BYTES_PER_SECOND_MAX as f64, "{bytes} bytes per second to other peers");
+        assert!(
+            bytes <= BYTES_PER_SECOND_MAX as f64,
+            "{bytes} bytes per second to other peers"
+        );
         assert_in_time!(cpu <= CPU_PERCENT_MAX, "CPU usage is {cpu} percent of a core");
     });
 }

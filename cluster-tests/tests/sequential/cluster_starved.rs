@@ -20,7 +20,12 @@ use rustix::process::Signal;
 const STARVED: usize = 0;
 
 fn start_three_peers() -> Cluster {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 2, preset: "lan", health: None });
+    let cluster = Cluster::start(Shape {
+        peers: 3,
+        nodes: 2,
+        preset: "lan",
+        health: None,
+    });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster
 }
@@ -42,7 +47,10 @@ fn assert_other_peers_are_healthy(cluster: &Cluster) {
             assert_eq!(cluster.peer_state_at(by, of).as_deref(), Some("alive"));
         }
         for node in 0..2 {
-            assert_eq!(cluster.node_state_at(by, node), ("up".to_owned(), "admitted".to_owned()));
+            assert_eq!(
+                cluster.node_state_at(by, node),
+                ("up".to_owned(), "admitted".to_owned())
+            );
         }
     }
 }
@@ -54,7 +62,11 @@ fn assert_no_false_reports(cluster: &Cluster, since: [usize; 3]) {
         for line in log_lines_since(cluster, peer, since) {
             assert!(!line.contains("node is down"), "{}: {line}", cluster.id(peer));
             let is_about_starved_peer = peer != STARVED && line.contains(&format!("peer={}", cluster.id(STARVED)));
-            assert!(!line.contains("peer is dead") || is_about_starved_peer, "{}: {line}", cluster.id(peer));
+            assert!(
+                !line.contains("peer is dead") || is_about_starved_peer,
+                "{}: {line}",
+                cluster.id(peer)
+            );
         }
     }
 }
@@ -83,7 +95,10 @@ fn a_peer_with_little_cpu_time_reports_no_false_failure() {
             slices += 1;
         }
         let share = (procfs::cpu_time(pid) - cpu_time_before).as_secs_f64() / began.elapsed().as_secs_f64();
-        report::figure("time slices, and CPU time in percent of a core", format!("{slices}, {:.1}", 100.0 * share));
+        report::figure(
+            "time slices, and CPU time in percent of a core",
+            format!("{slices}, {:.1}", 100.0 * share),
+        );
         let delays = log_lines_since(&cluster, STARVED, log_starts[STARVED])
             .iter()
             .filter(|line| line.contains("too little CPU time"))
@@ -91,7 +106,10 @@ fn a_peer_with_little_cpu_time_reports_no_false_failure() {
         report::figure("reports of the starved peer about too little CPU time", delays);
         assert!(delays > 0, "the peer must report a lack of CPU time");
         let took = cluster.wait_for_agreement(WAIT_TIMEOUT);
-        report::figure("time until all peers agree after the starvation ends", format!("{took:?}"));
+        report::figure(
+            "time until all peers agree after the starvation ends",
+            format!("{took:?}"),
+        );
         assert_no_false_reports(&cluster, log_starts);
     });
 }
@@ -148,15 +166,21 @@ fn build_clock_library(folder: &Path) -> PathBuf {
     let compiler = need::program("cc");
     let (source, library) = (folder.join("clock.c"), folder.join("clock.so"));
     std::fs::write(&source, CLOCK_LIBRARY_SOURCE).unwrap();
-    let built =
-        Command::new(compiler).args(["-shared", "-fPIC", "-O1", "-o"]).args([&library, &source]).output().unwrap();
+    let built = Command::new(compiler)
+        .args(["-shared", "-fPIC", "-O1", "-o"])
+        .args([&library, &source])
+        .output()
+        .unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     library
 }
 
 /// Returns the date and the hour in the timestamp of a peer's API response.
 fn day_and_hour(cluster: &Cluster, peer: usize) -> String {
-    let timestamp = cluster.json(peer, "/api/v1/cluster")["as_of"].as_str().unwrap().to_owned();
+    let timestamp = cluster.json(peer, "/api/v1/cluster")["as_of"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     timestamp[.."2026-01-01T00".len()].to_owned()
 }
 
@@ -173,9 +197,23 @@ fn wall_clock_changes_do_not_disturb_the_cluster() {
             file.write_all(&seconds.to_ne_bytes()).unwrap();
         };
         set_offset(0);
-        let variables = vec![("LD_PRELOAD", library.into_os_string()), ("TEST_CLOCK_FILE", clock.into_os_string())];
-        let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: None };
-        let mut cluster = Cluster::start_with_options(shape, ClusterOptions { variables, ..ClusterOptions::default() });
+        let variables = vec![
+            ("LD_PRELOAD", library.into_os_string()),
+            ("TEST_CLOCK_FILE", clock.into_os_string()),
+        ];
+        let shape = Shape {
+            peers: 3,
+            nodes: 2,
+            preset: "lan",
+            health: None,
+        };
+        let mut cluster = Cluster::start_with_options(
+            shape,
+            ClusterOptions {
+                variables,
+                ..ClusterOptions::default()
+            },
+        );
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let mut stability = StabilityCheck::start(&mut cluster);
         const HOUR: i64 = 3_600;
@@ -202,7 +240,12 @@ struct BusyProcess(Child);
 
 impl BusyProcess {
     fn start() -> Self {
-        Self(Command::new("sh").args(["-c", "while :; do :; done"]).spawn().expect("a shell"))
+        Self(
+            Command::new("sh")
+                .args(["-c", "while :; do :; done"])
+                .spawn()
+                .expect("a shell"),
+        )
     }
 }
 
@@ -224,6 +267,9 @@ fn peers_beside_busy_processes_keep_their_leader() {
         pause(Duration::from_secs(if is_soak() { 1_800 } else { 15 }));
         drop(busy);
         let (last, _) = cluster.wait_for_leader(&[0, 1, 2]);
-        assert_in_time!(last == leader, "heartbeats missed the election timeout: {leader:?} led, then {last:?}");
+        assert_in_time!(
+            last == leader,
+            "heartbeats missed the election timeout: {leader:?} led, then {last:?}"
+        );
     });
 }

@@ -32,10 +32,16 @@ fn no_client_reaches_another_region_when_containers_swap_addresses() {
             let label = format!("evenkeel.node={name}");
             let run = ["run", "--detach", "--name", name, "--label", &label];
             let command = [engine.image(), "--listen", "0.0.0.0:8000", "--name", name];
-            engine.run(run.into_iter().chain(options).chain(command)).trim().to_owned()
+            engine
+                .run(run.into_iter().chain(options).chain(command))
+                .trim()
+                .to_owned()
         });
         let address = |container: &String| {
-            engine.inspect(container)["NetworkSettings"]["Networks"][&network]["IPAddress"].as_str().unwrap().to_owned()
+            engine.inspect(container)["NetworkSettings"]["Networks"][&network]["IPAddress"]
+                .as_str()
+                .unwrap()
+                .to_owned()
         };
         let before = containers.each_ref().map(address);
 
@@ -69,7 +75,9 @@ fn no_client_reaches_another_region_when_containers_swap_addresses() {
         };
         let serving_containers = || ["us", "jp"].map(serving_container);
         let own = names.each_ref().map(|name| Some(name.clone()));
-        wait_until("each region to be served by its own container", || serving_containers() == own);
+        wait_until("each region to be served by its own container", || {
+            serving_containers() == own
+        });
 
         let is_restarted = AtomicBool::new(false);
         thread::scope(|scope| {

@@ -41,7 +41,10 @@ pub(super) fn log_in(tab: &Tab<'_>, cluster: &DashboardCluster, user: &str) {
 fn log_in_at(tab: &Tab<'_>, cluster: &DashboardCluster, peer: usize, user: &str) {
     tab.go_to(&cluster.page(peer, "/ui/"));
     tab.wait_for_text("Log in to Evenkeel");
-    tab.wait_for_script("the focus on the field for the name", "document.activeElement.name === 'user'");
+    tab.wait_for_script(
+        "the focus on the field for the name",
+        "document.activeElement.name === 'user'",
+    );
     tab.type_text(user);
     tab.press(Key::Tab);
     tab.type_text(&format!("password of {user}"));
@@ -68,12 +71,18 @@ fn an_open_page_shows_dead_nodes_peers_and_leaders() {
         tab.wait_for_text("Health checks by peer");
         tab.wait_for_text("Last result: connect: refused");
         cluster.nodes[1].restart();
-        tab.wait_for_script("the node to be up", "document.querySelector('h1').innerText.endsWith('up')");
+        tab.wait_for_script(
+            "the node to be up",
+            "document.querySelector('h1').innerText.endsWith('up')",
+        );
 
         tab.go_to(&cluster.page(others[0], "/ui/"));
         cluster.kill_peer(leader);
         tab.wait_for_text(&format!("Peer p{} has stopped or is unreachable.", leader + 1));
-        tab.wait_for_script("another leader", "!document.body.innerText.includes('No leader is known')");
+        tab.wait_for_script(
+            "another leader",
+            "!document.body.innerText.includes('No leader is known')",
+        );
         cluster.kill_peer(others[1]);
         tab.wait_for_text("No leader is known.");
 
@@ -83,7 +92,11 @@ fn an_open_page_shows_dead_nodes_peers_and_leaders() {
         tab.go_to(&cluster.page(others[0], path));
         cluster.kill_peer(others[0]);
         tab.wait_for_text(&format!("Lost contact with peer p{}.", others[0] + 1));
-        assert!(tab.text().contains("web-3"), "the last known state stays visible: {}", tab.text());
+        assert!(
+            tab.text().contains("web-3"),
+            "the last known state stays visible: {}",
+            tab.text()
+        );
         tab.click(&format!("#other-peers a[href='{}']", cluster.page(leader, path)));
         tab.wait_for_text(&format!("peer p{}", leader + 1));
     });
@@ -98,14 +111,21 @@ fn each_role_sees_its_actions_and_uses_them_by_mouse_and_keyboard() {
         let cluster = DashboardCluster::start(&dashboard_setup::users());
         let node = cluster.page(0, "/ui/nodes/web-1");
         let tab = browser.open(&cluster.page(0, "/ui/"));
-        for (user, expected) in
-            USERS.iter().zip([&[][..], &["Drain", "Check now"], &["Drain", "Check now", "Change weight"]])
-        {
+        for (user, expected) in USERS.iter().zip([
+            &[][..],
+            &["Drain", "Check now"],
+            &["Drain", "Check now", "Change weight"],
+        ]) {
             log_in(&tab, &cluster, user.0);
             tab.go_to(&node);
             let shown = tab.text();
             for action in ["Drain", "Check now", "Change weight"] {
-                assert_eq!(shown.contains(action), expected.contains(&action), "{action} for {}: {shown}", user.0);
+                assert_eq!(
+                    shown.contains(action),
+                    expected.contains(&action),
+                    "{action} for {}: {shown}",
+                    user.0
+                );
             }
             tab.click("header form button");
             tab.wait_for_text("Log in to Evenkeel");
@@ -122,7 +142,10 @@ fn each_role_sees_its_actions_and_uses_them_by_mouse_and_keyboard() {
         tab.focus_by_keyboard("Undrain");
         tab.press(Key::Enter);
         tab.wait_for_text("The node gets requests again.");
-        tab.wait_for_script("the focus on the button", "document.activeElement.matches('main form button')");
+        tab.wait_for_script(
+            "the focus on the button",
+            "document.activeElement.matches('main form button')",
+        );
         tab.press(Key::Enter);
         tab.wait_for_text("Done: this is revision");
         tab.go_to(&node);
@@ -185,7 +208,10 @@ fn a_page_of_another_origin_with_a_valid_cookie_changes_nothing() {
 
         // A link on another site leads to the page, although the browser leaves out the cookie at first.
         tab.go_to(&format!("http://localhost:{}/", other_site.address().port()));
-        tab.evaluate(&format!("void (location.href = {})", json!(cluster.page(0, "/ui/nodes/web-1"))));
+        tab.evaluate(&format!(
+            "void (location.href = {})",
+            json!(cluster.page(0, "/ui/nodes/web-1"))
+        ));
         tab.wait_for_text("Health checks by peer");
     });
 }
@@ -225,8 +251,13 @@ fn the_dashboard_works_over_tls_with_a_secure_cookie() {
         let address = cluster.page(0, "/ui/login").replace("http:", "https:");
         let send = || {
             let form = ["-d", "user=ada", "--data-urlencode", "password=password of ada"];
-            let output =
-                Command::new(&curl).args(["-si", "--cacert"]).arg(&ca).args(form).arg(&address).output().unwrap();
+            let output = Command::new(&curl)
+                .args(["-si", "--cacert"])
+                .arg(&ca)
+                .args(form)
+                .arg(&address)
+                .output()
+                .unwrap();
             String::from_utf8_lossy(&output.stdout).into_owned()
         };
         wait_until("a session cookie for TLS alone", || {

@@ -13,7 +13,12 @@ const HEALTH: &str =
 
 /// Starts three peers and three nodes in two regions, each on a host of its own.
 fn start_cluster() -> Cluster {
-    let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(HEALTH) };
+    let shape = Shape {
+        peers: 3,
+        nodes: 3,
+        preset: "lan",
+        health: Some(HEALTH),
+    };
     let options = ClusterOptions {
         peer_regions: vec!["eu", "eu", "us"],
         node_regions: vec!["eu", "eu", "us"],
@@ -64,7 +69,10 @@ fn the_load_and_the_limit_of_a_full_region_are_on_the_second_page() {
     run_beside_others(|| {
         let cluster = start_cluster();
         let request = "GET / HTTP/1.1\r\nHost: test\r\nX-Region: eu\r\n\r\n".to_owned();
-        let plan = Plan { request, ..Plan::get(cluster.traffic(0), 60) };
+        let plan = Plan {
+            request,
+            ..Plan::get(cluster.traffic(0), 60)
+        };
         let load = cluster.client().within(|| Load::start(&plan));
         find_cause(
             &cluster,
@@ -85,7 +93,15 @@ fn a_peer_that_is_cut_off_is_found_from_both_sides() {
         cluster.network().cut(2, 1);
         let problem = ("peers_missing", "Peer p3 has stopped or is unreachable");
         find_cause(&cluster, 0, problem, &["This peer has not heard from it for"]);
-        let causes = ["This peer has not heard from it for", "whether the machines reach each other"];
-        find_cause(&cluster, 2, ("nobody_leads", "2 peers have stopped or are unreachable"), &causes);
+        let causes = [
+            "This peer has not heard from it for",
+            "whether the machines reach each other",
+        ];
+        find_cause(
+            &cluster,
+            2,
+            ("nobody_leads", "2 peers have stopped or are unreachable"),
+            &causes,
+        );
     });
 }

@@ -24,7 +24,11 @@ const PEERS: [(&str, &str); 3] = [("ams-1", "eu-west"), ("fra-1", "eu-central"),
 
 /// The pools, with the region of each node and its requests per second.
 const POOLS: [(&str, &[&str], f64); 3] = [
-    ("shop", &["eu-west", "eu-west", "eu-central", "eu-central", "us-east", "us-east"], 14.0),
+    (
+        "shop",
+        &["eu-west", "eu-west", "eu-central", "eu-central", "us-east", "us-east"],
+        14.0,
+    ),
     ("api", &["eu-west", "eu-west", "eu-west"], 9.0),
     ("images", &["us-east", "us-east"], 6.0),
 ];
@@ -43,7 +47,12 @@ fn nodes() -> Vec<PastNode> {
     let mut nodes = Vec::new();
     for (pool, regions, per_second) in POOLS {
         for (at, &region) in regions.iter().enumerate() {
-            nodes.push(PastNode { id: format!("{pool}-{}", at + 1), pool, region, per_second });
+            nodes.push(PastNode {
+                id: format!("{pool}-{}", at + 1),
+                pool,
+                region,
+                per_second,
+            });
         }
     }
     nodes
@@ -62,7 +71,9 @@ fn catalog(nodes: &[PastNode], processes: &[NodeProcess], certificate: &Path) ->
         ));
         for (node, process) in nodes.iter().zip(processes).filter(|(node, _)| node.pool == pool) {
             let (id, address, region) = (&node.id, process.address(), node.region);
-            text.push_str(&format!("[[pool.node]]\nid = {id:?}\naddress = \"{address}\"\nregion = {region:?}\n"));
+            text.push_str(&format!(
+                "[[pool.node]]\nid = {id:?}\naddress = \"{address}\"\nregion = {region:?}\n"
+            ));
         }
     }
     text
@@ -79,13 +90,24 @@ fn soak_images_of_the_manual_are_made() {
         std::fs::create_dir_all(&folder).expect("can create the folder of the images");
         let nodes = nodes();
         let processes: Vec<NodeProcess> = nodes.iter().map(|node| NodeProcess::start(&node.id)).collect();
-        processes.iter().for_each(|process| process.set_behavior("*", Behavior::delayed(20)));
+        processes
+            .iter()
+            .for_each(|process| process.set_behavior("*", Behavior::delayed(20)));
         let shared = Loopback::new(3).with_short_timers().with_members(&PEERS);
         write_last_hour(&shared.data_folder(0), PEERS[0].0, &nodes);
-        for line in
-            ["link add wire up type veth peer name far", "link set far up", "address add 203.0.113.2/24 dev wire"]
-        {
-            assert!(Command::new("ip").args(line.split(' ')).status().expect("ip runs").success(), "{line}");
+        for line in [
+            "link add wire up type veth peer name far",
+            "link set far up",
+            "address add 203.0.113.2/24 dev wire",
+        ] {
+            assert!(
+                Command::new("ip")
+                    .args(line.split(' '))
+                    .status()
+                    .expect("ip runs")
+                    .success(),
+                "{line}"
+            );
         }
         let files = tempfile::tempdir().expect("a temporary folder");
         let certificate = files.path().join("sites.pem");
@@ -95,11 +117,18 @@ fn soak_images_of_the_manual_are_made() {
         cluster.leader();
         let plan = |peer: usize, place: &str, path: &str, rate: u32| Plan {
             request: format!("GET {path} HTTP/1.1\r\nHost: {place}.example.com\r\n\r\n"),
-            ..Plan::get((Ipv4Addr::LOCALHOST, cluster.peer(peer).listener("web").port()).into(), rate)
+            ..Plan::get(
+                (Ipv4Addr::LOCALHOST, cluster.peer(peer).listener("web").port()).into(),
+                rate,
+            )
         };
         let mut loads = Vec::new();
         for (pool, regions, per_second) in POOLS {
-            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is small")]
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "the rate is small"
+            )]
             let rate = (per_second * regions.len() as f64 / 3.0) as u32;
             loads.extend((0..3).map(|peer| Load::start(&plan(peer, pool, "/", rate))));
         }

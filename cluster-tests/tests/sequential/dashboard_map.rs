@@ -19,8 +19,12 @@ const REGIONS: [&str; 4] = ["us-east", "eu-west", "eu-central", "ap-south"];
 fn the_overview_shows_one_three_and_twenty_peers_with_the_traffic_between_their_regions() {
     run_alone(|| {
         let _isolation = network::isolate();
-        let (browser, axe, node, program) =
-            (Chromium::start(), accessibility_checker(), TestNode::start("shop"), binary::evenkeel());
+        let (browser, axe, node, program) = (
+            Chromium::start(),
+            accessibility_checker(),
+            TestNode::start("shop"),
+            binary::evenkeel(),
+        );
         let sections = format!(
             "[api]\nlisten = '127.0.0.1:0'\n[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\n\
              [[site]]\nhost = 'shop.test'\nnodes = {{ eu-west = ['{}'] }}\n",
@@ -29,13 +33,25 @@ fn the_overview_shows_one_three_and_twenty_peers_with_the_traffic_between_their_
         for count in [1, 3, 20] {
             let ids = Vec::from_iter((1..=count).map(|peer| format!("lb-{peer}")));
             let members = Vec::from_iter(ids.iter().map(String::as_str).zip(REGIONS.into_iter().cycle()));
-            let cluster = Loopback::new(count).with_peer_lines("workers = 1\n").with_members(&members).with_seeds(3);
+            let cluster = Loopback::new(count)
+                .with_peer_lines("workers = 1\n")
+                .with_members(&members)
+                .with_seeds(3);
             let peers = cluster.start(&vec![program.as_path(); count], &sections);
             let request = "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n".to_owned();
-            let load = Load::start(&Plan { request, ..Plan::get(peers[0].listener("web"), 10) });
+            let load = Load::start(&Plan {
+                request,
+                ..Plan::get(peers[0].listener("web"), 10)
+            });
             let tab = browser.open(&format!("http://{}/ui/", peers[count - 1].api()));
-            tab.wait_for_script("all peers", &format!("document.querySelectorAll('.peers .ok').length == {count}"));
-            tab.wait_for_script("the leader", "document.querySelector('.peers .badge')?.textContent == 'leader'");
+            tab.wait_for_script(
+                "all peers",
+                &format!("document.querySelectorAll('.peers .ok').length == {count}"),
+            );
+            tab.wait_for_script(
+                "the leader",
+                "document.querySelector('.peers .badge')?.textContent == 'leader'",
+            );
             let rate = |selector: &str| {
                 format!("Math.abs(parseFloat(document.querySelector('{selector}')?.textContent) - 10) < 2")
             };
@@ -43,8 +59,9 @@ fn the_overview_shows_one_three_and_twenty_peers_with_the_traffic_between_their_
             tab.wait_for_script("the rate of the site", &rate("[aria-labelledby=sites] td.number"));
             tab.wait_for_text("/s to eu-west");
             assert_eq!(page_findings(&tab, &axe), [""; 0], "{count} peers");
-            for (folder, width) in
-                variable("EVENKEEL_SCREENSHOTS").iter().flat_map(|of| [390, 1_024, 1_920].map(|width| (of, width)))
+            for (folder, width) in variable("EVENKEEL_SCREENSHOTS")
+                .iter()
+                .flat_map(|of| [390, 1_024, 1_920].map(|width| (of, width)))
             {
                 for (scheme, is_dark) in [("light", false), ("dark", true)] {
                     tab.resize(width, is_dark);

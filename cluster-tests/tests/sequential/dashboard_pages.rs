@@ -42,15 +42,25 @@ fn troubled_cluster() -> DashboardCluster {
     let labels = format!("labels = {{ team = {} }}", json!(MARKUP));
     let mut cluster = DashboardCluster::start_with_labels("[[site]]\nhost = 'shop.example'\npool = 'web'", &labels);
     cluster.leader();
-    cluster.nodes.iter().for_each(|node| node.set_behavior("/<img/src=x>", Behavior::status(500)));
+    cluster
+        .nodes
+        .iter()
+        .for_each(|node| node.set_behavior("/<img/src=x>", Behavior::status(500)));
     let failing = "GET /<img/src=x> HTTP/1.1\r\nHost: shop.example\r\n\r\n";
     assert_eq!(
-        RawClient::connect(cluster.peer(1).listener("web")).request(failing).map(|of| of.status).ok(),
+        RawClient::connect(cluster.peer(1).listener("web"))
+            .request(failing)
+            .map(|of| of.status)
+            .ok(),
         Some(500)
     );
     cluster.nodes[1].kill();
     let shift = json!({ "reason": MARKUP, "percent": 50, "duration": "1h" });
-    cluster.change("/api/v1/regions/us-east/shift", "<img/src=x/onerror=window.hacked=1>", &shift);
+    cluster.change(
+        "/api/v1/regions/us-east/shift",
+        "<img/src=x/onerror=window.hacked=1>",
+        &shift,
+    );
     cluster
 }
 
@@ -75,7 +85,14 @@ pub(super) fn accessibility_checker() -> String {
 pub(super) fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
     let page = tab.address();
     let mut findings = Vec::new();
-    for (width, is_dark) in [(390, false), (390, true), (1_024, false), (1_024, true), (1_920, true), (1_920, false)] {
+    for (width, is_dark) in [
+        (390, false),
+        (390, true),
+        (1_024, false),
+        (1_024, true),
+        (1_920, true),
+        (1_920, false),
+    ] {
         tab.resize(width, is_dark);
         let too_wide = tab.evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth");
         if too_wide != 0 {
@@ -119,7 +136,11 @@ fn pages_fit_every_screen_and_are_accessible() {
         for page in PAGES {
             tab.go_to(&cluster.page(0, page));
             findings.extend(page_findings(&tab, &axe));
-            assert_eq!(tab.evaluate("window.hacked || document.images.length"), 0, "{page} runs text of users");
+            assert_eq!(
+                tab.evaluate("window.hacked || document.images.length"),
+                0,
+                "{page} runs text of users"
+            );
         }
         assert!(findings.is_empty(), "{}", findings.join("\n"));
         for (page, text) in [
@@ -148,7 +169,10 @@ fn lists_are_filtered_and_sorted_in_the_address() {
         tab.wait_for_text("1 node\n");
         assert!(tab.address().ends_with("/ui/nodes?q=web-3"), "{}", tab.address());
         tab.click("thead a[href*='sort=name']");
-        tab.wait_for_script("the address to name the order", "location.search === '?q=web-3&sort=name'");
+        tab.wait_for_script(
+            "the address to name the order",
+            "location.search === '?q=web-3&sort=name'",
+        );
         tab.evaluate("history.back()");
         tab.wait_for_script("the address before", "location.search === '?q=web-3'");
         tab.go_to(&cluster.page(0, "/ui/nodes?state=down"));
@@ -173,7 +197,10 @@ fn a_plot_shows_the_value_under_the_pointer_and_a_change_says_what_it_changed() 
         let tab = browser.open(&cluster.page(0, "/ui/pools/web"));
         tab.wait_for_script("a value", "document.querySelector('.plot-area')?.dataset.points");
         tab.click(".plot-area");
-        tab.wait_for_script("the value", "document.querySelector('#cursor').innerText.startsWith('0 /s at ')");
+        tab.wait_for_script(
+            "the value",
+            "document.querySelector('#cursor').innerText.startsWith('0 /s at ')",
+        );
         tab.go_to(&cluster.page(0, "/ui/actions/weight?node=web-1"));
         tab.evaluate("document.querySelector('[name=weight]').value = 7");
         tab.click("main form button");

@@ -56,17 +56,27 @@ impl DashboardCluster {
     /// Starts three peers with these settings, which name the nodes.
     pub(super) fn start_peers(shared: Loopback, nodes: Vec<NodeProcess>, sections: String) -> Self {
         let apis = (0..3).map(|_| ports::free().to_string()).collect();
-        let mut cluster = Self { shared, peers: Vec::new(), nodes, apis, sections };
+        let mut cluster = Self {
+            shared,
+            peers: Vec::new(),
+            nodes,
+            apis,
+            sections,
+        };
         // A peer is ready only when it knows the others.
         let spawned: Vec<_> = (0..3).map(|peer| cluster.spawn(peer)).collect();
-        cluster.peers = spawned.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();
+        cluster.peers = spawned
+            .into_iter()
+            .map(|process| Some(Peer::await_ready_of(process)))
+            .collect();
         cluster.peers.iter().flatten().for_each(Peer::wait_for_first_commit);
         cluster
     }
 
     fn spawn(&self, peer: usize) -> cluster_tests::process::Process {
         let api = format!("[api]\nlisten = {:?}\n", self.apis[peer]);
-        self.shared.spawn(peer, &binary::evenkeel(), &format!("{api}{}", self.sections))
+        self.shared
+            .spawn(peer, &binary::evenkeel(), &format!("{api}{}", self.sections))
     }
 
     /// Returns the address of a page at a peer.
@@ -84,7 +94,11 @@ impl DashboardCluster {
         let (leader, _) = wait_for("a leader", WAIT_TIMEOUT, || {
             let known = |peer: &Peer| peer.json("/api/v1/leader")["leader"]["id"].as_str().map(str::to_owned);
             let first = known(self.peer(0))?;
-            let is_same = self.peers.iter().flatten().all(|peer| known(peer).as_ref() == Some(&first));
+            let is_same = self
+                .peers
+                .iter()
+                .flatten()
+                .all(|peer| known(peer).as_ref() == Some(&first));
             (0..3).find(|peer| is_same && self.shared.id(*peer) == first)
         });
         leader
@@ -105,11 +119,22 @@ impl DashboardCluster {
     /// Sends a change to the API of the first peer, which must have no users.
     pub(super) fn change(&self, path: &str, author: &str, body: &Value) {
         let output = Command::new("curl")
-            .args(["-s", "--fail-with-body", "-H", &format!("Evenkeel-User: {author}"), "-d", &body.to_string()])
+            .args([
+                "-s",
+                "--fail-with-body",
+                "-H",
+                &format!("Evenkeel-User: {author}"),
+                "-d",
+                &body.to_string(),
+            ])
             .arg(self.page(0, path))
             .output()
             .expect("curl runs");
-        assert!(output.status.success(), "{path}: {}", String::from_utf8_lossy(&output.stdout));
+        assert!(
+            output.status.success(),
+            "{path}: {}",
+            String::from_utf8_lossy(&output.stdout)
+        );
     }
 }
 
@@ -125,7 +150,12 @@ pub(super) fn users() -> String {
             .spawn()
             .expect("evenkeel runs");
         let password = format!("password of {name}\n");
-        process.stdin.take().expect("stdin is piped").write_all(password.as_bytes()).expect("evenkeel reads stdin");
+        process
+            .stdin
+            .take()
+            .expect("stdin is piped")
+            .write_all(password.as_bytes())
+            .expect("evenkeel reads stdin");
         String::from_utf8(process.wait_with_output().expect("evenkeel exits").stdout).expect("the output is UTF-8")
     };
     USERS.map(section).join("\n")

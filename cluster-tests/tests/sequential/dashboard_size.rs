@@ -75,26 +75,36 @@ fn pages_are_fast_with_thousands_of_nodes() {
             pool = pool.node("127.0.0.1:1", &["region = \"eu-west\""]);
         }
         let folder = tempfile::tempdir().expect("can create a temporary folder");
-        let past_node =
-            |node: u16| PastNode { id: format!("web-{node}"), pool: "web", region: "eu-west", per_second: 1.0 };
+        let past_node = |node: u16| PastNode {
+            id: format!("web-{node}"),
+            pool: "web",
+            region: "eu-west",
+            per_second: 1.0,
+        };
         // Without an optimized build, reading the history of all nodes takes longer than the rest of the test.
         let with_history = if is_soak() { NODES } else { NODES / 20 };
         let past: Vec<PastNode> = (1..=with_history).map(past_node).collect();
         write_last_hour(&folder.path().join("state"), "p1", &past);
-        let settings = Settings::default().peer_line("id = \"p1\"").with_data_folder(folder.path());
+        let settings = Settings::default()
+            .peer_line("id = \"p1\"")
+            .with_data_folder(folder.path());
         let peer = Peer::start(&settings.serve("http", pool));
         for page in PAGES {
             let times = (0..TRIES).map(|_| {
                 let began = sys::now();
-                let response = RawClient::connect(peer.api())
-                    .request(format!("GET {page} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"));
+                let response = RawClient::connect(peer.api()).request(format!(
+                    "GET {page} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+                ));
                 assert_eq!(response.expect("a page").status, 200, "{page}");
                 began.elapsed()
             });
             let mut times: Vec<Duration> = times.collect();
             times.sort_unstable();
             let (fastest, slowest) = (times[0], times[TRIES - 1]);
-            report::figure(&format!("{page} with {NODES} nodes"), format!("{fastest:.1?} to {slowest:.1?}"));
+            report::figure(
+                &format!("{page} with {NODES} nodes"),
+                format!("{fastest:.1?} to {slowest:.1?}"),
+            );
             // Without an optimized build, other tests run at the same time.
             let counted = if is_soak() { slowest } else { fastest };
             assert_in_time!(counted <= limit(PAGE_MAX), "{page} takes {counted:?}");
@@ -114,10 +124,17 @@ fn the_first_view_is_small_and_fast() {
     run_beside_others(|| {
         let _isolation = network::isolate();
         let browser = Chromium::start();
-        let peer = Peer::start(&Settings::one("web", "http", ["127.0.0.1:1".parse().expect("an address")]));
+        let peer = Peer::start(&Settings::one(
+            "web",
+            "http",
+            ["127.0.0.1:1".parse().expect("an address")],
+        ));
         let views = (0..TRIES).map(|_| {
             let tab = browser.open(&format!("http://{}/ui/", peer.api()));
-            tab.wait_for_script("the end of loading", "performance.getEntriesByType('navigation')[0].loadEventEnd > 0");
+            tab.wait_for_script(
+                "the end of loading",
+                "performance.getEntriesByType('navigation')[0].loadEventEnd > 0",
+            );
             let view = tab.evaluate(FIRST_VIEW);
             let [ms, bytes] = [0_usize, 1].map(|at| view[at].as_f64().expect("a number"));
             assert!(bytes > 10_000.0 && bytes <= FIRST_VIEW_BYTES_MAX, "{bytes} bytes");

@@ -54,7 +54,10 @@ const HEALTHY: Expected = Expected {
         ("/ui/certificates", "shop.example.com\nwiki.example.com"),
     ],
     buttons: &[
-        ("/ui/nodes/web-1", &["Drain", "Check now", "Speed test", "Change weight"]),
+        (
+            "/ui/nodes/web-1",
+            &["Drain", "Check now", "Speed test", "Change weight"],
+        ),
         ("/ui/regions/us-east", &["Shift traffic away", "Run a drill"]),
     ],
 };
@@ -68,16 +71,26 @@ const NODE_DOWN: Expected = Expected {
 const POOL_DOWN: Expected = Expected {
     state: "pool-down",
     cards: &["critical pool_without_usable_nodes:web"],
-    texts: &[("/ui/", "2 of 2 nodes of pool web in eu-west are down"), ("/ui/", "0 of 3")],
+    texts: &[
+        ("/ui/", "2 of 2 nodes of pool web in eu-west are down"),
+        ("/ui/", "0 of 3"),
+    ],
     buttons: &[],
 };
-const PEER_LOST: Expected =
-    Expected { state: "peer-lost", cards: &["warning peers_missing"], texts: &[], buttons: &[] };
+const PEER_LOST: Expected = Expected {
+    state: "peer-lost",
+    cards: &["warning peers_missing"],
+    texts: &[],
+    buttons: &[],
+};
 const NO_LEADER: Expected = Expected {
     state: "no-leader",
     cards: &["critical nobody_leads"],
     texts: &[("/ui/", "2 peers have stopped or are unreachable")],
-    buttons: &[("/ui/nodes/web-1", &["Check now", "Speed test"]), ("/ui/regions/us-east", &[])],
+    buttons: &[
+        ("/ui/nodes/web-1", &["Check now", "Speed test"]),
+        ("/ui/regions/us-east", &[]),
+    ],
 };
 
 /// Returns the settings of each peer, which have no catalog.
@@ -97,8 +110,10 @@ fn apply_catalog(cluster: &DashboardCluster, folder: &Path) {
         [[pool]]\nname = \"web\"\nhealth = { type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"1s\" }\n"
         .to_owned();
     for ((number, region), node) in (1..).zip(["eu-west", "eu-west", "us-east"]).zip(&cluster.nodes) {
-        catalog +=
-            &format!("[[pool.node]]\nid = \"web-{number}\"\naddress = \"{}\"\nregion = {region:?}\n", node.address());
+        catalog += &format!(
+            "[[pool.node]]\nid = \"web-{number}\"\naddress = \"{}\"\nregion = {region:?}\n",
+            node.address()
+        );
     }
     let file = folder.join("catalog.toml");
     fs::write(&file, catalog).expect("a file in a temporary folder");
@@ -111,15 +126,32 @@ fn apply_catalog(cluster: &DashboardCluster, folder: &Path) {
 
 /// Waits until the dashboard shows a state, and asserts that every page fits each width.
 #[track_caller]
-fn expect_state(tab: &Tab<'_>, cluster: &DashboardCluster, Expected { state, cards, texts, buttons }: &Expected) {
+fn expect_state(
+    tab: &Tab<'_>,
+    cluster: &DashboardCluster,
+    Expected {
+        state,
+        cards,
+        texts,
+        buttons,
+    }: &Expected,
+) {
     let wait_for_list = |page: &str, selector: &str, text: &str, expected: &[&str]| {
         tab.go_to(&cluster.page(0, page));
         let list = format!("[...document.querySelectorAll({selector:?})].map(item => {text}).join()");
-        tab.wait_for_script(&format!("{expected:?} on {page}"), &format!("{list} === {}", json!(expected.join(","))));
+        tab.wait_for_script(
+            &format!("{expected:?} on {page}"),
+            &format!("{list} === {}", json!(expected.join(","))),
+        );
     };
     tab.resize(1_920, false);
     // Notices, such as the shift of a lost region, depend on the time that has passed.
-    wait_for_list("/ui/", ".problems > li:not(.notice)", "item.className + ' ' + item.dataset.key", cards);
+    wait_for_list(
+        "/ui/",
+        ".problems > li:not(.notice)",
+        "item.className + ' ' + item.dataset.key",
+        cards,
+    );
     for (page, text) in *texts {
         tab.go_to(&cluster.page(0, page));
         tab.wait_for_text(text);
@@ -132,7 +164,10 @@ fn expect_state(tab: &Tab<'_>, cluster: &DashboardCluster, Expected { state, car
         for width in WIDTHS {
             tab.resize(width, false);
             let too_wide = tab.evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth");
-            assert_eq!(too_wide, 0, "{page} is too wide for {width} pixels in the state {state}");
+            assert_eq!(
+                too_wide, 0,
+                "{page} is too wide for {width} pixels in the state {state}"
+            );
             if let Some(folder) = variable("EVENKEEL_SCREENSHOTS_OF_STATES") {
                 tab.save_screenshot(&Path::new(&folder).join(format!("{state}-{number}-{width}.png")));
             }
@@ -148,8 +183,11 @@ fn every_page_shows_every_state_at_three_sizes() {
         let browser = Chromium::start();
         let folder = tempfile::tempdir().unwrap();
         let start_nodes = || Vec::from(["web-1", "web-2", "web-3"].map(NodeProcess::start));
-        let mut cluster =
-            DashboardCluster::start_peers(Loopback::new(3).with_short_timers(), start_nodes(), settings(folder.path()));
+        let mut cluster = DashboardCluster::start_peers(
+            Loopback::new(3).with_short_timers(),
+            start_nodes(),
+            settings(folder.path()),
+        );
         cluster.leader();
         let tab = browser.open(&cluster.page(0, "/ui/"));
         expect_state(&tab, &cluster, &EMPTY);

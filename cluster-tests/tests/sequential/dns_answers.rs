@@ -40,14 +40,20 @@ const ASIA: usize = 2;
 fn example() -> Example {
     Example::of("regions-dns.toml")
         .put("ttl = \"20s\"", &format!("ttl = \"{}s\"", TTL.as_secs()))
-        .put("continents = [\"NA\", \"SA\"]", "continents = [\"NA\", \"SA\"]\nclients = [\"127.0.0.0/8\"]")
+        .put(
+            "continents = [\"NA\", \"SA\"]",
+            "continents = [\"NA\", \"SA\"]\nclients = [\"127.0.0.0/8\"]",
+        )
         .put("listen = \"0.0.0.0:80\"", "listen = \"127.0.0.1:0\"")
 }
 
 /// Starts the example with a peer in each of three regions. Each listens for other peers at its address in `listen`,
 /// and they connect to the one in `advertise`.
 fn start_regions(example: &Example, listen: [SocketAddr; 3], advertise: [SocketAddr; 3]) -> [Peer; 3] {
-    let (listen, advertise) = (listen.map(|address| address.to_string()), advertise.map(|address| address.to_string()));
+    let (listen, advertise) = (
+        listen.map(|address| address.to_string()),
+        advertise.map(|address| address.to_string()),
+    );
     let seeds = advertise.join(",");
     let start = |at: usize| {
         let (id, region, address, _) = PEERS[at];
@@ -70,7 +76,11 @@ fn start_regions(example: &Example, listen: [SocketAddr; 3], advertise: [SocketA
 fn run_dig(program: &str, server: SocketAddr, arguments: &[&str]) -> String {
     let (ip, port) = (format!("@{}", server.ip()), server.port().to_string());
     let mut command = Command::new(need::program(program));
-    let output = command.args([&ip, "-p", &port]).args(arguments).output().expect("the program runs");
+    let output = command
+        .args([&ip, "-p", &port])
+        .args(arguments)
+        .output()
+        .expect("the program runs");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -83,7 +93,10 @@ fn resolve(program: &str, server: SocketAddr, subnet: &str) -> Vec<String> {
 
 /// Returns whether the client of each region gets its address in `expected`, in the order of [`PEERS`].
 fn answers(program: &str, server: SocketAddr, expected: [&str; 3]) -> bool {
-    PEERS.iter().zip(expected).all(|(peer, address)| resolve(program, server, peer.3) == [address])
+    PEERS
+        .iter()
+        .zip(expected)
+        .all(|(peer, address)| resolve(program, server, peer.3) == [address])
 }
 
 /// A recursive resolver that asks the peers.
@@ -97,8 +110,10 @@ impl Resolver {
     fn start(servers: &[SocketAddr]) -> Self {
         let program = need::program("unbound");
         let (folder, address) = (tempfile::tempdir().expect("a temporary folder"), ports::free());
-        let stubs: String =
-            servers.iter().map(|server| format!("  stub-addr: {}@{}\n", server.ip(), server.port())).collect();
+        let stubs: String = servers
+            .iter()
+            .map(|server| format!("  stub-addr: {}@{}\n", server.ip(), server.port()))
+            .collect();
         let text = format!(
             "server:\n  interface: {}@{}\n  directory: {:?}\n  username: \"\"\n  chroot: \"\"\n  pidfile: \"\"\n  \
              use-syslog: no\n  do-daemonize: no\n  do-not-query-localhost: no\n  module-config: \"subnetcache \
@@ -110,8 +125,13 @@ impl Resolver {
         );
         let file = folder.path().join("unbound.conf");
         std::fs::write(&file, text).expect("the file is written");
-        let spawn = Spawn::new("unbound", &program, Signal::TERM).args(["-d", "-c"]).arg(file);
-        Self { address, _process: spawn.start(folder) }
+        let spawn = Spawn::new("unbound", &program, Signal::TERM)
+            .args(["-d", "-c"])
+            .arg(file);
+        Self {
+            address,
+            _process: spawn.start(folder),
+        }
     }
 }
 
@@ -155,7 +175,11 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
             pause(Duration::from_millis(100));
         }
         for server in servers {
-            assert_eq!(run_dig("dig", server, &["+short", NAME, "A"]).trim(), PEERS[US].2, "the sender counts");
+            assert_eq!(
+                run_dig("dig", server, &["+short", NAME, "A"]).trim(),
+                PEERS[US].2,
+                "the sender counts"
+            );
         }
         let resolver = Resolver::start(&servers);
         wait_until("answers of the resolver", || answers("dig", resolver.address, nearest));
@@ -172,14 +196,25 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
                 for program in ["dig", "kdig"] {
                     let found = PEERS.map(|peer| resolve(program, server, peer.3).join(" "));
                     assert!(found == left || found == nearest, "{found:?}");
-                    assert_in_time!(found == left, "the lost region is in an answer after {:?}", lost_at.elapsed());
+                    assert_in_time!(
+                        found == left,
+                        "the lost region is in an answer after {:?}",
+                        lost_at.elapsed()
+                    );
                 }
             }
             pause(Duration::from_millis(200));
         }
         let (last, later) = watch.join().expect("the resolver has the right answers");
-        report::line(&format!("last answer of the resolver with the lost region: after {:?}", last - lost_at));
-        assert_in_time!(last < forgotten_at && later > 0, "after {:?}, with {later} later answers", last - lost_at);
+        report::line(&format!(
+            "last answer of the resolver with the lost region: after {:?}",
+            last - lost_at
+        ));
+        assert_in_time!(
+            last < forgotten_at && later > 0,
+            "after {:?}, with {later} later answers",
+            last - lost_at
+        );
         assert!(answers("dig", resolver.address, left));
         let path = format!("/api/v1/explain/dns?name={NAME}&from=203.0.113.7");
         let explanation = peers[US].json(&path);
@@ -187,7 +222,9 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
         assert_eq!(explanation["addresses"][0], PEERS[US].2, "{explanation}");
 
         peers[EU].process().signal(Signal::CONT);
-        wait_until("the region to be back", || resolve("dig", servers[US], PEERS[EU].3) == [PEERS[EU].2]);
+        wait_until("the region to be back", || {
+            resolve("dig", servers[US], PEERS[EU].3) == [PEERS[EU].2]
+        });
         // A peer that shuts down says so.
         assert!(peers[EU].process().terminate().success());
         assert_eq!(resolve("dig", servers[US], PEERS[EU].3), [PEERS[US].2]);
@@ -204,7 +241,9 @@ fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
         let servers = peers.each_ref().map(Peer::dns);
         let nearest = PEERS.map(|peer| peer.2);
         let answers_nearest = || servers.iter().all(|server| answers("dig", *server, nearest));
-        wait_for("answers with the peer of each region", 3 * WAIT_TIMEOUT, || answers_nearest().then_some(()));
+        wait_for("answers with the peer of each region", 3 * WAIT_TIMEOUT, || {
+            answers_nearest().then_some(())
+        });
         for _ in 0..30 {
             assert!(answers_nearest(), "a peer that is alive must stay in the answers");
             pause(Duration::from_millis(100));
@@ -220,7 +259,10 @@ fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
                 }
             }
         }
-        report::figure("last answer with a lost region that is 250 ms away", format!("after {:?}", last - lost_at));
+        report::figure(
+            "last answer with a lost region that is 250 ms away",
+            format!("after {:?}", last - lost_at),
+        );
         assert_in_time!(last - lost_at <= FAR_LOST_WITHIN, "after {:?}", last - lost_at);
     });
 }
@@ -239,18 +281,30 @@ fn every_query_for_a_listed_name_succeeds_and_others_are_refused() {
         for record_type in ["SOA", "NS", "CAA", "AAAA", "TXT", "HTTPS", "A"] {
             for transport in ["+notcp", "+tcp"] {
                 let output = run_dig("dig", server, &[transport, NAME, record_type]);
-                assert!(output.contains("status: NOERROR") && output.contains(" aa"), "{record_type}:\n{output}");
+                assert!(
+                    output.contains("status: NOERROR") && output.contains(" aa"),
+                    "{record_type}:\n{output}"
+                );
             }
         }
-        for (name, status) in [("www.service.example.com", "NXDOMAIN"), ("other.example.com", "REFUSED")] {
+        for (name, status) in [
+            ("www.service.example.com", "NXDOMAIN"),
+            ("other.example.com", "REFUSED"),
+        ] {
             let output = run_dig("dig", server, &[name, "A"]);
             assert!(output.contains(&format!("status: {status}")), "{output}");
         }
         let transfer = run_dig("dig", server, &[NAME, "AXFR"]);
         assert!(transfer.contains("Transfer failed"), "{transfer}");
         let recursive = run_dig("dig", server, &["+rec", NAME, "A"]);
-        assert!(recursive.contains("recursion requested but not available"), "{recursive}");
-        assert_eq!(run_dig("dig", server, &["+short", "+subnet=0", NAME, "A"]), "192.0.2.1\n");
+        assert!(
+            recursive.contains("recursion requested but not available"),
+            "{recursive}"
+        );
+        assert_eq!(
+            run_dig("dig", server, &["+short", "+subnet=0", NAME, "A"]),
+            "192.0.2.1\n"
+        );
     });
 }
 
@@ -268,22 +322,35 @@ fn mqtt_dns_names_healthy_brokers_of_the_nearest_region() {
             .node("203.0.113.20:1883", eu_1)
             .node("203.0.113.21:1883", eu_2)
             .node("192.0.2.20:1883", asia);
-        let variables = [("EVENKEEL_API_LISTEN", "127.0.0.1:0"), ("EVENKEEL_DNS_LISTEN", "127.0.0.1:0")];
+        let variables = [
+            ("EVENKEEL_API_LISTEN", "127.0.0.1:0"),
+            ("EVENKEEL_DNS_LISTEN", "127.0.0.1:0"),
+        ];
         let peer = Peer::start_file(example.text(), &variables);
         let server = peer.dns();
         let answers = |subnet: &str| -> BTreeSet<String> {
             let subnet = format!("+subnet={subnet}");
-            let ask = || run_dig("dig", server, &["+short", &subnet, "mqtt.telemetry.example", "A"]).trim().to_owned();
+            let ask = || {
+                run_dig("dig", server, &["+short", &subnet, "mqtt.telemetry.example", "A"])
+                    .trim()
+                    .to_owned()
+            };
             (0..12).map(|_| ask()).collect()
         };
         let expected = |hosts: &[&str]| hosts.iter().map(|host| (*host).to_owned()).collect::<BTreeSet<_>>();
-        wait_until("all brokers to be up", || answers("203.0.113.0/24") == expected(&["127.1.0.2", "127.1.0.3"]));
+        wait_until("all brokers to be up", || {
+            answers("203.0.113.0/24") == expected(&["127.1.0.2", "127.1.0.3"])
+        });
         assert_eq!(answers("198.51.100.0/24"), expected(&["127.1.0.1"]));
         assert_eq!(answers("2001:db8:1::/48"), expected(&["127.1.0.4"]));
         let [_us, eu_1, eu_2, _asia] = brokers;
         drop(eu_1);
-        wait_until("answers without the lost broker", || answers("203.0.113.0/24") == expected(&["127.1.0.3"]));
+        wait_until("answers without the lost broker", || {
+            answers("203.0.113.0/24") == expected(&["127.1.0.3"])
+        });
         drop(eu_2);
-        wait_until("answers with another region", || answers("203.0.113.0/24") == expected(&["127.1.0.1"]));
+        wait_until("answers with another region", || {
+            answers("203.0.113.0/24") == expected(&["127.1.0.1"])
+        });
     });
 }

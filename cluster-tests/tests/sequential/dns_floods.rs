@@ -46,7 +46,11 @@ fn query(name: &str, record_type: u8) -> Vec<u8> {
         let length = u8::try_from(label.len()).expect("a short label");
         std::iter::once(length).chain(label.bytes())
     });
-    [0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, record_type, 0, 1]).collect()
+    [0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0]
+        .into_iter()
+        .chain(labels)
+        .chain([0, 0, record_type, 0, 1])
+        .collect()
 }
 
 /// Returns a query whose EDNS record has an option that is longer than the record.
@@ -118,8 +122,13 @@ impl Cost {
     fn total(peer: &Peer) -> Self {
         let page = peer.get("/metrics").text();
         let counts = page.lines().filter(|line| line.starts_with("evenkeel_dns_"));
-        let queries = counts.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok()).sum();
-        Self { cpu: procfs::cpu_time_of_threads(peer.pid(), "dns"), queries }
+        let queries = counts
+            .filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok())
+            .sum();
+        Self {
+            cpu: procfs::cpu_time_of_threads(peer.pid(), "dns"),
+            queries,
+        }
     }
 
     /// Adds the cost of the queries that `send` sends to a peer.
@@ -140,7 +149,9 @@ impl Cost {
 fn send_udp(peer: &Peer, messages: impl Iterator<Item = Vec<u8>>) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
     socket.connect(peer.dns()).expect("loopback");
-    socket.set_read_timeout(Some(Duration::from_millis(5))).expect("a timeout");
+    socket
+        .set_read_timeout(Some(Duration::from_millis(5)))
+        .expect("a timeout");
     let mut messages = messages.peekable();
     while messages.peek().is_some() {
         // All of them exist before the first is sent, because messages that arrive together cost the server less.
@@ -172,11 +183,21 @@ fn send_tcp(peer: &Peer, message: &[u8]) {
 /// Checks that no query costs more than the first one.
 #[track_caller]
 fn expect_first_is_dearest(costs: &[(&str, Cost)]) {
-    let figures: Vec<String> = costs.iter().map(|(what, cost)| format!("{what} {:?}", cost.of_one())).collect();
+    let figures: Vec<String> = costs
+        .iter()
+        .map(|(what, cost)| format!("{what} {:?}", cost.of_one()))
+        .collect();
     report::line(&format!("CPU time of a query: {}", figures.join(", ")));
     let most = costs[0].1.of_one().mul_f64(COST_MAX);
-    let dear: Vec<&str> = costs.iter().filter(|(_, cost)| cost.of_one() > most).map(|(what, _)| *what).collect();
-    assert_in_time!(dear.is_empty(), "{dear:?} cost more than an ordinary query: {figures:?}");
+    let dear: Vec<&str> = costs
+        .iter()
+        .filter(|(_, cost)| cost.of_one() > most)
+        .map(|(what, _)| *what)
+        .collect();
+    assert_in_time!(
+        dear.is_empty(),
+        "{dear:?} cost more than an ordinary query: {figures:?}"
+    );
 }
 
 #[test]
@@ -207,7 +228,9 @@ fn floods_cost_no_more_than_ordinary_queries() {
             for ((_, cost), (_, source)) in costs.iter_mut().zip(kinds) {
                 cost.add(&peer, || send_udp(&peer, repeat_with(source).take(UDP_QUERIES)));
             }
-            limited.add(&limited_peer, || send_udp(&limited_peer, repeat_with(kinds[0].1).take(UDP_QUERIES)));
+            limited.add(&limited_peer, || {
+                send_udp(&limited_peer, repeat_with(kinds[0].1).take(UDP_QUERIES))
+            });
         }
         expect_first_is_dearest(&[&costs[..], &[("over the rate limit", limited)]].concat());
     });
@@ -237,7 +260,13 @@ fn random_names_need_no_memory() {
         let send = |count: usize| {
             send_udp(
                 &peer,
-                (0..count).map(|number| if number % 2 == 0 { random_subdomain() } else { random_domain() }),
+                (0..count).map(|number| {
+                    if number % 2 == 0 {
+                        random_subdomain()
+                    } else {
+                        random_domain()
+                    }
+                }),
             );
         };
         // The first queries fill buffers that stay; that takes more than 10,000 of them.
@@ -246,8 +275,17 @@ fn random_names_need_no_memory() {
         let mut cost = Cost::default();
         cost.add(&peer, || send(names));
         let after = procfs::resident_bytes(peer.pid());
-        report::line(&format!("resident memory: {before} bytes, {after} after {names} random names"));
-        assert!(cost.queries >= names as f64 * 0.9, "only {} queries arrived", cost.queries);
-        assert!(after < before + GROWTH_MAX, "from {before} to {after} bytes with {names} names");
+        report::line(&format!(
+            "resident memory: {before} bytes, {after} after {names} random names"
+        ));
+        assert!(
+            cost.queries >= names as f64 * 0.9,
+            "only {} queries arrived",
+            cost.queries
+        );
+        assert!(
+            after < before + GROWTH_MAX,
+            "from {before} to {after} bytes with {names} names"
+        );
     });
 }

@@ -47,7 +47,9 @@ fn find_exit(traffic: SocketAddr, country: &str) -> Option<String> {
 }
 
 fn is_served(traffic: SocketAddr) -> bool {
-    COUNTRIES.iter().all(|country| find_exit(traffic, country).as_deref() == Some(country))
+    COUNTRIES
+        .iter()
+        .all(|country| find_exit(traffic, country).as_deref() == Some(country))
 }
 
 fn is_recorded(peer: &Peer) -> bool {
@@ -79,7 +81,11 @@ fn no_client_reaches_another_country_while_the_peer_with_the_driver_is_off() {
         let traffic = [ports::free(), ports::free(), ports::free()];
         let addresses = nodes.each_ref().map(TestNode::address);
         let toml = |peer: usize| {
-            let driver = if peer == 0 { engine.driver_toml("exits") } else { String::new() };
+            let driver = if peer == 0 {
+                engine.driver_toml("exits")
+            } else {
+                String::new()
+            };
             sections(traffic[peer], addresses) + &driver
         };
         let spawn = |peer: usize| loopback.spawn(peer, &binary::evenkeel(), &toml(peer));
@@ -88,13 +94,18 @@ fn no_client_reaches_another_country_while_the_peer_with_the_driver_is_off() {
         wait_for("the containers to be recorded", RECORDED_MAX, || {
             [&first, &second, &third].into_iter().all(is_recorded).then_some(())
         });
-        wait_until("every peer to serve both countries", || traffic.into_iter().all(is_served));
+        wait_until("every peer to serve both countries", || {
+            traffic.into_iter().all(is_served)
+        });
 
         // The containers run on, as during an upgrade of the peer.
         first.process().kill();
         let others = [traffic[1], traffic[2]];
         for _ in 0..30 {
-            assert!(others.into_iter().all(is_served), "the outage of the driver took down its nodes");
+            assert!(
+                others.into_iter().all(is_served),
+                "the outage of the driver took down its nodes"
+            );
             pause(Duration::from_millis(100));
         }
         // A peer that starts meanwhile relies on the other one.
@@ -110,7 +121,10 @@ fn no_client_reaches_another_country_while_the_peer_with_the_driver_is_off() {
                     scope.spawn(move || {
                         while !is_over.load(Relaxed) {
                             let exit = find_exit(peer, country);
-                            assert!(exit.as_deref().is_none_or(|exit| exit == country), "{country} left from {exit:?}");
+                            assert!(
+                                exit.as_deref().is_none_or(|exit| exit == country),
+                                "{country} left from {exit:?}"
+                            );
                             pause(Duration::from_millis(5));
                         }
                     })
@@ -131,7 +145,9 @@ fn no_client_reaches_another_country_while_the_peer_with_the_driver_is_off() {
                 traffic.into_iter().all(is_served).then_some(())
             });
             is_over.store(true, Relaxed);
-            clients.into_iter().for_each(|client| client.join().expect("no client reached another country"));
+            clients
+                .into_iter()
+                .for_each(|client| client.join().expect("no client reached another country"));
         });
         drop((first, third));
     });
@@ -143,14 +159,25 @@ fn a_restarted_peer_waits_for_the_engine_before_it_uses_containers() {
     let engine = ContainerEngine::start();
     let nodes = ["fr", "de"].map(TestNode::start);
     engine.set_containers(&describe(&nodes));
-    let (folder, traffic) = (tempfile::tempdir().expect("can create a temporary folder"), ports::free());
+    let (folder, traffic) = (
+        tempfile::tempdir().expect("can create a temporary folder"),
+        ports::free(),
+    );
     let toml = |driver: &str| {
-        let peer = format!("[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n", folder.path().join("state"));
-        format!("{peer}{}{driver}", sections(traffic, nodes.each_ref().map(TestNode::address)))
+        let peer = format!(
+            "[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n",
+            folder.path().join("state")
+        );
+        format!(
+            "{peer}{}{driver}",
+            sections(traffic, nodes.each_ref().map(TestNode::address))
+        )
     };
     let (with_engine, without) = (toml(&engine.driver_toml("exits")), toml(&unreachable_driver()));
     let mut peer = Peer::start_file(&with_engine, &[]);
-    wait_for("the containers to be recorded", RECORDED_MAX, || is_recorded(&peer).then_some(()));
+    wait_for("the containers to be recorded", RECORDED_MAX, || {
+        is_recorded(&peer).then_some(())
+    });
     assert!(is_served(traffic));
 
     peer.process().kill();
@@ -164,7 +191,9 @@ fn a_restarted_peer_waits_for_the_engine_before_it_uses_containers() {
 
     engine.set_containers(&describe(&nodes));
     let peer = Peer::start_file(&with_engine, &[]);
-    wait_for("both countries to be served at the new addresses", RECORDED_MAX, || is_served(traffic).then_some(()));
+    wait_for("both countries to be served at the new addresses", RECORDED_MAX, || {
+        is_served(traffic).then_some(())
+    });
     drop(peer);
 }
 
@@ -185,7 +214,10 @@ const LOCATE: &str = r#"
 /// and that one gets an address of another network.
 #[test]
 fn nodes_of_a_program_are_found_at_their_new_addresses_after_a_restart_of_the_machine() {
-    let (folder, traffic) = (tempfile::tempdir().expect("can create a temporary folder"), ports::free());
+    let (folder, traffic) = (
+        tempfile::tempdir().expect("can create a temporary folder"),
+        ports::free(),
+    );
     let list = folder.path().join("nodes.json");
     let write_list = |nodes: &[TestNode; 2]| {
         let nodes: BTreeMap<&str, SocketAddr> = describe(nodes).into();
@@ -202,7 +234,9 @@ fn nodes_of_a_program_are_found_at_their_new_addresses_after_a_restart_of_the_ma
         sections(traffic, [fr, de])
     );
     let mut peer = Peer::start_file(&toml, &[]);
-    wait_for("the addresses of the nodes to be recorded", RECORDED_MAX, || is_recorded(&peer).then_some(()));
+    wait_for("the addresses of the nodes to be recorded", RECORDED_MAX, || {
+        is_recorded(&peer).then_some(())
+    });
     assert!(is_served(traffic));
 
     peer.process().kill();
@@ -221,7 +255,10 @@ fn nodes_of_a_program_are_found_at_their_new_addresses_after_a_restart_of_the_ma
     wait_for("both countries to be served at the new addresses", RECORDED_MAX, || {
         let exits = COUNTRIES.map(|country| find_exit(traffic, country));
         for (exit, country) in exits.iter().zip(COUNTRIES) {
-            assert!(exit.as_deref().is_none_or(|exit| exit == country), "{country} left from {exit:?}");
+            assert!(
+                exit.as_deref().is_none_or(|exit| exit == country),
+                "{country} left from {exit:?}"
+            );
         }
         exits.iter().all(Option::is_some).then_some(())
     });

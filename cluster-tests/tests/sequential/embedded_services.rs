@@ -32,13 +32,24 @@ struct Shop {
 impl Shop {
     fn start() -> Self {
         let mut regions = Regions::new(0.0);
-        let private = REGIONS.map(|name| format!("[[region]]\nname = {name:?}\nprivate = true\n")).concat();
+        let private = REGIONS
+            .map(|name| format!("[[region]]\nname = {name:?}\nprivate = true\n"))
+            .concat();
         let listener = "[[listener]]\nname = 'web'\nlisten = '127.0.0.1:8000'\npool = 'orders'\n";
         // The times of responses depend on the tests that run beside this one.
         let alerts = "[alerts]\nresponse_ms = 30000\n";
-        regions.start(&["eu-1"], |_| format!("carry_to = ['10.99.0.0/24']\n{listener}{private}{alerts}"));
-        let mut shop = Self { services: BTreeMap::new(), regions, rate: 40 };
-        REGIONS.iter().flat_map(|region| [1, 2].map(|n| format!("{region}-{n}"))).for_each(|host| shop.run(&host, 1));
+        regions.start(&["eu-1"], |_| {
+            format!("carry_to = ['10.99.0.0/24']\n{listener}{private}{alerts}")
+        });
+        let mut shop = Self {
+            services: BTreeMap::new(),
+            regions,
+            rate: 40,
+        };
+        REGIONS
+            .iter()
+            .flat_map(|region| [1, 2].map(|n| format!("{region}-{n}")))
+            .for_each(|host| shop.run(&host, 1));
         shop.regions.wait_for_nodes("eu-1", 6);
         // The services need as long for their paths to each other.
         pause(Duration::from_secs(3));
@@ -47,14 +58,19 @@ impl Shop {
 
     fn run(&mut self, host: &str, version: u8) {
         let pool = if host.ends_with('1') { "orders" } else { "stock" };
-        let process = self.regions.start_service(host, &format!("{}.{pool}.{version}", &host[..2]), pool);
+        let process = self
+            .regions
+            .start_service(host, &format!("{}.{pool}.{version}", &host[..2]), pool);
         self.services.insert(host.to_owned(), process);
     }
 
     fn load(&self, host: &str, to: SocketAddr, method: &str) -> Load {
         let request = format!("{method} /stock HTTP/1.1\r\nHost: test\r\nContent-Length: 4\r\n\r\nbody");
         let _there = self.regions.visit(host);
-        let load = Load::start(&Plan { request, ..Plan::get(to, self.rate) });
+        let load = Load::start(&Plan {
+            request,
+            ..Plan::get(to, self.rate)
+        });
         wait_until("traffic", || load.count() >= 40);
         load
     }
@@ -64,9 +80,18 @@ impl Shop {
 #[track_caller]
 fn routes<'a>(outcomes: impl IntoIterator<Item = &'a Outcome>) -> BTreeSet<String> {
     let outcomes: Vec<Outcome> = outcomes.into_iter().cloned().collect();
-    assert_eq!(failures(&outcomes, 5), Vec::<String>::new(), "of {} requests", outcomes.len());
-    let texts = outcomes.iter().filter_map(|outcome| Some(outcome.response.as_ref().ok()?.text()));
-    texts.map(|text| text.split(' ').map(|id| &id[..2]).collect::<Vec<_>>().join(" ")).collect()
+    assert_eq!(
+        failures(&outcomes, 5),
+        Vec::<String>::new(),
+        "of {} requests",
+        outcomes.len()
+    );
+    let texts = outcomes
+        .iter()
+        .filter_map(|outcome| Some(outcome.response.as_ref().ok()?.text()));
+    texts
+        .map(|text| text.split(' ').map(|id| &id[..2]).collect::<Vec<_>>().join(" "))
+        .collect()
 }
 
 fn only(route: &str) -> BTreeSet<String> {
@@ -81,7 +106,9 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
         let shown = shop.regions.command("eu-1", "nodes").out;
         for region in REGIONS {
             assert!(
-                ["orders", "stock"].iter().all(|pool| shown.contains(&format!("{pool}-{region}.{pool}.1-8100"))),
+                ["orders", "stock"]
+                    .iter()
+                    .all(|pool| shown.contains(&format!("{pool}-{region}.{pool}.1-8100"))),
                 "{shown}"
             );
             assert_eq!(
@@ -90,32 +117,48 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
             );
         }
         // From `ap`, `eu` is nearer than `us`. From `eu`, `us` is nearer than `ap`.
-        for (from, to, killed, before, after) in
-            [("ap-1", ORDERS, &["ap-2"][..], "ap ap", "ap eu"), ("eu-1", WEB, &["eu-1", "eu-2"], "eu eu", "us us")]
-        {
+        for (from, to, killed, before, after) in [
+            ("ap-1", ORDERS, &["ap-2"][..], "ap ap", "ap eu"),
+            ("eu-1", WEB, &["eu-1", "eu-2"], "eu eu", "us us"),
+        ] {
             let load = shop.load(from, to, "PUT");
             let killing = sys::now();
             // A process often stalls before it is killed, and then has more requests than the retry budget allows.
             shop.services[killed[0]].signal(Signal::STOP);
             pause(Duration::from_millis(300));
-            killed.iter().for_each(|host| shop.services.remove(*host).unwrap().kill());
+            killed
+                .iter()
+                .for_each(|host| shop.services.remove(*host).unwrap().kill());
             let dead = sys::now();
             pause(Duration::from_secs(5));
             let outcomes = load.stop();
             routes(&outcomes);
             assert_eq!(routes(outcomes.iter().filter(|of| of.ended < killing)), only(before));
             assert_eq!(routes(outcomes.iter().filter(|of| of.sent > dead)), only(after));
-            report::figure("longest call", format!("{:.0?}", outcomes.iter().map(Outcome::took).max().unwrap()));
+            report::figure(
+                "longest call",
+                format!("{:.0?}", outcomes.iter().map(Outcome::took).max().unwrap()),
+            );
         }
         // The last instance is in a region without an ordinary peer, and is reached through its own.
         shop.run("ap-2", 2);
         let load = shop.load("us-1", ORDERS, "PUT");
-        wait_until("the new instance", || shop.regions.command("eu-1", "nodes").out.contains("ap.stock.2"));
+        wait_until("the new instance", || {
+            shop.regions.command("eu-1", "nodes").out.contains("ap.stock.2")
+        });
         pause(Duration::from_secs(5));
         shop.services.remove("us-2").unwrap().kill();
         pause(Duration::from_secs(3));
-        assert_eq!(routes(&load.stop()), BTreeSet::from(["us ap".to_owned(), "us us".to_owned()]));
-        let count = || shop.regions.json("eu-1", "/api/v1/nodes")["items"].as_array().unwrap().len();
+        assert_eq!(
+            routes(&load.stop()),
+            BTreeSet::from(["us ap".to_owned(), "us us".to_owned()])
+        );
+        let count = || {
+            shop.regions.json("eu-1", "/api/v1/nodes")["items"]
+                .as_array()
+                .unwrap()
+                .len()
+        };
         wait_until("the end of the killed registrations", || count() == 3);
     });
 }
@@ -125,24 +168,40 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
 fn a_rolling_restart_of_all_services_fails_no_call() {
     run_alone(|| {
         // Seven peers under load take most of a core. With less, the queues grow until requests time out.
-        let mut shop = Shop { rate: 20, ..Shop::start() };
+        let mut shop = Shop {
+            rate: 20,
+            ..Shop::start()
+        };
         let through_peer = shop.load("eu-1", WEB, "POST");
         for host in ["us-2", "us-1", "ap-2", "ap-1", "eu-2", "eu-1"] {
             // The `orders` of this region calls another one while its `stock` restarts.
-            let direct = host.ends_with('2').then(|| shop.load(&host.replace('2', "1"), ORDERS, "POST"));
+            let direct = host
+                .ends_with('2')
+                .then(|| shop.load(&host.replace('2', "1"), ORDERS, "POST"));
             let (mut old, began) = (shop.services.remove(host).unwrap(), sys::now());
             old.signal(Signal::TERM);
-            assert!(old.wait(WAIT_TIMEOUT).success() && old.log().contains("drained true"), "{}", old.log());
+            assert!(
+                old.wait(WAIT_TIMEOUT).success() && old.log().contains("drained true"),
+                "{}",
+                old.log()
+            );
             let stopped = began.elapsed();
             shop.run(host, 2);
             shop.regions.wait_for_nodes("eu-1", 6);
-            report::figure("stop, and restart until usable", format!("{stopped:.1?}, {:.1?}", began.elapsed()));
-            direct.into_iter().for_each(|load| assert_eq!(routes(&load.stop()).len(), 2, "{host}"));
+            report::figure(
+                "stop, and restart until usable",
+                format!("{stopped:.1?}, {:.1?}", began.elapsed()),
+            );
+            direct
+                .into_iter()
+                .for_each(|load| assert_eq!(routes(&load.stop()).len(), 2, "{host}"));
         }
         let outcomes = through_peer.stop();
         assert!(routes(&outcomes).contains("us us"));
         report::figure("requests through the ordinary peer", outcomes.len());
-        wait_until("no problems", || shop.regions.json("eu-1", "/api/v1/problems")["items"] == json!([]));
+        wait_until("no problems", || {
+            shop.regions.json("eu-1", "/api/v1/problems")["items"] == json!([])
+        });
     });
 }
 
@@ -175,7 +234,10 @@ fn the_first_example_joins_a_cluster_and_connects_to_a_service() {
         std::fs::copy(regions.key_file(), folder.path().join("cluster.key")).unwrap();
         regions.add_address("eu-1", "eu-2", "10.0.0.1");
         let _there = regions.visit("eu-2");
-        let spawn = Spawn::new("example", "env".as_ref(), Signal::KILL).arg("-C").arg(folder.path()).arg(&example);
+        let spawn = Spawn::new("example", "env".as_ref(), Signal::KILL)
+            .arg("-C")
+            .arg(folder.path())
+            .arg(&example);
         let mut program = spawn.start(folder);
         assert!(program.wait(WAIT_TIMEOUT).success(), "{}", program.log());
         assert_eq!(program.log(), "Connected to stock-stock-1-8100\n");
@@ -185,17 +247,38 @@ fn the_first_example_joins_a_cluster_and_connects_to_a_service() {
 /// Starts and stops replicas with new ids, ten at a time. Each serves a call through the first ordinary peer.
 fn come_and_go(ids: std::ops::Range<u32>, cluster: &Loopback) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let (settings, listener) = (cluster.settings_of_transient_peer(), cluster_tests::node::TestNode::start("replica"));
+    let (settings, listener) = (
+        cluster.settings_of_transient_peer(),
+        cluster_tests::node::TestNode::start("replica"),
+    );
     let run = async |id: u32, settings: String, port: u16| {
-        let peer = evenkeel::Peer::builder(format!("replica-{id}")).settings(settings).start().await.expect("a peer");
-        assert!(peer.warnings().iter().all(|warning| warning.key != "cluster.seeds"), "{:?}", peer.warnings());
+        let peer = evenkeel::Peer::builder(format!("replica-{id}"))
+            .settings(settings)
+            .start()
+            .await
+            .expect("a peer");
+        assert!(
+            peer.warnings().iter().all(|warning| warning.key != "cluster.seeds"),
+            "{:?}",
+            peer.warnings()
+        );
         let _registration = peer.register("web", port).await.expect("a registration");
-        peer.pool("web").pick().await.expect("a node").connect().await.expect("a connection");
+        peer.pool("web")
+            .pick()
+            .await
+            .expect("a node")
+            .connect()
+            .await
+            .expect("a connection");
         assert!(peer.stop().await);
     };
     for group in Vec::from_iter(ids).chunks(10) {
-        let replicas =
-            || group.iter().map(|id| run(*id, settings.clone(), listener.address().port())).collect::<JoinSet<()>>();
+        let replicas = || {
+            group
+                .iter()
+                .map(|id| run(*id, settings.clone(), listener.address().port()))
+                .collect::<JoinSet<()>>()
+        };
         runtime.block_on(async { replicas().join_all().await });
     }
 }
@@ -214,7 +297,12 @@ fn two_hundred_replicas_come_and_go_and_leave_nothing_behind() {
         let _lasting = lasting.args(["lasting", "web", "127.0.0.1:0", &settings]).start(folder);
         let own_kib = |pid| (procfs::resident_bytes(pid) - procfs::resident_file_bytes(pid)) / 1_024;
         let resident = || peers.iter().map(|peer| own_kib(peer.pid())).collect::<Vec<_>>();
-        let files = || peers.iter().map(|peer| procfs::open_files(peer.pid())).collect::<Vec<_>>();
+        let files = || {
+            peers
+                .iter()
+                .map(|peer| procfs::open_files(peer.pid()))
+                .collect::<Vec<_>>()
+        };
         let (began, at_first, files_before) = (sys::now(), resident(), files());
         come_and_go(0..100, &cluster);
         let halfway = resident();
@@ -222,19 +310,33 @@ fn two_hundred_replicas_come_and_go_and_leave_nothing_behind() {
         report::figure("200 starts and stops", format!("{:.0?}", began.elapsed()));
         for peer in &peers {
             let count = |path: &str| peer.json(path)["items"].as_array().unwrap().len();
-            wait_until("the goodbyes", || (count("/api/v1/peers"), count("/api/v1/nodes")) == (4, 1));
+            wait_until("the goodbyes", || {
+                (count("/api/v1/peers"), count("/api/v1/nodes")) == (4, 1)
+            });
             assert_eq!(
-                [&peer.json("/api/v1/problems")["items"], &peer.json("/api/v1/alerts")["items"]],
+                [
+                    &peer.json("/api/v1/problems")["items"],
+                    &peer.json("/api/v1/alerts")["items"]
+                ],
                 [&json!([]); 2]
             );
             let events = peer.json("/api/v1/events?limit=1000").to_string();
-            assert!(!events.contains("peer_lost") && !events.contains("alert_raised"), "{events}");
+            assert!(
+                !events.contains("peer_lost") && !events.contains("alert_raised"),
+                "{events}"
+            );
             assert_eq!(get_once(peer.listener("web"), "/").unwrap().text(), "lasting\n");
         }
         let dials = || {
             peers
                 .iter()
-                .map(|peer| peer.get("/metrics").text().lines().filter(|of| of.contains("dials")).collect::<String>())
+                .map(|peer| {
+                    peer.get("/metrics")
+                        .text()
+                        .lines()
+                        .filter(|of| of.contains("dials"))
+                        .collect::<String>()
+                })
                 .collect::<Vec<_>>()
         };
         wait_until("the end of all dials", || {
@@ -244,11 +346,23 @@ fn two_hundred_replicas_come_and_go_and_leave_nothing_behind() {
             dials() == before
         });
         let at_last = resident();
-        report::figure("KiB of the peers after 0, 100 and 200", format!("{at_first:?}, {halfway:?}, {at_last:?}"));
+        report::figure(
+            "KiB of the peers after 0, 100 and 200",
+            format!("{at_first:?}, {halfway:?}, {at_last:?}"),
+        );
         // Gossip still remembers the starts of two minutes, and the allocator keeps what the bursts have needed.
-        assert!(at_last.iter().zip(&at_first).all(|(last, first)| *last < first + 32 * 1_024), "{at_last:?}");
         assert!(
-            files().iter().zip(&files_before).all(|(now, before)| *now <= before + 4),
+            at_last
+                .iter()
+                .zip(&at_first)
+                .all(|(last, first)| *last < first + 32 * 1_024),
+            "{at_last:?}"
+        );
+        assert!(
+            files()
+                .iter()
+                .zip(&files_before)
+                .all(|(now, before)| *now <= before + 4),
             "{files_before:?}, {:?}",
             files()
         );

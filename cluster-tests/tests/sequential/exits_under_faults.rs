@@ -81,7 +81,16 @@ impl<'e> Deployment<'e> {
         for country in COUNTRIES {
             let id = node_id(country);
             let (name, label) = (format!("{id}-first"), format!("evenkeel.node={id}"));
-            let run = ["run", "--detach", "--name", &name, "--label", &label, "--publish", "127.0.0.1::8000"];
+            let run = [
+                "run",
+                "--detach",
+                "--name",
+                &name,
+                "--label",
+                &label,
+                "--publish",
+                "127.0.0.1::8000",
+            ];
             let node = [engine.image(), "--name", &id, "--listen", "0.0.0.0:8000"];
             let container = engine.run(run.into_iter().chain(node)).trim().to_owned();
             let ip = engine.inspect(&container)["NetworkSettings"]["IPAddress"]
@@ -94,7 +103,10 @@ impl<'e> Deployment<'e> {
         }
         for (id, server) in &servers {
             let country = &id[..2];
-            catalog += &format!("[[server]]\nid = {id:?}\nregion = {country:?}\naddress = \"{}\"\n", server.address());
+            catalog += &format!(
+                "[[server]]\nid = {id:?}\nregion = {country:?}\naddress = \"{}\"\n",
+                server.address()
+            );
         }
         for country in COUNTRIES {
             catalog += &format!(
@@ -112,11 +124,27 @@ impl<'e> Deployment<'e> {
             })
             .collect();
         let loopback = Loopback::new(PEERS).with_short_timers();
-        let spawned: Vec<_> =
-            sections.iter().enumerate().map(|(at, of)| loopback.spawn(at, &binary::evenkeel(), of)).collect();
-        let peers = spawned.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();
+        let spawned: Vec<_> = sections
+            .iter()
+            .enumerate()
+            .map(|(at, of)| loopback.spawn(at, &binary::evenkeel(), of))
+            .collect();
+        let peers = spawned
+            .into_iter()
+            .map(|process| Some(Peer::await_ready_of(process)))
+            .collect();
         let (exits_stopped, ended_plans) = (BTreeMap::new(), BTreeMap::new());
-        Self { engine, loopback, sections, peers, servers, failed_server: None, exits_stopped, ended_plans, rng }
+        Self {
+            engine,
+            loopback,
+            sections,
+            peers,
+            servers,
+            failed_server: None,
+            exits_stopped,
+            ended_plans,
+            rng,
+        }
     }
 
     fn running(&self) -> impl Iterator<Item = &Peer> {
@@ -124,7 +152,10 @@ impl<'e> Deployment<'e> {
     }
 
     fn status(&self) -> Value {
-        self.running().next().expect("at least one peer runs").json("/api/v1/failover")
+        self.running()
+            .next()
+            .expect("at least one peer runs")
+            .json("/api/v1/failover")
     }
 
     fn cause(&mut self, fault: Fault) {
@@ -139,11 +170,16 @@ impl<'e> Deployment<'e> {
         for country in COUNTRIES {
             *self.exits_stopped.entry(country).or_default() += 1;
         }
-        let all = COUNTRIES.iter().flat_map(|country| self.engine.containers(&node_id(country)));
-        let mut running: Vec<String> =
-            all.filter(|container| container.state == "running").map(|container| container.id).collect();
+        let all = COUNTRIES
+            .iter()
+            .flat_map(|country| self.engine.containers(&node_id(country)));
+        let mut running: Vec<String> = all
+            .filter(|container| container.state == "running")
+            .map(|container| container.id)
+            .collect();
         // These commands may fail, because a plan may remove a container at any time.
-        self.engine.try_run(["kill".to_owned()].into_iter().chain(running.iter().cloned()));
+        self.engine
+            .try_run(["kill".to_owned()].into_iter().chain(running.iter().cloned()));
         while !running.is_empty() {
             let container = running.swap_remove(self.rng.below(running.len()));
             self.engine.try_run(["start".to_owned(), container]);
@@ -156,8 +192,11 @@ impl<'e> Deployment<'e> {
         }
         let country = COUNTRIES[self.rng.below(COUNTRIES.len())];
         *self.exits_stopped.entry(country).or_default() += 1;
-        let response =
-            self.running().next().expect("at least one peer runs").json(&format!("/api/v1/nodes/{}", node_id(country)));
+        let response = self
+            .running()
+            .next()
+            .expect("at least one peer runs")
+            .json(&format!("/api/v1/nodes/{}", node_id(country)));
         let server = response["server"].as_str().expect("a node has a server").to_owned();
         self.servers.get_mut(&server).expect("the server exists").kill();
         for container in self.engine.containers(&node_id(country)) {
@@ -168,7 +207,9 @@ impl<'e> Deployment<'e> {
 
     fn kill_leader(&mut self) {
         let find_leader = || {
-            let id = self.running().next()?.json("/api/v1/leader")["leader"]["id"].as_str()?.to_owned();
+            let id = self.running().next()?.json("/api/v1/leader")["leader"]["id"]
+                .as_str()?
+                .to_owned();
             (0..PEERS).find(|&peer| self.peers[peer].is_some() && self.loopback.id(peer) == id)
         };
         let (leader, _) = wait_for("a leader", SERVED_AGAIN_MAX, find_leader);
@@ -178,8 +219,11 @@ impl<'e> Deployment<'e> {
     /// Waits until every running peer serves every country, and then restarts the peers that do not run.
     #[track_caller]
     fn recover(&mut self, fault: Fault) -> Duration {
-        let is_served =
-            |peer: &Peer| COUNTRIES.iter().all(|country| find_exit(peer.listener("exits"), country).is_some());
+        let is_served = |peer: &Peer| {
+            COUNTRIES
+                .iter()
+                .all(|country| find_exit(peer.listener("exits"), country).is_some())
+        };
         let what = format!("every country to be served after {fault:?}");
         let (_, took) = wait_for(&what, SERVED_AGAIN_MAX, || self.running().all(is_served).then_some(()));
         for peer in 0..PEERS {
@@ -197,7 +241,8 @@ impl Deployment<'_> {
     fn record_plans(&mut self) -> Option<()> {
         let status = self.status();
         let ended = status["attempts"].as_array()?.iter();
-        self.ended_plans.extend(ended.map(|plan| (plan["intent"].to_string(), plan.clone())));
+        self.ended_plans
+            .extend(ended.map(|plan| (plan["intent"].to_string(), plan.clone())));
         status["plans"].as_array()?.is_empty().then_some(())
     }
 
@@ -211,7 +256,10 @@ impl Deployment<'_> {
             let moves = self.ended_plans.values().filter(is_move).count();
             let faults = self.exits_stopped.get(country).copied().unwrap_or_default();
             report::line(&format!("{country}: {moves} moves after {faults} faults"));
-            assert!(moves <= faults, "the exit of {country} moved {moves} times after {faults} faults");
+            assert!(
+                moves <= faults,
+                "the exit of {country} moved {moves} times after {faults} faults"
+            );
         }
     }
 }
@@ -232,7 +280,9 @@ fn find_exit(address: SocketAddr, country: &str) -> Option<String> {
 fn clients_use_only_exits_in_their_country_despite_faults() {
     run_beside_others(|| {
         let engine = Engine::here();
-        let seed = variable("FAULTS_SEED").and_then(|seed| seed.to_str()?.parse().ok()).unwrap_or(sys::wall_now_ms());
+        let seed = variable("FAULTS_SEED")
+            .and_then(|seed| seed.to_str()?.parse().ok())
+            .unwrap_or(sys::wall_now_ms());
         report::figure("FAULTS_SEED", seed);
         let addresses: Vec<SocketAddr> = (0..PEERS).map(|_| ports::free()).collect();
         let mut deployment = Deployment::start(&engine, &addresses, Rng::from_seed(seed));
@@ -269,7 +319,10 @@ fn clients_use_only_exits_in_their_country_despite_faults() {
                 let took = deployment.recover(fault);
                 // A plan may still be cleaning up.
                 let _ = deployment.record_plans();
-                report::line(&format!("{:?}: {fault:?}, served again after {took:?}", began.elapsed()));
+                report::line(&format!(
+                    "{:?}: {fault:?}, served again after {took:?}",
+                    began.elapsed()
+                ));
                 recovery_times.push(took);
             }
             wait_for("the last plan to end", SERVED_AGAIN_MAX, || deployment.record_plans());

@@ -15,7 +15,9 @@ use evenkeel::sys;
 const FAILING: &str = "/checkout";
 
 fn start_peer(nodes: &[TestNode]) -> Peer {
-    let pool = Pool::new("web").checked_fast().nodes(nodes.iter().map(TestNode::address));
+    let pool = Pool::new("web")
+        .checked_fast()
+        .nodes(nodes.iter().map(TestNode::address));
     Peer::start(&Settings::default().serve("http", pool))
 }
 
@@ -28,17 +30,27 @@ fn start_peer_with_round_robin(nodes: &[TestNode]) -> Peer {
 
 fn start_load(peer: &Peer, path: &str, requests_per_second: u32) -> Load {
     let request = format!("GET {path} HTTP/1.1\r\nHost: shop.example\r\n\r\n");
-    Load::start(&Plan { request, ..Plan::get(peer.listener("web"), requests_per_second) })
+    Load::start(&Plan {
+        request,
+        ..Plan::get(peer.listener("web"), requests_per_second)
+    })
 }
 
 /// Returns the number of requests that each node received.
 fn request_counts(nodes: &[TestNode]) -> Vec<u64> {
-    nodes.iter().map(|node| node.inspect(|seen| seen.requests_total)).collect()
+    nodes
+        .iter()
+        .map(|node| node.inspect(|seen| seen.requests_total))
+        .collect()
 }
 
 /// Returns the first node's share of the requests since `before`.
 fn share_of_first_node(nodes: &[TestNode], before: &[u64]) -> f64 {
-    let since: Vec<u64> = request_counts(nodes).iter().zip(before).map(|(now, before)| now - before).collect();
+    let since: Vec<u64> = request_counts(nodes)
+        .iter()
+        .zip(before)
+        .map(|(now, before)| now - before)
+        .collect();
     since[0] as f64 / since.iter().sum::<u64>().max(1) as f64
 }
 
@@ -67,8 +79,14 @@ fn a_node_that_fails_a_third_of_its_requests_gets_fewer_within_five_seconds() {
         let before = request_counts(&nodes);
         wait_for_traffic(4);
         let share = share_of_first_node(&nodes, &before);
-        report::figure("share of the node that fails a third of its requests", format!("{share:.2}"));
-        assert!(share < 0.33, "the share is still {share} although the node fails a third of its requests");
+        report::figure(
+            "share of the node that fails a third of its requests",
+            format!("{share:.2}"),
+        );
+        assert!(
+            share < 0.33,
+            "the share is still {share} although the node fails a third of its requests"
+        );
         assert!(!["web-1", "web-2"].iter().any(|node| is_ejected(&peer, node)));
         loads.into_iter().for_each(|load| drop(load.stop()));
     });
@@ -80,14 +98,31 @@ fn retries_add_few_requests_when_all_nodes_are_overloaded() {
     run_alone(|| {
         let nodes = ["a", "b", "c"].map(TestNode::start);
         let peer = start_peer(&nodes);
-        let overloaded = Behavior { delay_ms: 100, ..Behavior::status(503) };
-        nodes.iter().for_each(|node| node.set_behavior(FAILING, overloaded.clone()));
+        let overloaded = Behavior {
+            delay_ms: 100,
+            ..Behavior::status(503)
+        };
+        nodes
+            .iter()
+            .for_each(|node| node.set_behavior(FAILING, overloaded.clone()));
         let request = format!("GET {FAILING} HTTP/1.1\r\nHost: shop.example\r\n\r\n");
-        let load = Load::start(&Plan { request, ..Plan::busy(peer.listener("web"), 200) });
+        let load = Load::start(&Plan {
+            request,
+            ..Plan::busy(peer.listener("web"), 200)
+        });
         wait_until("many responses", || load.count() > 3_000);
-        let (received, sent) = (load.stop().len() as f64, request_counts(&nodes).iter().sum::<u64>() as f64);
-        report::figure("requests to nodes for each request of a client", format!("{:.2}", sent / received));
-        assert!(sent <= 1.3 * received, "{sent} requests to nodes for {received} requests of clients");
+        let (received, sent) = (
+            load.stop().len() as f64,
+            request_counts(&nodes).iter().sum::<u64>() as f64,
+        );
+        report::figure(
+            "requests to nodes for each request of a client",
+            format!("{:.2}", sent / received),
+        );
+        assert!(
+            sent <= 1.3 * received,
+            "{sent} requests to nodes for {received} requests of clients"
+        );
     });
 }
 
@@ -100,16 +135,23 @@ fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail() {
         let load = start_load(&peer, FAILING, 100);
         wait_until("traffic", || load.count() > 200);
         nodes[0].set_behavior(FAILING, Behavior::status(500));
-        wait_for("the node to be ejected", WAIT_TIMEOUT, || is_ejected(&peer, "web-1").then_some(()));
+        wait_for("the node to be ejected", WAIT_TIMEOUT, || {
+            is_ejected(&peer, "web-1").then_some(())
+        });
         let failed = load.inspect(|outcomes| outcomes.iter().filter(|outcome| !outcome.is_good()).count());
         assert!(failed <= 60, "{failed} requests failed before the node was ejected");
         let before = load.count();
         wait_until("two seconds of traffic", || load.count() > before + 200);
         let outcomes = load.stop();
-        assert!(outcomes[before + 10..].iter().all(Outcome::is_good), "the other nodes must serve all requests");
+        assert!(
+            outcomes[before + 10..].iter().all(Outcome::is_good),
+            "the other nodes must serve all requests"
+        );
 
         let peer = start_peer(&nodes);
-        nodes.iter().for_each(|node| node.set_behavior(FAILING, Behavior::status(500)));
+        nodes
+            .iter()
+            .for_each(|node| node.set_behavior(FAILING, Behavior::status(500)));
         let load = start_load(&peer, FAILING, 100);
         wait_until("five seconds of traffic", || load.count() > 500);
         assert!(!["web-1", "web-2", "web-3"].iter().any(|node| is_ejected(&peer, node)));
@@ -140,16 +182,28 @@ fn expect_hanging_node_is_avoided(requests_per_second: u32) {
     pause_until(hangs_since + Duration::from_secs(7));
     let late = request_counts(&nodes)[0] - before;
     assert!(is_ejected(&peer, "web-1"));
-    assert_eq!(peer.json("/api/v1/nodes/web-1")["state"]["verdict"], "up", "it passes its health check");
+    assert_eq!(
+        peer.json("/api/v1/nodes/web-1")["state"]["verdict"],
+        "up",
+        "it passes its health check"
+    );
 
     nodes[0].reset_behavior();
     let count = load.count();
     let (_, returned_after) = wait_for("a response of the node", WAIT_TIMEOUT, || {
-        load.inspect(|outcomes| outcomes[count..].iter().any(|outcome| outcome.node() == Some("a")).then_some(()))
+        load.inspect(|outcomes| {
+            outcomes[count..]
+                .iter()
+                .any(|outcome| outcome.node() == Some("a"))
+                .then_some(())
+        })
     });
     let mut outcomes = load.stop();
     outcomes.retain(|outcome| outcome.ended >= hangs_since);
-    let slow = outcomes.iter().filter(|outcome| outcome.took() > Duration::from_secs(1)).count();
+    let slow = outcomes
+        .iter()
+        .filter(|outcome| outcome.took() > Duration::from_secs(1))
+        .count();
     let longest = outcomes.iter().map(Outcome::took).max().unwrap_or_default();
     report::line(&format!(
         "{requests_per_second} requests a second: of {} after one of three nodes hung, {slow} took over a second, the \
@@ -157,7 +211,11 @@ fn expect_hanging_node_is_avoided(requests_per_second: u32) {
         outcomes.len(),
     ));
     assert_eq!(failures(&outcomes, 10), [""; 0]);
-    assert_in_time!(slow * 100 <= outcomes.len() * 3, "{slow} of {} took over a second", outcomes.len());
+    assert_in_time!(
+        slow * 100 <= outcomes.len() * 3,
+        "{slow} of {} took over a second",
+        outcomes.len()
+    );
     assert!(late >= 1, "the node gets a copy of a request every two seconds");
     assert_in_time!(late <= 4, "the node got {late} requests after two seconds");
 }

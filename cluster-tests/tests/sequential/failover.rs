@@ -44,7 +44,12 @@ address = \"10.77.0.5:9102\"
 
 /// Starts three peers, and one node on the first of four servers.
 fn start_cluster(preset: &'static str, failover: &'static str, sections: Option<fn(usize) -> String>) -> Cluster {
-    let shape = Shape { peers: 3, nodes: 1, preset, health: Some(HEALTH) };
+    let shape = Shape {
+        peers: 3,
+        nodes: 1,
+        preset,
+        health: Some(HEALTH),
+    };
     let special = ClusterOptions {
         node_lines: vec!["server = \"s-0\""],
         pool_lines: vec![failover],
@@ -66,7 +71,10 @@ fn failover_status(cluster: &Cluster) -> Value {
 
 /// Returns the finished plans, newest first.
 fn attempts(cluster: &Cluster) -> Vec<Value> {
-    failover_status(cluster)["attempts"].as_array().cloned().unwrap_or_default()
+    failover_status(cluster)["attempts"]
+        .as_array()
+        .cloned()
+        .unwrap_or_default()
 }
 
 fn wait_for_attempts(cluster: &Cluster, count: usize) -> Vec<Value> {
@@ -88,12 +96,16 @@ fn request_move(cluster: &Cluster, peer: usize, body: Value) -> (u16, Value) {
 fn a_node_moves_to_an_available_server_when_its_server_dies() {
     run_beside_others(|| {
         let mut cluster = start_cluster("wan", "failover = { driver = \"static\", cooldown = \"0s\" }", None);
-        let load = cluster.client().within(|| Load::start(&Plan::get(cluster.traffic(2), 50)));
+        let load = cluster
+            .client()
+            .within(|| Load::start(&Plan::get(cluster.traffic(2), 50)));
         wait_until("traffic", || load.count() > 50);
         // The best remaining server does not respond, and the next one is blacklisted.
         cluster.kill_spare(0);
-        let response =
-            cluster.send(1, &Request::write("POST", "/api/v1/servers/s-2/blacklist", json!({ "reason": "slow" })));
+        let response = cluster.send(
+            1,
+            &Request::write("POST", "/api/v1/servers/s-2/blacklist", json!({ "reason": "slow" })),
+        );
         assert_eq!(response.status, 200, "{:?}", response.json);
         cluster.kill_node(0);
         let (_, took) = wait_for("the node to be up on another server", WAIT_TIMEOUT, || {
@@ -127,8 +139,15 @@ fn a_node_moves_to_an_available_server_when_its_server_dies() {
             let events = cluster.json(peer, "/api/v1/events?node=web-1");
             let events = events["items"].as_array().expect("the value is a list");
             let kinds: Vec<&str> = events.iter().filter_map(|event| event["kind"].as_str()).collect();
-            assert_eq!(kinds, ["verdict_changed", "plan_begun", "plan_ended"], "at peer {peer}: {events:?}");
-            assert_eq!((&events[0]["verdict"], &events[2]["outcome"]), (&"down".into(), &"done".into()));
+            assert_eq!(
+                kinds,
+                ["verdict_changed", "plan_begun", "plan_ended"],
+                "at peer {peer}: {events:?}"
+            );
+            assert_eq!(
+                (&events[0]["verdict"], &events[2]["outcome"]),
+                (&"down".into(), &"done".into())
+            );
             assert!(events[2]["steps"][0]["term"].as_u64() >= Some(1));
         }
     });
@@ -148,9 +167,14 @@ fn a_fourth_move_within_an_hour_needs_ignore_limits() {
         let (status, response) = request_move(&cluster, 1, json!({}));
         assert_eq!(status, 409);
         assert_eq!(response["error"]["code"], "refused");
-        assert_eq!(response["error"]["against"]["constraint"], "moves_per_hour", "{response}");
+        assert_eq!(
+            response["error"]["against"]["constraint"], "moves_per_hour",
+            "{response}"
+        );
         assert!(
-            response["error"]["message"].as_str().is_some_and(|message| message.contains("3 times in the last hour")),
+            response["error"]["message"]
+                .as_str()
+                .is_some_and(|message| message.contains("3 times in the last hour")),
             "{response}"
         );
         let events = cluster.json(0, "/api/v1/events?kind=plan_refused");
@@ -193,9 +217,13 @@ fn exec_driver(peer: usize) -> String {
 /// Returns the journal entries of all peers: `(begin, action, intent, term, again)`.
 fn read_journals(peers: usize) -> Vec<(String, String, String, u64, bool)> {
     let read_journal = |peer: usize| std::fs::read_to_string(journal_folder(peer).join("journal")).unwrap_or_default();
-    let lines: Vec<String> =
-        (0..peers).flat_map(|peer| read_journal(peer).lines().map(str::to_owned).collect::<Vec<_>>()).collect();
-    lines.iter().map(|line| serde_json::from_str(line).expect("the driver writes valid JSON")).collect()
+    let lines: Vec<String> = (0..peers)
+        .flat_map(|peer| read_journal(peer).lines().map(str::to_owned).collect::<Vec<_>>())
+        .collect();
+    lines
+        .iter()
+        .map(|line| serde_json::from_str(line).expect("the driver writes valid JSON"))
+        .collect()
 }
 
 fn set_driver_file(name: &str, is_set: bool, text: &str) {
@@ -232,8 +260,14 @@ fn assert_plans_ran_once(cluster: &Cluster, context: &str, may_repeat: bool) {
             *begin_counts.entry((intent, action)).or_default() += usize::from(!(again && may_repeat));
         }
     }
-    assert!(begin_counts.values().all(|count| *count <= 1), "{context}: {begin_counts:?}");
-    assert!(end_counts.values().all(|count| *count <= 1), "{context}: {end_counts:?}");
+    assert!(
+        begin_counts.values().all(|count| *count <= 1),
+        "{context}: {begin_counts:?}"
+    );
+    assert!(
+        end_counts.values().all(|count| *count <= 1),
+        "{context}: {end_counts:?}"
+    );
     for attempt in &attempts {
         let intent = attempt["intent"].as_str().expect("a plan has an intent").to_owned();
         let performed = |action: &str| performed.contains(&(intent.clone(), action.to_owned()));
@@ -265,7 +299,9 @@ fn a_failed_switch_is_rolled_back_and_graceful_mode_drains_first() {
         let attempt = wait_for_attempts(&cluster, 1).remove(0);
         assert_eq!(attempt["outcome"], "rolled_back");
         assert!(
-            attempt["failure"].as_str().is_some_and(|message| message.contains("the hypervisor said no")),
+            attempt["failure"]
+                .as_str()
+                .is_some_and(|message| message.contains("the hypervisor said no")),
             "{attempt}"
         );
         assert_eq!(cluster.json(0, "/api/v1/nodes/web-1")["server"], "s-0");
@@ -276,13 +312,23 @@ fn a_failed_switch_is_rolled_back_and_graceful_mode_drains_first() {
         let mut client = cluster.client().within(|| RawClient::connect(cluster.traffic(0)));
         let incomplete = "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell";
         client.send(incomplete).expect("the peer accepts the request");
-        wait_until("an active request", || cluster.json(0, "/api/v1/nodes/web-1")["in_flight"].as_u64() >= Some(1));
+        wait_until("an active request", || {
+            cluster.json(0, "/api/v1/nodes/web-1")["in_flight"].as_u64() >= Some(1)
+        });
         let before = read_journals(3).len();
         let (status, response) = request_move(&cluster, 2, json!({}));
         assert_eq!(status, 202, "{response}");
-        wait_until("the node to drain", || cluster.json(1, "/api/v1/nodes/web-1")["state"]["admin"] == "draining");
-        assert_eq!(read_journals(3).len(), before, "the driver must not run while a request is active");
-        client.send("o\r\n0\r\n\r\n").expect("the peer reads the rest of the request");
+        wait_until("the node to drain", || {
+            cluster.json(1, "/api/v1/nodes/web-1")["state"]["admin"] == "draining"
+        });
+        assert_eq!(
+            read_journals(3).len(),
+            before,
+            "the driver must not run while a request is active"
+        );
+        client
+            .send("o\r\n0\r\n\r\n")
+            .expect("the peer reads the rest of the request");
         assert_eq!(
             client.read_response("POST").map(|response| response.status),
             Ok(200),
@@ -302,7 +348,11 @@ fn wait_for_driver(cluster: &Cluster) {
         let server = cluster.json(0, "/api/v1/nodes/web-1")["server"].clone();
         let response = cluster.send(
             0,
-            &Request::write("POST", "/api/v1/nodes/web-1/move", json!({ "to": server, "ignore_limits": true })),
+            &Request::write(
+                "POST",
+                "/api/v1/nodes/web-1/move",
+                json!({ "to": server, "ignore_limits": true }),
+            ),
         );
         response.json["error"]["against"]["constraint"] == "candidates"
     });
@@ -342,7 +392,10 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
                 // The driver waits until the leader is gone, so that the leader fails during the effect.
                 set_driver_file("hold", step == "act", "");
                 let count_ended_switches = || {
-                    read_journals(3).iter().filter(|(phase, action, ..)| phase == "end" && action == "switch").count()
+                    read_journals(3)
+                        .iter()
+                        .filter(|(phase, action, ..)| phase == "end" && action == "switch")
+                        .count()
                 };
                 let ended_before = count_ended_switches();
                 let response = request_move(&cluster, others[0], json!({ "ignore_limits": true }));
@@ -361,13 +414,19 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
                     LeaderFailure::Killed => cluster.kill_peer(leader),
                     LeaderFailure::Stopped => cluster.peer(leader).process().signal(rustix::process::Signal::STOP),
                     LeaderFailure::Cut => others.iter().for_each(|&other| {
-                        cluster.network().cut(cluster.peer_host(leader), cluster.peer_host(other));
+                        cluster
+                            .network()
+                            .cut(cluster.peer_host(leader), cluster.peer_host(other));
                     }),
                 }
                 wait_for("a new leader", WAIT_TIMEOUT, || {
                     others
                         .iter()
-                        .any(|&peer| cluster.leader_at(peer).is_some_and(|(new_leader, _)| new_leader != leader))
+                        .any(|&peer| {
+                            cluster
+                                .leader_at(peer)
+                                .is_some_and(|(new_leader, _)| new_leader != leader)
+                        })
                         .then_some(())
                 });
                 set_driver_file("hold", false, "");
@@ -385,14 +444,19 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
                         .map(|()| false)
                         .or_else(|| waits_for_executor().then_some(true))
                 });
-                report::line(&format!("{failure:?} at {step}: executor gone with it: {}", lost_executor.0));
+                report::line(&format!(
+                    "{failure:?} at {step}: executor gone with it: {}",
+                    lost_executor.0
+                ));
                 match failure {
                     LeaderFailure::Killed => cluster.restart_peer(leader),
                     LeaderFailure::Stopped => cluster.peer(leader).process().signal(rustix::process::Signal::CONT),
                     LeaderFailure::Cut => cluster.network().heal(),
                 }
                 cluster.wait_for_leader(&[0, 1, 2]);
-                wait_for("the plan to end", WAIT_TIMEOUT, || plans_finished(&cluster, others[0], plan_count));
+                wait_for("the plan to end", WAIT_TIMEOUT, || {
+                    plans_finished(&cluster, others[0], plan_count)
+                });
                 assert_plans_ran_once(&cluster, &format!("{failure:?} at {step}"), may_repeat);
             }
         }
@@ -418,23 +482,40 @@ fn send_order(cluster: &Cluster, executor: &str, order: &ExecutorRequest) -> Exe
     let query = Query::Order(serde_json::to_vec(order).expect("an order can be serialized"))
         .encode()
         .expect("the query can be encoded");
-    let index = (0..3).find(|&peer| cluster.id(peer) == executor).expect("the executor is one of the peers");
+    let index = (0..3)
+        .find(|&peer| cluster.id(peer) == executor)
+        .expect("the executor is one of the peers");
     let send = async || {
         let (link, _inboxes) = QuicLink::start(&settings).expect("the link starts");
-        link.send(MessageTarget::Address(cluster.cluster_address(index)), Channel::Gossip, b"hello"[..].into());
+        link.send(
+            MessageTarget::Address(cluster.cluster_address(index)),
+            Channel::Gossip,
+            b"hello"[..].into(),
+        );
         let executor = executor.parse::<PeerId>().expect("an id");
         wait_until_async("a link to the executor", || {
-            link.known().peers.iter().any(|peer| peer.id == executor && peer.state == LinkState::Up)
+            link.known()
+                .peers
+                .iter()
+                .any(|peer| peer.id == executor && peer.state == LinkState::Up)
         })
         .await;
-        let response = link.ask(executor, query.into(), WAIT_TIMEOUT).await.expect("the executor responds");
+        let response = link
+            .ask(executor, query.into(), WAIT_TIMEOUT)
+            .await
+            .expect("the executor responds");
         link.close().await;
-        let Ok(QueryResponse::Outcome(outcome)) = QueryResponse::decode(&response) else { panic!("{response:?}") };
+        let Ok(QueryResponse::Outcome(outcome)) = QueryResponse::decode(&response) else {
+            panic!("{response:?}")
+        };
         serde_json::from_slice(&outcome).expect("the outcome is valid JSON")
     };
     cluster.client().within(|| {
         // The runtime uses only the current thread, because that thread is in the network namespace of the clients.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("the runtime starts");
         runtime.block_on(send())
     })
 }
@@ -449,13 +530,20 @@ fn an_executor_rejects_orders_of_a_former_leader() {
         wait_for_driver(&cluster);
         assert_eq!(request_move(&cluster, 0, json!({})).0, 202);
         let first_attempt = wait_for_attempts(&cluster, 1).remove(0);
-        let executor = first_attempt["executor"].as_str().expect("a finished plan has an executor").to_owned();
+        let executor = first_attempt["executor"]
+            .as_str()
+            .expect("a finished plan has an executor")
+            .to_owned();
         // A new leader moves the node again, and the executor stays the same.
         let ((leader, term), _) = cluster.wait_for_leader(&[0, 1, 2]);
         if cluster.id(leader) == executor {
             cluster.peer(leader).process().signal(rustix::process::Signal::STOP);
             let others: Vec<usize> = (0..3).filter(|&peer| peer != leader).collect();
-            wait_until("a new leader", || cluster.leader_at(others[0]).is_some_and(|(_, new_term)| new_term > term));
+            wait_until("a new leader", || {
+                cluster
+                    .leader_at(others[0])
+                    .is_some_and(|(_, new_term)| new_term > term)
+            });
             cluster.peer(leader).process().signal(rustix::process::Signal::CONT);
         } else {
             cluster.kill_peer(leader);
@@ -489,22 +577,40 @@ fn an_executor_rejects_orders_of_a_former_leader() {
         for (intent, action) in [
             (intent, DriverAction::Undo),
             (intent, DriverAction::Switch),
-            (second_attempt["intent"].as_str().expect("a plan has an intent"), DriverAction::Undo),
+            (
+                second_attempt["intent"].as_str().expect("a plan has an intent"),
+                DriverAction::Undo,
+            ),
             (&newest, DriverAction::Switch),
         ] {
             let response = send_order(&cluster, &executor, &order_of(intent, action));
-            assert!(matches!(response, ExecutorResponse::Stale { .. }), "{action} of {intent}: {response:?}");
+            assert!(
+                matches!(response, ExecutorResponse::Stale { .. }),
+                "{action} of {intent}: {response:?}"
+            );
         }
         assert_eq!(read_journals(3), journal_before, "the driver must not run");
         for peer in 0..3 {
             let events = cluster.json(peer, "/api/v1/events?kind=order_refused&node=web-1");
             let events = events["items"].as_array().expect("the value is a list").clone();
-            assert!(events.len() >= 3 && events.iter().all(|event| event["peer"] == executor.as_str()), "{events:?}");
-            assert!(events.iter().all(|event| event["term"] == term && event["highest"].as_u64() > Some(term)));
+            assert!(
+                events.len() >= 3 && events.iter().all(|event| event["peer"] == executor.as_str()),
+                "{events:?}"
+            );
+            assert!(
+                events
+                    .iter()
+                    .all(|event| event["term"] == term && event["highest"].as_u64() > Some(term))
+            );
         }
-        let number = (0..3).find(|&peer| cluster.id(peer) == executor).expect("the executor is one of the peers");
+        let number = (0..3)
+            .find(|&peer| cluster.id(peer) == executor)
+            .expect("the executor is one of the peers");
         let expected = format!("its term is {term}");
-        assert!(cluster.log(number).contains(&expected), "the executor must log the term of the order");
+        assert!(
+            cluster.log(number).contains(&expected),
+            "the executor must log the term of the order"
+        );
         remove_journals();
     });
 }

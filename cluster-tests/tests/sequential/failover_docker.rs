@@ -34,8 +34,13 @@ fn start_peer(text: &str) -> Peer {
 }
 
 fn post(peer: &Peer, path: &str, body: Value) -> (u16, Value) {
-    let api = Api { address: peer.api(), namespace: None };
-    let response = api.request(&Request::write("POST", path, body), WAIT_TIMEOUT).expect("the API responds");
+    let api = Api {
+        address: peer.api(),
+        namespace: None,
+    };
+    let response = api
+        .request(&Request::write("POST", path, body), WAIT_TIMEOUT)
+        .expect("the API responds");
     (response.status, response.json)
 }
 
@@ -65,12 +70,17 @@ fn a_node_moves_to_another_server_when_its_container_dies() {
         let engine = Engine::here();
         let id = format!("us-{}", std::process::id());
         let first = engine.run_first(&id, engine.image(), &[]);
-        let mut pool = Pool::new("exits").checked_fast().line("failover = { driver = \"exits\", cooldown = \"0s\" }");
+        let mut pool = Pool::new("exits")
+            .checked_fast()
+            .line("failover = { driver = \"exits\", cooldown = \"0s\" }");
         pool = pool.node(&address_of(&engine, &first), &["region = \"us\"", "server = \"us-a\""]);
         pool.nodes[0].id.clone_from(&id);
         let servers = ["us-a", "us-b"]
             .map(|server| format!("[[server]]\nid = \"{server}\"\nregion = \"us\"\naddress = \"{server}.example\"\n"));
-        let more = format!("environment = {{ VPN_SERVER = \"{{server.host}}\" }}\n{}", servers.concat());
+        let more = format!(
+            "environment = {{ VPN_SERVER = \"{{server.host}}\" }}\n{}",
+            servers.concat()
+        );
         let peer = start_peer(&settings(engine.image(), pool, &more));
         let node = format!("/api/v1/nodes/{id}");
         wait_until("the node to be up", || peer.json(&node)["state"]["verdict"] == "up");
@@ -81,11 +91,22 @@ fn a_node_moves_to_another_server_when_its_container_dies() {
         engine.kill(&first);
         let attempts = wait_for_attempts(&peer, 1);
         assert_eq!(attempts[0]["outcome"], "done", "{}", attempts[0]);
-        assert_eq!((&attempts[0]["from"], &attempts[0]["to"]), (&json!("us-a"), &json!("us-b")));
+        assert_eq!(
+            (&attempts[0]["from"], &attempts[0]["to"]),
+            (&json!("us-a"), &json!("us-b"))
+        );
         let response = peer.json(&node);
-        assert_eq!((&response["server"], &response["state"]["verdict"]), (&json!("us-b"), &json!("up")), "{response}");
+        assert_eq!(
+            (&response["server"], &response["state"]["verdict"]),
+            (&json!("us-b"), &json!("up")),
+            "{response}"
+        );
         let intent = attempts[0]["intent"].as_str().expect("a plan has an intent");
-        assert_eq!(engine.states(&id), format!("{id}.{intent} running"), "only the new container may remain");
+        assert_eq!(
+            engine.states(&id),
+            format!("{id}.{intent} running"),
+            "only the new container may remain"
+        );
         let load = Load::start(&Plan::get(peer.listener("exits"), 50));
         wait_until("traffic", || load.count() > 50);
         assert_eq!(failures(&load.stop(), 5), [""; 0]);
@@ -113,19 +134,39 @@ fn a_pool_scales_out_under_load_and_in_when_idle() {
             let list = peer.json("/api/v1/nodes");
             list["items"].as_array().map_or(0, Vec::len)
         };
-        wait_until("the node to be up", || peer.json(&format!("/api/v1/nodes/{id}"))["state"]["verdict"] == "up");
+        wait_until("the node to be up", || {
+            peer.json(&format!("/api/v1/nodes/{id}"))["state"]["verdict"] == "up"
+        });
         // Each request takes one second, so eight requests per second are eight active ones.
         let slow = "GET /delay/1000 HTTP/1.1\r\nHost: test\r\n\r\n".to_owned();
-        let plan = |rate| Plan { request: slow.clone(), clients: 16, ..Plan::get(peer.listener(&pool_name), rate) };
+        let plan = |rate| Plan {
+            request: slow.clone(),
+            clients: 16,
+            ..Plan::get(peer.listener(&pool_name), rate)
+        };
         let load = Load::start(&plan(8));
         wait_for("a second node", PLAN_TIMEOUT, || (node_count() == 2).then_some(()));
         let started = wait_for_attempts(&peer, 1).remove(0);
-        assert_eq!((&started["plan"], &started["outcome"]), (&json!("start"), &json!("done")), "{started}");
+        assert_eq!(
+            (&started["plan"], &started["outcome"]),
+            (&json!("start"), &json!("done")),
+            "{started}"
+        );
         assert_eq!(started["trigger"], "load_high");
         let path = format!("/api/v1/nodes/{}", started["node"].as_str().expect("a plan has a node"));
-        let api = Api { address: peer.api(), namespace: None };
-        let response =
-            api.request(&Request { method: "DELETE", ..Request::get(&path) }, WAIT_TIMEOUT).expect("the API responds");
+        let api = Api {
+            address: peer.api(),
+            namespace: None,
+        };
+        let response = api
+            .request(
+                &Request {
+                    method: "DELETE",
+                    ..Request::get(&path)
+                },
+                WAIT_TIMEOUT,
+            )
+            .expect("the API responds");
         assert_eq!(
             (response.status, response.json["error"]["code"].as_str()),
             (409, Some("refused")),
@@ -133,9 +174,15 @@ fn a_pool_scales_out_under_load_and_in_when_idle() {
             response.json
         );
         assert_eq!(failures(&load.stop(), 5), [""; 0]);
-        wait_for("the second node to be stopped", PLAN_TIMEOUT, || (node_count() == 1).then_some(()));
+        wait_for("the second node to be stopped", PLAN_TIMEOUT, || {
+            (node_count() == 1).then_some(())
+        });
         let stopped = wait_for_attempts(&peer, 2).remove(0);
-        assert_eq!((&stopped["plan"], &stopped["outcome"]), (&json!("stop"), &json!("done")), "{stopped}");
+        assert_eq!(
+            (&stopped["plan"], &stopped["outcome"]),
+            (&json!("stop"), &json!("done")),
+            "{stopped}"
+        );
         let steps: Vec<&str> = stopped["steps"]
             .as_array()
             .expect("a finished plan has steps")
@@ -145,6 +192,10 @@ fn a_pool_scales_out_under_load_and_in_when_idle() {
         assert_eq!(steps, ["drain", "act"], "the node must be drained before it is stopped");
         let stopped_node = started["node"].as_str().expect("a plan has a node");
         assert_eq!(engine.states(stopped_node), "");
-        assert_eq!(engine.states(&id).matches("running").count(), 1, "the node from the settings must remain");
+        assert_eq!(
+            engine.states(&id).matches("running").count(),
+            1,
+            "the node from the settings must remain"
+        );
     });
 }

@@ -22,8 +22,9 @@ impl Setup {
     fn start() -> Self {
         let servers: Vec<Grpc> = (0..3).map(|_| Grpc::start(None)).collect();
         let nodes = servers.iter().enumerate();
-        let nodes: Vec<String> =
-            nodes.map(|(at, of)| format!("{{ id = \"n{at}\", address = \"{}\" }}", of.address())).collect();
+        let nodes: Vec<String> = nodes
+            .map(|(at, of)| format!("{{ id = \"n{at}\", address = \"{}\" }}", of.address()))
+            .collect();
         let sections = format!(
             r#"
             [api]
@@ -61,10 +62,20 @@ impl Setup {
         for (peer, (node, verdict)) in peers.iter().flat_map(|peer| {
             [("n0", "up"), ("n1", "up"), ("n2", "up"), ("dead", "down")].map(|expected| (peer, expected))
         }) {
-            wait_until(node, || peer.json(&format!("/api/v1/nodes/{node}"))["state"]["verdict"] == verdict);
+            wait_until(node, || {
+                peer.json(&format!("/api/v1/nodes/{node}"))["state"]["verdict"] == verdict
+            });
         }
-        wait_until("a leader", || peers.iter().all(|peer| peer.json("/api/v1/leader")["leader"].is_object()));
-        Self { peers, servers, _cluster: cluster }
+        wait_until("a leader", || {
+            peers
+                .iter()
+                .all(|peer| peer.json("/api/v1/leader")["leader"].is_object())
+        });
+        Self {
+            peers,
+            servers,
+            _cluster: cluster,
+        }
     }
 
     fn client(&self, scenario: &str, peers: &[usize]) -> Process {
@@ -82,7 +93,13 @@ impl Setup {
     fn begin_stream(&self, peer: usize) -> (Process, usize) {
         let mut client = self.client("stream", &[peer]);
         let address = result(&mut client, "server");
-        (client, self.servers.iter().position(|server| server.address().to_string() == address).expect("a server"))
+        (
+            client,
+            self.servers
+                .iter()
+                .position(|server| server.address().to_string() == address)
+                .expect("a server"),
+        )
     }
 }
 
@@ -91,8 +108,9 @@ impl Drop for Setup {
         // The first process of a peer ends with the test, and one that has replaced it does not.
         let response = self.peers[0].try_send("/api/v1/restart").ok();
         let status = response.and_then(|response| serde_json::from_slice::<serde_json::Value>(&response.body).ok());
-        let process =
-            status.and_then(|status| status["process"].as_u64()).filter(|id| *id != u64::from(self.peers[0].pid()));
+        let process = status
+            .and_then(|status| status["process"].as_u64())
+            .filter(|id| *id != u64::from(self.peers[0].pid()));
         if let Some(process) = process.and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             let _ = kill_process(process, Signal::KILL);
         }
@@ -104,7 +122,14 @@ impl Drop for Setup {
 fn result(client: &mut Process, name: &str) -> String {
     let find = |log: &str| {
         let mut lines = log.split_inclusive('\n');
-        lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.strip_suffix('\n')?.to_owned()))
+        lines.find_map(|line| {
+            Some(
+                line.strip_prefix(name)?
+                    .strip_prefix(": ")?
+                    .strip_suffix('\n')?
+                    .to_owned(),
+            )
+        })
     };
     client.wait_log(name, WAIT_TIMEOUT, find)
 }
@@ -135,20 +160,34 @@ fn each_kind_of_call_gets_its_response_or_the_right_status_at_every_peer() {
                 assert!(found.starts_with(expected), "{call} at peer {peer}: {found}");
             }
         }
-        let mut count =
-            |line: &str| setup.servers.iter_mut().map(|of| of.process().log().matches(line).count()).sum::<usize>();
-        wait_until("the servers to learn of each deadline and cancellation", || count("call ended") == 6);
+        let mut count = |line: &str| {
+            setup
+                .servers
+                .iter_mut()
+                .map(|of| of.process().log().matches(line).count())
+                .sum::<usize>()
+        };
+        wait_until("the servers to learn of each deadline and cancellation", || {
+            count("call ended") == 6
+        });
         assert_eq!(
             count("time left 2\n") + count("time left 1\n"),
             3,
             "calls that have reached a server with their deadline"
         );
         let metrics = setup.peers[0].get("/metrics").text();
-        for (status, calls) in
-            [("OK", 17), ("NOT_FOUND", 1), ("PERMISSION_DENIED", 1), ("UNAVAILABLE", 1), ("INTERNAL", 0)]
-        {
+        for (status, calls) in [
+            ("OK", 17),
+            ("NOT_FOUND", 1),
+            ("PERMISSION_DENIED", 1),
+            ("UNAVAILABLE", 1),
+            ("INTERNAL", 0),
+        ] {
             let line = format!("evenkeel_listener_grpc_calls_total{{listener=\"calls\",status=\"{status}\"}} {calls}");
-            assert!(metrics.lines().any(|found| found.trim_end_matches(".0") == line), "{line} in {metrics}");
+            assert!(
+                metrics.lines().any(|found| found.trim_end_matches(".0") == line),
+                "{line} in {metrics}"
+            );
         }
     });
 }
@@ -177,6 +216,9 @@ fn no_call_is_lost_to_a_drain_or_a_restart_and_a_killed_node_ends_its_streams() 
 
         let (mut stream, server) = setup.begin_stream(1);
         setup.servers[server].process().kill();
-        assert_eq!(result(&mut stream, "end"), "UNAVAILABLE the connection to the upstream server was lost");
+        assert_eq!(
+            result(&mut stream, "end"),
+            "UNAVAILABLE the connection to the upstream server was lost"
+        );
     });
 }

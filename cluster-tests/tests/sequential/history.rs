@@ -26,7 +26,13 @@ fn fetch_all(peer: &Peer, path: &str) -> Vec<Value> {
     let (mut items, mut after) = (Vec::new(), String::new());
     loop {
         let page = peer.json(&format!("{path}{after}"));
-        items.extend(page["items"].as_array().unwrap_or_else(|| panic!("{path}: {page}")).iter().cloned());
+        items.extend(
+            page["items"]
+                .as_array()
+                .unwrap_or_else(|| panic!("{path}: {page}"))
+                .iter()
+                .cloned(),
+        );
         match page["next"].as_str() {
             Some(next) => after = format!("&after={next}"),
             None => return items,
@@ -41,7 +47,9 @@ fn count_kind(events: &[Value], kind: &str) -> usize {
 /// Reads the value of a metric from `/metrics`.
 fn metric(peer: &Peer, name: &str) -> f64 {
     let page = peer.get("/metrics").text();
-    let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
+    let line = page
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
     line.unwrap_or_else(|| panic!("no {name} in {page}"))
 }
 
@@ -56,7 +64,10 @@ fn settings_with_idle_nodes(nodes: u16, memory: &Path) -> Settings {
 }
 
 fn start(settings: &Settings) -> Peer {
-    Peer::start_file(&format!("{}[history]\ninterval = \"1s\"\n", settings.evenkeel_toml()), &[])
+    Peer::start_file(
+        &format!("{}[history]\ninterval = \"1s\"\n", settings.evenkeel_toml()),
+        &[],
+    )
 }
 
 #[test]
@@ -82,7 +93,9 @@ fn samples_older_than_two_seconds_survive_kill_9() {
             );
             let newest_sample_ms = |peer: &Peer| {
                 let path = "/api/v1/history/samples?node=many-500&resolution=measured&since=-1m";
-                peer.json(path)["items"].as_array().and_then(|items| items.last()?["at_ms"].as_u64())
+                peer.json(path)["items"]
+                    .as_array()
+                    .and_then(|items| items.last()?["at_ms"].as_u64())
             };
             if let Some((_, killed_ms)) = runs.last() {
                 wait_until("the samples from before the restart", || {
@@ -97,7 +110,10 @@ fn samples_older_than_two_seconds_survive_kill_9() {
             peer.process().kill();
         }
         let peer = start(&settings);
-        let samples = fetch_all(&peer, &format!("/api/v1/history/samples?resolution=measured&since={began_ms}"));
+        let samples = fetch_all(
+            &peer,
+            &format!("/api/v1/history/samples?resolution=measured&since={began_ms}"),
+        );
         let mut nodes_by_second: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
         for sample in &samples {
             let (node, at_ms) = (
@@ -116,15 +132,26 @@ fn samples_older_than_two_seconds_survive_kill_9() {
             let first = (ready_ms / 1_000 + 2) * 1_000;
             for second in (first..killed_ms - 3_000).step_by(1_000) {
                 let nodes = nodes_by_second.get(&second).map_or(0, BTreeSet::len);
-                assert_eq!(nodes, usize::from(NODES), "nodes with a sample {} ms before the kill", killed_ms - second);
+                assert_eq!(
+                    nodes,
+                    usize::from(NODES),
+                    "nodes with a sample {} ms before the kill",
+                    killed_ms - second
+                );
                 checked += nodes;
             }
         }
         assert!(checked > 0);
-        assert_eq!(count_kind(&fetch_all(&peer, "/api/v1/history/events?since=-1h"), "history_damaged"), 0);
+        assert_eq!(
+            count_kind(&fetch_all(&peer, "/api/v1/history/events?since=-1h"), "history_damaged"),
+            0
+        );
         report::figure("kills", kills + 1);
         report::figure("slowest start to ready", format!("{slowest_start:?}"));
-        report::figure("slowest from ready until the earlier records can be read", format!("{slowest_read:?}"));
+        report::figure(
+            "slowest from ready until the earlier records can be read",
+            format!("{slowest_read:?}"),
+        );
         report::figure("records that were kept as required", checked);
     });
 }
@@ -144,7 +171,10 @@ const DAMAGES: [(&str, Damage); 3] = [
 fn history_files(memory: &Path, series: &str) -> Vec<PathBuf> {
     let windows = fs::read_dir(memory.join("state/history/v1")).expect("the peer has a history folder");
     let windows = windows.map(|window| window.expect("a folder can be read").path());
-    let is_of = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(series));
+    let is_of = |path: &PathBuf| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(series))
+    };
     windows.filter(is_of).map(|window| window.join("db")).collect()
 }
 
@@ -168,10 +198,15 @@ fn a_damaged_history_file_is_reported_once_and_the_peer_serves() {
 
         let since = sys::wall_now_ms();
         let peer = start(&settings);
-        assert_eq!(get_once(peer.listener("web"), "/").map(|response| response.status), Some(200));
+        assert_eq!(
+            get_once(peer.listener("web"), "/").map(|response| response.status),
+            Some(200)
+        );
         wait_until("new records", || record_count(&peer) > 10.0);
         let events = || fetch_all(&peer, &format!("/api/v1/history/events?since={since}"));
-        wait_until("an event about the damage", || count_kind(&events(), "history_damaged") > 0);
+        wait_until("an event about the damage", || {
+            count_kind(&events(), "history_damaged") > 0
+        });
         let samples = fetch_all(&peer, "/api/v1/history/samples?node=many-7&resolution=measured");
         assert!(!samples.is_empty());
         assert_eq!(count_kind(&events(), "history_damaged"), 1, "{what}: {:?}", events());
@@ -199,21 +234,31 @@ fn a_full_disk_fails_no_request_and_a_read_only_disk_no_start() {
         let is_failing = |peer: &Peer| metric(peer, "evenkeel_history_failing") == 1.0;
         let newest_sample_ms = |peer: &Peer| {
             let samples = peer.json("/api/v1/history/samples?node=many-7&resolution=measured&since=-1m");
-            samples["items"].as_array().and_then(|items| items.last()?["at_ms"].as_u64()).unwrap_or_default()
+            samples["items"]
+                .as_array()
+                .and_then(|items| items.last()?["at_ms"].as_u64())
+                .unwrap_or_default()
         };
         wait_until("samples", || newest_sample_ms(&peer) > 0);
         for count in 1..=2 {
             disk.fill();
-            wait_for("the metric to show that the history fails", 3 * WAIT_TIMEOUT, || is_failing(&peer).then_some(()));
+            wait_for("the metric to show that the history fails", 3 * WAIT_TIMEOUT, || {
+                is_failing(&peer).then_some(())
+            });
             let events = fetch_all(&peer, "/api/v1/history/events?since=-1h");
             assert_eq!(count_kind(&events, "history_failing"), count, "{events:?}");
             disk.empty();
             let since = sys::wall_now_ms();
-            wait_for("the history to recover", 6 * WAIT_TIMEOUT, || (!is_failing(&peer)).then_some(()));
+            wait_for("the history to recover", 6 * WAIT_TIMEOUT, || {
+                (!is_failing(&peer)).then_some(())
+            });
             wait_until("new samples", || newest_sample_ms(&peer) > since);
             let events = fetch_all(&peer, "/api/v1/history/events?since=-1h");
             assert_eq!(
-                (count_kind(&events, "history_failing"), count_kind(&events, "history_back")),
+                (
+                    count_kind(&events, "history_failing"),
+                    count_kind(&events, "history_back")
+                ),
                 (count, count),
                 "{events:?}"
             );
@@ -225,7 +270,10 @@ fn a_full_disk_fails_no_request_and_a_read_only_disk_no_start() {
         // A peer also starts on a read-only disk.
         disk.remount("ro");
         let peer = start(&settings);
-        assert_eq!(get_once(peer.listener("web"), "/").map(|response| response.status), Some(200));
+        assert_eq!(
+            get_once(peer.listener("web"), "/").map(|response| response.status),
+            Some(200)
+        );
         drop(peer);
     });
 }
@@ -236,11 +284,19 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
     run_beside_others(|| {
         let health =
             "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"1s\", rise = 1, fall = 2 }";
-        let mut cluster = Cluster::start(Shape { peers: 3, nodes: 2, preset: "lan", health: Some(health) });
+        let mut cluster = Cluster::start(Shape {
+            peers: 3,
+            nodes: 2,
+            preset: "lan",
+            health: Some(health),
+        });
         let verdicts = |cluster: &Cluster, verdict: &str| {
             let events = cluster.json(0, "/api/v1/history/events?kind=verdict_changed&node=web-1");
             let items = events["items"].as_array().cloned().expect("the value is a list");
-            items.into_iter().filter(|event| event["verdict"] == verdict).collect::<Vec<_>>()
+            items
+                .into_iter()
+                .filter(|event| event["verdict"] == verdict)
+                .collect::<Vec<_>>()
         };
         let is_reported_by_all = |event: &Value| event["told_by"].as_array().is_some_and(|by| by.len() == 3);
         // A late vote would change the verdict once more.
@@ -260,7 +316,11 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
                 cluster.start_node(0);
             }
             wait_until("an event that all peers report", || {
-                verdicts(&cluster, verdict).iter().filter(|event| is_reported_by_all(event)).count() > change / 2
+                verdicts(&cluster, verdict)
+                    .iter()
+                    .filter(|event| is_reported_by_all(event))
+                    .count()
+                    > change / 2
             });
             wait_until("all peers to agree on the verdict", || all_vote(&cluster, verdict));
         }
@@ -277,16 +337,25 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
         let remaining: Vec<usize> = (0..3).filter(|peer| *peer != killed).collect();
         let read_events = |cluster: &Cluster, peer: usize| {
             let response = cluster.json(peer, "/api/v1/history/events?since=-1h");
-            (response["items"].as_array().cloned().expect("the value is a list"), response["missing_peers"].clone())
+            (
+                response["items"].as_array().cloned().expect("the value is a list"),
+                response["missing_peers"].clone(),
+            )
         };
         let loss_summary = format!("peer {} is lost", cluster.id(killed));
         for peer in remaining {
             wait_until("an event about the lost peer", || {
-                read_events(&cluster, peer).0.iter().any(|event| event["summary"] == loss_summary)
+                read_events(&cluster, peer)
+                    .0
+                    .iter()
+                    .any(|event| event["summary"] == loss_summary)
             });
             let (events, missing) = read_events(&cluster, peer);
             assert_eq!(missing, serde_json::json!([cluster.id(killed)]));
-            assert!(events.is_sorted_by_key(|event| event["at"].as_str().map(str::to_owned)), "{events:?}");
+            assert!(
+                events.is_sorted_by_key(|event| event["at"].as_str().map(str::to_owned)),
+                "{events:?}"
+            );
             let ids: BTreeSet<&str> = events.iter().filter_map(|event| event["id"].as_str()).collect();
             assert_eq!(ids.len(), events.len());
             let summaries: Vec<&str> = events.iter().filter_map(|event| event["summary"].as_str()).collect();
@@ -309,7 +378,9 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
         wait_until("the events of the restarted peer", || {
             let (events, missing) = read_events(&cluster, leader);
             missing == serde_json::json!([])
-                && events.iter().any(|event| event["verdict"] == "down" && is_reported_by_all(event))
+                && events
+                    .iter()
+                    .any(|event| event["verdict"] == "down" && is_reported_by_all(event))
         });
         // A response waits only briefly for a peer that hangs, and lists it as missing.
         let began = sys::now();
@@ -325,7 +396,9 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
 }
 
 fn signal(pid: u32, name: &str) {
-    let done = Command::new("kill").args([format!("-{name}"), pid.to_string()]).status();
+    let done = Command::new("kill")
+        .args([format!("-{name}"), pid.to_string()])
+        .status();
     assert!(done.is_ok_and(|status| status.success()));
 }
 
@@ -338,21 +411,38 @@ fn history_commands_print_tables() {
     let load = Load::start(&Plan::get(peer.listener("web"), 100));
     let api = peer.api().to_string();
     let run = |line: &str| {
-        let printed = evenkeel(&[&line.split_whitespace().collect::<Vec<_>>()[..], &["--api", &api]].concat(), &[]);
+        let printed = evenkeel(
+            &[&line.split_whitespace().collect::<Vec<_>>()[..], &["--api", &api]].concat(),
+            &[],
+        );
         assert!(printed.status.success(), "{line}: {}", printed.err);
         printed.out
     };
-    let requests = || run("history samples --node web-1 --since -1h").lines().nth(1).map(str::to_owned);
-    wait_until("the requests in the table", || requests().is_some_and(|line| line.contains("100")));
+    let requests = || {
+        run("history samples --node web-1 --since -1h")
+            .lines()
+            .nth(1)
+            .map(str::to_owned)
+    };
+    wait_until("the requests in the table", || {
+        requests().is_some_and(|line| line.contains("100"))
+    });
     let samples = run("history samples --since -1h");
-    assert!(samples.starts_with("TIME ") && samples.lines().count() == 2 && samples.contains("web-1"), "{samples}");
+    assert!(
+        samples.starts_with("TIME ") && samples.lines().count() == 2 && samples.contains("web-1"),
+        "{samples}"
+    );
     let events = run("history events --since -1h --kind peer_started");
     assert!(events.lines().count() == 2 && events.contains("started"), "{events}");
     let (region, _) = wait_for("a second interval in the history of the region", WAIT_TIMEOUT, || {
         let regions = peer.json("/api/v1/lb/health/history?region=default&since=-1h&resolution=measured");
         regions["items"].get(1).cloned()
     });
-    assert_eq!((&region["status"], &region["nodes"]), (&"healthy".into(), &1.into()), "{region}");
+    assert_eq!(
+        (&region["status"], &region["nodes"]),
+        (&"healthy".into(), &1.into()),
+        "{region}"
+    );
     load.stop();
     report::line(&run("history samples --node web-1 --since -1h"));
     report::line(&run("events"));

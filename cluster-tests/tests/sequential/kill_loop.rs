@@ -21,11 +21,20 @@ fn wait_for_traffic(peer: &Peer, load: &Load, ready: Instant) {
     wait_until("traffic through this start", || {
         let is_answered = |outcome: &&Outcome| outcome.is_good() && outcome.sent >= ready;
         load.inspect(|outcomes| {
-            outcomes.iter().rev().filter(is_answered).take(REQUESTS_PER_START).count() == REQUESTS_PER_START
+            outcomes
+                .iter()
+                .rev()
+                .filter(is_answered)
+                .take(REQUESTS_PER_START)
+                .count()
+                == REQUESTS_PER_START
         })
     });
     let count = &peer.json("/api/health/detailed")["listeners"][0]["counts"]["requests_total"];
-    assert!(count.as_u64() >= Some(REQUESTS_PER_START as u64), "the peer must count its own requests, not {count}");
+    assert!(
+        count.as_u64() >= Some(REQUESTS_PER_START as u64),
+        "the peer must count its own requests, not {count}"
+    );
 }
 
 /// Waits until the peer is healthy, and asserts that none of its tasks was restarted and that its log has no error.
@@ -37,10 +46,17 @@ fn assert_healthy(peer: &mut Peer) {
     let children = health["children"].as_array().expect("the value is a list");
     assert!(!children.is_empty());
     for child in children {
-        assert_eq!((&child["state"], &child["restarts"]), (&"running".into(), &0.into()), "{child}");
+        assert_eq!(
+            (&child["state"], &child["restarts"]),
+            (&"running".into(), &0.into()),
+            "{child}"
+        );
     }
     let log = peer.process().log();
-    let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR") || line.contains("panicked")).collect();
+    let errors: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("ERROR") || line.contains("panicked"))
+        .collect();
     assert_eq!(errors, [""; 0]);
     assert!(
         log.contains(" INFO "),
@@ -53,9 +69,14 @@ fn assert_healthy(peer: &mut Peer) {
 fn a_killed_peer_restarts_healthy_and_serves_at_once() {
     run_alone(|| {
         let nodes = TestNode::start_many(3);
-        let pool = Pool::new("web").checked_fast().nodes(nodes.iter().map(TestNode::address));
+        let pool = Pool::new("web")
+            .checked_fast()
+            .nodes(nodes.iter().map(TestNode::address));
         let memory = tempfile::tempdir().unwrap();
-        let settings = Settings::default().with_data_folder(memory.path()).serve("http", pool).with_fixed_ports();
+        let settings = Settings::default()
+            .with_data_folder(memory.path())
+            .serve("http", pool)
+            .with_fixed_ports();
         let mut peer = Peer::start(&settings);
         let mut ready = sys::now();
         let address = peer.listener("web");
@@ -84,12 +105,18 @@ fn a_killed_peer_restarts_healthy_and_serves_at_once() {
         let failed: Vec<_> = outcomes.iter().filter(|outcome| !outcome.is_good()).collect();
         let unexpected = failed.iter().filter(|outcome| {
             // A request that was active when the peer died was sent before the kill, and may end after the next start.
-            !downtimes.iter().any(|&(killed, ready)| outcome.sent <= ready && outcome.ended >= killed)
+            !downtimes
+                .iter()
+                .any(|&(killed, ready)| outcome.sent <= ready && outcome.ended >= killed)
         });
         assert_eq!(unexpected.count(), 0, "no request may fail while the peer runs");
         assert!(peer.process().terminate().success());
         report::figure("kills", KILLS);
         report::figure("slowest start to ready", format!("{slowest:?}"));
-        report::line(&format!("{} of {} requests failed, all while the peer was down", failed.len(), outcomes.len()));
+        report::line(&format!(
+            "{} of {} requests failed, all while the peer was down",
+            failed.len(),
+            outcomes.len()
+        ));
     });
 }

@@ -27,7 +27,12 @@ fn preset_for_one_election() -> &'static str {
 }
 
 fn start_cluster(peers: u8, preset: &'static str) -> Cluster {
-    let cluster = Cluster::start(Shape { peers, nodes: 2, preset, health: None });
+    let cluster = Cluster::start(Shape {
+        peers,
+        nodes: 2,
+        preset,
+        health: None,
+    });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster
 }
@@ -53,19 +58,27 @@ impl<'s> Clients<'s> {
             scope.spawn(move || {
                 network::enter(&namespace);
                 let load = Load::start(&Plan::get(to, rate));
-                wait_for("the test to stop its clients", Duration::from_secs(120), || stop.load(Relaxed).then_some(()));
+                wait_for("the test to stop its clients", Duration::from_secs(120), || {
+                    stop.load(Relaxed).then_some(())
+                });
                 load.stop()
             })
         };
-        Self { threads: peers.iter().map(start_load).collect(), stopping: StopOnDrop(stop) }
+        Self {
+            threads: peers.iter().map(start_load).collect(),
+            stopping: StopOnDrop(stop),
+        }
     }
 
     /// Stops the clients, checks that no request failed, and returns the number of requests.
     #[track_caller]
     fn assert_none_failed(self) -> usize {
         drop(self.stopping);
-        let outcomes: Vec<Vec<Outcome>> =
-            self.threads.into_iter().map(|load| load.join().expect("a client thread does not panic")).collect();
+        let outcomes: Vec<Vec<Outcome>> = self
+            .threads
+            .into_iter()
+            .map(|load| load.join().expect("a client thread does not panic"))
+            .collect();
         for outcomes in &outcomes {
             let failed = failures(outcomes, 10);
             assert!(failed.is_empty(), "{failed:?}");
@@ -92,7 +105,10 @@ fn measure_elections(peers: u8, rounds: usize) {
             let api = cluster.api(others[0]);
             let writer = scope.spawn(move || {
                 let put = Request::write("PUT", "/api/v1/regions/here", json!({ "weight": round }));
-                (api.request(&put, WAIT_TIMEOUT).expect("a running peer responds"), killed_at.elapsed())
+                (
+                    api.request(&put, WAIT_TIMEOUT).expect("a running peer responds"),
+                    killed_at.elapsed(),
+                )
             });
             wait_for("a new leader", WAIT_TIMEOUT, || {
                 let known: Vec<_> = others.iter().map(|&peer| cluster.leader_at(peer)).collect();
@@ -103,7 +119,11 @@ fn measure_elections(peers: u8, rounds: usize) {
             let (response, written_after) = writer.join().expect("the writing thread does not panic");
             // A write does not wait for a leader much longer than `WORST_MAX`, which is checked below.
             let has_given_up = response.status == 503 && elected_after > WORST_MAX;
-            assert!(matches!(response.status, 200 | 201) || has_given_up, "{}", response.json);
+            assert!(
+                matches!(response.status, 200 | 201) || has_given_up,
+                "{}",
+                response.json
+            );
             election_times.push(elected_after);
             write_times.push(written_after);
             clients.assert_none_failed()
@@ -113,14 +133,21 @@ fn measure_elections(peers: u8, rounds: usize) {
     }
     election_times.sort_unstable();
     write_times.sort_unstable();
-    let (median, worst) = (election_times[election_times.len() / 2], election_times[election_times.len() - 1]);
+    let (median, worst) = (
+        election_times[election_times.len() / 2],
+        election_times[election_times.len() - 1],
+    );
     report::figure(
         &format!("time to a new leader of {peers} peers, {rounds} rounds: median, worst"),
         format!("{median:?}, {worst:?}"),
     );
     report::figure(
         &format!("time of a write sent right after the kill, {peers} peers: median, worst"),
-        format!("{:?}, {:?}", write_times[write_times.len() / 2], write_times[write_times.len() - 1]),
+        format!(
+            "{:?}, {:?}",
+            write_times[write_times.len() / 2],
+            write_times[write_times.len() - 1]
+        ),
     );
     report::figure("requests during the test, none failed", requests);
     assert_in_time!(median <= MEDIAN_MAX && worst <= WORST_MAX, "{election_times:?}");
@@ -154,7 +181,10 @@ fn a_leader_that_hung_for_five_seconds_resumes_as_a_follower() {
             report::figure("time to a new leader", format!("{:?}", stopped_at.elapsed()));
             assert!(new_term > term);
             // The new leader commits a write, which the old leader must not undo.
-            let response = cluster.send(others[0], &Request::write("PUT", "/api/v1/regions/while-it-hung", json!({})));
+            let response = cluster.send(
+                others[0],
+                &Request::write("PUT", "/api/v1/regions/while-it-hung", json!({})),
+            );
             assert_eq!(response.status, 201, "{}", response.json);
             pause(Duration::from_secs(5).saturating_sub(stopped_at.elapsed()));
             let lines_before = cluster.log(old_leader).lines().count();
@@ -168,7 +198,10 @@ fn a_leader_that_hung_for_five_seconds_resumes_as_a_follower() {
             });
             let log = cluster.log(old_leader);
             let new_lines: Vec<&str> = log.lines().skip(lines_before).collect();
-            assert!(new_lines.iter().all(|line| !line.contains("This peer is the leader")), "{new_lines:?}");
+            assert!(
+                new_lines.iter().all(|line| !line.contains("This peer is the leader")),
+                "{new_lines:?}"
+            );
             clients.assert_none_failed()
         });
         report::figure("requests during the test, none failed", requests);
@@ -201,11 +234,17 @@ fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
             let (minority, majority) = cut_off_leader(&cluster, old_leader);
             let cut_at = sys::now();
             wait_for("the minority to have no leader", WAIT_TIMEOUT, || {
-                minority.iter().all(|&peer| cluster.leader_at(peer).is_none()).then_some(())
+                minority
+                    .iter()
+                    .all(|&peer| cluster.leader_at(peer).is_none())
+                    .then_some(())
             });
             report::figure("time until the leader stepped down", format!("{:?}", cut_at.elapsed()));
             let ((new_leader, new_term), _) = cluster.wait_for_leader(&majority);
-            report::figure("time until the majority has a new leader", format!("{:?}", cut_at.elapsed()));
+            report::figure(
+                "time until the majority has a new leader",
+                format!("{:?}", cut_at.elapsed()),
+            );
             assert!(majority.contains(&new_leader) && new_term > term);
 
             let region = |name: &str| format!("/api/v1/regions/{name}");
@@ -224,16 +263,26 @@ fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
                 rejected.json
             );
             // Each peer finds out on its own that the others are dead, and counts them as reachable until then.
-            wait_for("the other peer of the minority to say that it has no majority", WAIT_TIMEOUT, || {
-                let leader = cluster.json(minority[1], "/api/v1/leader");
-                leader["waits_for"].as_str()?.starts_with("no majority: 3 of 5 electors").then_some(())
-            });
+            wait_for(
+                "the other peer of the minority to say that it has no majority",
+                WAIT_TIMEOUT,
+                || {
+                    let leader = cluster.json(minority[1], "/api/v1/leader");
+                    leader["waits_for"]
+                        .as_str()?
+                        .starts_with("no majority: 3 of 5 electors")
+                        .then_some(())
+                },
+            );
 
             let (leader_before, _) = cluster.wait_for_leader(&majority);
             cluster.network().heal();
             let healed_at = sys::now();
             let (leader_after, _) = cluster.wait_for_leader(&[0, 1, 2, 3, 4]);
-            report::figure("time from healing until all peers know one leader", format!("{:?}", healed_at.elapsed()));
+            report::figure(
+                "time from healing until all peers know one leader",
+                format!("{:?}", healed_at.elapsed()),
+            );
             assert_eq!(leader_after, leader_before, "the leader stays the same");
             wait_for("all peers to have the same catalog", WAIT_TIMEOUT, || {
                 let catalogs = (0..5).map(|peer| cluster.json(peer, "/api/v1/catalog"));

@@ -94,11 +94,19 @@ impl Peer {
         let running = runtime.block_on(evenkeel::start(settings)).expect("a peer");
         runtime.block_on(running.handles().readiness.settled());
         let handles = running.handles();
-        wait_until("the first catalog to be committed", || handles.catalog.applied().revision().is_some());
+        wait_until("the first catalog to be committed", || {
+            handles.catalog.applied().revision().is_some()
+        });
         running.peer().set_catalog(Arc::new(catalog));
-        let peer = Self { running: Some(running), runtime, _folder: folder };
+        let peer = Self {
+            running: Some(running),
+            runtime,
+            _folder: folder,
+        };
         let view = &peer.running().handles().view;
-        wait_until("all nodes to be checked", || view.load().pools().count() > 0 && view.load().is_checked());
+        wait_until("all nodes to be checked", || {
+            view.load().pools().count() > 0 && view.load().is_checked()
+        });
         peer
     }
 
@@ -108,14 +116,22 @@ impl Peer {
 
     fn listener(&self, name: &str) -> SocketAddr {
         let listeners = self.running().handles().listeners.now();
-        listeners.iter().find(|listener| listener.name.as_str() == name).expect("a listener").address
+        listeners
+            .iter()
+            .find(|listener| listener.name.as_str() == name)
+            .expect("a listener")
+            .address
     }
 
     /// Sets the catalog and waits until the peer routes by it.
     fn set_catalog(&self, pools: &[Pool]) {
-        self.running().peer().set_catalog(Arc::new(Catalog::new(pools.to_vec()).expect("a catalog")));
+        self.running()
+            .peer()
+            .set_catalog(Arc::new(Catalog::new(pools.to_vec()).expect("a catalog")));
         let view = &self.running().handles().view;
-        wait_until("the peer to route by the new catalog", || view.load().pools().map(|pool| &*pool.pool).eq(pools));
+        wait_until("the peer to route by the new catalog", || {
+            view.load().pools().map(|pool| &*pool.pool).eq(pools)
+        });
     }
 
     fn activity(&self, node: &str) -> Arc<NodeActivity> {
@@ -135,14 +151,28 @@ fn pool(name: &str, nodes: &[(&str, SocketAddr)]) -> Pool {
     pool.strategy = Strategy::RoundRobin;
     pool.slow_start = Duration::ZERO;
     let http = HttpCheck::of("/health");
-    pool.checks = Check { interval: Duration::from_secs(1), ..Check::of(CheckKind::Http(http)) }.into();
-    pool.nodes = nodes.iter().map(|(id, address)| Node::new(id.parse().expect("an id"), (*address).into())).collect();
+    pool.checks = Check {
+        interval: Duration::from_secs(1),
+        ..Check::of(CheckKind::Http(http))
+    }
+    .into();
+    pool.nodes = nodes
+        .iter()
+        .map(|(id, address)| Node::new(id.parse().expect("an id"), (*address).into()))
+        .collect();
     pool
 }
 
 fn draining(mut pool: Pool, node: &str, timeout: Option<Duration>) -> Pool {
-    let node_to_drain = pool.nodes.iter_mut().find(|known| known.id.as_str() == node).expect("a node");
-    node_to_drain.admin = AdminState::Draining { begun: Revision::ZERO, timeout };
+    let node_to_drain = pool
+        .nodes
+        .iter_mut()
+        .find(|known| known.id.as_str() == node)
+        .expect("a node");
+    node_to_drain.admin = AdminState::Draining {
+        begun: Revision::ZERO,
+        timeout,
+    };
     pool
 }
 
@@ -163,16 +193,35 @@ fn open_tunnel(to: SocketAddr) -> RawClient {
 #[ignore = "system: creates load"]
 fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
     run_alone(|| {
-        let nodes: Vec<TestNode> = ["a", "b", "c", "d", "e"].iter().map(|name| TestNode::start(name)).collect();
+        let nodes: Vec<TestNode> = ["a", "b", "c", "d", "e"]
+            .iter()
+            .map(|name| TestNode::start(name))
+            .collect();
         let sockets: Vec<TestNode> = ["s", "t", "u"].iter().map(|name| TestNode::start(name)).collect();
-        let names_and_addresses =
-            |nodes: &[TestNode]| nodes.iter().map(|node| (node.name().to_owned(), node.address())).collect::<Vec<_>>();
+        let names_and_addresses = |nodes: &[TestNode]| {
+            nodes
+                .iter()
+                .map(|node| (node.name().to_owned(), node.address()))
+                .collect::<Vec<_>>()
+        };
         let pool_of = |name: &str, nodes: &[(String, SocketAddr)]| {
-            pool(name, &nodes.iter().map(|(id, address)| (id.as_str(), *address)).collect::<Vec<_>>())
+            pool(
+                name,
+                &nodes
+                    .iter()
+                    .map(|(id, address)| (id.as_str(), *address))
+                    .collect::<Vec<_>>(),
+            )
         };
         let (web, ws) = (names_and_addresses(&nodes), names_and_addresses(&sockets));
-        let peer = Peer::start(Catalog::new(vec![pool_of("web", &web), pool_of("ws", &ws)]).expect("a catalog"), "");
-        let load = Load::start(&Plan { clients: 32, ..Plan::get(peer.listener("web"), 1_000) });
+        let peer = Peer::start(
+            Catalog::new(vec![pool_of("web", &web), pool_of("ws", &ws)]).expect("a catalog"),
+            "",
+        );
+        let load = Load::start(&Plan {
+            clients: 32,
+            ..Plan::get(peer.listener("web"), 1_000)
+        });
         let mut tunnels: Vec<RawClient> = (0..12).map(|_| open_tunnel(peer.listener("ws"))).collect();
         wait_until("traffic", || load.count() > 200);
 
@@ -191,17 +240,28 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
             present.push(0);
             let index = rng.below(present.len());
             present.rotate_left(index);
-            let mut pools = vec![pool_of("web", &present.iter().map(|node| web[*node].clone()).collect::<Vec<_>>())];
+            let mut pools = vec![pool_of(
+                "web",
+                &present.iter().map(|node| web[*node].clone()).collect::<Vec<_>>(),
+            )];
             for node in &mut pools[0].nodes {
-                node.weight = u16::try_from(1 + rng.below(5)).ok().and_then(Weight::new).expect("a weight");
+                node.weight = u16::try_from(1 + rng.below(5))
+                    .ok()
+                    .and_then(Weight::new)
+                    .expect("a weight");
             }
             if rng.below(4) == 0 {
                 pools[0].strategy = Strategy::ALL[rng.below(Strategy::ALL.len())].1;
-                let frequent_check = Check { interval: Duration::from_millis(500), ..pools[0].checks.first().clone() };
+                let frequent_check = Check {
+                    interval: Duration::from_millis(500),
+                    ..pools[0].checks.first().clone()
+                };
                 pools[0].checks = frequent_check.into();
             }
             if rng.below(3) == 0 {
-                pools[0].nodes.push(Node::new("moving".parse().expect("an id"), web[present[0]].1.into()));
+                pools[0]
+                    .nodes
+                    .push(Node::new("moving".parse().expect("an id"), web[present[0]].1.into()));
             }
             let mut sockets: Vec<(String, SocketAddr)> = ws.clone();
             if rng.below(2) == 0 {
@@ -218,7 +278,10 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
                 // Active requests continue, including those that reached the server through another node with the same
                 // address.
                 let address = web[node].1.into();
-                let views = before.pools().flat_map(|pool| &pool.nodes).filter(|view| view.node.address == address);
+                let views = before
+                    .pools()
+                    .flat_map(|pool| &pool.nodes)
+                    .filter(|view| view.node.address == address);
                 for view in views {
                     wait_until("the last request of a removed node", || view.live.in_flight() == 0);
                 }
@@ -231,7 +294,11 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
         }
         let outcomes = load.stop();
         assert_eq!(failures(&outcomes, 10), [""; 0]);
-        assert_eq!(outcomes.iter().filter(|outcome| outcome.reconnected).count(), 0, "client connections stay open");
+        assert_eq!(
+            outcomes.iter().filter(|outcome| outcome.reconnected).count(),
+            0,
+            "client connections stay open"
+        );
         tunnels.iter_mut().for_each(|tunnel| expect_echo(tunnel, "to the end"));
         report::figure("requests during 200 catalog changes", outcomes.len());
         drop(tunnels);
@@ -242,18 +309,31 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
 #[test]
 fn a_removed_node_finishes_its_requests_and_its_idle_connections_are_closed() {
     let (a, b) = (TestNode::start("a"), TestNode::start("b"));
-    let peer = Peer::start(Catalog::new(vec![pool("web", &[("a", a.address())])]).expect("a catalog"), "");
+    let peer = Peer::start(
+        Catalog::new(vec![pool("web", &[("a", a.address())])]).expect("a catalog"),
+        "",
+    );
     let mut clients: Vec<RawClient> = (0..8).map(|_| RawClient::connect(peer.listener("web"))).collect();
-    clients.iter_mut().for_each(|client| assert_eq!(client.get("/").status, 200));
+    clients
+        .iter_mut()
+        .for_each(|client| assert_eq!(client.get("/").status, 200));
     let mut download = RawClient::connect(peer.listener("web"));
-    download.send("GET /slow/3000000 HTTP/1.1\r\nHost: test\r\n\r\n").expect("a connection");
+    download
+        .send("GET /slow/3000000 HTTP/1.1\r\nHost: test\r\n\r\n")
+        .expect("a connection");
     let (_, head) = download.read_final_head().expect("a head");
     peer.set_catalog(&[pool("web", &[("b", b.address())])]);
     for client in &mut clients {
-        assert_eq!(client.get("/").field("node"), Some("b"), "client connections stay open and use the other node");
+        assert_eq!(
+            client.get("/").field("node"),
+            Some("b"),
+            "client connections stay open and use the other node"
+        );
     }
     // One connection carries the download, and health checks open and close others.
-    wait_until("idle connections to be closed", || a.inspect(|seen| seen.connections_open) <= 1);
+    wait_until("idle connections to be closed", || {
+        a.inspect(|seen| seen.connections_open) <= 1
+    });
     let (mut received, mut difference) = (0, None);
     let body = download.body(head.response_framing("GET").expect("a body"), &mut |part| {
         difference = difference.or_else(|| Pattern::shared().difference(received, part));
@@ -263,8 +343,13 @@ fn a_removed_node_finishes_its_requests_and_its_idle_connections_are_closed() {
     assert_eq!(download.get("/").field("node"), Some("b"));
     let checks = a.inspect(|seen| seen.checks);
     let others = b.inspect(|seen| seen.checks);
-    wait_until("health checks of the other node", || b.inspect(|seen| seen.checks) >= others + 3);
-    assert!(a.inspect(|seen| seen.checks) <= checks + 1, "a removed node gets no more health checks");
+    wait_until("health checks of the other node", || {
+        b.inspect(|seen| seen.checks) >= others + 3
+    });
+    assert!(
+        a.inspect(|seen| seen.checks) <= checks + 1,
+        "a removed node gets no more health checks"
+    );
     peer.stop();
 }
 
@@ -273,17 +358,23 @@ fn a_removed_node_finishes_its_requests_and_its_idle_connections_are_closed() {
 fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
     run_beside_others(|| {
         let nodes: Vec<TestNode> = ["a", "b", "c"].iter().map(|name| TestNode::start(name)).collect();
-        let [a, b, c] = &nodes[..] else { unreachable!("three were started") };
+        let [a, b, c] = &nodes[..] else {
+            unreachable!("three were started")
+        };
         let relay_server = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let mut relay = pool("relay", &[("r", relay_server.local_addr().expect("an address"))]);
         relay.checks = Check::of(CheckKind::None).into();
         let web = || pool("web", &[("a", a.address())]);
         let calm = || pool("calm", &[("b", b.address())]);
-        let peer = Peer::start(Catalog::new(vec![web(), calm(), relay.clone()]).expect("a catalog"), "relay");
+        let peer = Peer::start(
+            Catalog::new(vec![web(), calm(), relay.clone()]).expect("a catalog"),
+            "relay",
+        );
 
         // Without a timeout, active requests finish and the node gets no new ones.
         let mut slow = RawClient::connect(peer.listener("web"));
-        slow.send("GET /delay/800 HTTP/1.1\r\nHost: test\r\n\r\n").expect("a connection");
+        slow.send("GET /delay/800 HTTP/1.1\r\nHost: test\r\n\r\n")
+            .expect("a connection");
         wait_until("the request at the node", || a.inspect(|seen| seen.in_flight) >= 1);
         let spare = Node::new("c".parse().expect("an id"), c.address().into());
         let with_spare = |mut pool: Pool| {
@@ -303,9 +394,13 @@ fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
         let (_node_side, _) = relay_server.accept().expect("a relayed connection");
         tcp.send("x").expect("the connection is open");
         let mut post_client = RawClient::connect(peer.listener("web"));
-        post_client.send("POST /freeze HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n").expect("a connection");
+        post_client
+            .send("POST /freeze HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
+            .expect("a connection");
         let mut get_client = RawClient::connect(peer.listener("web"));
-        get_client.send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n").expect("a connection");
+        get_client
+            .send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n")
+            .expect("a connection");
         let activity = peer.activity("a");
         wait_until("three active requests at the node", || activity.in_flight() == 3);
         c.set_behavior("/freeze", cluster_tests::node::NodeResponse::Name);
@@ -318,8 +413,16 @@ fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
         // Cancels the drain of `b` before its timeout.
         peer.set_catalog(&[web_drains, calm(), relay_drains]);
         assert!(matches!(drained_tunnel.end(WAIT_TIMEOUT), End::Reset | End::Closed));
-        assert!(drained_at.elapsed() >= Duration::from_millis(1_500), "{:?}", drained_at.elapsed());
-        assert_in_time!(drained_at.elapsed() < Duration::from_secs(4), "{:?}", drained_at.elapsed());
+        assert!(
+            drained_at.elapsed() >= Duration::from_millis(1_500),
+            "{:?}",
+            drained_at.elapsed()
+        );
+        assert_in_time!(
+            drained_at.elapsed() < Duration::from_secs(4),
+            "{:?}",
+            drained_at.elapsed()
+        );
         assert!(matches!(tcp.end(WAIT_TIMEOUT), End::Reset | End::Closed));
         let response = get_client.read_response("GET").expect("a response");
         assert_eq!(
@@ -328,8 +431,17 @@ fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
             "an idempotent request is retried at another node"
         );
         let response = post_client.read_response("POST").expect("a response");
-        assert_eq!((response.status, response.head.keeps_alive()), (504, true), "{}", response.text());
-        assert_eq!(post_client.get("/").field("node"), Some("c"), "the client's connection stays open");
+        assert_eq!(
+            (response.status, response.head.keeps_alive()),
+            (504, true),
+            "{}",
+            response.text()
+        );
+        assert_eq!(
+            post_client.get("/").field("node"),
+            Some("c"),
+            "the client's connection stays open"
+        );
         assert_eq!(activity.in_flight(), 0);
         expect_echo(&mut other_tunnel, "untouched");
         drop(other_tunnel);

@@ -83,7 +83,11 @@ fn every_system_test_of_this_program_takes_its_turn() {
             let (head, body) = test.split_once('{').expect("a test has a body");
             let first = body.trim_start();
             let takes_turn = TURNS.iter().any(|turn| first.starts_with(turn));
-            assert!(takes_turn, "{}: {head}does not begin with one of {TURNS:?}", path.display());
+            assert!(
+                takes_turn,
+                "{}: {head}does not begin with one of {TURNS:?}",
+                path.display()
+            );
             tests += 1;
         }
     }

@@ -31,20 +31,33 @@ fn a_peer_checks_many_nodes_and_is_ready_within_a_second() {
         let peer = Peer::start(&settings);
         if peer.ready_after() > READY_MAX {
             // After a second, a peer is ready without all checks. That is reported below as too slow.
-            wait_until("every node to be up", || peer.json("/api/v1/cluster")["nodes"]["up"] == count);
+            wait_until("every node to be up", || {
+                peer.json("/api/v1/cluster")["nodes"]["up"] == count
+            });
         }
         let checked = nodes.iter().filter(|node| node.inspect(|seen| seen.checks) > 0).count();
-        report::figure(&format!("time from start to ready, {count} nodes"), format!("{:?}", peer.ready_after()));
+        report::figure(
+            &format!("time from start to ready, {count} nodes"),
+            format!("{:?}", peer.ready_after()),
+        );
         assert_eq!(checked, count, "every node was checked before the peer was ready");
         let response = peer.json("/api/v1/nodes?limit=1000");
-        let up = response["items"].as_array().unwrap().iter().filter(|node| node["state"]["verdict"] == "up").count();
+        let up = response["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|node| node["state"]["verdict"] == "up")
+            .count();
         assert_eq!(up, count, "every node is up");
 
         let mut client = RawClient::connect(peer.listener("web"));
         for _ in 0..count {
             assert_eq!(client.get("/").status, 200);
         }
-        let used = nodes.iter().filter(|node| node.inspect(|seen| seen.requests_total) > 0).count();
+        let used = nodes
+            .iter()
+            .filter(|node| node.inspect(|seen| seen.requests_total) > 0)
+            .count();
         assert!(used > count * 9 / 10, "only {used} nodes got one of {count} requests");
         assert_in_time!(peer.ready_after() <= READY_MAX, "{:?}", peer.ready_after());
     });

@@ -68,19 +68,31 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
             let id = peers[0].json("/api/v1/leader")["leader"]["id"].clone();
             (0..peers.len()).find(|&peer| id == loopback.id(peer))
         });
-        let dead = (0..peers.len()).find(|&peer| peer != leader.0).expect("the cluster has three peers");
+        let dead = (0..peers.len())
+            .find(|&peer| peer != leader.0)
+            .expect("the cluster has three peers");
         let dead_id = loopback.id(dead);
         peers.remove(dead).process().kill();
         drain_without(&dead_id, &peers[0], "right after a peer was killed");
         let missing_peers = |peer: &Peer| peer.json("/api/v1/nodes")["missing_peers"].clone();
         wait_until("all peers to report the missing peer", || {
-            peers.iter().all(|peer| missing_peers(peer) == Value::from(vec![dead_id.clone()]))
+            peers
+                .iter()
+                .all(|peer| missing_peers(peer) == Value::from(vec![dead_id.clone()]))
         });
         let (code, text) = health(&peers[0]);
-        assert!(code == Some(1) && text.contains(&format!("Peer {dead_id} has stopped or is unreachable")), "{text}");
+        assert!(
+            code == Some(1) && text.contains(&format!("Peer {dead_id} has stopped or is unreachable")),
+            "{text}"
+        );
 
         let undrained = evenkeel(&["undrain", "api-1", "--api", &peers[0].api().to_string()], &[]);
-        assert!(undrained.out.starts_with("Node api-1 is no longer draining"), "{}{}", undrained.out, undrained.err);
+        assert!(
+            undrained.out.starts_with("Node api-1 is no longer draining"),
+            "{}{}",
+            undrained.out,
+            undrained.err
+        );
         drain_without(&dead_id, &peers[0], "after all peers noticed the missing peer");
     });
 }
@@ -91,12 +103,19 @@ fn a_peer_that_stops_without_delay_is_not_taken_for_lost() {
     run_beside_others(|| {
         let (loopback, program) = (Loopback::new(3).with_short_timers(), binary::evenkeel());
         let mut peers = loopback.start(&[&program, &program, &program], "[api]\nlisten = \"127.0.0.1:0\"\n");
-        wait_until("all peers to be healthy", || peers.iter().all(|peer| health(peer).0 == Some(0)));
+        wait_until("all peers to be healthy", || {
+            peers.iter().all(|peer| health(peer).0 == Some(0))
+        });
         assert!(peers[2].process().terminate().success());
-        let count =
-            |kind: &str| peers[0].json(&format!("/api/v1/events?kind={kind}"))["items"].as_array().map(Vec::len);
+        let count = |kind: &str| {
+            peers[0].json(&format!("/api/v1/events?kind={kind}"))["items"]
+                .as_array()
+                .map(Vec::len)
+        };
         wait_until("the other peers to know that it is gone", || {
-            peers[..2].iter().all(|peer| peer.json("/api/v1/nodes")["missing_peers"][0] == loopback.id(2))
+            peers[..2]
+                .iter()
+                .all(|peer| peer.json("/api/v1/nodes")["missing_peers"][0] == loopback.id(2))
         });
         wait_until("the event about the shutdown", || count("peer_stopped") == Some(1));
         assert_eq!(count("peer_lost"), Some(0));

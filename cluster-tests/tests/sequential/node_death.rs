@@ -34,17 +34,27 @@ const REQUESTS_WITHOUT: usize = 600;
 
 /// Returns the time of the first response of this node among the outcomes from index `from` on.
 fn first_response_of(outcomes: &[Outcome], name: &str, from: usize) -> Option<Instant> {
-    outcomes[from..].iter().find(|outcome| outcome.node() == Some(name)).map(|outcome| outcome.ended)
+    outcomes[from..]
+        .iter()
+        .find(|outcome| outcome.node() == Some(name))
+        .map(|outcome| outcome.ended)
 }
 
 /// Returns the number of responses of this node among the outcomes from index `from` on.
 fn count_responses(load: &Load, name: &str, from: usize) -> usize {
-    load.inspect(|outcomes| outcomes[from..].iter().filter(|outcome| outcome.node() == Some(name)).count())
+    load.inspect(|outcomes| {
+        outcomes[from..]
+            .iter()
+            .filter(|outcome| outcome.node() == Some(name))
+            .count()
+    })
 }
 
 /// Returns the number of requests that a peer has sent to a node, from the response of its API about that node.
 fn sent_requests(node: &Value) -> u64 {
-    node["totals"]["requests"].as_u64().expect("the response contains the number of requests")
+    node["totals"]["requests"]
+        .as_u64()
+        .expect("the response contains the number of requests")
 }
 
 /// The time in which one of three nodes is frozen.
@@ -62,7 +72,11 @@ impl FrozenPeriod {
         pause_until(began + AVOIDED_AFTER);
         let before = count_requests();
         pause_until(began + FROZEN_FOR);
-        let late_requests = count_requests().iter().zip(&before).map(|(after, before)| after - before).collect();
+        let late_requests = count_requests()
+            .iter()
+            .zip(&before)
+            .map(|(after, before)| after - before)
+            .collect();
         Self { began, late_requests }
     }
 
@@ -71,7 +85,10 @@ impl FrozenPeriod {
     fn check_requests(&self, load: &str, outcomes: Vec<Outcome>, is_peer: bool) {
         let is_in_period = |outcome: &Outcome| outcome.ended >= self.began && outcome.due < self.began + FROZEN_FOR;
         let outcomes: Vec<Outcome> = outcomes.into_iter().filter(is_in_period).collect();
-        let slow = outcomes.iter().filter(|outcome| outcome.took() > Duration::from_secs(1)).count();
+        let slow = outcomes
+            .iter()
+            .filter(|outcome| outcome.took() > Duration::from_secs(1))
+            .count();
         let failed = failures(&outcomes, usize::MAX).len();
         let longest = outcomes.iter().map(Outcome::took).max().unwrap_or_default();
         report::line(&format!(
@@ -82,7 +99,11 @@ impl FrozenPeriod {
         ));
         if is_peer {
             assert_eq!(failures(&outcomes, 10), [""; 0]);
-            assert_in_time!(slow * 100 <= outcomes.len(), "{slow} of {} took over a second", outcomes.len());
+            assert_in_time!(
+                slow * 100 <= outcomes.len(),
+                "{slow} of {} took over a second",
+                outcomes.len()
+            );
             let late = &self.late_requests;
             assert_in_time!(late.iter().all(|count| *count == 0), "late requests: {late:?}");
         }
@@ -120,7 +141,9 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
 
             let count = load.count();
             node.restart();
-            wait_for("a response of the restarted node", WAIT_TIMEOUT, || get_once(node.address(), "/health"));
+            wait_for("a response of the restarted node", WAIT_TIMEOUT, || {
+                get_once(node.address(), "/health")
+            });
             let responded_at = sys::now();
             let (first, _) = wait_for("traffic at the restarted node", WAIT_TIMEOUT, || {
                 load.inspect(|outcomes| first_response_of(outcomes, name, count))
@@ -146,7 +169,10 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
         let slowest = outcomes.iter().map(Outcome::took).max().unwrap_or_default();
         report::figure("slowest response", format!("{slowest:?}"));
 
-        let (rate, expected) = (f64::from(REQUESTS_PER_SECOND), f64::from(REQUESTS_PER_SECOND) * ran.as_secs_f64());
+        let (rate, expected) = (
+            f64::from(REQUESTS_PER_SECOND),
+            f64::from(REQUESTS_PER_SECOND) * ran.as_secs_f64(),
+        );
         assert_in_time!((offered.rate() / rate - 1.0).abs() < RATE_TOLERANCE, "{offered}");
         assert_in_time!(
             (offered.requests as f64 / expected - 1.0).abs() < RATE_TOLERANCE,
@@ -154,10 +180,17 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
         );
         let Front::Evenkeel(peer) = &front else { return };
         let counted_requests = &peer.json("/api/health/detailed")["listeners"][0]["counts"]["requests_total"];
-        assert_eq!(counted_requests.as_u64(), Some(outcomes.len() as u64), "each request was sent once");
+        assert_eq!(
+            counted_requests.as_u64(),
+            Some(outcomes.len() as u64),
+            "each request was sent once"
+        );
         assert_eq!(reconnects, 0, "the peer closes no client connection when a node dies");
         assert!(failed.is_empty(), "{}", failed[..failed.len().min(10)].join("\n"));
-        assert_in_time!(resume_times.iter().all(|&took| took <= Duration::from_secs(1)), "{resume_times:?}");
+        assert_in_time!(
+            resume_times.iter().all(|&took| took <= Duration::from_secs(1)),
+            "{resume_times:?}"
+        );
     });
 }
 
@@ -168,14 +201,18 @@ fn requests_avoid_a_frozen_node_until_it_responds_again() {
         // The kernel of a frozen node still accepts connections, so TCP checks succeed.
         let rates: &[u32] = if is_soak() { &[20, 200, 2_000] } else { &[20, 200] };
         for check in ["{ type = \"http\", path = \"/health\" }", "{ type = \"tcp\" }"] {
-            rates.iter().for_each(|rate| expect_frozen_node_is_avoided(check, *rate));
+            rates
+                .iter()
+                .for_each(|rate| expect_frozen_node_is_avoided(check, *rate));
         }
     });
 }
 
 fn expect_frozen_node_is_avoided(check: &str, requests_per_second: u32) {
     let nodes = ["a", "b", "c"].map(NodeProcess::start);
-    let pool = Pool::new("web").checked(check).nodes(nodes.iter().map(NodeProcess::address));
+    let pool = Pool::new("web")
+        .checked(check)
+        .nodes(nodes.iter().map(NodeProcess::address));
     let front = Front::start(&Settings::default().serve("http", pool));
     let load = Load::start(&Plan::get(front.listener("web"), requests_per_second));
     wait_until("traffic at the node", || count_responses(&load, "a", 0) > 20);
@@ -187,7 +224,9 @@ fn expect_frozen_node_is_avoided(check: &str, requests_per_second: u32) {
     let period = FrozenPeriod::observe(count_requests);
     nodes[0].thaw();
     let thawed_count = load.count();
-    wait_until("traffic at the node again", || count_responses(&load, "a", thawed_count) > 20);
+    wait_until("traffic at the node again", || {
+        count_responses(&load, "a", thawed_count) > 20
+    });
     let load_name = format!("{requests_per_second} requests a second, {check}");
     period.check_requests(&load_name, load.stop(), front.is_peer());
 }
@@ -197,13 +236,20 @@ fn expect_frozen_node_is_avoided(check: &str, requests_per_second: u32) {
 fn no_peer_of_three_sends_new_requests_to_a_frozen_node_after_a_second() {
     run_beside_others(|| {
         let rates: &[u32] = if is_soak() { &[20, 2_000] } else { &[20] };
-        rates.iter().for_each(|rate| expect_three_peers_avoid_a_frozen_node(*rate));
+        rates
+            .iter()
+            .for_each(|rate| expect_three_peers_avoid_a_frozen_node(*rate));
     });
 }
 
 /// `requests_per_second`: the rate of all three peers together.
 fn expect_three_peers_avoid_a_frozen_node(requests_per_second: u32) {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 3, preset: "lan", health: None });
+    let cluster = Cluster::start(Shape {
+        peers: 3,
+        nodes: 3,
+        preset: "lan",
+        health: None,
+    });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     // The sum of these rates is `requests_per_second`.
     let rates = [0, 1, 2].map(|remainder| (requests_per_second + remainder) / 3);
@@ -211,14 +257,22 @@ fn expect_three_peers_avoid_a_frozen_node(requests_per_second: u32) {
         let start_load = |(peer, rate)| Load::start(&Plan::get(cluster.traffic(peer), rate));
         rates.into_iter().enumerate().map(start_load).collect()
     });
-    wait_until("traffic of every peer at the node", || loads.iter().all(|load| count_responses(load, "web-1", 0) > 2));
+    wait_until("traffic of every peer at the node", || {
+        loads.iter().all(|load| count_responses(load, "web-1", 0) > 2)
+    });
     cluster.freeze_node(0);
     let period = FrozenPeriod::observe(|| {
-        (0..3).map(|peer| sent_requests(&cluster.json(peer, "/api/v1/nodes/web-1"))).collect()
+        (0..3)
+            .map(|peer| sent_requests(&cluster.json(peer, "/api/v1/nodes/web-1")))
+            .collect()
     });
     cluster.thaw_node(0);
     let outcomes = loads.into_iter().flat_map(Load::stop).collect();
-    period.check_requests(&format!("{requests_per_second} requests a second at three peers"), outcomes, true);
+    period.check_requests(
+        &format!("{requests_per_second} requests a second at three peers"),
+        outcomes,
+        true,
+    );
 }
 
 #[test]
@@ -227,7 +281,9 @@ fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
     run_beside_others(|| {
         const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
         let (node, backups) = (NodeProcess::start("node"), ["first", "second"].map(TestNode::start));
-        let mut pool = Pool::new("web").line("response_timeout = \"3s\"").nodes([node.address()]);
+        let mut pool = Pool::new("web")
+            .line("response_timeout = \"3s\"")
+            .nodes([node.address()]);
         for backup in &backups {
             pool = pool.node(&backup.address().to_string(), &["backup = true"]);
         }
@@ -239,17 +295,29 @@ fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
         let sent_at = sys::now();
         let response = client.request("POST /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\n\r\nhello");
         let took = sent_at.elapsed();
-        report::figure("time until a POST at a frozen node got its response", format!("{took:?}"));
+        report::figure(
+            "time until a POST at a frozen node got its response",
+            format!("{took:?}"),
+        );
         assert_eq!(response.map(|response| response.status), Ok(504));
         assert!(took >= RESPONSE_TIMEOUT, "{took:?}");
         assert_in_time!(took < RESPONSE_TIMEOUT + Duration::from_secs(1), "{took:?}");
 
         let sent = ["web-1", "web-2", "web-3"].map(|id| sent_requests(&peer.json(&format!("/api/v1/nodes/{id}"))));
         assert_eq!(sent, [2, 0, 0], "the GET and the POST, each once");
-        assert!(backups.iter().all(|backup| backup.inspect(|seen| seen.requests_total) == 0));
+        assert!(
+            backups
+                .iter()
+                .all(|backup| backup.inspect(|seen| seen.requests_total) == 0)
+        );
         node.thaw();
         wait_until("the POST at the resumed node", || {
-            node.seen().requests.iter().filter(|request| request.line.starts_with("POST ")).count() == 1
+            node.seen()
+                .requests
+                .iter()
+                .filter(|request| request.line.starts_with("POST "))
+                .count()
+                == 1
         });
     });
 }
@@ -269,7 +337,9 @@ fn long_uploads_and_streams_raise_no_suspicion() {
         }
         let upload = || {
             let mut client = RawClient::connect(listener);
-            client.send("PUT /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 30\r\n\r\n").expect("a connection");
+            client
+                .send("PUT /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 30\r\n\r\n")
+                .expect("a connection");
             for _ in 0..30 {
                 pause(Duration::from_millis(100));
                 client.send("x").expect("the peer reads the body");
@@ -287,7 +357,10 @@ fn long_uploads_and_streams_raise_no_suspicion() {
         });
         // A suspected node gets a check that needs a response, because the check of the pool only connects.
         let requests = nodes.iter().flat_map(|node| node.seen().requests);
-        assert_eq!(requests.filter(|request| request.line.starts_with("OPTIONS ")).count(), 0);
+        assert_eq!(
+            requests.filter(|request| request.line.starts_with("OPTIONS ")).count(),
+            0
+        );
         assert_eq!(peer.json("/api/v1/pools/web")["retries_total"], 0);
     });
 }
@@ -296,9 +369,16 @@ fn long_uploads_and_streams_raise_no_suspicion() {
 #[ignore = "system: needs root"]
 fn peers_without_traffic_avoid_a_frozen_node_within_a_second() {
     run_beside_others(|| {
-        let cluster = Cluster::start(Shape { peers: 3, nodes: 3, preset: "lan", health: None });
+        let cluster = Cluster::start(Shape {
+            peers: 3,
+            nodes: 3,
+            preset: "lan",
+            health: None,
+        });
         cluster.wait_for_agreement(WAIT_TIMEOUT);
-        let load = cluster.client().within(|| Load::start(&Plan::get(cluster.traffic(0), 200)));
+        let load = cluster
+            .client()
+            .within(|| Load::start(&Plan::get(cluster.traffic(0), 200)));
         wait_until("traffic at the node", || count_responses(&load, "web-1", 0) > 20);
         cluster.freeze_node(0);
         let frozen_at = sys::now();
@@ -331,7 +411,9 @@ fn requests_succeed_within_a_second_after_a_total_outage() {
         wait_until("traffic", || load.count() > 100);
         nodes.iter_mut().for_each(NodeProcess::kill);
         let count_at_outage = load.count();
-        wait_until("five seconds without a response", || load.count() > count_at_outage + 500);
+        wait_until("five seconds without a response", || {
+            load.count() > count_at_outage + 500
+        });
         nodes[1].restart();
         let restarted_at = sys::now();
         let first_success = |outcomes: &[Outcome]| {
@@ -344,7 +426,10 @@ fn requests_succeed_within_a_second_after_a_total_outage() {
         let find_first_success = || load.inspect(first_success);
         let (first, _) = wait_for("the first response", WAIT_TIMEOUT, find_first_success);
         let took = first.saturating_duration_since(restarted_at);
-        report::figure("time from the restart of a node to the first response", format!("{took:?}"));
+        report::figure(
+            "time from the restart of a node to the first response",
+            format!("{took:?}"),
+        );
         assert_in_time!(took <= Duration::from_secs(1), "{took:?}");
         drop(load.stop());
     });
@@ -357,14 +442,23 @@ fn requests_that_never_reached_a_node_are_retried_beyond_the_retry_budget() {
         const CLIENTS: usize = 60;
         // New connections hang once the accept queue is full.
         let full_socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-        full_socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a free port");
+        full_socket
+            .bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())
+            .expect("a free port");
         full_socket.listen(0).expect("it listens");
-        let full_address = full_socket.local_addr().ok().and_then(|address| address.as_socket()).expect("it is bound");
+        let full_address = full_socket
+            .local_addr()
+            .ok()
+            .and_then(|address| address.as_socket())
+            .expect("it is bound");
         let connect = |_: usize| TcpStream::connect_timeout(&full_address, Duration::from_millis(100)).ok();
         let _queued: Vec<TcpStream> = (0..8).map_while(connect).collect();
 
         let healthy = TestNode::start("good");
-        let pool = Pool::new("web").unchecked().line("strategy = \"round_robin\"").line("connect_timeout = \"500ms\"");
+        let pool = Pool::new("web")
+            .unchecked()
+            .line("strategy = \"round_robin\"")
+            .line("connect_timeout = \"500ms\"");
         let peer = Peer::start(&Settings::default().serve("http", pool.nodes([healthy.address(), full_address])));
         let barrier = Barrier::new(CLIENTS);
         let send_request = || {
@@ -374,10 +468,16 @@ fn requests_that_never_reached_a_node_are_retried_beyond_the_retry_budget() {
         };
         let statuses: Vec<u16> = thread::scope(|scope| {
             let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(send_request)).collect();
-            clients.into_iter().map(|client| client.join().expect("a client thread does not panic")).collect()
+            clients
+                .into_iter()
+                .map(|client| client.join().expect("a client thread does not panic"))
+                .collect()
         });
         assert!(statuses.iter().all(|status| *status == 200), "{statuses:?}");
         let retries = peer.json("/api/v1/pools/web")["retries_total"].as_u64();
-        assert!(retries > Some(CLIENTS as u64 / 5 + 3), "expected more retries than the budget allows: {retries:?}");
+        assert!(
+            retries > Some(CLIENTS as u64 / 5 + 3),
+            "expected more retries than the budget allows: {retries:?}"
+        );
     });
 }

@@ -42,7 +42,9 @@ fn send_over_http2(to: SocketAddr, counts: &Counts, has_ended: &AtomicBool) {
         if client.ended().is_some() {
             client = Http2::connect(to);
         }
-        let response = client.get("/").unwrap_or_else(|error| panic!("a request over HTTP/2 was lost: {error}"));
+        let response = client
+            .get("/")
+            .unwrap_or_else(|error| panic!("a request over HTTP/2 was lost: {error}"));
         assert_eq!(response.status, 200, "{}", response.text());
         counts.http2_requests.fetch_add(1, Relaxed);
     }
@@ -62,7 +64,10 @@ fn send_messages_and_download(to: SocketAddr, counts: &Counts, has_ended: &Atomi
             counts.messages.fetch_add(1, Relaxed);
         }
         let response = get_once(to, &format!("/slow/{DOWNLOAD_BYTES}")).expect("a download completes");
-        assert_eq!((response.body.len(), Pattern::shared().difference(0, &response.body)), (DOWNLOAD_BYTES, None));
+        assert_eq!(
+            (response.body.len(), Pattern::shared().difference(0, &response.body)),
+            (DOWNLOAD_BYTES, None)
+        );
         counts.downloads.fetch_add(1, Relaxed);
     }
 }
@@ -75,14 +80,25 @@ fn no_response_is_lost_during_reloads_drains_and_node_crashes() {
         let mut nodes = ["a", "b", "c"].map(NodeProcess::start);
         // WebSockets and downloads would end with a killed node, so these nodes are only drained.
         let lasting = ["d", "e"].map(TestNode::start);
-        let web = Pool::new("web").checked_fast().line("retries = 2").nodes(nodes.iter().map(NodeProcess::address));
-        let others = Pool::new("lasting").checked_fast().nodes(lasting.iter().map(TestNode::address));
-        let settings = Settings::default().serve("http", web).serve("http", others).with_fixed_ports();
+        let web = Pool::new("web")
+            .checked_fast()
+            .line("retries = 2")
+            .nodes(nodes.iter().map(NodeProcess::address));
+        let others = Pool::new("lasting")
+            .checked_fast()
+            .nodes(lasting.iter().map(TestNode::address));
+        let settings = Settings::default()
+            .serve("http", web)
+            .serve("http", others)
+            .with_fixed_ports();
         let mut peer = Peer::start(&settings);
         let first = settings.evenkeel_toml();
         let files = [first.replace("retries = 2", "retries = 3"), first];
         let (web, others) = (peer.listener("web"), peer.listener("lasting"));
-        let api = Api { address: peer.api(), namespace: None };
+        let api = Api {
+            address: peer.api(),
+            namespace: None,
+        };
         let (counts, has_ended) = (Counts::default(), AtomicBool::default());
         let load = Load::start(&Plan::get(web, REQUESTS_PER_SECOND));
         thread::scope(|scope| {
@@ -92,12 +108,16 @@ fn no_response_is_lost_during_reloads_drains_and_node_crashes() {
             while load.count() + counts.http2_requests.load(Relaxed) < requests {
                 let node = &mut nodes[rounds % 3];
                 node.kill();
-                let drained = [format!("web-{}", (rounds + 1) % 3 + 1), format!("lasting-{}", rounds % 2 + 1)];
+                let drained = [
+                    format!("web-{}", (rounds + 1) % 3 + 1),
+                    format!("lasting-{}", rounds % 2 + 1),
+                ];
                 let change_drain = |action: &str| {
                     for name in &drained {
                         let path = format!("/api/v1/nodes/{name}/{action}");
-                        let response =
-                            api.request(&Request::write("POST", &path, json!({})), WAIT_TIMEOUT).expect("a response");
+                        let response = api
+                            .request(&Request::write("POST", &path, json!({})), WAIT_TIMEOUT)
+                            .expect("a response");
                         assert_eq!(response.status, 200, "{path}: {:?}", response.json);
                     }
                 };
@@ -111,7 +131,9 @@ fn no_response_is_lost_during_reloads_drains_and_node_crashes() {
                 let state_of = |name: &str| peer.json(&format!("/api/v1/nodes/{name}"))["state"].to_string();
                 wait_until("all nodes to be enabled and up", || {
                     let names = ["web-1", "web-2", "web-3", "lasting-1", "lasting-2"];
-                    names.iter().all(|name| state_of(name).contains("\"enabled\"") && state_of(name).contains("\"up\""))
+                    names
+                        .iter()
+                        .all(|name| state_of(name).contains("\"enabled\"") && state_of(name).contains("\"up\""))
                 });
                 rounds += 1;
             }
@@ -120,7 +142,11 @@ fn no_response_is_lost_during_reloads_drains_and_node_crashes() {
         });
         let outcomes = load.stop();
         assert_eq!(failures(&outcomes, 10), [""; 0]);
-        let Counts { http2_requests, messages, downloads } = counts;
+        let Counts {
+            http2_requests,
+            messages,
+            downloads,
+        } = counts;
         report::line(&format!(
             "{} requests over HTTP/1.1, {} over HTTP/2, {} messages of a WebSocket, {} downloads: all complete",
             outcomes.len(),

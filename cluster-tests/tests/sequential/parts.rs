@@ -38,16 +38,26 @@ struct Embedded {
 impl Embedded {
     fn start(settings: &Settings) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let file = write_settings(folder.path(), &settings.clone().with_data_folder(folder.path()).evenkeel_toml());
-        let loaded = config::load(&SettingsSources { file: Some(file), ..SettingsSources::default() })
-            .expect("settings of a test");
+        let file = write_settings(
+            folder.path(),
+            &settings.clone().with_data_folder(folder.path()).evenkeel_toml(),
+        );
+        let loaded = config::load(&SettingsSources {
+            file: Some(file),
+            ..SettingsSources::default()
+        })
+        .expect("settings of a test");
         let runtime = Runtime::new().expect("a runtime starts");
         let running = runtime.block_on(async {
             let running = evenkeel::start(loaded.settings).await.expect("a peer starts");
             running.handles().readiness.settled().await;
             running
         });
-        Self { running: Some(running), runtime, _folder: folder }
+        Self {
+            running: Some(running),
+            runtime,
+            _folder: folder,
+        }
     }
 
     fn running(&self) -> &RunningPeer {
@@ -60,11 +70,20 @@ impl Embedded {
 
     /// Returns the names of the supervised tasks.
     fn task_names(&self) -> Vec<String> {
-        self.running().handles().children.children().into_iter().map(|task| task.name).collect()
+        self.running()
+            .handles()
+            .children
+            .children()
+            .into_iter()
+            .map(|task| task.name)
+            .collect()
     }
 
     fn kill(&self, task: &str) {
-        assert!(self.runtime.block_on(self.running().peer().kill(task)), "{task} was running");
+        assert!(
+            self.runtime.block_on(self.running().peer().kill(task)),
+            "{task} was running"
+        );
     }
 
     /// Returns the response of `/api/health/detailed`, or `None` while the API is down.
@@ -78,7 +97,10 @@ impl Embedded {
     fn wait_for_restart(&self, task: &str, restarts: u64) -> Duration {
         let find_restarted = || {
             let health = self.health()?;
-            let status = health["children"].as_array()?.iter().find(|child| child["name"] == task)?;
+            let status = health["children"]
+                .as_array()?
+                .iter()
+                .find(|child| child["name"] == task)?;
             let is_restarted = status["state"] == "running" && status["restarts"] == restarts;
             (is_restarted && health["status"] == "healthy" && status["last_failure"] == "it ended: killed")
                 .then_some(())
@@ -112,8 +134,14 @@ fn settings_for(nodes: &[TestNode]) -> Settings {
 /// Makes a node fail its health checks and then pass them again, and waits until traffic follows. This shows that
 /// health checks and routing work.
 fn expect_health_checks_work(node: &TestNode, load: &Load) {
-    let responses =
-        || load.inspect(|outcomes| outcomes.iter().filter(|outcome| outcome.node() == Some(node.name())).count());
+    let responses = || {
+        load.inspect(|outcomes| {
+            outcomes
+                .iter()
+                .filter(|outcome| outcome.node() == Some(node.name()))
+                .count()
+        })
+    };
     node.set_behavior("/health", Behavior::status(503));
     let mut last_response = (responses(), load.count());
     wait_until("a node that fails its checks to be unused", || {
@@ -138,7 +166,10 @@ fn a_killed_task_is_restarted_while_traffic_continues() {
         wait_until("traffic", || load.count() > 100);
         let tasks = peer.task_names();
         for expected in ["view", "health", "proxy-0", "proxy-1", "api"] {
-            assert!(tasks.iter().any(|task| task == expected), "{expected} is a supervised task: {tasks:?}");
+            assert!(
+                tasks.iter().any(|task| task == expected),
+                "{expected} is a supervised task: {tasks:?}"
+            );
         }
 
         let mut worker_outages: Vec<(Instant, Instant)> = Vec::new();
@@ -161,17 +192,27 @@ fn a_killed_task_is_restarted_while_traffic_continues() {
         }
         let outcomes = load.stop();
         let failed: Vec<&Outcome> = outcomes.iter().filter(|outcome| !outcome.is_good()).collect();
-        report::line(&format!("{}; {} failed while a worker was down", LoadStatistics::of(&outcomes), failed.len()));
+        report::line(&format!(
+            "{}; {} failed while a worker was down",
+            LoadStatistics::of(&outcomes),
+            failed.len()
+        ));
         // A request may fail if it was active, or its connection not yet accepted, when a worker was killed.
         let is_during_outage = |outcome: &Outcome| {
             worker_outages
                 .iter()
                 .any(|&(killed_at, restarted_at)| outcome.sent <= restarted_at && outcome.ended >= killed_at)
         };
-        let unexpected: Vec<Outcome> =
-            failed.into_iter().filter(|outcome| !is_during_outage(outcome)).cloned().collect();
+        let unexpected: Vec<Outcome> = failed
+            .into_iter()
+            .filter(|outcome| !is_during_outage(outcome))
+            .cloned()
+            .collect();
         assert_eq!(failures(&unexpected, 10), [""; 0]);
-        assert!(peer.stop(), "killed tasks leave no connection behind that prevents a drain");
+        assert!(
+            peer.stop(),
+            "killed tasks leave no connection behind that prevents a drain"
+        );
     });
 }
 
@@ -186,11 +227,20 @@ fn a_killed_worker_closes_only_its_own_connections() {
         // The node sends each download slowly enough to take about a second.
         let mut clients: Vec<RawClient> = (0..CLIENTS).map(|_| RawClient::connect(peer.web())).collect();
         for client in &mut clients {
-            client.send(format!("GET /slow/{BYTES} HTTP/1.1\r\nHost: test\r\n\r\n")).unwrap();
+            client
+                .send(format!("GET /slow/{BYTES} HTTP/1.1\r\nHost: test\r\n\r\n"))
+                .unwrap();
         }
         let framings: Vec<_> = clients
             .iter_mut()
-            .map(|client| client.read_final_head().expect("a head").1.response_framing("GET").expect("a framing"))
+            .map(|client| {
+                client
+                    .read_final_head()
+                    .expect("a head")
+                    .1
+                    .response_framing("GET")
+                    .expect("a framing")
+            })
             .collect();
         peer.kill("proxy-0");
         let (mut completed, mut cut) = (0, 0);
@@ -210,13 +260,19 @@ fn a_killed_worker_closes_only_its_own_connections() {
                 Err(_) => cut += 1,
             }
         }
-        report::line(&format!("of {CLIENTS} downloads {cut} ended with their worker and {completed} completed"));
+        report::line(&format!(
+            "of {CLIENTS} downloads {cut} ended with their worker and {completed} completed"
+        ));
         // The kernel distributes connections over workers by a hash: all 24 on one of two workers happens once in 8
         // million runs.
         assert!(cut > 0 && completed > 0, "{cut} cut, {completed} completed");
         peer.wait_for_restart("proxy-0", 1);
         for _ in 0..CLIENTS {
-            assert_eq!(RawClient::connect(peer.web()).get("/").status, 200, "new connections are served");
+            assert_eq!(
+                RawClient::connect(peer.web()).get("/").status,
+                200,
+                "new connections are served"
+            );
         }
         wait_until("no active request or connection to be counted", || {
             let health = peer.health().expect("the API is running");

@@ -37,7 +37,10 @@ impl Peers {
         std::fs::write(&key_file, text.as_bytes()).expect("a temporary folder takes a file");
         let mut peers: Vec<Peer> = Vec::new();
         for number in 0..count {
-            let seeds: Vec<String> = peers.iter().map(|peer| format!("\"{}\"", cluster_address(peer))).collect();
+            let seeds: Vec<String> = peers
+                .iter()
+                .map(|peer| format!("\"{}\"", cluster_address(peer)))
+                .collect();
             let settings = role_settings(servers, "").peer_line(format!("id = \"p{number}\""));
             let cluster = format!(
                 "[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = [{}]\nkey_file = {key_file:?}\nexpect = {count}\n",
@@ -65,7 +68,9 @@ impl Peers {
             let response = peer.json(&format!("/api/v1/nodes/{node}"));
             response["role"] == role && response["timeline"] == timeline
         };
-        wait_until(&format!("{node} to be a {role} of timeline {timeline}"), || self.peers.iter().all(has_role))
+        wait_until(&format!("{node} to be a {role} of timeline {timeline}"), || {
+            self.peers.iter().all(has_role)
+        })
     }
 }
 
@@ -88,21 +93,40 @@ fn role_settings(servers: &[&Postgres], check: &str) -> Settings {
 
 fn cluster_address(peer: &Peer) -> SocketAddr {
     let peers = peer.json("/api/v1/peers");
-    let own = peers["items"].as_array().and_then(|all| all.iter().find(|of| of["this"] == true)).cloned();
-    own.and_then(|own| own["addresses"][0].as_str()?.parse().ok()).expect("a peer reports its cluster address")
+    let own = peers["items"]
+        .as_array()
+        .and_then(|all| all.iter().find(|of| of["this"] == true))
+        .cloned();
+    own.and_then(|own| own["addresses"][0].as_str()?.parse().ok())
+        .expect("a peer reports its cluster address")
 }
 
 /// Runs one statement on a connection of its own.
 fn run_statement(server: &Postgres, through: SocketAddr, statement: &str) -> Output {
     let mut psql = server.client("psql", through);
-    psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "--command", statement]);
+    psql.args([
+        "--no-psqlrc",
+        "--quiet",
+        "--tuples-only",
+        "--no-align",
+        "--command",
+        statement,
+    ]);
     psql.output().expect("psql is installed")
 }
 
 /// Writes a row and returns the port of the server that took it, or `None` if the write failed.
 fn write_row(server: &Postgres, through: SocketAddr) -> Option<u16> {
-    let written = run_statement(server, through, "INSERT INTO seen DEFAULT VALUES RETURNING inet_server_port()");
-    String::from_utf8_lossy(&written.stdout).trim().parse().ok().filter(|_| written.status.success())
+    let written = run_statement(
+        server,
+        through,
+        "INSERT INTO seen DEFAULT VALUES RETURNING inet_server_port()",
+    );
+    String::from_utf8_lossy(&written.stdout)
+        .trim()
+        .parse()
+        .ok()
+        .filter(|_| written.status.success())
 }
 
 /// Repeats a write until this server takes it, and returns the time of that write.
@@ -126,14 +150,20 @@ fn spawn(command: &mut Command) -> Child {
 #[track_caller]
 fn wait_for_end(what: &str, child: &mut Child) -> Instant {
     wait_for(what, WAIT_TIMEOUT, || {
-        child.try_wait().expect("the status of a child process can be read").map(|_| sys::now())
+        child
+            .try_wait()
+            .expect("the status of a child process can be read")
+            .map(|_| sys::now())
     })
     .0
 }
 
 /// Returns the events of this kind of all peers, as one peer reports them.
 fn events(peer: &Peer, kind: &str) -> Vec<Value> {
-    peer.json(&format!("/api/v1/events?kind={kind}"))["items"].as_array().expect("a list").clone()
+    peer.json(&format!("/api/v1/events?kind={kind}"))["items"]
+        .as_array()
+        .expect("a list")
+        .clone()
 }
 
 #[test]
@@ -147,8 +177,16 @@ fn writes_follow_the_primary_and_reads_continue() {
         peers.wait_role("db-1", "primary", 1);
         peers.wait_role("db-3", "replica", 1);
         assert_eq!(write_row(&first, peers.writer(0)), Some(first.address().port()));
-        let initialise = first.client("pgbench", peers.writer(0)).args(["-i", "-q", "postgres"]).output().unwrap();
-        assert!(initialise.status.success(), "{}", String::from_utf8_lossy(&initialise.stderr));
+        let initialise = first
+            .client("pgbench", peers.writer(0))
+            .args(["-i", "-q", "postgres"])
+            .output()
+            .unwrap();
+        assert!(
+            initialise.status.success(),
+            "{}",
+            String::from_utf8_lossy(&initialise.stderr)
+        );
 
         replace_frozen_primary(&peers, &mut first, &second);
         replace_dead_primary(&peers, &mut second, &third, first.address());
@@ -160,22 +198,38 @@ fn writes_follow_the_primary_and_reads_continue() {
 /// Freezes the first server, which accepts no new connections then but keeps the open ones, and promotes the second.
 /// Then resumes the first, which still acts as a primary.
 fn replace_frozen_primary(peers: &Peers, first: &mut Postgres, second: &Postgres) {
-    let mut writing =
-        spawn(first.client("pgbench", peers.writer(1)).args(["-N", "-n", "-c", "4", "-T", "60", "postgres"]));
+    let mut writing = spawn(
+        first
+            .client("pgbench", peers.writer(1))
+            .args(["-N", "-n", "-c", "4", "-T", "60", "postgres"]),
+    );
     // `reading` opens a connection for each transaction, and `staying` reuses its connections.
-    let mut reading =
-        spawn(first.client("pgbench", peers.reader(1)).args(["-S", "-n", "-C", "-c", "2", "-T", "5", "postgres"]));
-    let mut staying =
-        spawn(first.client("pgbench", peers.reader(2)).args(["-S", "-n", "-c", "2", "-T", "5", "postgres"]));
-    wait_until("pgbench to write", || peers.peers[1].json("/api/v1/nodes/db-1")["in_flight"].as_u64() >= Some(4));
-    wait_until("all its sessions to be open", || first.query(&["SELECT count(*) > 0 FROM pgbench_history"]) == "t");
+    let mut reading = spawn(
+        first
+            .client("pgbench", peers.reader(1))
+            .args(["-S", "-n", "-C", "-c", "2", "-T", "5", "postgres"]),
+    );
+    let mut staying = spawn(
+        first
+            .client("pgbench", peers.reader(2))
+            .args(["-S", "-n", "-c", "2", "-T", "5", "postgres"]),
+    );
+    wait_until("pgbench to write", || {
+        peers.peers[1].json("/api/v1/nodes/db-1")["in_flight"].as_u64() >= Some(4)
+    });
+    wait_until("all its sessions to be open", || {
+        first.query(&["SELECT count(*) > 0 FROM pgbench_history"]) == "t"
+    });
 
     first.process().signal(Signal::STOP);
     second.promote();
     let promoted_at = sys::now();
     let closed_after = wait_for_end("connections to the old primary to be closed", &mut writing) - promoted_at;
     let written_after = write_until_taken_by(first, peers.writer(0), second.address()) - promoted_at;
-    report::figure("time from promotion until connections to the old primary are closed", format!("{closed_after:?}"));
+    report::figure(
+        "time from promotion until connections to the old primary are closed",
+        format!("{closed_after:?}"),
+    );
     report::figure(
         "time from promotion to the first write at the new primary, old primary alive",
         format!("{written_after:?}"),
@@ -187,9 +241,15 @@ fn replace_frozen_primary(peers: &Peers, first: &mut Postgres, second: &Postgres
 
     wait_for_end("pgbench to finish with a connection per transaction", &mut reading);
     wait_for_end("pgbench to finish with persistent connections", &mut staying);
-    for (what, child) in [("a connection per transaction", reading), ("persistent connections", staying)] {
+    for (what, child) in [
+        ("a connection per transaction", reading),
+        ("persistent connections", staying),
+    ] {
         let output = child.wait_with_output().expect("pgbench has ended");
-        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let (stdout, stderr) = (
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr),
+        );
         assert!(
             output.status.success() && stdout.contains("number of failed transactions: 0 "),
             "{what}: {stdout}{stderr}"
@@ -202,18 +262,37 @@ fn replace_frozen_primary(peers: &Peers, first: &mut Postgres, second: &Postgres
 
     // The old primary still claims to be the primary, and gets no writes.
     first.process().signal(Signal::CONT);
-    wait_until("the old primary to be up", || peers.peers[0].json("/api/v1/nodes/db-1")["state"]["verdict"] == "up");
+    wait_until("the old primary to be up", || {
+        peers.peers[0].json("/api/v1/nodes/db-1")["state"]["verdict"] == "up"
+    });
     peers.wait_role("db-1", "primary", 1);
     let before = first.query(&["SELECT count(*) FROM seen"]);
     for peer in 0..3 {
         assert_eq!(write_row(first, peers.writer(peer)), Some(second.address().port()));
     }
     assert_eq!(first.query(&["SELECT count(*) FROM seen"]), before);
-    let explained = evenkeel(&["explain", "--listener", "db", "--api", &peers.peers[0].api().to_string()], &[]);
-    assert!(explained.out.contains("old timeline"), "{}{}", explained.out, explained.err);
+    let explained = evenkeel(
+        &[
+            "explain",
+            "--listener",
+            "db",
+            "--api",
+            &peers.peers[0].api().to_string(),
+        ],
+        &[],
+    );
+    assert!(
+        explained.out.contains("old timeline"),
+        "{}{}",
+        explained.out,
+        explained.err
+    );
     let changed = events(&peers.peers[2], "primary_changed");
     assert_eq!(changed.len(), 1, "the event is reported once: {changed:?}");
-    assert_eq!((&changed[0]["node"], &changed[0]["before"]), (&"db-2".into(), &"db-1".into()));
+    assert_eq!(
+        (&changed[0]["node"], &changed[0]["before"]),
+        (&"db-2".into(), &"db-1".into())
+    );
     let counted = peers.peers[1].json("/api/health/detailed");
     assert_eq!(counted["counts"]["demotions_cut"], 4, "{counted}");
 }
@@ -230,10 +309,18 @@ fn replace_dead_primary(peers: &Peers, second: &mut Postgres, third: &Postgres, 
         "INSERT INTO seen DEFAULT VALUES RETURNING inet_server_port()",
     ]));
     wait_until("all peers to notice that the primary is gone", || {
-        peers.peers.iter().all(|peer| peer.json("/api/v1/pools/db")["primary"].is_null())
+        peers
+            .peers
+            .iter()
+            .all(|peer| peer.json("/api/v1/pools/db")["primary"].is_null())
     });
-    report::figure("time from the death of the primary until every peer knows", format!("{:?}", killed_at.elapsed()));
-    wait_until("the write to be queued", || peers.peers[2].json("/api/v1/pools/db")["waiting"] == 1);
+    report::figure(
+        "time from the death of the primary until every peer knows",
+        format!("{:?}", killed_at.elapsed()),
+    );
+    wait_until("the write to be queued", || {
+        peers.peers[2].json("/api/v1/pools/db")["waiting"] == 1
+    });
     third.promote();
     let promoted_at = sys::now();
     let written_at = wait_for_end("the queued write", &mut waiting);
@@ -245,9 +332,19 @@ fn replace_dead_primary(peers: &Peers, second: &mut Postgres, third: &Postgres, 
         "the write went to another server than the new primary, maybe {old}: {}",
         String::from_utf8_lossy(&output.stderr)
     );
-    report::figure("time from promotion to the queued write", format!("{:?}", written_at - promoted_at));
-    report::figure("time from the death of the primary to the queued write", format!("{:?}", written_at - killed_at));
-    assert_in_time!(written_at - promoted_at <= FOLLOWS_WITHIN, "{:?}", written_at - promoted_at);
+    report::figure(
+        "time from promotion to the queued write",
+        format!("{:?}", written_at - promoted_at),
+    );
+    report::figure(
+        "time from the death of the primary to the queued write",
+        format!("{:?}", written_at - killed_at),
+    );
+    assert_in_time!(
+        written_at - promoted_at <= FOLLOWS_WITHIN,
+        "{:?}",
+        written_at - promoted_at
+    );
 }
 
 /// Restarts the killed server with its old data. Both servers were promoted from the first, so neither is chosen as the
@@ -256,13 +353,23 @@ fn restart_dead_primary(peers: &Peers, second: &mut Postgres, third: &Postgres) 
     second.start_again();
     peers.wait_role("db-2", "primary", 2);
     wait_until("no server to be the primary", || {
-        peers.peers.iter().all(|peer| peer.json("/api/v1/pools/db")["primary"].is_null())
+        peers
+            .peers
+            .iter()
+            .all(|peer| peer.json("/api/v1/pools/db")["primary"].is_null())
     });
     let began_at = sys::now();
     assert_eq!(write_row(third, peers.writer(0)), None);
-    report::figure("time until a write without a primary fails", format!("{:?}", began_at.elapsed()));
+    report::figure(
+        "time until a write without a primary fails",
+        format!("{:?}", began_at.elapsed()),
+    );
     let conflicts = events(&peers.peers[1], "primaries_rival");
-    assert_eq!((conflicts.len(), &conflicts[0]["nodes"]), (1, &serde_json::json!(["db-2", "db-3"])), "{conflicts:?}");
+    assert_eq!(
+        (conflicts.len(), &conflicts[0]["nodes"]),
+        (1, &serde_json::json!(["db-2", "db-3"])),
+        "{conflicts:?}"
+    );
     let health = peers.peers[0].json("/api/health");
     assert!(health.to_string().contains("writer_without_primary"), "{health}");
 
@@ -277,24 +384,40 @@ fn a_pool_without_a_primary_raises_an_alert_until_a_replica_is_promoted() {
         let mut primary = Postgres::start();
         let replica = primary.replica();
         let peer = Peer::start(&role_settings(&[&primary, &replica], ""));
-        wait_until("the primary to be known", || peer.json("/api/v1/pools/db")["primary"] == "db-1");
+        wait_until("the primary to be known", || {
+            peer.json("/api/v1/pools/db")["primary"] == "db-1"
+        });
         let alert = || {
-            let alerts = peer.json("/api/v1/alerts")["items"].as_array().cloned().expect("a list");
+            let alerts = peer.json("/api/v1/alerts")["items"]
+                .as_array()
+                .cloned()
+                .expect("a list");
             alerts.into_iter().find(|alert| alert["condition"] == "no_primary")
         };
         assert_eq!(alert(), None);
 
         primary.process().kill();
         let (raised, took) = wait_for("the alert", 2 * WAIT_TIMEOUT, alert);
-        report::figure("time from the death of the primary to the alert (down_for 1 s)", format!("{took:?}"));
-        assert_eq!((&raised["pool"], &raised["level"]), (&"db".into(), &"critical".into()), "{raised}");
+        report::figure(
+            "time from the death of the primary to the alert (down_for 1 s)",
+            format!("{took:?}"),
+        );
+        assert_eq!(
+            (&raised["pool"], &raised["level"]),
+            (&"db".into(), &"critical".into()),
+            "{raised}"
+        );
         let summary = raised["summary"].as_str().expect("a text");
         assert!(summary.starts_with("Pool db has no primary since 2"), "{summary}");
 
         replica.promote();
-        wait_for("the end of the alert", 2 * WAIT_TIMEOUT, || alert().is_none().then_some(()));
+        wait_for("the end of the alert", 2 * WAIT_TIMEOUT, || {
+            alert().is_none().then_some(())
+        });
         wait_until("the event", || {
-            events(&peer, "alert_cleared").iter().any(|event| event["condition"] == "no_primary")
+            events(&peer, "alert_cleared")
+                .iter()
+                .any(|event| event["condition"] == "no_primary")
         });
     });
 }
@@ -304,7 +427,11 @@ struct PausedReplication(Pid);
 
 impl PausedReplication {
     fn start(primary: &Postgres) -> Self {
-        let sender = primary.query(&["SELECT pid FROM pg_stat_replication"]).parse().ok().and_then(Pid::from_raw);
+        let sender = primary
+            .query(&["SELECT pid FROM pg_stat_replication"])
+            .parse()
+            .ok()
+            .and_then(Pid::from_raw);
         let sender = sender.expect("a replica is connected");
         kill_process(sender, Signal::STOP).expect("the process is running");
         Self(sender)
@@ -336,7 +463,10 @@ fn reads_avoid_a_replica_while_its_lag_is_too_high() {
             primary.query(&["INSERT INTO seen DEFAULT VALUES"]);
             reads_reach(&primary)
         });
-        report::figure("time until reads avoid a lagging replica (max_lag 1 s)", format!("{took:?}"));
+        report::figure(
+            "time until reads avoid a lagging replica (max_lag 1 s)",
+            format!("{took:?}"),
+        );
         drop(paused_replication);
         wait_until("reads at the replica again", || reads_reach(&replica));
 
@@ -346,7 +476,10 @@ fn reads_avoid_a_replica_while_its_lag_is_too_high() {
         wait_until("the connections to reach the primary", || {
             peer.json("/api/v1/nodes/db-1")["connections"].as_u64() >= Some(4)
         });
-        let api = Api { address: peer.api(), namespace: None };
+        let api = Api {
+            address: peer.api(),
+            namespace: None,
+        };
         let request = Request::write("POST", "/api/load-balancer/rebalance/default", serde_json::json!({}));
         let response = api.request(&request, WAIT_TIMEOUT).expect("a response");
         assert_eq!(response.json["rebalanced_connections"], 0, "{}", response.json);

@@ -27,7 +27,10 @@ use serde_json::json;
 const SIX: [&str; 6] = ["eu-1", "us-1", "ap-1", "eu-2", "us-2", "ap-2"];
 const CARRY_TO: &str = "carry_to = [\"10.99.0.0/24\"]\n";
 const LISTENER: &str = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n";
-const API: Api = Api { address: SocketAddr::new(WEB.ip(), 8_080), namespace: None };
+const API: Api = Api {
+    address: SocketAddr::new(WEB.ip(), 8_080),
+    namespace: None,
+};
 const LOSS: f64 = 0.01;
 /// The longest time for which a request may wait when the peer in between fails.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -63,7 +66,10 @@ fn wait_for_paths(regions: &Regions, ids: &[&str]) {
 fn load(regions: &Regions, id: &str, line: &str, rate: u32) -> Load {
     let request = format!("{line} HTTP/1.1\r\nHost: test\r\nCookie: {SECRET}\r\nContent-Length: 4\r\n\r\nbody");
     let _there = regions.visit(id);
-    let load = Load::start(&Plan { request, ..Plan::get(WEB, rate) });
+    let load = Load::start(&Plan {
+        request,
+        ..Plan::get(WEB, rate)
+    });
     wait_until("traffic", || load.count() >= 20);
     load
 }
@@ -71,15 +77,26 @@ fn load(regions: &Regions, id: &str, line: &str, rate: u32) -> Load {
 /// Asserts that all requests were served, and returns the longest time that one has taken.
 #[track_caller]
 fn assert_served(outcomes: &[Outcome]) -> Duration {
-    assert_eq!(failures(outcomes, 5), Vec::<String>::new(), "of {} requests", outcomes.len());
+    assert_eq!(
+        failures(outcomes, 5),
+        Vec::<String>::new(),
+        "of {} requests",
+        outcomes.len()
+    );
     outcomes.iter().map(Outcome::took).max().unwrap_or_default()
 }
 
 fn counted(regions: &Regions, id: &str, metric: &str) -> Vec<String> {
     let _there = regions.visit(id);
     let mut client = RawClient::connect(API.address);
-    let page = client.request("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("the API responds").text();
-    page.lines().filter(|line| line.starts_with(metric)).map(str::to_owned).collect()
+    let page = client
+        .request("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        .expect("the API responds")
+        .text();
+    page.lines()
+        .filter(|line| line.starts_with(metric))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]
@@ -87,33 +104,63 @@ fn counted(regions: &Regions, id: &str, metric: &str) -> Vec<String> {
 fn the_nearest_region_takes_over_and_nothing_is_readable_on_the_way() {
     run_beside_others(|| {
         let mut regions = start(LOSS, &SIX);
-        let (gets, posts) = (load(&regions, "us-1", "GET /", 60), load(&regions, "us-2", "GET /us/data", 20));
+        let (gets, posts) = (
+            load(&regions, "us-1", "GET /", 60),
+            load(&regions, "us-2", "GET /us/data", 20),
+        );
         regions.nodes.retain(|name, _| !name.starts_with("us"));
         let killed = sys::now();
         pause(Duration::from_secs(6));
         let (gets, strict) = (gets.stop(), posts.stop());
         assert_served(&gets);
-        let spilled: Vec<_> = gets.iter().filter(|of| of.sent > killed).filter_map(Outcome::node).collect();
+        let spilled: Vec<_> = gets
+            .iter()
+            .filter(|of| of.sent > killed)
+            .filter_map(Outcome::node)
+            .collect();
         let nearest = spilled.iter().filter(|node| node.starts_with("eu")).count();
-        report::figure("spilled to the nearest region", format!("{nearest} of {}", spilled.len()));
-        assert!(spilled.len() > 200 && 100 * nearest >= 95 * spilled.len(), "{nearest} of {}", spilled.len());
-        assert!(strict.iter().filter(|of| of.is_good()).all(|of| of.node().is_some_and(|node| node.starts_with("us"))));
+        report::figure(
+            "spilled to the nearest region",
+            format!("{nearest} of {}", spilled.len()),
+        );
+        assert!(
+            spilled.len() > 200 && 100 * nearest >= 95 * spilled.len(),
+            "{nearest} of {}",
+            spilled.len()
+        );
+        assert!(
+            strict
+                .iter()
+                .filter(|of| of.is_good())
+                .all(|of| of.node().is_some_and(|node| node.starts_with("us")))
+        );
         assert!(strict.last().is_some_and(|last| !last.is_good()));
 
         // Both regions have their nodes at the addresses of the dead ones, and of each other.
         for (id, region) in [("eu-1", "ap"), ("ap-1", "eu"), ("ap-1", "us"), ("eu-2", "us")] {
             let _there = regions.visit(id);
             let response = get_once(WEB, &format!("/{region}/data")).unwrap();
-            let is_right = if region == "us" { response.status >= 502 } else { response.text().starts_with(region) };
+            let is_right = if region == "us" {
+                response.status >= 502
+            } else {
+                response.text().starts_with(region)
+            };
             assert!(is_right, "{region} at {id}: {response:?}");
         }
         assert!(!regions.has_shown_secret());
         let seen = regions.nodes["eu-n1"].seen();
-        assert!(seen.requests.iter().all(|request| request.field("x-forwarded-for") == Some("127.0.0.1")));
+        assert!(
+            seen.requests
+                .iter()
+                .all(|request| request.field("x-forwarded-for") == Some("127.0.0.1"))
+        );
         let explained = regions.command("us-1", "explain http://test/").out;
         assert!(explained.contains("this time, through peer eu-"), "{explained}");
         let peers = regions.command("us-1", "peers").out;
-        assert!(peers.contains("Traffic through eu-1: ") && peers.contains("Traffic for ap-2: "), "{peers}");
+        assert!(
+            peers.contains("Traffic through eu-1: ") && peers.contains("Traffic for ap-2: "),
+            "{peers}"
+        );
         // Four metrics for both directions to four peers.
         assert_eq!(counted(&regions, "us-1", "evenkeel_path").len(), 32);
     });
@@ -139,14 +186,23 @@ fn the_first_spilled_request_takes_one_round_trip() {
         pause(Duration::from_millis(200));
         regions.nodes.remove("ap-n1");
         let body = Pattern::shared().body(60_000);
-        let post = [b"POST /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 60000\r\n\r\n", &body[..]].concat();
+        let post = [
+            b"POST /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 60000\r\n\r\n",
+            &body[..],
+        ]
+        .concat();
         regions.nodes["ap-n2"].forget();
         thread::scope(|scope| {
             for _ in 0..6 {
                 scope.spawn(|| assert_eq!(RawClient::connect(WEB).request(&post).unwrap().status, 200));
             }
         });
-        let digests: Vec<u64> = regions.nodes["ap-n2"].seen().requests.iter().map(|of| of.body_digest).collect();
+        let digests: Vec<u64> = regions.nodes["ap-n2"]
+            .seen()
+            .requests
+            .iter()
+            .map(|of| of.body_digest)
+            .collect();
         assert_eq!(digests, [Pattern::shared().digest(60_000); 6]);
     });
 }
@@ -178,22 +234,36 @@ fn other_protocols_pass_unchanged() {
         });
         let sections: String = sections.collect();
         let carry_to = "carry_to = [\"10.99.0.0/24\", \"127.0.0.1\"]";
-        regions.start(&["eu-1", "ap-1"], |_| format!("{carry_to}\n{LISTENER}{}{sections}", catalog()));
+        regions.start(&["eu-1", "ap-1"], |_| {
+            format!("{carry_to}\n{LISTENER}{}{sections}", catalog())
+        });
         regions.wait_for_nodes("eu-1", 8);
         let _there = regions.visit("eu-1");
         let at = |port: u16| SocketAddr::new(WEB.ip(), port);
 
         let mut calls = grpc::start_client("streams", &[at(8_001)]);
-        let log = calls.wait_log("the last call", WAIT_TIMEOUT, |log| log.contains("end: ").then(|| log.to_owned()));
+        let log = calls.wait_log("the last call", WAIT_TIMEOUT, |log| {
+            log.contains("end: ").then(|| log.to_owned())
+        });
         assert!(log.contains("large: True\nserver stream: 20\nend: b'ABC'"), "{log}");
 
-        let publish = mosquitto::client("mosquitto_pub", at(8_002)).args(["-t", "a", "-r", "-m", SECRET]).status();
+        let publish = mosquitto::client("mosquitto_pub", at(8_002))
+            .args(["-t", "a", "-r", "-m", SECRET])
+            .status();
         assert!(publish.unwrap().success());
-        let received = mosquitto::client("mosquitto_sub", at(8_002)).args(["-t", "a", "-C", "1", "-W", "20"]).output();
+        let received = mosquitto::client("mosquitto_sub", at(8_002))
+            .args(["-t", "a", "-C", "1", "-W", "20"])
+            .output();
         assert_eq!(received.unwrap().stdout.trim_ascii(), SECRET.as_bytes());
 
-        let rows = postgres.client("psql", at(8_003)).args(["-XtA", "-c", "SELECT generate_series(1, 50000)"]).output();
-        assert_eq!(String::from_utf8(rows.unwrap().stdout).unwrap().lines().last(), Some("50000"));
+        let rows = postgres
+            .client("psql", at(8_003))
+            .args(["-XtA", "-c", "SELECT generate_series(1, 50000)"])
+            .output();
+        assert_eq!(
+            String::from_utf8(rows.unwrap().stdout).unwrap().lines().last(),
+            Some("50000")
+        );
 
         for length in [0, 5, 1_000_000] {
             let mut client = RawClient::connect(at(8_004));
@@ -205,7 +275,10 @@ fn other_protocols_pass_unchanged() {
         regions.nodes.retain(|name, _| name.starts_with("ap"));
         assert_open(&mut open_tunnel(&regions, "eu-1"));
         let download = get_once(WEB, "/bytes/3000000").unwrap().body;
-        assert_eq!((download.len(), Pattern::shared().difference(0, &download)), (3_000_000, None));
+        assert_eq!(
+            (download.len(), Pattern::shared().difference(0, &download)),
+            (3_000_000, None)
+        );
         assert!(!regions.has_shown_secret());
     });
 }
@@ -213,7 +286,10 @@ fn other_protocols_pass_unchanged() {
 fn open_tunnel(regions: &Regions, id: &str) -> RawClient {
     let _there = regions.visit(id);
     let mut tunnel = RawClient::connect(WEB);
-    assert_eq!(WebSocket::handshake(&mut tunnel, "/upgrade", "").map(|response| response.status), Ok(101));
+    assert_eq!(
+        WebSocket::handshake(&mut tunnel, "/upgrade", "").map(|response| response.status),
+        Ok(101)
+    );
     tunnel
 }
 
@@ -244,7 +320,9 @@ fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
             let wait_for_carriers = |regions: &Regions, expected: &[&str]| {
                 let is_used = |(id, connections): &(String, u64)| id.starts_with("ap") && *connections > 0;
                 let used = || regions.paths("us-1").into_iter().filter(is_used).map(|(id, _)| id);
-                wait_until(&format!("traffic through {expected:?}"), || used().eq(expected.iter().copied()));
+                wait_until(&format!("traffic through {expected:?}"), || {
+                    used().eq(expected.iter().copied())
+                });
                 pause(Duration::from_secs(1));
             };
             wait_for_carriers(&regions, &["ap-1", "ap-2"]);
@@ -263,8 +341,15 @@ fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
         report::figure("longest request", format!("{longest:.2?}"));
         assert_in_time!(longest < WAIT_MAX, "{longest:?}");
         let seen = regions.nodes.values().flat_map(|node| node.seen().requests);
-        let posts: Vec<String> = seen.map(|request| request.line).filter(|line| line.starts_with("POST")).collect();
-        assert_eq!(posts.iter().collect::<BTreeSet<_>>().len(), posts.len(), "a POST was sent twice");
+        let posts: Vec<String> = seen
+            .map(|request| request.line)
+            .filter(|line| line.starts_with("POST"))
+            .collect();
+        assert_eq!(
+            posts.iter().collect::<BTreeSet<_>>().len(),
+            posts.len(),
+            "a POST was sent twice"
+        );
         assert_no_node_is_blamed(&regions);
     });
 }
@@ -279,8 +364,15 @@ const FAILURES: [&str; 3] = ["connect_failures", "exchange_failures", "timeouts"
 
 #[track_caller]
 fn assert_zero_for_all_nodes(regions: &Regions, metrics: &[&str]) {
-    let blamed = Vec::from_iter(metrics.iter().flat_map(|of| counted(regions, "us-1", &format!("evenkeel_node_{of}"))));
-    assert!(!blamed.is_empty() && blamed.iter().all(|line| line.ends_with(" 0.0")), "{blamed:#?}");
+    let blamed = Vec::from_iter(
+        metrics
+            .iter()
+            .flat_map(|of| counted(regions, "us-1", &format!("evenkeel_node_{of}"))),
+    );
+    assert!(
+        !blamed.is_empty() && blamed.iter().all(|line| line.ends_with(" 0.0")),
+        "{blamed:#?}"
+    );
 }
 
 #[test]
@@ -289,7 +381,9 @@ fn slow_requests_blame_no_node_for_a_frozen_peer_in_between() {
     run_alone(|| {
         let (mut regions, ids) = (Regions::new(0.0), ["us-1", "ap-1", "ap-2"]);
         let pool = "[[pool]]\nname = \"web\"\nresponse_timeout = \"3s\"\nnodes = { ap = [\"10.99.0.11:9000\"] }\n";
-        regions.start(&ids, |_| format!("{CARRY_TO}{LISTENER}[[region]]\nname = \"ap\"\nprivate = true\n{pool}"));
+        regions.start(&ids, |_| {
+            format!("{CARRY_TO}{LISTENER}[[region]]\nname = \"ap\"\nprivate = true\n{pool}")
+        });
         regions.wait_for_nodes("us-1", 1);
         wait_until("both paths", || regions.paths("us-1").len() == 2);
         let _there = regions.visit("us-1");
@@ -298,7 +392,11 @@ fn slow_requests_blame_no_node_for_a_frozen_peer_in_between() {
                 scope.spawn(|| assert_eq!(get_once(WEB, "/delay/2500").unwrap().status, 200));
             }
             pause(Duration::from_millis(2_200));
-            let (used, _) = regions.paths("us-1").into_iter().max_by_key(|(_, connections)| *connections).unwrap();
+            let (used, _) = regions
+                .paths("us-1")
+                .into_iter()
+                .max_by_key(|(_, connections)| *connections)
+                .unwrap();
             regions.peer(&used).process().signal(Signal::STOP);
             wait_until("the loss of the path", || {
                 // A node that responds to nothing for 2.5 s is avoided during its checks, also without a frozen peer.
@@ -342,14 +440,22 @@ fn two_peers_behind_nat_serve_a_site_through_the_others() {
         regions.put_behind_nat("ap");
         regions.nodes.retain(|name, _| name.starts_with("ap"));
         let ids = ["eu-1", "us-1", "eu-2", "ap-1", "ap-2"];
-        regions.start(&ids, |id| format!("{}{}", if id.starts_with("ap") { CARRY_TO } else { LISTENER }, catalog()));
+        regions.start(&ids, |id| {
+            format!(
+                "{}{}",
+                if id.starts_with("ap") { CARRY_TO } else { LISTENER },
+                catalog()
+            )
+        });
         regions.wait_for_nodes("us-1", 2);
         wait_until("both paths", || regions.paths("us-1").len() == 2);
         let (gets, mut tunnel) = (load(&regions, "us-1", "GET /", 40), open_tunnel(&regions, "us-1"));
         regions.forget_mappings("ap");
         // The side that notices first replaces the link, and then the other side logs no loss.
         let mut has_lost = |id: &str| regions.peer(id).log().contains("lost the link");
-        wait_until("the loss of the links", || ["us-1", "ap-1", "ap-2"].into_iter().any(&mut has_lost));
+        wait_until("the loss of the links", || {
+            ["us-1", "ap-1", "ap-2"].into_iter().any(&mut has_lost)
+        });
         assert_open(&mut tunnel);
         // The paths of the old process have arrived at its port.
         regions.restart("us-1");
@@ -364,8 +470,17 @@ fn two_peers_behind_nat_serve_a_site_through_the_others() {
         // If it leads through this peer, the shutdown waits for it.
         drop(tunnel);
         assert!(regions.peer("ap-2").process().terminate().success());
-        let health = || regions.command("us-1", "health").out.split_whitespace().collect::<Vec<_>>().join(" ");
-        wait_until("the problem", || health().contains("no peer of this private region is alive"));
+        let health = || {
+            regions
+                .command("us-1", "health")
+                .out
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        wait_until("the problem", || {
+            health().contains("no peer of this private region is alive")
+        });
         let _there = regions.visit("us-1");
         assert_eq!(get_once(WEB, "/ap/data").unwrap().status, 503);
     });
@@ -382,9 +497,13 @@ fn a_server_at_home_is_reached_despite_other_mistakes_until_the_port_is_blocked(
         let never_checked = "[[pool]]\nname = \"other\"\nhealth = { type = \"exec\", command = \"missing\" }\n\
             nodes = { ap = [\"10.99.0.11:9001\"] }\n";
         let own = |id: &str| if id == "ap-1" { CARRY_TO } else { LISTENER };
-        regions.start(&["us-1", "ap-1"], |id| format!("{}{}{never_checked}", own(id), catalog()));
+        regions.start(&["us-1", "ap-1"], |id| {
+            format!("{}{}{never_checked}", own(id), catalog())
+        });
         let _there = regions.visit("us-1");
-        wait_until("a response", || get_once(WEB, "/ap/data").is_some_and(|response| response.status == 200));
+        wait_until("a response", || {
+            get_once(WEB, "/ap/data").is_some_and(|response| response.status == 200)
+        });
 
         regions.block_sent_traffic("us-1");
         let began = sys::now();
@@ -421,13 +540,17 @@ fn problems_name_the_missing_settings() {
         wait_until("the missing rule", || {
             problems(&regions).contains("peer eu-1 carries no connections to 10.99.0.11:9000")
         });
-        wait_until("the unreachable region", || problems(&regions).contains("Set `private = true` in [[region]] ap"));
+        wait_until("the unreachable region", || {
+            problems(&regions).contains("Set `private = true` in [[region]] ap")
+        });
         assert_eq!(regions.nodes["us-n1"].seen().connections, 0, "a stranger was checked");
 
         let file = regions.peer("eu-1").process().folder().join("evenkeel.toml");
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::write(&file, text.replace("[peer]\n", &format!("[peer]\n{CARRY_TO}"))).unwrap();
-        wait_until("the path", || !problems(&regions).contains("path_missing") && regions.paths("us-1").len() == 1);
+        wait_until("the path", || {
+            !problems(&regions).contains("path_missing") && regions.paths("us-1").len() == 1
+        });
         let _there = regions.visit("us-1");
         assert_eq!(get_once(WEB, "/").unwrap().text(), "eu-n1\n");
     });
@@ -444,13 +567,26 @@ fn transfers_that_fill_all_cores_cause_no_election() {
             variables: vec![("EVENKEEL_PEER_CARRY_TO", "10.77.0.0/24".into())],
             ..ClusterOptions::default()
         };
-        let cluster = Cluster::start_with_options(Shape { peers: 3, nodes: 1, preset: "lan", health: None }, options);
+        let cluster = Cluster::start_with_options(
+            Shape {
+                peers: 3,
+                nodes: 1,
+                preset: "lan",
+                health: None,
+            },
+            options,
+        );
         let (leader, _) = cluster.wait_for_leader(&[0, 1, 2]);
         let loads = cluster.client().within(|| {
             [1, 2].map(|peer| {
-                wait_until("a path", || get_once(cluster.traffic(peer), "/").is_some_and(|of| of.status == 200));
+                wait_until("a path", || {
+                    get_once(cluster.traffic(peer), "/").is_some_and(|of| of.status == 200)
+                });
                 let request = "GET /bytes/2000000 HTTP/1.1\r\nHost: test\r\n\r\n".to_owned();
-                Load::start(&Plan { request, ..Plan::busy(cluster.traffic(peer), 8) })
+                Load::start(&Plan {
+                    request,
+                    ..Plan::busy(cluster.traffic(peer), 8)
+                })
             })
         });
         pause(Duration::from_secs(5));

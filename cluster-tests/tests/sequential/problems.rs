@@ -26,7 +26,9 @@ fn items(peer: &Peer, path: &str) -> Vec<Value> {
 }
 
 fn text<'v>(value: &'v Value, field: &str) -> &'v str {
-    value[field].as_str().unwrap_or_else(|| panic!("{value} has no {field}"))
+    value[field]
+        .as_str()
+        .unwrap_or_else(|| panic!("{value} has no {field}"))
 }
 
 /// Returns the problems that a peer lists, or the first place that shows them differently.
@@ -36,13 +38,27 @@ fn same_problems(peer: &Peer) -> Result<Vec<Value>, String> {
     let require = |is_met: bool, place: &str| is_met.then_some(()).ok_or_else(|| format!("{problems:#?}\n{place}"));
     require(health.lines().count() == problems.len() + 1, &health)?;
     let page = page.replace("<code>", "`").replace("</code>", "`");
-    let list = page.split("aria-label=\"Problems\"").nth(1).and_then(|list| list.split("</ul>").next());
-    require(list.unwrap_or_default().matches(" data-key=").count() == problems.len(), &page)?;
+    let list = page
+        .split("aria-label=\"Problems\"")
+        .nth(1)
+        .and_then(|list| list.split("</ul>").next());
+    require(
+        list.unwrap_or_default().matches(" data-key=").count() == problems.len(),
+        &page,
+    )?;
     for problem in &problems {
         let [message, advice, since] = ["message", "advice", "since"].map(|field| text(problem, field));
         let summary = format!("{message} {advice}").trim_end().to_owned();
-        require(health.contains(&format!("  {summary} This began at {since}.\n")), &health)?;
-        require(alert_table.lines().any(|line| line.contains(&summary) && line.contains(since)), &alert_table)?;
+        require(
+            health.contains(&format!("  {summary} This began at {since}.\n")),
+            &health,
+        )?;
+        require(
+            alert_table
+                .lines()
+                .any(|line| line.contains(&summary) && line.contains(since)),
+            &alert_table,
+        )?;
         require(page.contains(&format!(">{message}</")) && page.contains(advice), &page)?;
     }
     for alert in &alerts {
@@ -51,7 +67,10 @@ fn same_problems(peer: &Peer) -> Result<Vec<Value>, String> {
                 && problem["alert_raised_at"] == alert["raised_at"]
                 && text(alert, "summary").starts_with(text(problem, "message"))
         };
-        require(problems.iter().any(is_same) && alert_table.contains(text(alert, "raised_at")), &alert.to_string())?;
+        require(
+            problems.iter().any(is_same) && alert_table.contains(text(alert, "raised_at")),
+            &alert.to_string(),
+        )?;
     }
     Ok(problems)
 }
@@ -75,13 +94,22 @@ fn expect_problem(
         if let Some(problem) = found.iter().flatten().find(is_expected) {
             break problem.clone();
         }
-        assert!(sys::now() < deadline, "no problem {code} with {message:?} and alert {alert:?}: {found:#?}");
+        assert!(
+            sys::now() < deadline,
+            "no problem {code} with {message:?} and alert {alert:?}: {found:#?}"
+        );
         pause(Duration::from_millis(200));
     };
     let time = |field| SystemTime::from(text(&problem, field).parse::<jiff::Timestamp>().expect("a time"));
-    assert!((began - HEARD_BEFORE_MAX..=sys::wall_now()).contains(&time("since")), "{problem}");
+    assert!(
+        (began - HEARD_BEFORE_MAX..=sys::wall_now()).contains(&time("since")),
+        "{problem}"
+    );
     // A problem is an alert only after a while, unless the alert is the only sign of it.
-    assert!(alert.is_none() || code == "alert" || time("alert_raised_at") > time("since"), "{problem}");
+    assert!(
+        alert.is_none() || code == "alert" || time("alert_raised_at") > time("since"),
+        "{problem}"
+    );
 }
 
 #[test]
@@ -113,7 +141,11 @@ fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
                 ],
             ),
             pool("shop", CHECKED, &[node("shop-1", &shop, "")]),
-            pool("slow", "queue_timeout = \"10m\"", &[node("slow-1", &slow, ", max_connections = 1")]),
+            pool(
+                "slow",
+                "queue_timeout = \"10m\"",
+                &[node("slow-1", &slow, ", max_connections = 1")],
+            ),
             pool("api", CHECKED, &[node("api-1", &api, "")]),
             pool("old", CHECKED, &[node("old-1", &web_1, "")]),
         ];
@@ -134,14 +166,23 @@ fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
         check(("nodes_missing", message, Some("node_down:web:eu")), &mut || {
             web_2.set_behavior("/health", Behavior::status(503));
         });
-        let expected = ("pool_without_usable_nodes", "Pool shop has no usable node.", Some("pool_down:shop"));
+        let expected = (
+            "pool_without_usable_nodes",
+            "Pool shop has no usable node.",
+            Some("pool_down:shop"),
+        );
         check(expected, &mut || shop.set_behavior("/health", Behavior::status(503)));
         check(("region_shifted", "Traffic of region eu is shifted", None), &mut || {
             command(&["failover", "trigger", "--from", "eu"]);
         });
-        check(("nodes_draining", "Node web-3 of pool web is draining", None), &mut || command(&["drain", "web-3"]));
+        check(
+            ("nodes_draining", "Node web-3 of pool web is draining", None),
+            &mut || command(&["drain", "web-3"]),
+        );
         let expected = ("listener_without_pool", "Listener old of this peer rejects", None);
-        check(expected, &mut || command(&["api", "--method", "DELETE", "/api/v1/pools/old"]));
+        check(expected, &mut || {
+            command(&["api", "--method", "DELETE", "/api/v1/pools/old"])
+        });
 
         let mut clients = Vec::new();
         for expected in [
@@ -150,17 +191,29 @@ fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
         ] {
             check(expected, &mut || {
                 let mut client = RawClient::connect(peer.listener("slow"));
-                client.send("GET /delay/600000 HTTP/1.1\r\nHost: test\r\n\r\n").expect("the peer accepts the request");
+                client
+                    .send("GET /delay/600000 HTTP/1.1\r\nHost: test\r\n\r\n")
+                    .expect("the peer accepts the request");
                 clients.push(client);
             });
         }
 
         api.set_behavior("/broken", Behavior::status(503));
-        let expected = ("alert", "100 % of the responses of pool api are errors", Some("errors:api"));
-        expect_problem(&peer, expected, sys::wall_now(), || drop(get_once(peer.listener("api"), "/broken")));
+        let expected = (
+            "alert",
+            "100 % of the responses of pool api are errors",
+            Some("errors:api"),
+        );
+        expect_problem(&peer, expected, sys::wall_now(), || {
+            drop(get_once(peer.listener("api"), "/broken"))
+        });
 
         let message = format!("Peer {} has stopped or is unreachable.", loopback.id(2));
-        check(("peers_missing", &message, Some("peer_lost")), &mut || others[1].process().kill());
-        check(("nobody_leads", "No leader is known.", Some("no_leader")), &mut || others[0].process().kill());
+        check(("peers_missing", &message, Some("peer_lost")), &mut || {
+            others[1].process().kill()
+        });
+        check(("nobody_leads", "No leader is known.", Some("no_leader")), &mut || {
+            others[0].process().kill()
+        });
     });
 }

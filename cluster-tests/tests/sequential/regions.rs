@@ -40,24 +40,38 @@ enum RegionLoss {
 /// Returns the load of clients of this region at this peer.
 fn plan(cluster: &Cluster, peer: usize, region: &str, rate: u32) -> Plan {
     let request = format!("GET / HTTP/1.1\r\nHost: test\r\nX-Region: {region}\r\n\r\n");
-    Plan { request, ..Plan::get(cluster.traffic(peer), rate) }
+    Plan {
+        request,
+        ..Plan::get(cluster.traffic(peer), rate)
+    }
 }
 
 /// Returns settings that make peers read the region of a client from a header.
 fn listener_lines() -> Vec<String> {
-    vec!["trusted_proxies = [\"10.0.0.0/8\"]".to_owned(), "region_header = \"x-region\"".to_owned()]
+    vec![
+        "trusted_proxies = [\"10.0.0.0/8\"]".to_owned(),
+        "region_header = \"x-region\"".to_owned(),
+    ]
 }
 
 fn requests_by_node(outcomes: &[Outcome]) -> BTreeMap<&str, usize> {
     let mut counts = BTreeMap::new();
-    outcomes.iter().filter_map(Outcome::node).for_each(|node| *counts.entry(node).or_default() += 1);
+    outcomes
+        .iter()
+        .filter_map(Outcome::node)
+        .for_each(|node| *counts.entry(node).or_default() += 1);
     counts
 }
 
 /// Runs two peers and two nodes in `eu`, and one peer and two nodes in `us`. Then removes one region, and returns the
 /// time until the peers of the other one serve all new requests of both.
 fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
-    let shape = Shape { peers: 3, nodes: 4, preset: "lan", health: Some(HEALTH) };
+    let shape = Shape {
+        peers: 3,
+        nodes: 4,
+        preset: "lan",
+        health: Some(HEALTH),
+    };
     let special = ClusterOptions {
         peer_regions: vec!["eu", "eu", "us"],
         node_regions: vec!["eu", "eu", "us", "us"],
@@ -75,7 +89,9 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
             |peer: usize| ["eu", "us"].map(|region| (peer, Load::start(&plan(&cluster, peer, region, RATE / 6))));
         (0..3).flat_map(start_loads).collect()
     });
-    wait_until("traffic in both regions", || loads.iter().all(|(_, load)| load.count() > 60));
+    wait_until("traffic in both regions", || {
+        loads.iter().all(|(_, load)| load.count() > 60)
+    });
     let lost_at = sys::now();
     match loss {
         RegionLoss::Killed => {
@@ -84,11 +100,17 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
         }
         RegionLoss::CutOff => {
             let lost_hosts = lost_peers.iter().map(|&peer| cluster.peer_host(peer));
-            let lost_hosts: Vec<usize> = lost_hosts.chain(lost_nodes.map(|node| cluster.node_host(node))).collect();
+            let lost_hosts: Vec<usize> = lost_hosts
+                .chain(lost_nodes.map(|node| cluster.node_host(node)))
+                .collect();
             let remaining_hosts = remaining_peers.iter().map(|&peer| cluster.peer_host(peer));
-            let remaining_nodes = (0..4).filter(|node| !lost_nodes.contains(node)).map(|node| cluster.node_host(node));
+            let remaining_nodes = (0..4)
+                .filter(|node| !lost_nodes.contains(node))
+                .map(|node| cluster.node_host(node));
             for remaining_host in remaining_hosts.chain(remaining_nodes) {
-                lost_hosts.iter().for_each(|&host| cluster.network().cut(host, remaining_host));
+                lost_hosts
+                    .iter()
+                    .for_each(|&host| cluster.network().cut(host, remaining_host));
             }
         }
     }
@@ -104,13 +126,22 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
     }
     let new = outcomes.iter().filter(|outcome| outcome.due > lost_at);
     let not_served = new.filter(|outcome| !outcome.is_good() || outcome.took() > PROMPT_MAX);
-    let last = not_served.map(|outcome| outcome.due.saturating_duration_since(lost_at)).max().unwrap_or_default();
+    let last = not_served
+        .map(|outcome| outcome.due.saturating_duration_since(lost_at))
+        .max()
+        .unwrap_or_default();
     let served_from = all_lost_at.max(lost_at + last);
-    let after: Vec<Outcome> = outcomes.iter().filter(|outcome| outcome.due > served_from).cloned().collect();
+    let after: Vec<Outcome> = outcomes
+        .iter()
+        .filter(|outcome| outcome.due > served_from)
+        .cloned()
+        .collect();
     assert_in_time!(after.len() > 100, "{} requests", after.len());
     let lost_names: Vec<String> = lost_nodes.iter().map(|node| format!("web-{}", node + 1)).collect();
     assert!(
-        requests_by_node(&after).keys().all(|node| !lost_names.iter().any(|name| name == node)),
+        requests_by_node(&after)
+            .keys()
+            .all(|node| !lost_names.iter().any(|name| name == node)),
         "{:?}",
         requests_by_node(&after)
     );
@@ -127,8 +158,13 @@ fn measure_takeovers(region: &str, leadership: &str) {
         }
         times.sort_unstable();
         let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
-        report::line(&format!("{region} {loss:?}, {leadership}: median {median:.2?}, worst {worst:.2?} of {count}"));
-        assert_in_time!(median <= SERVED_WITHIN_MEDIAN && worst <= SERVED_WITHIN_WORST, "{loss:?}: {times:?}");
+        report::line(&format!(
+            "{region} {loss:?}, {leadership}: median {median:.2?}, worst {worst:.2?} of {count}"
+        ));
+        assert_in_time!(
+            median <= SERVED_WITHIN_MEDIAN && worst <= SERVED_WITHIN_WORST,
+            "{loss:?}: {times:?}"
+        );
     }
 }
 
@@ -152,7 +188,10 @@ fn the_other_region_takes_over_within_two_seconds_without_a_leader() {
 fn per_second(outcomes: &[Outcome], node: &str, from: Instant, to: Instant) -> Vec<usize> {
     let seconds = usize::try_from((to - from).as_secs()).expect("a test takes few seconds");
     let mut counts = vec![0; seconds];
-    for outcome in outcomes.iter().filter(|outcome| outcome.is_good() && outcome.node() == Some(node)) {
+    for outcome in outcomes
+        .iter()
+        .filter(|outcome| outcome.is_good() && outcome.node() == Some(node))
+    {
         let second = outcome.due.checked_duration_since(from).map(|since| since.as_secs());
         if let Some(count) = second.and_then(|second| counts.get_mut(usize::try_from(second).ok()?)) {
             *count += 1;
@@ -167,7 +206,12 @@ fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() 
     run_beside_others(|| {
         // The rates are low because peers, nodes and load share the cores of one machine.
         let factor: u32 = if is_soak() { 5 } else { 1 };
-        let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(HEALTH) };
+        let shape = Shape {
+            peers: 3,
+            nodes: 3,
+            preset: "lan",
+            health: Some(HEALTH),
+        };
         let special = ClusterOptions {
             peer_regions: vec!["eu", "us", "ap"],
             node_regions: vec!["eu", "us", "ap"],
@@ -197,8 +241,10 @@ fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() 
             (counts.iter().sum::<usize>() as f64 / counts.len() as f64, counts)
         };
         let ((us, us_seconds), (ap, ap_seconds)) = (mean("web-2"), mean("web-3"));
-        let rejected: Vec<&Outcome> =
-            outcomes.iter().filter(|outcome| (from..to).contains(&outcome.due) && !outcome.is_good()).collect();
+        let rejected: Vec<&Outcome> = outcomes
+            .iter()
+            .filter(|outcome| (from..to).contains(&outcome.due) && !outcome.is_good())
+            .collect();
         let rejected_rate = rejected.len() as f64 / (to - from).as_secs_f64();
         report::line(&format!(
             "eu before: {before:?} a second; after: us {us:.0} {us_seconds:?}, ap {ap:.0} {ap_seconds:?}, rejected \
@@ -206,16 +252,33 @@ fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() 
         ));
         for outcome in &rejected {
             let response = outcome.response.as_ref().expect("a response, not a broken connection");
-            assert_eq!((response.status, response.field("retry-after")), (503, Some("1")), "{}", response.text());
+            assert_eq!(
+                (response.status, response.field("retry-after")),
+                (503, Some("1")),
+                "{}",
+                response.text()
+            );
         }
         // One request per peer may fall on either side of the start and the end of the period.
         let factor = f64::from(factor);
         let max = 108.0 * factor + 3.0 / (to - from).as_secs_f64();
         // After a pause, each peer may also send its burst of 16 requests to a region.
         let max_with_bursts = max + 3.0 * 16.0 * factor / (to - from).as_secs_f64();
-        assert!(us.max(ap) <= max_with_bursts, "no region is above 90 percent of its capacity");
-        assert_in_time!(us.max(ap) <= max, "requests that were delayed raised the rates to {us:.1} and {ap:.1}");
-        assert!(us >= 96.0 * factor && ap >= 96.0 * factor, "each region is filled to about 90 percent");
-        assert!((30.0 * factor..=60.0 * factor).contains(&rejected_rate), "{rejected_rate}");
+        assert!(
+            us.max(ap) <= max_with_bursts,
+            "no region is above 90 percent of its capacity"
+        );
+        assert_in_time!(
+            us.max(ap) <= max,
+            "requests that were delayed raised the rates to {us:.1} and {ap:.1}"
+        );
+        assert!(
+            us >= 96.0 * factor && ap >= 96.0 * factor,
+            "each region is filled to about 90 percent"
+        );
+        assert!(
+            (30.0 * factor..=60.0 * factor).contains(&rejected_rate),
+            "{rejected_rate}"
+        );
     });
 }

@@ -30,7 +30,10 @@ fn request_of(client: &str, path: &str) -> String {
 }
 
 fn status(peer: &Peer, client: &str, path: &str) -> u16 {
-    RawClient::connect(peer.listener("web")).request(request_of(client, path)).expect("the peer responds").status
+    RawClient::connect(peer.listener("web"))
+        .request(request_of(client, path))
+        .expect("the peer responds")
+        .status
 }
 
 fn start_peers(nodes: &str, sections: &str) -> (Loopback, Vec<Peer>, String) {
@@ -69,9 +72,14 @@ fn send_twice_the_limit(cluster: &Cluster, peers: &[usize], seconds: usize) -> V
 fn in_any(seconds: u64, passed: &[Vec<Duration>], range: Range<u64>) -> (usize, usize) {
     let starts = (range.start * 20..=(range.end - seconds) * 20).map(|round| Duration::from_millis(50 * round));
     let periods = starts.map(|from| from..from + Duration::from_secs(seconds));
-    let counts = periods
-        .flat_map(|period| passed.iter().map(move |times| times.iter().filter(|time| period.contains(*time)).count()));
-    counts.fold((usize::MAX, 0), |(least, most), count| (least.min(count), most.max(count)))
+    let counts = periods.flat_map(|period| {
+        passed
+            .iter()
+            .map(move |times| times.iter().filter(|time| period.contains(*time)).count())
+    });
+    counts.fold((usize::MAX, 0), |(least, most), count| {
+        (least.min(count), most.max(count))
+    })
 }
 
 #[test]
@@ -79,14 +87,28 @@ fn in_any(seconds: u64, passed: &[Vec<Duration>], range: Range<u64>) -> (usize, 
 fn clients_get_their_rate_however_they_spread_over_the_peers() {
     run_alone(|| {
         let listener_lines = vec!["trusted_proxies = [\"10.0.0.0/8\"]".to_owned()];
-        let options = ClusterOptions { catalog: LIMIT, listener_lines, ..ClusterOptions::default() };
-        let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: None };
+        let options = ClusterOptions {
+            catalog: LIMIT,
+            listener_lines,
+            ..ClusterOptions::default()
+        };
+        let shape = Shape {
+            peers: 3,
+            nodes: 1,
+            preset: "lan",
+            health: None,
+        };
         let mut cluster = Cluster::start_with_options(shape, options);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let passed = send_twice_the_limit(&cluster, &[0, 1, 2], 14);
         let ((least, most), (_, peak)) = (in_any(10, &passed, 2..14), in_any(1, &passed, 2..14));
-        report::line(&format!("three peers: {least} to {most} requests in 10 s, at most {peak} in 1 s"));
-        assert!(least >= 9 * RATE && most <= 11 * RATE && peak <= 2 * RATE, "{least} {most} {peak}");
+        report::line(&format!(
+            "three peers: {least} to {most} requests in 10 s, at most {peak} in 1 s"
+        ));
+        assert!(
+            least >= 9 * RATE && most <= 11 * RATE && peak <= 2 * RATE,
+            "{least} {most} {peak}"
+        );
 
         // The bound of the manual for 6 s: the rate, a burst for each peer, and the delay of reports.
         let bound = 6 * RATE + 3 * RATE + 2 * 3;
@@ -119,10 +141,14 @@ fn connections_count_at_all_peers() {
         };
         let held = [hold(&peers[0]), hold(&peers[1])];
         wait_until("both requests", || node.seen().in_flight == 2);
-        wait_until("the limit", || peers.iter().all(|peer| status(peer, "203.0.113.7", "/") == 429));
+        wait_until("the limit", || {
+            peers.iter().all(|peer| status(peer, "203.0.113.7", "/") == 429)
+        });
         assert_eq!(status(&peers[2], "203.0.113.8", "/"), 200);
         held.into_iter().for_each(RawClient::reset);
-        wait_until("free places", || peers.iter().all(|peer| status(peer, "203.0.113.7", "/") == 200));
+        wait_until("free places", || {
+            peers.iter().all(|peer| status(peer, "203.0.113.7", "/") == 200)
+        });
     });
 }
 
@@ -131,9 +157,16 @@ fn connections_count_at_all_peers() {
 fn the_places_of_a_node_go_to_the_peers_with_demand() {
     run_beside_others(|| {
         let node = TestNode::start("a");
-        let nodes = format!("node = [{{ id = \"a\", address = \"{}\", max_connections_total = 12 }}]", node.address());
+        let nodes = format!(
+            "node = [{{ id = \"a\", address = \"{}\", max_connections_total = 12 }}]",
+            node.address()
+        );
         let (_loopback, peers, _) = start_peers(&(nodes + "\nqueue_timeout = \"1m\""), "");
-        wait_until("three peers", || peers.iter().all(|peer| peer.json("/api/v1/peers")["items"][2].is_object()));
+        wait_until("three peers", || {
+            peers
+                .iter()
+                .all(|peer| peer.json("/api/v1/peers")["items"][2].is_object())
+        });
         pause(Duration::from_secs(2));
         let send = |peer: &Peer| {
             let mut client = RawClient::connect(peer.listener("web"));
@@ -147,7 +180,14 @@ fn the_places_of_a_node_go_to_the_peers_with_demand() {
         pause(Duration::from_secs(1));
         // Health checks take no place.
         let seen = node.seen();
-        assert_eq!(seen.requests.iter().filter(|request| request.line.contains("/delay")).count(), 12, "{seen:?}");
+        assert_eq!(
+            seen.requests
+                .iter()
+                .filter(|request| request.line.contains("/delay"))
+                .count(),
+            12,
+            "{seen:?}"
+        );
     });
 }
 
@@ -158,7 +198,9 @@ fn start_small_server(mut delay: Duration) -> SocketAddr {
     let address = listener.local_addr().expect("it has an address");
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(stream.try_clone().expect("can clone a socket")).lines().map_while(Result::ok);
+            let lines = BufReader::new(stream.try_clone().expect("can clone a socket"))
+                .lines()
+                .map_while(Result::ok);
             for _ in lines.filter(String::is_empty) {
                 pause(std::mem::take(&mut delay));
                 // The peer may have closed the connection.
@@ -177,7 +219,10 @@ fn a_server_with_one_connection_answers_all_requests() {
         for (count, key, delay_ms) in [(3, ", max_connections_total = 1", 0), (1, "", 0), (1, "", 1_000)] {
             let server = start_small_server(Duration::from_millis(delay_ms));
             let node = format!("node = [{{ id = \"a\", address = \"{server}\"{key} }}]");
-            let (loopback, program) = (Loopback::new(count).with_peer_lines("workers = 4\n"), binary::evenkeel());
+            let (loopback, program) = (
+                Loopback::new(count).with_peer_lines("workers = 4\n"),
+                binary::evenkeel(),
+            );
             let sections = format!("{LISTENER}[[pool]]\nname = \"web\"\n{node}\n");
             let peers = loopback.start(&vec![&*program; count], &sections);
             thread::scope(|scope| {
@@ -199,12 +244,18 @@ fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
         [[listener]]\nname = \"relay\"\nlisten = \"127.0.0.1:0\"\nprotocol = \"tcp\"\npool = \"web\"\n\
         proxy_protocol = true\ntrusted_proxies = [\"127.0.0.1\"]\n";
     let (loopback, mut peers, sections) = start_peers(&format!("nodes = [\"{}\"]", node.address()), sections);
-    wait_until("three peers", || peers.iter().all(|peer| peer.json("/api/v1/peers")["items"][2].is_object()));
+    wait_until("three peers", || {
+        peers
+            .iter()
+            .all(|peer| peer.json("/api/v1/peers")["items"][2].is_object())
+    });
     for client in ["127.0.0.5", "192.0.2.5", "192.0.2.9", "2001:db8::1", "203.0.113.7"] {
         assert_eq!([(); 2].map(|()| status(&peers[0], client, "/login")), [200, 429]);
     }
     let is_everywhere = |peers: &[Peer], client: &str, expected: u16| {
-        wait_until(&format!("{expected} for {client}"), || peers.iter().all(|of| status(of, client, "/") == expected))
+        wait_until(&format!("{expected} for {client}"), || {
+            peers.iter().all(|of| status(of, client, "/") == expected)
+        })
     };
     report::line(&format!("the ban took {:?}", is_everywhere(&peers, "203.0.113.7", 403)));
     is_everywhere(&peers, "2001:db8::2", 403);
@@ -214,12 +265,22 @@ fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
     let mut relayed = RawClient::connect(peers[1].listener("relay"));
     relayed.send("PROXY TCP4 203.0.113.7 192.0.2.1 5000 443\r\n").unwrap();
     assert_eq!(relayed.end(WAIT_TIMEOUT), End::Reset);
-    assert!(peers[1].explain("http://test/ --from 203.0.113.7").contains("The client is banned"));
+    assert!(
+        peers[1]
+            .explain("http://test/ --from 203.0.113.7")
+            .contains("The client is banned")
+    );
 
     for (arguments, expected) in [
         ("bans", "exceeded a limit of route login"),
-        ("bans add 198.51.100.9/24 --for 2h --reason scans", "198.51.100.0/24 is banned until"),
-        ("bans add 192.0.2.0/24", "it includes a peer, a node, a loopback address or a trusted proxy"),
+        (
+            "bans add 198.51.100.9/24 --for 2h --reason scans",
+            "198.51.100.0/24 is banned until",
+        ),
+        (
+            "bans add 192.0.2.0/24",
+            "it includes a peer, a node, a loopback address or a trusted proxy",
+        ),
         ("bans add 198.18.0.1 --for 1y", "Invalid value for \"duration\""),
         ("bans remove 2001:db8::1", "it is a part of the ban of 2001:db8::/64"),
         ("bans remove 203.0.113.7", "The ban of 203.0.113.7 is removed"),
@@ -227,12 +288,19 @@ fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
     ] {
         let line = format!("{arguments} --api {}", peers[1].api());
         let output = evenkeel(&line.split(' ').collect::<Vec<_>>(), &[]);
-        assert!(output.out.contains(expected) || output.err.contains(expected), "{arguments}: {output:?}");
+        assert!(
+            output.out.contains(expected) || output.err.contains(expected),
+            "{arguments}: {output:?}"
+        );
     }
     for (client, expected) in [("198.51.100.1", 403), ("203.0.113.7", 200), ("198.18.0.1", 200)] {
         is_everywhere(&peers, client, expected);
     }
-    assert_eq!(status(&peers[0], "203.0.113.7", "/login"), 200, "another peer has lifted the ban, with its count");
+    assert_eq!(
+        status(&peers[0], "203.0.113.7", "/login"),
+        200,
+        "another peer has lifted the ban, with its count"
+    );
 
     // A peer that has lost its bans gets them from the others, and one that is alone has them from its file.
     let file = loopback.data_folder(2).join("clients.json");
@@ -240,7 +308,9 @@ fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
     let _ = std::fs::remove_file(&file);
     peers[2] = Peer::await_ready_of(loopback.spawn(2, &binary::evenkeel(), &sections));
     is_everywhere(&peers, "198.51.100.1", 403);
-    wait_until("the file", || std::fs::read_to_string(&file).is_ok_and(|text| text.contains("198.51.100.0")));
+    wait_until("the file", || {
+        std::fs::read_to_string(&file).is_ok_and(|text| text.contains("198.51.100.0"))
+    });
     peers.iter_mut().for_each(|peer| peer.process().kill());
     let alone = Peer::await_ready_of(loopback.spawn(2, &binary::evenkeel(), &sections));
     assert_eq!(status(&alone, "198.51.100.1", "/"), 403);
@@ -255,7 +325,10 @@ fn all_peers_use_the_lists_that_the_leader_reads() {
     };
     write("# scanners\r\n203.0.113.0/28\r\n");
     let feed = tcp_server::start(|mut stream| {
-        BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+        BufReader::new(&stream)
+            .lines()
+            .map_while(Result::ok)
+            .find(String::is_empty);
         stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\n198.51.100.7 ; bad\n")
     });
     let sections = format!(
@@ -267,14 +340,23 @@ fn all_peers_use_the_lists_that_the_leader_reads() {
     let (_loopback, peers, _) = start_peers(&format!("nodes = [\"{}\"]", node.address()), &sections);
     let wait_for = |expected: [u16; 3]| {
         let statuses = |peer| ["203.0.113.7", "203.0.113.99", "198.51.100.7"].map(|client| status(peer, client, "/"));
-        wait_until(&format!("{expected:?}"), || peers.iter().all(|peer| statuses(peer) == expected));
+        wait_until(&format!("{expected:?}"), || {
+            peers.iter().all(|peer| statuses(peer) == expected)
+        });
     };
     wait_for([403, 200, 403]);
     write("203.0.113.99\n");
     wait_for([200, 403, 403]);
     write("203.0.113.7\n<html>\n");
-    let problems = || peers.iter().map(|peer| peer.json("/api/v1/problems").to_string()).collect::<String>();
-    wait_until("the problem", || problems().contains("cannot read list own: line 2 is no address"));
+    let problems = || {
+        peers
+            .iter()
+            .map(|peer| peer.json("/api/v1/problems").to_string())
+            .collect::<String>()
+    };
+    wait_until("the problem", || {
+        problems().contains("cannot read list own: line 2 is no address")
+    });
     wait_for([200, 403, 403]);
 }
 
@@ -293,7 +375,12 @@ fn a_list_is_read_after_five_redirects_from_a_server_with_a_private_authority() 
     let body = "{\"cidr\":\"198.51.100.64/26\"}\n{\"cidr\":\"172.20.0.0/16\"}\n{\"type\":\"metadata\"}\n";
     let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     feed.set_behavior("/6", Behavior::raw(response, Then::Close));
-    let list = |path| format!("[[list]]\nname = 'l{path}'\nurl = 'https://{}/{path}'\ntls = 'own'\n", feed.address());
+    let list = |path| {
+        format!(
+            "[[list]]\nname = 'l{path}'\nurl = 'https://{}/{path}'\ntls = 'own'\n",
+            feed.address()
+        )
+    };
     let settings = format!(
         "{LISTENER}[[pool]]\nname = 'web'\nnodes = ['{}']\n[[tls]]\nname = 'own'\nca_file = {:?}\n{}\
          [[route]]\nname = 'block'\nwhen.client = '@l1'\nthen.refuse = 403\n",

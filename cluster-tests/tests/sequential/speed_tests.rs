@@ -23,13 +23,18 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(65);
 const LOOPBACK: &str = "[speed_test]\nnetworks = [\"127.0.0.0/8\"]\n";
 
 fn post(api: &Api, path: &str, body: Value) -> Value {
-    let response = api.request(&Request::write("POST", path, body), TEST_TIMEOUT).expect("a response");
+    let response = api
+        .request(&Request::write("POST", path, body), TEST_TIMEOUT)
+        .expect("a response");
     assert_eq!(response.status, 200, "{}", response.json);
     response.json
 }
 
 fn api_of(peer: &Peer) -> Api {
-    Api { address: peer.api(), namespace: None }
+    Api {
+        address: peer.api(),
+        namespace: None,
+    }
 }
 
 fn number(object: &Value, key: &str) -> f64 {
@@ -47,11 +52,22 @@ fn peer(pool: Pool, sections: &str) -> Peer {
 fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
     run_beside_others(|| {
         const MBIT: u32 = 50;
-        let shape = Shape { peers: 1, nodes: 1, preset: "lan", health: None };
+        let shape = Shape {
+            peers: 1,
+            nodes: 1,
+            preset: "lan",
+            health: None,
+        };
         let pool_lines = vec![
             "speed_test = { every = \"never\", size = \"10MB\", download = \"/bytes/{bytes}\", upload = \"/digest\" }",
         ];
-        let cluster = Cluster::start_with_options(shape, ClusterOptions { pool_lines, ..ClusterOptions::default() });
+        let cluster = Cluster::start_with_options(
+            shape,
+            ClusterOptions {
+                pool_lines,
+                ..ClusterOptions::default()
+            },
+        );
         cluster.network().limit_rate(cluster.node_host(0), MBIT);
         cluster.network().limit_rate(cluster.peer_host(0), MBIT);
         let result = post(&cluster.api(0), "/api/speed-test/node/web-1", json!({}));
@@ -65,7 +81,10 @@ fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
         assert_in_time!(number(&result, "latency_ms") <= 2.0, "{result}");
         assert_eq!(result["bytes"], 20_000_000, "{result}");
         // Every peer shows the result with the node.
-        assert_eq!(cluster.json(0, "/api/v1/nodes/web-1")["speed"]["download_mbps"], result["download_mbps"]);
+        assert_eq!(
+            cluster.json(0, "/api/v1/nodes/web-1")["speed"]["download_mbps"],
+            result["download_mbps"]
+        );
     });
 }
 
@@ -75,20 +94,35 @@ fn the_latency_through_a_proxy_includes_the_whole_path() {
     run_beside_others(|| {
         const DELAY_MS: u64 = 25;
         let proxy = TestNode::start("slow-proxy");
-        let response = NodeResponse::Raw { bytes: "HTTP/1.1 200 OK\r\n\r\n".to_owned(), then: Then::Hang };
-        proxy.set_behavior("*", Behavior { delay_ms: DELAY_MS, response, ..Behavior::default() });
+        let response = NodeResponse::Raw {
+            bytes: "HTTP/1.1 200 OK\r\n\r\n".to_owned(),
+            then: Then::Hang,
+        };
+        proxy.set_behavior(
+            "*",
+            Behavior {
+                delay_ms: DELAY_MS,
+                response,
+                ..Behavior::default()
+            },
+        );
         let testing = "speed_test = { every = \"never\", way = \"http_proxy\", endpoints = [\"https://192.0.2.1\"] }";
         let peer = peer(Pool::new("exits").line(testing).nodes([proxy.address()]), "");
         let result = post(&api_of(&peer), "/api/speed-test/node/exits-1", json!({}));
         let latency_ms = number(&result, "latency_ms");
-        report::figure(&format!("latency of a path with a delay of {DELAY_MS} ms"), format!("{latency_ms} ms"));
+        report::figure(
+            &format!("latency of a path with a delay of {DELAY_MS} ms"),
+            format!("{latency_ms} ms"),
+        );
         assert!(latency_ms >= DELAY_MS as f64 - 2.0, "{result}");
         assert_in_time!(latency_ms <= DELAY_MS as f64 + 2.0, "{result}");
         assert_eq!(result["reaches_endpoints"], true);
         // It becomes the latency of the node, which is otherwise the time to connect to the proxy.
         let node = || peer.json("/api/v1/nodes/exits-1");
         wait_until("the latency of the node", || {
-            node()["latency_ms"].as_f64().is_some_and(|ms| (ms - latency_ms).abs() < 0.1)
+            node()["latency_ms"]
+                .as_f64()
+                .is_some_and(|ms| (ms - latency_ms).abs() < 0.1)
         });
     });
 }
@@ -104,11 +138,20 @@ fn a_speed_test_stops_at_its_size_and_at_its_timeout() {
         };
         let settings = Settings::default()
             .serve("tcp", pool("large", "download = \"/chunked/4000000000\""))
-            .serve("tcp", pool("slow", "size = \"100MB\", timeout = \"1s\", download = \"/slow/4000000000\""));
+            .serve(
+                "tcp",
+                pool(
+                    "slow",
+                    "size = \"100MB\", timeout = \"1s\", download = \"/slow/4000000000\"",
+                ),
+            );
         let peer = Peer::start(&settings);
         let large = post(&api_of(&peer), "/api/speed-test/node/large-1", json!({}));
         let bytes = large["bytes"].as_u64().expect("bytes");
-        assert!((1_000_000..1_070_000).contains(&bytes) && large["failure"].is_null(), "{large}");
+        assert!(
+            (1_000_000..1_070_000).contains(&bytes) && large["failure"].is_null(),
+            "{large}"
+        );
         let slow = post(&api_of(&peer), "/api/speed-test/node/slow-1", json!({}));
         let took_ms = slow["took_ms"].as_u64().expect("a time");
         report::figure(
@@ -117,9 +160,19 @@ fn a_speed_test_stops_at_its_size_and_at_its_timeout() {
         );
         assert!(took_ms >= 900, "{slow}");
         assert_in_time!(took_ms < 1_300, "{slow}");
-        assert!(slow["failure"].as_str().is_some_and(|why| why.contains("stopped at the timeout")), "{slow}");
-        assert!(number(&slow, "download_mbps") > 1.0, "the bytes before the timeout count: {slow}");
-        wait_until("the speed tests to close their connections", || node.inspect(|seen| seen.connections_open) == 0);
+        assert!(
+            slow["failure"]
+                .as_str()
+                .is_some_and(|why| why.contains("stopped at the timeout")),
+            "{slow}"
+        );
+        assert!(
+            number(&slow, "download_mbps") > 1.0,
+            "the bytes before the timeout count: {slow}"
+        );
+        wait_until("the speed tests to close their connections", || {
+            node.inspect(|seen| seen.connections_open) == 0
+        });
     });
 }
 
@@ -137,7 +190,9 @@ fn a_speed_test_stops_when_its_client_disconnects() {
             body.len()
         );
         stream.write_all(head.as_bytes()).expect("the API accepts a request");
-        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the read timeout is set");
+        stream
+            .set_read_timeout(Some(WAIT_TIMEOUT))
+            .expect("the read timeout is set");
         let mut received = String::new();
         while !received.contains("\"stage\":\"download\"") {
             let mut bytes = [0; 4_096];
@@ -147,8 +202,13 @@ fn a_speed_test_stops_when_its_client_disconnects() {
         }
         assert_eq!(node.inspect(|seen| seen.in_flight), 1);
         drop(stream);
-        let took = wait_until("the end of the test", || node.inspect(|seen| seen.connections_open) == 0);
-        report::figure("time from the disconnect of the client to the end of the test", format!("{took:?}"));
+        let took = wait_until("the end of the test", || {
+            node.inspect(|seen| seen.connections_open) == 0
+        });
+        report::figure(
+            "time from the disconnect of the client to the end of the test",
+            format!("{took:?}"),
+        );
     });
 }
 
@@ -170,7 +230,10 @@ fn speed_tests_work_through_real_proxies_and_report_a_wrong_password() {
             );
             Pool::new(name).line(testing).unchecked().nodes([node.address()])
         };
-        let (ann, bob) = (", user = \"ann\", password = \"pw-of-ann\"", ", user = \"bob\", password = \"pw-of-bob\"");
+        let (ann, bob) = (
+            ", user = \"ann\", password = \"pw-of-ann\"",
+            ", user = \"bob\", password = \"pw-of-bob\"",
+        );
         let settings = Settings::default()
             .serve("tcp", pool("http", "http_proxy", ann, &http))
             .serve("tcp", pool("plain", "http_proxy", "", &requests_only))
@@ -181,24 +244,37 @@ fn speed_tests_work_through_real_proxies_and_report_a_wrong_password() {
         for node in ["http-1", "plain-1", "socks-1"] {
             let result = post(&api_of(&peer), &format!("/api/speed-test/node/{node}"), json!({}));
             assert_eq!(result["failure"], Value::Null, "{result}");
-            assert_eq!((&result["reaches_endpoints"], &result["bytes"]), (&json!(true), &json!(2_000_000)), "{result}");
+            assert_eq!(
+                (&result["reaches_endpoints"], &result["bytes"]),
+                (&json!(true), &json!(2_000_000)),
+                "{result}"
+            );
             report::figure(
                 &format!("{node}: download, upload"),
                 format!("{} {}", result["download_mbps"], result["upload_mbps"]),
             );
-            assert!(number(&result, "download_mbps") > 0.0 && number(&result, "upload_mbps") > 0.0, "{result}");
+            assert!(
+                number(&result, "download_mbps") > 0.0 && number(&result, "upload_mbps") > 0.0,
+                "{result}"
+            );
         }
         for (node, why) in [("wrong-1", "user"), ("nobody-1", "407")] {
             let result = post(&api_of(&peer), &format!("/api/speed-test/node/{node}"), json!({}));
-            assert!(result["failure"].as_str().is_some_and(|failure| failure.contains(why)), "{result}");
+            assert!(
+                result["failure"].as_str().is_some_and(|failure| failure.contains(why)),
+                "{result}"
+            );
             assert_eq!(
                 result["reaches_endpoints"],
                 Value::Null,
                 "the result does not tell whether endpoints are reachable"
             );
         }
-        for shown in [peer.log(), peer.json("/api/v1/speed-tests").to_string(), peer.json("/api/v1/pools").to_string()]
-        {
+        for shown in [
+            peer.log(),
+            peer.json("/api/v1/speed-tests").to_string(),
+            peer.json("/api/v1/pools").to_string(),
+        ] {
             assert!(!shown.contains("pw-of"), "no password is shown");
         }
     });
@@ -222,31 +298,58 @@ fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
         for (number, network) in [(0, "host"), (1, "none")] {
             let id = format!("inside-{}-{network}", std::process::id());
             let (label, name) = (format!("evenkeel.node={id}"), format!("{id}-first"));
-            let words = ["run", "--detach", "--name", &name, "--label", &label, "--network", network, engine.image()];
+            let words = [
+                "run",
+                "--detach",
+                "--name",
+                &name,
+                "--label",
+                &label,
+                "--network",
+                network,
+                engine.image(),
+            ];
             engine.run(words.into_iter().chain(["--listen", "127.0.0.1:0"]));
             pool = pool.node(&format!("127.0.0.1:{}", 8_000 + number), &[]);
             pool.nodes[number].id = id;
         }
         let ids: Vec<String> = pool.nodes.iter().map(|node| node.id.clone()).collect();
-        let driver =
-            format!("[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\n", engine.image());
+        let driver = format!(
+            "[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\n",
+            engine.image()
+        );
         let peer = peer(pool, &format!("{LOOPBACK}{driver}"));
         let result = post(&api_of(&peer), &format!("/api/speed-test/node/{}", ids[0]), json!({}));
-        assert_eq!((&result["failure"], &result["reaches_endpoints"]), (&Value::Null, &json!(true)), "{result}");
+        assert_eq!(
+            (&result["failure"], &result["reaches_endpoints"]),
+            (&Value::Null, &json!(true)),
+            "{result}"
+        );
         assert_in_time!(number(&result, "latency_ms") < 50.0, "{result}");
         let bytes = result["bytes"].as_u64().expect("bytes");
-        assert!((2 * SIZE..2 * SIZE + 200_000).contains(&bytes), "a test stops reading at its size: {result}");
+        assert!(
+            (2 * SIZE..2 * SIZE + 200_000).contains(&bytes),
+            "a test stops reading at its size: {result}"
+        );
         report::figure(
             "download, upload from inside",
             format!("{} {}", result["download_mbps"], result["upload_mbps"]),
         );
-        assert!(number(&result, "download_mbps") > 0.0 && number(&result, "upload_mbps") > 0.0, "{result}");
+        assert!(
+            number(&result, "download_mbps") > 0.0 && number(&result, "upload_mbps") > 0.0,
+            "{result}"
+        );
 
         let result = post(&api_of(&peer), &format!("/api/speed-test/node/{}", ids[1]), json!({}));
         assert_eq!(result["reaches_endpoints"], false, "{result}");
         engine.kill(&format!("{}-first", ids[0]));
         let result = post(&api_of(&peer), &format!("/api/speed-test/node/{}", ids[0]), json!({}));
-        assert!(result["failure"].as_str().is_some_and(|why| why.contains("no reachable peer")), "{result}");
+        assert!(
+            result["failure"]
+                .as_str()
+                .is_some_and(|why| why.contains("no reachable peer")),
+            "{result}"
+        );
         assert_eq!(
             result["reaches_endpoints"],
             Value::Null,
@@ -257,7 +360,10 @@ fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
 
 #[test]
 fn speed_test_results_survive_a_killed_peer() {
-    let (node, folder) = (TestNode::start("node"), tempfile::tempdir().expect("a temporary folder"));
+    let (node, folder) = (
+        TestNode::start("node"),
+        tempfile::tempdir().expect("a temporary folder"),
+    );
     let testing = "speed_test = { every = \"never\", download = \"/bytes/{bytes}\" }";
     let pool = Pool::new("web").line(testing).unchecked().nodes([node.address()]);
     let settings = Settings::default().serve("tcp", pool).with_data_folder(folder.path());
@@ -313,9 +419,13 @@ fn speed_tests_reach_only_networks_that_the_settings_allow() {
         );
         assert_eq!(secret.inspect(|seen| seen.connections), 0, "no connection was opened");
         // Disguised addresses that a check of the network would miss are rejected with the settings.
-        for disguised in
-            ["http://2130706433/", "http://0177.0.0.1/", "http://0x7f000001/", "ftp://a.example/", "file:///etc/passwd"]
-        {
+        for disguised in [
+            "http://2130706433/",
+            "http://0177.0.0.1/",
+            "http://0x7f000001/",
+            "ftp://a.example/",
+            "file:///etc/passwd",
+        ] {
             let text = json!({ "name": "x", "speed_test": { "way": "socks5", "endpoints": [disguised] } });
             let response = api_of(&closed)
                 .request(&Request::write("POST", "/api/v1/pools", text), WAIT_TIMEOUT)
@@ -327,7 +437,10 @@ fn speed_tests_reach_only_networks_that_the_settings_allow() {
         let open = peer(pool().line(testing(&[format!("http://127.0.0.1:{port}")])), LOOPBACK);
         let result = post(&api_of(&open), "/api/speed-test/node/exits-1", json!({}));
         assert_eq!(result["reaches_endpoints"], true, "{result}");
-        let own_endpoints = [format!("http://{}", open.api()), format!("http://{}", open.listener("exits"))];
+        let own_endpoints = [
+            format!("http://{}", open.api()),
+            format!("http://{}", open.listener("exits")),
+        ];
         let own = json!({ "way": "socks5", "endpoints": own_endpoints });
         let body = json!({
             "name": "own",
@@ -335,15 +448,16 @@ fn speed_tests_reach_only_networks_that_the_settings_allow() {
             "speed_test": own,
             "node": [{ "id": "own-1", "address": socks.address().to_string() }]
         });
-        let response =
-            api_of(&open).request(&Request::write("POST", "/api/v1/pools", body), WAIT_TIMEOUT).expect("a response");
+        let response = api_of(&open)
+            .request(&Request::write("POST", "/api/v1/pools", body), WAIT_TIMEOUT)
+            .expect("a response");
         assert!(response.status < 300, "{}", response.json);
         let result = post(&api_of(&open), "/api/speed-test/node/own-1", json!({}));
         let endpoint_results = result["endpoints"].as_array().expect("a list");
         assert!(
-            endpoint_results
-                .iter()
-                .all(|endpoint| endpoint["failure"].as_str().is_some_and(|why| why.contains("this peer itself"))),
+            endpoint_results.iter().all(|endpoint| endpoint["failure"]
+                .as_str()
+                .is_some_and(|why| why.contains("this peer itself"))),
             "{result}"
         );
     });
@@ -357,7 +471,10 @@ fn a_speed_test_follows_redirects_only_to_allowed_hosts() {
         let socks = ForwardProxy::socks(None);
         let redirect_to = |at: SocketAddr, host: &str| {
             let location = format!("Location: http://{host}:{}/bytes/1000000\r\n", at.port());
-            Behavior::raw(format!("HTTP/1.1 302 Found\r\n{location}Content-Length: 0\r\n\r\n"), Then::Keep)
+            Behavior::raw(
+                format!("HTTP/1.1 302 Found\r\n{location}Content-Length: 0\r\n\r\n"),
+                Then::Keep,
+            )
         };
         server.set_behavior("/elsewhere", redirect_to(other.address(), "localhost"));
         server.set_behavior("/near", redirect_to(server.address(), "127.0.0.1"));
@@ -385,7 +502,9 @@ fn a_speed_test_follows_redirects_only_to_allowed_hosts() {
         for node in ["elsewhere-1", "file-1"] {
             let result = test_node(&peer, node);
             assert!(
-                result["failure"].as_str().is_some_and(|why| why.contains("cannot follow the redirect")),
+                result["failure"]
+                    .as_str()
+                    .is_some_and(|why| why.contains("cannot follow the redirect")),
                 "{result}"
             );
         }
@@ -397,7 +516,12 @@ fn a_speed_test_follows_redirects_only_to_allowed_hosts() {
 
 /// Starts three peers and a node.
 fn start_three_peers(special: ClusterOptions) -> Cluster {
-    let shape = Shape { peers: 3, nodes: 1, preset: "wan", health: Some("{ type = \"none\" }") };
+    let shape = Shape {
+        peers: 3,
+        nodes: 1,
+        preset: "wan",
+        health: Some("{ type = \"none\" }"),
+    };
     let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
     cluster
@@ -416,7 +540,9 @@ fn began_and_ended(result: &Value) -> (u64, u64) {
 /// a client has disconnected.
 #[track_caller]
 fn assert_no_overlap(responses: &[Value]) {
-    let results = responses.iter().flat_map(|response| response["results"].as_array().expect("a list"));
+    let results = responses
+        .iter()
+        .flat_map(|response| response["results"].as_array().expect("a list"));
     let mut times: Vec<(u64, u64)> = results.map(began_and_ended).collect();
     times.sort_unstable();
     times.dedup();
@@ -431,7 +557,10 @@ fn one_peer_at_a_time_tests_a_node_even_when_the_leader_restarts() {
             // Each test takes half a second.
             "speed_test = { every = \"never\", from = \"every\", download = \"/slow/{bytes}\" }",
         ];
-        let mut cluster = start_three_peers(ClusterOptions { pool_lines, ..ClusterOptions::default() });
+        let mut cluster = start_three_peers(ClusterOptions {
+            pool_lines,
+            ..ClusterOptions::default()
+        });
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         let others: Vec<usize> = (0..3).filter(|&peer| peer != leader).collect();
         let run_tests = |api: Api| move || post(&api, "/api/v1/speed-tests", json!({ "all": true }));
@@ -439,18 +568,30 @@ fn one_peer_at_a_time_tests_a_node_even_when_the_leader_restarts() {
         // Makes all three peers run tests at the same time.
         let responses: Vec<Value> = std::thread::scope(|scope| {
             let threads: Vec<_> = apis.iter().map(|api| scope.spawn(run_tests(api.clone()))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("a response")).collect()
+            threads
+                .into_iter()
+                .map(|thread| thread.join().expect("a response"))
+                .collect()
         });
-        let tests: usize = responses.iter().map(|response| response["results"].as_array().map_or(0, Vec::len)).sum();
+        let tests: usize = responses
+            .iter()
+            .map(|response| response["results"].as_array().map_or(0, Vec::len))
+            .sum();
         assert_eq!(tests, 9, "{responses:?}");
         assert_no_overlap(&responses);
 
         // The leader restarts during the tests. Until it is back, no other peer knows what it was testing.
         let responses: Vec<Value> = std::thread::scope(|scope| {
-            let threads: Vec<_> = others.iter().map(|&peer| scope.spawn(run_tests(apis[peer].clone()))).collect();
+            let threads: Vec<_> = others
+                .iter()
+                .map(|&peer| scope.spawn(run_tests(apis[peer].clone())))
+                .collect();
             wait_until("a test", || cluster.node_record(0).in_flight == 1);
             cluster.restart_peer(leader);
-            threads.into_iter().map(|thread| thread.join().expect("a response")).collect()
+            threads
+                .into_iter()
+                .map(|thread| thread.join().expect("a response"))
+                .collect()
         });
         for response in &responses {
             assert!(
@@ -503,7 +644,9 @@ address = \"10.77.0.5:9100\"
         let result = run_test(1);
         assert_eq!(result["reaches_endpoints"], false, "{result}");
         let (_, took) = wait_for("the node on its other server", WAIT_TIMEOUT, || {
-            (0..3).all(|peer| cluster.json(peer, "/api/v1/nodes/web-1")["server"] == "s-1").then_some(())
+            (0..3)
+                .all(|peer| cluster.json(peer, "/api/v1/nodes/web-1")["server"] == "s-1")
+                .then_some(())
         });
         report::figure(
             "time from a test without a reachable endpoint until the node is on another server",
@@ -531,7 +674,10 @@ address = \"10.77.0.5:9100\"
 fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
     run_beside_others(|| {
         let peer_regions = vec!["eu", "eu", "us"];
-        let cluster = start_three_peers(ClusterOptions { peer_regions, ..ClusterOptions::default() });
+        let cluster = start_three_peers(ClusterOptions {
+            peer_regions,
+            ..ClusterOptions::default()
+        });
         let leader_before = cluster.leader_at(0);
         for peer in 0..3 {
             cluster.network().limit_rate(cluster.peer_host(peer), 20);
@@ -545,8 +691,10 @@ fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
         for peer in 0..3 {
             let matrix = cluster.json(peer, "/api/v1/speed-tests/matrix");
             let items = matrix["items"].as_array().expect("a list");
-            let pairs: Vec<(&str, &str)> =
-                items.iter().filter_map(|pair| Some((pair["from"].as_str()?, pair["to"].as_str()?))).collect();
+            let pairs: Vec<(&str, &str)> = items
+                .iter()
+                .filter_map(|pair| Some((pair["from"].as_str()?, pair["to"].as_str()?)))
+                .collect();
             assert_eq!(pairs, [("eu", "eu"), ("eu", "us"), ("us", "eu")], "{matrix}");
             for pair in items {
                 let (round_trip_ms, mbps) = (number(pair, "round_trip_ms"), number(pair, "mbps"));
@@ -560,7 +708,11 @@ fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
                 assert_in_time!(mbps < 21.0, "{matrix}");
             }
         }
-        assert_eq!(cluster.leader_at(0), leader_before, "the leader and its term stay the same");
+        assert_eq!(
+            cluster.leader_at(0),
+            leader_before,
+            "the leader and its term stay the same"
+        );
     });
 }
 
@@ -572,16 +724,31 @@ fn the_speed_test_command_prints_tables_and_json() {
     let api = peer.api().to_string();
     let run = |arguments: &[&str]| {
         let printed = evenkeel(&[&["speed-test"], arguments, &["--api", &api]].concat(), &[]);
-        assert!(printed.status.success(), "{arguments:?}: {}{}", printed.out, printed.err);
+        assert!(
+            printed.status.success(),
+            "{arguments:?}: {}{}",
+            printed.out,
+            printed.err
+        );
         printed.out
     };
     let output = run(&["run", "--all"]);
-    assert!(output.contains("web-1") && output.contains("Mbit/s") && !output.contains('\u{1b}'), "{output}");
+    assert!(
+        output.contains("web-1") && output.contains("Mbit/s") && !output.contains('\u{1b}'),
+        "{output}"
+    );
     let result: Value = serde_json::from_str(&run(&["run", "web-1", "--size", "10MB", "--json"])).expect("JSON");
-    assert_eq!((&result["items"][0]["bytes"], &result["items"][0]["size"]), (&json!(10_000_000), &json!("10MB")));
+    assert_eq!(
+        (&result["items"][0]["bytes"], &result["items"][0]["size"]),
+        (&json!(10_000_000), &json!("10MB"))
+    );
     assert!(run(&["summary"]).contains("web-1"));
     assert_eq!(run(&["history", "web-1"]).lines().count(), 3);
     assert!(run(&["matrix"]).contains("--peers"));
     let rejected = evenkeel(&["speed-test", "run", "web-9", "--api", &api], &[]);
-    assert!(!rejected.status.success() && rejected.err.contains("web-1"), "{}", rejected.err);
+    assert!(
+        !rejected.status.success() && rejected.err.contains("web-1"),
+        "{}",
+        rejected.err
+    );
 }

@@ -54,7 +54,9 @@ fn no_request_fails_when_a_peer_stops_under_load() {
         let mut peer = Peer::start(&Settings::one("web", "http", [node.address()]).peer_line("announce = \"6s\""));
         let address = peer.listener("web");
         let mut download = RawClient::connect(address);
-        download.send("GET /slow/6000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+        download
+            .send("GET /slow/6000000 HTTP/1.1\r\nHost: test\r\n\r\n")
+            .unwrap();
         let (_, head) = download.read_final_head().unwrap();
         let load = Load::start(&Plan::get(address, 500));
         let slow_plan = Plan {
@@ -70,7 +72,11 @@ fn no_request_fails_when_a_peer_stops_under_load() {
         wait_until("/health to return 503", || peer.is_shutting_down());
         // A load balancer in front of the peer keeps sending requests until it notices the 503.
         let is_closing = |outcome: &&Outcome| {
-            outcome.sent > signaled && outcome.response.as_ref().is_ok_and(|response| !response.head.keeps_alive())
+            outcome.sent > signaled
+                && outcome
+                    .response
+                    .as_ref()
+                    .is_ok_and(|response| !response.head.keeps_alive())
         };
         wait_until("300 responses with `Connection: close`", || {
             load.inspect(|outcomes| outcomes.iter().filter(is_closing).count()) >= 300
@@ -82,9 +88,14 @@ fn no_request_fails_when_a_peer_stops_under_load() {
             .iter()
             .filter(|outcome| outcome.sent > signaled)
             .filter_map(|outcome| outcome.response.as_ref().ok());
-        let (closing, after) = after_signal
-            .fold((0, 0), |(closing, all), response| (closing + usize::from(!response.head.keeps_alive()), all + 1));
-        assert_in_time!(after - closing <= 100, "{} responses after the signal kept their connection", after - closing);
+        let (closing, after) = after_signal.fold((0, 0), |(closing, all), response| {
+            (closing + usize::from(!response.head.keeps_alive()), all + 1)
+        });
+        assert_in_time!(
+            after - closing <= 100,
+            "{} responses after the signal kept their connection",
+            after - closing
+        );
         report::line(&format!(
             "{} requests, {after} of them after the signal, {closing} of those with `Connection: close`",
             outcomes.len()
@@ -95,7 +106,11 @@ fn no_request_fails_when_a_peer_stops_under_load() {
             difference = difference.or_else(|| Pattern::shared().difference(received, part));
             received += part.len() as u64;
         });
-        assert_eq!((body, difference, received), (Ok(Vec::new()), None, 6_000_000), "the download completes");
+        assert_eq!(
+            (body, difference, received),
+            (Ok(Vec::new()), None, 6_000_000),
+            "the download completes"
+        );
         assert!(peer.process().wait(WAIT_TIMEOUT).success());
         report::figure("signal to exit", format!("{:?}", signaled.elapsed()));
         assert!(RawClient::try_connect(address).is_err(), "the listener is closed");

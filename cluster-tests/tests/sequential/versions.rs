@@ -82,11 +82,23 @@ impl LaterVersion {
         };
         let runtime = Runtime::new().expect("a runtime");
         let running = runtime.block_on(evenkeel::start(settings)).expect("a peer");
-        Self { running, runtime, _folder: folder }
+        Self {
+            running,
+            runtime,
+            _folder: folder,
+        }
     }
 
     fn link(&self) -> Arc<dyn Link> {
-        Arc::clone(&self.running.handles().cluster.as_ref().expect("the peer is in a cluster").link)
+        Arc::clone(
+            &self
+                .running
+                .handles()
+                .cluster
+                .as_ref()
+                .expect("the peer is in a cluster")
+                .link,
+        )
     }
 
     /// Sends unknown messages on every channel that carries messages, and an unknown query.
@@ -95,7 +107,8 @@ impl LaterVersion {
         let unknown_variant: &[u8] = &[0, 4, 0, 0, 3, 200];
         for channel in [Channel::Gossip, Channel::Hint, Channel::Election, Channel::Catalog] {
             for message in [unknown_kind, unknown_variant] {
-                self.link().send(MessageTarget::Peer(to.clone()), channel, message.to_vec().into());
+                self.link()
+                    .send(MessageTarget::Peer(to.clone()), channel, message.to_vec().into());
             }
         }
         let link = self.link();
@@ -113,7 +126,10 @@ fn settings(id: &str, seed: SocketAddr) -> String {
 }
 
 fn send(api: SocketAddr, request: &Request<'_>) -> ApiResponse {
-    let api = Api { address: api, namespace: None };
+    let api = Api {
+        address: api,
+        namespace: None,
+    };
     api.request(request, WAIT_TIMEOUT)
         .unwrap_or_else(|broken| panic!("{} {}: {broken:?}", request.method, request.path))
 }
@@ -124,22 +140,32 @@ fn peers_work_with_a_peer_of_a_later_version_and_keep_its_unknown_keys() {
         "pool": [{ "name": "web", "node": [{ "id": "web-1", "address": "127.0.0.1:9" }], "warp": { "factor": 9 } }],
         "galaxy": [{ "name": "andromeda" }]
     });
-    let Value::Object(desired) = desired else { unreachable!() };
+    let Value::Object(desired) = desired else {
+        unreachable!()
+    };
     let seed = cluster_tests::ports::free();
     let later = LaterVersion::start(seed, desired);
     let agreed = later.running.handles().catalog.clone();
-    wait_until("the later version to become the leader and to commit its catalog", || {
-        agreed.applied().revision().is_some()
-    });
+    wait_until(
+        "the later version to become the leader and to commit its catalog",
+        || agreed.applied().revision().is_some(),
+    );
 
-    let peers: Vec<Peer> = ["old-1", "old-2"].iter().map(|id| Peer::start_file(&settings(id, seed), &[])).collect();
+    let peers: Vec<Peer> = ["old-1", "old-2"]
+        .iter()
+        .map(|id| Peer::start_file(&settings(id, seed), &[]))
+        .collect();
     for peer in &peers {
-        wait_for("a peer of this version to apply the catalog of the later version", WAIT_TIMEOUT, || {
-            let catalog = peer.json("/api/v1/catalog");
-            let is_whole = catalog["desired"]["galaxy"][0]["name"] == "andromeda"
-                && catalog["desired"]["pool"][0]["warp"]["factor"] == 9;
-            (is_whole && catalog["behind"].is_null()).then_some(())
-        });
+        wait_for(
+            "a peer of this version to apply the catalog of the later version",
+            WAIT_TIMEOUT,
+            || {
+                let catalog = peer.json("/api/v1/catalog");
+                let is_whole = catalog["desired"]["galaxy"][0]["name"] == "andromeda"
+                    && catalog["desired"]["pool"][0]["warp"]["factor"] == 9;
+                (is_whole && catalog["behind"].is_null()).then_some(())
+            },
+        );
         let warnings = peer.json("/api/v1/catalog")["warnings"].to_string();
         assert!(warnings.contains("galaxy"), "{warnings}");
         assert!(
@@ -155,7 +181,8 @@ fn peers_work_with_a_peer_of_a_later_version_and_keep_its_unknown_keys() {
     for peer in &peers {
         wait_until("all peers to see each other alive", || {
             let rows = peer.json("/api/v1/peers")["items"].clone();
-            rows.as_array().is_some_and(|rows| rows.len() == 3 && rows.iter().all(|row| row["state"] == "alive"))
+            rows.as_array()
+                .is_some_and(|rows| rows.len() == 3 && rows.iter().all(|row| row["state"] == "alive"))
         });
         assert!(!peer.log().contains("lost the link"), "{}", peer.log());
     }
@@ -169,10 +196,17 @@ fn peers_work_with_a_peer_of_a_later_version_and_keep_its_unknown_keys() {
     }
     later.runtime.block_on(later.running.stop());
     let (leader, _) = wait_for("a peer of this version to become the leader", WAIT_TIMEOUT, || {
-        peers[1].json("/api/v1/leader")["leader"]["id"].as_str().filter(|id| *id != "later").map(str::to_owned)
+        peers[1].json("/api/v1/leader")["leader"]["id"]
+            .as_str()
+            .filter(|id| *id != "later")
+            .map(str::to_owned)
     });
     report::figure("leader after the later version has left", leader);
-    let request = Request::write("PUT", "/api/v1/nodes/web-1", json!({ "address": "127.0.0.1:10", "weight": 7 }));
+    let request = Request::write(
+        "PUT",
+        "/api/v1/nodes/web-1",
+        json!({ "address": "127.0.0.1:10", "weight": 7 }),
+    );
     let response = send(peers[1].api(), &request);
     assert_eq!(response.status, 200, "{}", response.json);
     let catalog = peers[1].json("/api/v1/catalog");
@@ -181,10 +215,17 @@ fn peers_work_with_a_peer_of_a_later_version_and_keep_its_unknown_keys() {
     assert_eq!(catalog["desired"]["pool"][0]["node"][0]["weight"], 7);
 
     // An unknown key in a write by a user is still an error.
-    let misspelled = Request::write("PUT", "/api/v1/nodes/web-1", json!({ "address": "127.0.0.1:10", "wieght": 7 }));
+    let misspelled = Request::write(
+        "PUT",
+        "/api/v1/nodes/web-1",
+        json!({ "address": "127.0.0.1:10", "wieght": 7 }),
+    );
     let rejected = send(peers[0].api(), &misspelled);
     assert_eq!(
-        (rejected.status, rejected.json["error"]["faults"].as_array().map(Vec::len)),
+        (
+            rejected.status,
+            rejected.json["error"]["faults"].as_array().map(Vec::len)
+        ),
         (422, Some(1)),
         "{}",
         rejected.json

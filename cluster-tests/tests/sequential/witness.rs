@@ -37,7 +37,10 @@ fn run_cluster() {
     ];
     let catalog = |peer: &Peer| peer.json("/api/v1/catalog");
     wait_until("the first catalog at all peers", || {
-        others.iter().chain([&witness]).all(|peer| catalog(peer)["source"] == "cluster")
+        others
+            .iter()
+            .chain([&witness])
+            .all(|peer| catalog(peer)["source"] == "cluster")
     });
     assert_eq!(catalog(&witness)["desired"]["pool"][0]["name"], "web");
     let new_peer = Peer::start_file(&settings("n", ports::free(), seed, LISTENS), &[]);

@@ -61,7 +61,9 @@ impl Client<'_> {
 
     /// Reads the counter: its value and its ETag.
     fn read(&mut self) -> Option<(u64, String)> {
-        let response = self.send(&Request::get(COUNTER)).filter(|response| response.status == 200)?;
+        let response = self
+            .send(&Request::get(COUNTER))
+            .filter(|response| response.status == 200)?;
         let value = response.json["capacity"].as_str()?.strip_suffix("/s")?.parse().ok()?;
         Some((value, response.etag?))
     }
@@ -82,13 +84,21 @@ impl Client<'_> {
             match self.send(&request) {
                 Some(response) if response.status == 200 => {
                     let revision = response.json["revision"].as_u64().expect("a write has a revision");
-                    return Some(AcknowledgedWrite { client: self.number, value, revision, sent });
+                    return Some(AcknowledgedWrite {
+                        client: self.number,
+                        value,
+                        revision,
+                        sent,
+                    });
                 }
                 Some(response) if response.status == 412 => return None,
                 Some(response) => assert_eq!(response.status, 503, "{}", response.json),
                 None => {}
             }
-            assert!(began_at.elapsed() < SETTLED_WITHIN, "no peer knows the outcome of write {id}");
+            assert!(
+                began_at.elapsed() < SETTLED_WITHIN,
+                "no peer knows the outcome of write {id}"
+            );
             pause(Duration::from_millis(50));
         }
         None
@@ -130,7 +140,12 @@ fn disturb_peers(cluster: &mut Cluster, apis: &Apis, is_over: impl Fn() -> bool)
 #[ignore = "system: needs root"]
 fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off() {
     run_alone(|| {
-        let mut cluster = Cluster::start(Shape { peers: PEERS, nodes: 1, preset: "lan", health: None });
+        let mut cluster = Cluster::start(Shape {
+            peers: PEERS,
+            nodes: 1,
+            preset: "lan",
+            health: None,
+        });
         let response = cluster.send(0, &Request::write("PUT", COUNTER, json!({ "capacity": "1/s" })));
         assert_eq!(response.status, 201, "{}", response.json);
         let apis: Apis = RwLock::new((0..usize::from(PEERS)).map(|peer| Some(cluster.api(peer))).collect());
@@ -144,11 +159,18 @@ fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off()
                 .map(|number| {
                     let (apis, acknowledged, count, stop) = (&apis, &acknowledged, &count, &stop);
                     scope.spawn(move || {
-                        let mut client = Client { number, apis, rng: fastrand::Rng::with_seed(number as u64) };
+                        let mut client = Client {
+                            number,
+                            apis,
+                            rng: fastrand::Rng::with_seed(number as u64),
+                        };
                         while !stop.load(SeqCst) {
                             if let Some(written) = client.increment() {
                                 count.fetch_add(1, SeqCst);
-                                acknowledged.lock().expect("no thread panics with the lock").push(written);
+                                acknowledged
+                                    .lock()
+                                    .expect("no thread panics with the lock")
+                                    .push(written);
                             }
                         }
                     })
@@ -180,12 +202,18 @@ fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off()
         // All peers must have the last number.
         let last = format!("{}/s", expected.last().expect("there were writes"));
         wait_for("all peers to have the last acknowledged number", WAIT_TIMEOUT, || {
-            (0..usize::from(PEERS)).all(|peer| cluster.json(peer, COUNTER)["capacity"] == last.as_str()).then_some(())
+            (0..usize::from(PEERS))
+                .all(|peer| cluster.json(peer, COUNTER)["capacity"] == last.as_str())
+                .then_some(())
         });
         let repeated = acknowledged.iter().filter(|written| written.sent > 1).count();
-        let by_client: Vec<usize> =
-            (0..CLIENTS).map(|client| acknowledged.iter().filter(|written| written.client == client).count()).collect();
-        report::figure("writes acknowledged, by client", format!("{} {by_client:?} in {took:?}", acknowledged.len()));
+        let by_client: Vec<usize> = (0..CLIENTS)
+            .map(|client| acknowledged.iter().filter(|written| written.client == client).count())
+            .collect();
+        report::figure(
+            "writes acknowledged, by client",
+            format!("{} {by_client:?} in {took:?}", acknowledged.len()),
+        );
         report::figure(
             "peers killed, pairs of peers cut off; writes sent more than once",
             format!("{kills}, {cuts}; {repeated}"),

@@ -100,7 +100,10 @@ impl Caller {
             None => Err(ApiError::new(
                 StatusCode::FORBIDDEN,
                 "forbidden",
-                format!("Without a login, you have the role {}; this request requires {role}.", self.role),
+                format!(
+                    "Without a login, you have the role {}; this request requires {role}.",
+                    self.role
+                ),
                 "Run `evenkeel` with sudo on the machine of the peer, without --api. For the dashboard or a program, add \
                  a user with `evenkeel passwd` or `evenkeel token`.",
             )),
@@ -151,7 +154,9 @@ impl RequestCredentials {
     /// Reads the `Authorization` header; `None`: it is missing, repeated or not in a supported form.
     fn from_headers(fields: &HeaderMap) -> Option<Self> {
         let mut all = fields.get_all(header::AUTHORIZATION).iter();
-        let (Some(field), None) = (all.next(), all.next()) else { return None };
+        let (Some(field), None) = (all.next(), all.next()) else {
+            return None;
+        };
         let (scheme, rest) = field.to_str().ok()?.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
             return Some(Self::Token(TokenHash::of(rest.trim())));
@@ -166,7 +171,12 @@ impl Authenticator {
         // This fails only on a system without random numbers, where no session can begin either.
         let _ = aws_lc_rs::rand::fill(&mut secret);
         let passwords = PasswordChecker::for_api(limiter);
-        Self(Arc::new(AuthenticatorInner { settings, passwords, secret, sessions: Mutex::default() }))
+        Self(Arc::new(AuthenticatorInner {
+            settings,
+            passwords,
+            secret,
+            sessions: Mutex::default(),
+        }))
     }
 
     /// Returns true if the settings define no users, so that no client logs in.
@@ -192,7 +202,11 @@ impl Authenticator {
 
     /// Returns the caller for a user of a site that shows the dashboard.
     pub(crate) fn create_caller_of_site(&self, name: String, role: UserRole) -> Caller {
-        Caller { user: Some(name), role, ..self.create_caller(&self.0.settings.load_full(), None) }
+        Caller {
+            user: Some(name),
+            role,
+            ..self.create_caller(&self.0.settings.load_full(), None)
+        }
     }
 
     /// Authenticates the sender of a request.
@@ -202,7 +216,10 @@ impl Authenticator {
 
         let logs_in = !access.is_open() && fields.contains_key(header::AUTHORIZATION);
         if client == ApiClient::Owner && !logs_in {
-            return Ok(Caller { role: UserRole::Admin, ..self.create_caller(&settings, None) });
+            return Ok(Caller {
+                role: UserRole::Admin,
+                ..self.create_caller(&settings, None)
+            });
         }
         if access.is_open() {
             return Ok(self.create_caller(&settings, None));
@@ -236,7 +253,9 @@ impl Authenticator {
         }
         // Random tokens of 256 bits cannot be guessed, so this limit does not apply to valid tokens or to passwords.
         let passwords = &self.0.passwords;
-        passwords.check_limits(client.limit_key(), LoginAttempt::Token).map_err(|error| to_api_error(error.into()))?;
+        passwords
+            .check_limits(client.limit_key(), LoginAttempt::Token)
+            .map_err(|error| to_api_error(error.into()))?;
         passwords.record_failure(client.limit_key(), LoginAttempt::Token);
         log_failed_login(client, None);
         Err(ApiError::unauthenticated("Invalid token", true))
@@ -257,7 +276,11 @@ impl Authenticator {
         // An unknown user name is not logged, because it may be a token or a password in the wrong field.
         let known = user.map(|user| user.name.clone());
         let log = move || log_failed_login(client, known.as_ref());
-        let checked = self.0.passwords.check(client.limit_key(), (name, hash), password, log).await;
+        let checked = self
+            .0
+            .passwords
+            .check(client.limit_key(), (name, hash), password, log)
+            .await;
         checked.and(user.ok_or(PasswordError::Wrong)).map_err(to_api_error)
     }
 }
@@ -272,18 +295,21 @@ fn to_api_error(error: PasswordError) -> ApiError {
         PasswordError::Blocked(limit) => {
             ApiError::too_many_failed_logins(limit.counted, limit.max_per_minute, limit.wait)
         }
-        PasswordError::Busy => {
-            ApiError::unavailable(ServerErrorCode::Busy, "Too many logins at the same time", "Try again in a second.")
-        }
+        PasswordError::Busy => ApiError::unavailable(
+            ServerErrorCode::Busy,
+            "Too many logins at the same time",
+            "Try again in a second.",
+        ),
     }
 }
 
 /// Returns an error if the credentials of the user have expired.
 pub(crate) fn check_expiry(user: &User) -> Result<(), ApiError> {
     match user.expires_at {
-        Some(at) if at <= sys::wall_now() => {
-            Err(ApiError::unauthenticated(format!("The credentials of user \"{}\" have expired", user.name), true))
-        }
+        Some(at) if at <= sys::wall_now() => Err(ApiError::unauthenticated(
+            format!("The credentials of user \"{}\" have expired", user.name),
+            true,
+        )),
         _ => Ok(()),
     }
 }
@@ -302,13 +328,25 @@ impl ChangeRecord {
     /// Begins the record of a request; `None`: it changes nothing.
     pub(crate) fn begin(method: &Method, path: &str, caller: &Caller, from: ApiClient) -> Option<Self> {
         let (path, user) = (path.to_owned(), caller.user.clone());
-        (!method.is_safe()).then(|| Self { method: method.clone(), path, user, from, status: None })
+        (!method.is_safe()).then(|| Self {
+            method: method.clone(),
+            path,
+            user,
+            from,
+            status: None,
+        })
     }
 }
 
 impl Drop for ChangeRecord {
     fn drop(&mut self) {
-        let Self { method, path, user, from, status } = self;
+        let Self {
+            method,
+            path,
+            user,
+            from,
+            status,
+        } = self;
         let user = user.as_deref();
         tracing::info!(%method, path, user, %from, status, "Change requested through the API");
     }
@@ -328,8 +366,11 @@ pub(crate) async fn authorize(
     let caller = gate.authenticate(request.headers(), client).await?;
     // Instances renew their leases all the time. The log has the beginning and the end of each.
     let is_renewal = needs == RequiredAccess::Role(UserRole::Register) && request.method() == Method::PUT;
-    let mut change =
-        if is_renewal { None } else { ChangeRecord::begin(request.method(), request.uri().path(), &caller, client) };
+    let mut change = if is_renewal {
+        None
+    } else {
+        ChangeRecord::begin(request.method(), request.uri().path(), &caller, client)
+    };
     let response = match caller.require(needs) {
         Err(error) => error.into_response(),
         Ok(()) => {

@@ -40,7 +40,9 @@ impl Authenticator {
                 "Configure [api.tls], or connect from the machine of the peer.",
             ));
         }
-        let user = self.authenticate_password(settings.access(), name, password, client).await?;
+        let user = self
+            .authenticate_password(settings.access(), name, password, client)
+            .await?;
         check_expiry(user)?;
         let Ok((id, hash)) = new_token() else {
             return Err(ApiError::unavailable(
@@ -66,7 +68,11 @@ impl Authenticator {
 
     /// Ends the session with this id.
     pub(crate) fn log_out(&self, id: &str) {
-        self.0.sessions.lock().unwrap_or_else(PoisonError::into_inner).end(&TokenHash::of(id));
+        self.0
+            .sessions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .end(&TokenHash::of(id));
     }
 
     /// Returns the CSRF token of a visitor, which the pages for this visitor contain. Requests that change something
@@ -95,7 +101,10 @@ fn is_safe_for_passwords(client: ApiClient, has_tls: bool) -> bool {
 
 /// Returns the id of the session in the cookies of a request to this peer.
 pub(crate) fn session_id<'h>(fields: &'h HeaderMap, peer: &PeerId) -> Option<&'h str> {
-    let cookies = fields.get_all(header::COOKIE).iter().filter_map(|field| field.to_str().ok());
+    let cookies = fields
+        .get_all(header::COOKIE)
+        .iter()
+        .filter_map(|field| field.to_str().ok());
     let mut values = cookies.flat_map(|field| field.split(';')).filter_map(|cookie| {
         let (name, value) = cookie.split_once('=')?;
         (name.trim().strip_prefix(COOKIE_PREFIX)? == peer.as_str()).then_some(value.trim())
@@ -132,10 +141,16 @@ mod tests {
         let peer = "ams-1".parse().unwrap();
         for (cookies, expected) in [
             (&["evenkeel-session-ams-1=abc"][..], Some("abc")),
-            (&["a=b; evenkeel-session-ams-2=x; evenkeel-session-ams-1=abc; c=d"], Some("abc")),
+            (
+                &["a=b; evenkeel-session-ams-2=x; evenkeel-session-ams-1=abc; c=d"],
+                Some("abc"),
+            ),
             (&["a=b", "evenkeel-session-ams-1=abc"], Some("abc")),
             (&["evenkeel-session-ams-1="], None),
-            (&["evenkeel-session-ams-12=abc; session=abc; evenkeel-session-ams-1"], None),
+            (
+                &["evenkeel-session-ams-12=abc; session=abc; evenkeel-session-ams-1"],
+                None,
+            ),
             (&[], None),
         ] {
             let mut fields = HeaderMap::new();

@@ -65,7 +65,9 @@ pub(crate) fn check_origin(request: &Request, has_tls: bool) -> Result<(), ApiEr
 /// Another port of this machine is another site, too: a listener there serves pages of upstream nodes. The default port
 /// is neither in `Origin` nor in `Host`, so the scheme must be compared as well.
 fn is_same_origin(origin: &str, host: &str, has_tls: bool, fetch_site: Option<&[u8]>) -> bool {
-    let Some((scheme, page)) = origin.split_once("://") else { return false };
+    let Some((scheme, page)) = origin.split_once("://") else {
+        return false;
+    };
     // A proxy in front of the API may accept TLS for it. Then the browser compares the schemes, as it sees both.
     let is_own_scheme = match scheme {
         "https" => has_tls || fetch_site == Some(b"same-origin"),
@@ -85,7 +87,9 @@ fn host_header(fields: &HeaderMap) -> Option<&str> {
 }
 
 fn is_loopback_host(host: &str) -> bool {
-    let Ok(authority) = host.parse::<Authority>() else { return false };
+    let Ok(authority) = host.parse::<Authority>() else {
+        return false;
+    };
     if authority.as_str().contains('@') {
         return false;
     }
@@ -94,7 +98,11 @@ fn is_loopback_host(host: &str) -> bool {
     if !authority.as_str().strip_prefix(name).is_some_and(is_empty_or_port) {
         return false;
     }
-    let ip = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name).parse::<IpAddr>();
+    let ip = name
+        .strip_prefix('[')
+        .and_then(|name| name.strip_suffix(']'))
+        .unwrap_or(name)
+        .parse::<IpAddr>();
     match ip {
         Ok(ip) => ip.to_canonical().is_loopback(),
         Err(_) => name.strip_suffix('.').unwrap_or(name).eq_ignore_ascii_case("localhost"),
@@ -104,7 +112,10 @@ fn is_loopback_host(host: &str) -> bool {
 /// Returns true if `rest`, the text after the host name in a `Host` header, is empty or a port: a colon and digits (RFC
 /// 3986 section 3.2.3).
 fn is_empty_or_port(rest: &str) -> bool {
-    rest.is_empty() || rest.strip_prefix(':').is_some_and(|port| port.bytes().all(|byte| byte.is_ascii_digit()))
+    rest.is_empty()
+        || rest
+            .strip_prefix(':')
+            .is_some_and(|port| port.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 #[cfg(test)]

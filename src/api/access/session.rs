@@ -54,7 +54,14 @@ impl SessionList {
         if self.0.len() >= SESSIONS_MAX {
             self.end_least_recently_used(|_| true);
         }
-        self.0.insert(id, UserSession { user, began: now, used: now });
+        self.0.insert(
+            id,
+            UserSession {
+                user,
+                began: now,
+                used: now,
+            },
+        );
     }
 
     fn end_least_recently_used(&mut self, is_candidate: impl Fn(&UserSession) -> bool) {
@@ -97,7 +104,13 @@ mod tests {
 
     fn user(name: &str, role: UserRole, secret: &str) -> User {
         let credential = Credential::Token(TokenHash::of(secret));
-        User { name: name.parse().unwrap(), role, credential, expires_at: None, registers: None }
+        User {
+            name: name.parse().unwrap(),
+            role,
+            credential,
+            expires_at: None,
+            registers: None,
+        }
     }
 
     fn id(number: usize) -> TokenHash {
@@ -119,7 +132,10 @@ mod tests {
         ] {
             sessions.begin(id(number), ada.clone(), began);
             let mut at = 0;
-            while sessions.find_user(&id(number), &users, usage, (minutes(at + every), wall_now)).is_some() {
+            while sessions
+                .find_user(&id(number), &users, usage, (minutes(at + every), wall_now))
+                .is_some()
+            {
                 at += every;
             }
             assert_eq!(at, last, "used every {every} minutes: {usage:?}");
@@ -136,14 +152,29 @@ mod tests {
             (vec![user("eve", UserRole::Operator, "x")], false),
             (vec![user("ada", UserRole::Operator, "y")], false),
             (vec![user("ada", UserRole::Admin, "x")], false),
-            (vec![User { expires_at: Some(wall_now), ..ada.clone() }], false),
+            (
+                vec![User {
+                    expires_at: Some(wall_now),
+                    ..ada.clone()
+                }],
+                false,
+            ),
         ] {
             let mut sessions = SessionList::default();
             sessions.begin(id(1), ada.clone(), now);
-            let found = sessions.find_user(&id(1), &UserList::of(users.clone()), SessionUse::Active, (now, wall_now));
+            let found = sessions.find_user(
+                &id(1),
+                &UserList::of(users.clone()),
+                SessionUse::Active,
+                (now, wall_now),
+            );
             assert_eq!(found.is_some(), is_valid, "{users:?}");
-            let again =
-                sessions.find_user(&id(1), &UserList::of(vec![ada.clone()]), SessionUse::Active, (now, wall_now));
+            let again = sessions.find_user(
+                &id(1),
+                &UserList::of(vec![ada.clone()]),
+                SessionUse::Active,
+                (now, wall_now),
+            );
             assert_eq!(again.is_some(), is_valid, "a session that has ended does not come back");
         }
     }
@@ -159,8 +190,11 @@ mod tests {
             let later = now + Duration::from_secs(number as u64);
             sessions.begin(id(number), ada.clone(), later);
         }
-        let mut is_valid =
-            |number| sessions.find_user(&id(number), &users, SessionUse::Active, (now, wall_now)).is_some();
+        let mut is_valid = |number| {
+            sessions
+                .find_user(&id(number), &users, SessionUse::Active, (now, wall_now))
+                .is_some()
+        };
         assert!(!is_valid(1), "the oldest session of the user ends");
         assert!(is_valid(0) && is_valid(2) && is_valid(SESSIONS_OF_USER_MAX + 1));
     }
@@ -174,8 +208,11 @@ mod tests {
         sessions.begin(id(1), ada.clone(), now);
         sessions.begin(id(2), ada, now);
         sessions.end(&id(1));
-        let mut is_valid =
-            |number| sessions.find_user(&id(number), &users, SessionUse::Active, (now, wall_now)).is_some();
+        let mut is_valid = |number| {
+            sessions
+                .find_user(&id(number), &users, SessionUse::Active, (now, wall_now))
+                .is_some()
+        };
         assert!(!is_valid(1) && is_valid(2));
     }
 }

@@ -21,7 +21,13 @@ fn token_of(role: UserRole) -> String {
 }
 
 fn user(name: &str, role: UserRole, credential: Credential) -> User {
-    User { name: name.parse().unwrap(), role, credential, expires_at: None, registers: None }
+    User {
+        name: name.parse().unwrap(),
+        role,
+        credential,
+        expires_at: None,
+        registers: None,
+    }
 }
 
 /// Returns one user of each role, each with a token.
@@ -48,7 +54,10 @@ async fn send_to(
     method: Method,
     path: &str,
 ) -> (StatusCode, Value) {
-    let mut request = Request::builder().method(method).uri(path).header(header::HOST, "10.0.0.1:8080");
+    let mut request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header(header::HOST, "10.0.0.1:8080");
     if !authorization.is_empty() {
         request = request.header(header::AUTHORIZATION, authorization);
     }
@@ -56,7 +65,10 @@ async fn send_to(
     request.extensions_mut().insert(client);
     let response = api.oneshot(request).await.unwrap();
     let status = response.status();
-    assert_eq!(response.headers().contains_key(header::WWW_AUTHENTICATE), status == StatusCode::UNAUTHORIZED);
+    assert_eq!(
+        response.headers().contains_key(header::WWW_AUTHENTICATE),
+        status == StatusCode::UNAUTHORIZED
+    );
     let body = response.into_body().collect().await.unwrap().to_bytes();
     (status, serde_json::from_slice(&body).unwrap_or_default())
 }
@@ -102,47 +114,99 @@ async fn every_operation_requires_its_role() {
 #[tokio::test]
 async fn failed_logins_do_not_reveal_which_users_and_paths_exist() {
     let hash = PasswordHash::of("correct horse").unwrap();
-    let gate = gate(UserList::of(vec![user("ada", UserRole::Viewer, Credential::Password(hash))]));
+    let gate = gate(UserList::of(vec![user(
+        "ada",
+        UserRole::Viewer,
+        Credential::Password(hash),
+    )]));
     let read = |authorization: String, path: &'static str| {
         let gate = gate.clone();
         async move { send(&gate, CLIENT, &authorization, Method::GET, path).await }
     };
-    assert_eq!(read(basic("ada", "correct horse"), "/api/v1/nodes").await.0, StatusCode::OK);
+    assert_eq!(
+        read(basic("ada", "correct horse"), "/api/v1/nodes").await.0,
+        StatusCode::OK
+    );
     let rejected = read(basic("ada", "battery"), "/api/v1/nodes").await;
-    assert_eq!((rejected.0, &rejected.1["error"]["code"]), (StatusCode::UNAUTHORIZED, &Value::from("unknown_caller")));
+    assert_eq!(
+        (rejected.0, &rejected.1["error"]["code"]),
+        (StatusCode::UNAUTHORIZED, &Value::from("unknown_caller"))
+    );
     assert_eq!(
         read(basic("eve", "battery"), "/api/v1/nodes").await,
         rejected,
         "an unknown user gets the same response"
     );
-    for invalid in ["Basic", "Basic !", "Basic Og==", "Digest x", "Bearer", "Bearer correct horse"] {
-        assert_eq!(read(invalid.to_owned(), "/api/v1/nodes").await.0, StatusCode::UNAUTHORIZED, "{invalid}");
+    for invalid in [
+        "Basic",
+        "Basic !",
+        "Basic Og==",
+        "Digest x",
+        "Bearer",
+        "Bearer correct horse",
+    ] {
+        assert_eq!(
+            read(invalid.to_owned(), "/api/v1/nodes").await.0,
+            StatusCode::UNAUTHORIZED,
+            "{invalid}"
+        );
     }
     assert_eq!(
         read(String::new(), "/no/such/path").await.0,
         StatusCode::UNAUTHORIZED,
         "the response does not reveal whether the path exists"
     );
-    assert_eq!(read(basic("ada", "correct horse"), "/no/such/path").await.0, StatusCode::NOT_FOUND);
+    assert_eq!(
+        read(basic("ada", "correct horse"), "/no/such/path").await.0,
+        StatusCode::NOT_FOUND
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_logins_are_limited_per_client() {
     let hash = PasswordHash::of("correct horse").unwrap();
-    let gate = gate(UserList::of(vec![user("ada", UserRole::Admin, Credential::Password(hash))]));
+    let gate = gate(UserList::of(vec![user(
+        "ada",
+        UserRole::Admin,
+        Credential::Password(hash),
+    )]));
     let other_client = ApiClient::Ip("2001:db8::1".parse().unwrap());
     assert_eq!(
-        send(&gate, other_client, &basic("ada", "correct horse"), Method::GET, "/api/v1/nodes").await.0,
+        send(
+            &gate,
+            other_client,
+            &basic("ada", "correct horse"),
+            Method::GET,
+            "/api/v1/nodes"
+        )
+        .await
+        .0,
         StatusCode::OK
     );
     let mut statuses = Vec::new();
     for guess in 0..7 {
         statuses.push(
-            send(&gate, CLIENT, &basic("ada", &guess.to_string()), Method::GET, "/api/v1/nodes").await.0.as_u16(),
+            send(
+                &gate,
+                CLIENT,
+                &basic("ada", &guess.to_string()),
+                Method::GET,
+                "/api/v1/nodes",
+            )
+            .await
+            .0
+            .as_u16(),
         );
     }
     assert_eq!(statuses, [401, 401, 401, 401, 401, 429, 429]);
-    let (status, body) = send(&gate, CLIENT, &basic("ada", "correct horse"), Method::GET, "/api/v1/nodes").await;
+    let (status, body) = send(
+        &gate,
+        CLIENT,
+        &basic("ada", "correct horse"),
+        Method::GET,
+        "/api/v1/nodes",
+    )
+    .await;
     assert_eq!(
         status,
         StatusCode::TOO_MANY_REQUESTS,
@@ -155,17 +219,34 @@ async fn failed_logins_are_limited_per_client() {
     let hint = body["error"]["hint"].as_str().unwrap();
     assert!(hint.contains("try again in "), "{hint}");
     assert_eq!(
-        send(&gate, other_client, &basic("ada", "correct horse"), Method::GET, "/api/v1/nodes").await.0,
+        send(
+            &gate,
+            other_client,
+            &basic("ada", "correct horse"),
+            Method::GET,
+            "/api/v1/nodes"
+        )
+        .await
+        .0,
         StatusCode::OK
     );
     // Every other user name has its own limit of 5, until the client reaches its limit of 20.
     let mut rejected = 0;
     for guess in 0..30 {
-        let (status, body) =
-            send(&gate, CLIENT, &basic(&format!("user-{guess}"), "x"), Method::GET, "/api/v1/nodes").await;
+        let (status, body) = send(
+            &gate,
+            CLIENT,
+            &basic(&format!("user-{guess}"), "x"),
+            Method::GET,
+            "/api/v1/nodes",
+        )
+        .await;
         if status == StatusCode::TOO_MANY_REQUESTS {
             rejected += 1;
-            assert_eq!(body["error"]["message"], "Too many failed logins from this client: the limit is 20 per minute");
+            assert_eq!(
+                body["error"]["message"],
+                "Too many failed logins from this client: the limit is 20 per minute"
+            );
         }
     }
     assert_eq!(rejected, 15);
@@ -176,19 +257,38 @@ async fn expired_tokens_are_rejected() {
     let mut ci = user("ci", UserRole::Admin, Credential::Token(TokenHash::of("t")));
     ci.expires_at = Some(sys::wall_now() + Duration::from_secs(60));
     let authenticator = gate(UserList::of(vec![ci.clone()]));
-    assert_eq!(send(&authenticator, CLIENT, "bearer t", Method::GET, "/api/v1/nodes").await.0, StatusCode::OK);
+    assert_eq!(
+        send(&authenticator, CLIENT, "bearer t", Method::GET, "/api/v1/nodes")
+            .await
+            .0,
+        StatusCode::OK
+    );
     ci.expires_at = Some(sys::wall_now());
-    let (status, body) = send(&gate(UserList::of(vec![ci])), CLIENT, "Bearer t", Method::GET, "/api/v1/nodes").await;
+    let (status, body) = send(
+        &gate(UserList::of(vec![ci])),
+        CLIENT,
+        "Bearer t",
+        Method::GET,
+        "/api/v1/nodes",
+    )
+    .await;
     assert_eq!(
         (status, &body["error"]["message"]),
-        (StatusCode::UNAUTHORIZED, &Value::from("The credentials of user \"ci\" have expired"))
+        (
+            StatusCode::UNAUTHORIZED,
+            &Value::from("The credentials of user \"ci\" have expired")
+        )
     );
 }
 
 #[tokio::test]
 async fn canceled_login_attempts_count_as_failed() {
     let hash = PasswordHash::of("correct horse").unwrap();
-    let gate = gate(UserList::of(vec![user("ada", UserRole::Viewer, Credential::Password(hash))]));
+    let gate = gate(UserList::of(vec![user(
+        "ada",
+        UserRole::Viewer,
+        Credential::Password(hash),
+    )]));
     let (valid, invalid) = (basic("ada", "correct horse"), basic("ada", "battery"));
     let deadline = sys::now() + Duration::from_secs(30);
     while send(&gate, CLIENT, &valid, Method::GET, "/api/v1/nodes").await.0 != StatusCode::TOO_MANY_REQUESTS {
@@ -203,7 +303,9 @@ async fn failed_logins_with_tokens_do_not_block_a_valid_token() {
     let gate = gate(users_of_all_roles());
     let mut failed = 0;
     // The limit allows new attempts as time passes, also during this loop.
-    while send(&gate, CLIENT, &format!("Bearer {failed}"), Method::GET, "/api/v1/nodes").await.0
+    while send(&gate, CLIENT, &format!("Bearer {failed}"), Method::GET, "/api/v1/nodes")
+        .await
+        .0
         != StatusCode::TOO_MANY_REQUESTS
     {
         failed += 1;
@@ -211,7 +313,10 @@ async fn failed_logins_with_tokens_do_not_block_a_valid_token() {
     }
     assert!(failed >= 20, "only {failed} attempts were allowed");
     let valid = format!("Bearer {}", token_of(UserRole::Viewer));
-    assert_eq!(send(&gate, CLIENT, &valid, Method::GET, "/api/v1/nodes").await.0, StatusCode::OK);
+    assert_eq!(
+        send(&gate, CLIENT, &valid, Method::GET, "/api/v1/nodes").await.0,
+        StatusCode::OK
+    );
 }
 
 #[tokio::test]
@@ -221,7 +326,9 @@ async fn requests_from_a_page_with_another_port_or_scheme_are_rejected() {
         ("http://localhost:3000", StatusCode::FORBIDDEN),
         ("https://localhost:8080", StatusCode::FORBIDDEN),
     ] {
-        let request = Request::builder().uri("/api/v1/nodes").header(header::HOST, "localhost:8080");
+        let request = Request::builder()
+            .uri("/api/v1/nodes")
+            .header(header::HOST, "localhost:8080");
         let request = request.header(header::ORIGIN, origin).body(Body::empty()).unwrap();
         let router = router(handles(), gate(UserList::default()));
         assert_eq!(router.oneshot(request).await.unwrap().status(), status, "{origin}");

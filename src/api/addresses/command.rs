@@ -48,7 +48,11 @@ struct MoveArgs {
 /// Runs `evenkeel addresses` and its subcommand.
 pub(crate) async fn addresses(args: &AddressesArgs, color: bool) -> Result<(), CliError> {
     match &args.command {
-        None => args.request.show(&ListAddresses {}, |list| addresses_text(&list, color)).await,
+        None => {
+            args.request
+                .show(&ListAddresses {}, |list| addresses_text(&list, color))
+                .await
+        }
         Some(AddressesCommand::Move(args)) => move_address(args).await,
     }
 }
@@ -64,7 +68,12 @@ pub(crate) async fn move_and_wait(
     address: IpAddr,
     to: Option<String>,
 ) -> Result<Reply<MoveResponse>, CliError> {
-    let begun = api.call(&MoveAddress { address: address.to_string(), to }).await?;
+    let begun = api
+        .call(&MoveAddress {
+            address: address.to_string(),
+            to,
+        })
+        .await?;
     let MoveResponse { from, to, .. } = begun.read()?;
     report_progress(format_args!("Moving {address} from {from} to {to}"));
     let ended = async {
@@ -79,7 +88,10 @@ pub(crate) async fn move_and_wait(
         }
     };
     if !timeout(MOVE_MAX, ended).await.unwrap_or(Ok(false))? {
-        return Err(CliError::new(format_args!("{to} has not taken {address}"), "`evenkeel addresses` shows why."));
+        return Err(CliError::new(
+            format_args!("{to} has not taken {address}"),
+            "`evenkeel addresses` shows why.",
+        ));
     }
     Ok(begun)
 }
@@ -99,10 +111,17 @@ const COLUMNS: [Column<FloatingAddressResponse>; 5] = [
 ];
 
 fn addresses_text(list: &ListResponse<FloatingAddressResponse>, color: bool) -> String {
-    let mut text = format_list(&COLUMNS, &list.items, "No peer has an [[address]] in its settings", color);
+    let mut text = format_list(
+        &COLUMNS,
+        &list.items,
+        "No peer has an [[address]] in its settings",
+        color,
+    );
     for FloatingAddressResponse { address, peers, .. } in &list.items {
         text.extend(
-            peers.iter().filter_map(|of| Some(format!("{address} at {}: {}\n", of.peer, of.problem.as_ref()?))),
+            peers
+                .iter()
+                .filter_map(|of| Some(format!("{address} at {}: {}\n", of.peer, of.problem.as_ref()?))),
         );
     }
     if !list.missing_peers.is_empty() {

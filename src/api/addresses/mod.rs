@@ -63,7 +63,10 @@ impl AddressPeerResponse {
             None => "standby",
         };
         let not_accepting = "the peer is starting or shutting down, or has no listener for this address";
-        let problem = claim.obstacle.clone().or_else(|| claim.usable_pools.is_none().then(|| not_accepting.to_owned()));
+        let problem = claim
+            .obstacle
+            .clone()
+            .or_else(|| claim.usable_pools.is_none().then(|| not_accepting.to_owned()));
         Self {
             peer: peer.clone(),
             state: state.to_owned(),
@@ -78,17 +81,26 @@ impl AddressPeerResponse {
 pub(crate) fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<FloatingAddressResponse> {
     let mut by_address: BTreeMap<IpAddr, Vec<(&PeerId, &Claim)>> = BTreeMap::new();
     for (peer, report) in reports {
-        report.claims.iter().for_each(|claim| by_address.entry(claim.address).or_default().push((peer, claim)));
+        report
+            .claims
+            .iter()
+            .for_each(|claim| by_address.entry(claim.address).or_default().push((peer, claim)));
     }
     let describe = |(address, claims): (IpAddr, Vec<(&PeerId, &Claim)>)| {
-        let holder = claims.iter().filter(|(_, claim)| claim.is_routed()).max_by_key(|(_, claim)| claim.term);
+        let holder = claims
+            .iter()
+            .filter(|(_, claim)| claim.is_routed())
+            .max_by_key(|(_, claim)| claim.term);
         let holding = holder.and_then(|(_, claim)| claim.holding.as_ref());
         FloatingAddressResponse {
             address,
             holder: holder.map(|(peer, _)| PeerId::clone(peer)),
             since: holding.map(|holding| rfc3339_from_ms(holding.since_ms)),
             cause: holding.map(|holding| holding.cause.into()),
-            peers: claims.iter().map(|(peer, claim)| AddressPeerResponse::new(peer, claim)).collect(),
+            peers: claims
+                .iter()
+                .map(|(peer, claim)| AddressPeerResponse::new(peer, claim))
+                .collect(),
         }
     };
     by_address.into_iter().map(describe).collect()
@@ -103,7 +115,12 @@ impl Operation for ListAddresses {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (reports, missing) = call.handles.addresses.read_all(call.handles.context()).await;
-        Ok(call.page.select(describe_addresses(&reports), |of| of.address.to_string(), |of| of, missing))
+        Ok(call.page.select(
+            describe_addresses(&reports),
+            |of| of.address.to_string(),
+            |of| of,
+            missing,
+        ))
     }
 }
 
@@ -140,15 +157,29 @@ impl Operation for MoveAddress {
         let to = to.map_err(|why| ApiError::bad_field("to", why))?;
         let (addresses, context) = (&call.handles.addresses, call.handles.context());
         let all = describe_addresses(&addresses.read_all(context).await.0);
-        let text = self.address.parse().map_or(self.address, |address: IpAddr| address.to_string());
+        let text = self
+            .address
+            .parse()
+            .map_or(self.address, |address: IpAddr| address.to_string());
         let address = find_name("address", &text, all.iter().map(|of| &of.address))?;
-        let holder = all.into_iter().find(|of| of.address == address).and_then(|of| of.holder);
+        let holder = all
+            .into_iter()
+            .find(|of| of.address == address)
+            .and_then(|of| of.holder);
         let rejected = |error: MoveError| {
             let hint = "`evenkeel addresses` or GET /api/v1/addresses shows the state of each peer.";
-            ApiError::new(StatusCode::CONFLICT, "address_stays", format!("Cannot move {address}: {error}"), hint)
+            ApiError::new(
+                StatusCode::CONFLICT,
+                "address_stays",
+                format!("Cannot move {address}: {error}"),
+                hint,
+            )
         };
         let from = holder.ok_or_else(|| rejected(MoveError::NotHeld))?;
-        let to = addresses.begin_move(context, (&from, address), to).await.map_err(rejected)?;
+        let to = addresses
+            .begin_move(context, (&from, address), to)
+            .await
+            .map_err(rejected)?;
         tracing::info!(by = by.as_str(), %address, %from, %to, "A move of a floating address was requested");
         Ok(MoveResponse { address, from, to })
     }
@@ -157,5 +188,8 @@ impl Operation for MoveAddress {
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let held = handles.addresses.list().into_iter();
     let held: Vec<_> = held.map(|(address, is_held)| (address.to_string(), is_held)).collect();
-    page.write_metric(metrics::ADDRESS_HELD, held.iter().map(|(address, is_held)| ([address.as_str()], *is_held)))
+    page.write_metric(
+        metrics::ADDRESS_HELD,
+        held.iter().map(|(address, is_held)| ([address.as_str()], *is_held)),
+    )
 }

@@ -59,11 +59,26 @@ pub(crate) async fn alerts(args: &AlertsArgs, color: bool) -> Result<(), CliErro
 }
 
 async fn list_active(PoolArgs { request, pool }: &PoolArgs, color: bool) -> Result<(), CliError> {
-    let alerts = request.api.call(&ListAlerts { pool: pool.clone().map(NameText), region: None }).await?;
-    let problems = ListProblems { pool: pool.clone().map(NameText), region: None };
+    let alerts = request
+        .api
+        .call(&ListAlerts {
+            pool: pool.clone().map(NameText),
+            region: None,
+        })
+        .await?;
+    let problems = ListProblems {
+        pool: pool.clone().map(NameText),
+        region: None,
+    };
     // Peers of earlier releases do not have this list.
-    let problems = if request.json { Vec::new() } else { request.api.list_if_supported(&problems).await };
-    request.print_reply(&alerts, |list| alerts_text(&list, color) + &problems_without_alert_text(&problems))
+    let problems = if request.json {
+        Vec::new()
+    } else {
+        request.api.list_if_supported(&problems).await
+    };
+    request.print_reply(&alerts, |list| {
+        alerts_text(&list, color) + &problems_without_alert_text(&problems)
+    })
 }
 
 fn silence_text(request: &BeginSilence, NewSilenceResponse { silence, written }: NewSilenceResponse) -> String {
@@ -76,18 +91,35 @@ fn silence_text(request: &BeginSilence, NewSilenceResponse { silence, written }:
 /// message.
 async fn test_receiver(OperationArgs { operation, request }: &OperationArgs<TestReceiver>) -> Result<(), CliError> {
     let reply = request.api.call(operation).await?;
-    let ReceiverTestResponse { receiver, peer, delivered, answer, hint, .. } = reply.read()?;
+    let ReceiverTestResponse {
+        receiver,
+        peer,
+        delivered,
+        answer,
+        hint,
+        ..
+    } = reply.read()?;
     if !delivered && !request.json {
         let message = format!("Peer {peer} could not deliver the test message to {receiver}: {answer}");
         return Err(CliError::new(message, hint.unwrap_or_default()));
     }
-    request.print(&reply.json, &format!("Peer {peer} sent a test message to {receiver}: {answer}\n"))?;
+    request.print(
+        &reply.json,
+        &format!("Peer {peer} sent a test message to {receiver}: {answer}\n"),
+    )?;
     if delivered { Ok(()) } else { Err(CliError::Reported(1)) }
 }
 
 const ALERT_COLUMNS: [Column<AlertResponse>; 5] = [
     // Peers of earlier releases know only the time at which an alert was raised.
-    ("SINCE", |alert| if alert.since.is_empty() { &alert.raised_at } else { &alert.since }.clone()),
+    ("SINCE", |alert| {
+        if alert.since.is_empty() {
+            &alert.raised_at
+        } else {
+            &alert.since
+        }
+        .clone()
+    }),
     ("RAISED", |alert| alert.raised_at.to_string()),
     ("LEVEL", |alert| alert.alert.level.name().to_owned()),
     ("ALERT", |alert| alert.alert.subject.condition.name().to_owned()),
@@ -141,7 +173,10 @@ mod tests {
             "summary": "pool web: all nodes are down",
         });
         let shown = alerts_text(&complete(&json!({ "items": [alert], "missing_peers": [] })), false);
-        assert!(shown.contains("critical  pool_down  pool web: all nodes are down"), "{shown}");
+        assert!(
+            shown.contains("critical  pool_down  pool web: all nodes are down"),
+            "{shown}"
+        );
         assert!(
             alerts_text(&complete(&json!({ "items": [], "missing_peers": [] })), false)
                 .starts_with("No active alerts\n")
@@ -162,6 +197,9 @@ mod tests {
         assert!(shown.contains("down (silenced until 2026-11-21T05:00:00Z)"), "{shown}");
         let shown = silences_text(&complete(&json!({ "items": [silence], "missing_peers": [] })), false);
         let cells: Vec<&str> = shown.lines().last().unwrap().split_whitespace().collect();
-        assert_eq!(cells, ["s4", "web", "any", "any", "2026-11-21T05:00:00Z", "ada", "disks"]);
+        assert_eq!(
+            cells,
+            ["s4", "web", "any", "any", "2026-11-21T05:00:00Z", "ada", "disks"]
+        );
     }
 }

@@ -20,7 +20,13 @@ use super::operation::{
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    endpoints_of![ListAlerts, TestReceiver, silences::ListSilences, silences::BeginSilence, silences::EndSilence]
+    endpoints_of![
+        ListAlerts,
+        TestReceiver,
+        silences::ListSilences,
+        silences::BeginSilence,
+        silences::EndSilence
+    ]
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -45,7 +51,11 @@ impl Operation for ListAlerts {
             let subject = &raised.alert.alert.subject;
             (pool.is_none() || subject.pool == pool) && (region.is_none() || subject.region == region)
         });
-        Ok(call.paginate(raised, |raised| raised.name.clone(), |raised| AlertResponse::new(&raised, &problems)))
+        Ok(call.paginate(
+            raised,
+            |raised| raised.name.clone(),
+            |raised| AlertResponse::new(&raised, &problems),
+        ))
     }
 }
 
@@ -70,19 +80,35 @@ pub(crate) struct AlertResponse {
 impl AlertResponse {
     /// Shows an alert with the words and the beginning of the problems that it reports.
     fn new(ActiveAlert { name, alert, silence }: &ActiveAlert, problems: &[Problem]) -> Self {
-        let reported = || problems.iter().filter(|problem| problem.alert.as_ref().is_some_and(|of| of.name == *name));
+        let reported = || {
+            problems
+                .iter()
+                .filter(|problem| problem.alert.as_ref().is_some_and(|of| of.name == *name))
+        };
         // A problem may have more nodes or peers than its alert, such as an elector that was shut down.
         let named: usize = reported().map(|problem| problem.of.len()).sum();
         let is_same = named == 0 || named == alert.alert.count as usize;
-        let summary =
-            reported().filter(|_| is_same).map(Problem::summary).reduce(|first, next| format!("{first} {next}"));
+        let summary = reported()
+            .filter(|_| is_same)
+            .map(Problem::summary)
+            .reduce(|first, next| format!("{first} {next}"));
         Self {
             name: name.clone(),
-            alert: Alert { summary: summary.unwrap_or_else(|| alert.alert.summary.clone()), ..alert.alert.clone() },
-            since: rfc3339_from_ms(reported().filter_map(|problem| problem.since_ms).min().unwrap_or(alert.at_ms)),
+            alert: Alert {
+                summary: summary.unwrap_or_else(|| alert.alert.summary.clone()),
+                ..alert.alert.clone()
+            },
+            since: rfc3339_from_ms(
+                reported()
+                    .filter_map(|problem| problem.since_ms)
+                    .min()
+                    .unwrap_or(alert.at_ms),
+            ),
             raised_at: rfc3339_from_ms(alert.at_ms),
             strategy: alert.strategy.clone(),
-            silence: silence.as_ref().map(|(id, silence)| SilenceResponse::from_managed(id, silence)),
+            silence: silence
+                .as_ref()
+                .map(|(id, silence)| SilenceResponse::from_managed(id, silence)),
         }
     }
 }
@@ -112,22 +138,42 @@ struct TestReceiver {
 }
 
 impl Operation for TestReceiver {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/alerts/receivers/{receiver}/test", Operator, "Send a receiver a test message");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/alerts/receivers/{receiver}/test",
+        Operator,
+        "Send a receiver a test message",
+    );
     type Response = ReceiverTestResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let applied = call.handles.catalog.applied();
-        let policies = applied.catalog.pools().iter().map(|pool| applied.catalog.alerts_of(pool));
-        let named = || policies.chain([applied.catalog.alerts(None)]).flat_map(|policy| &policy.notify);
+        let policies = applied
+            .catalog
+            .pools()
+            .iter()
+            .map(|pool| applied.catalog.alerts_of(pool));
+        let named = || {
+            policies
+                .chain([applied.catalog.alerts(None)])
+                .flat_map(|policy| &policy.notify)
+        };
         let unknown = || ApiError::unknown("receiver", &self.receiver, named().map(ReceiverName::as_str));
-        let Ok(receiver) = self.receiver.parse::<ReceiverName>() else { return Err(unknown()) };
+        let Ok(receiver) = self.receiver.parse::<ReceiverName>() else {
+            return Err(unknown());
+        };
         let Ok(ReceiverTest { peer, reply }) = call.handles.alerts.test_receiver(&receiver).await else {
             return Err(unknown());
         };
         let hint = hint_for_reply(&reply).map(str::to_owned);
         let ReceiverReply { is_taken, status, text } = reply;
-        Ok(ReceiverTestResponse { receiver, peer, delivered: is_taken, status, answer: text, hint })
+        Ok(ReceiverTestResponse {
+            receiver,
+            peer,
+            delivered: is_taken,
+            status,
+            answer: text,
+            hint,
+        })
     }
 }
 
@@ -155,14 +201,26 @@ fn hint_for_reply(reply: &ReceiverReply) -> Option<&'static str> {
 
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let raised = handles.alerts.raised();
-    page.write_metric(metrics::ALERTS, raised.iter().map(|raised| (alert_labels(&raised.alert.alert), true)))?;
-    let silenced = raised.iter().map(|raised| (alert_labels(&raised.alert.alert), raised.silence.is_some()));
+    page.write_metric(
+        metrics::ALERTS,
+        raised.iter().map(|raised| (alert_labels(&raised.alert.alert), true)),
+    )?;
+    let silenced = raised
+        .iter()
+        .map(|raised| (alert_labels(&raised.alert.alert), raised.silence.is_some()));
     page.write_metric(metrics::ALERTS_SILENCED, silenced)
 }
 
 fn alert_labels(Alert { subject, level, .. }: &Alert) -> [&str; 4] {
-    let AlertSubject { condition, pool, region } = subject;
-    let (pool, region) = (pool.as_ref().map_or("", PoolName::as_str), region.as_ref().map_or("", RegionName::as_str));
+    let AlertSubject {
+        condition,
+        pool,
+        region,
+    } = subject;
+    let (pool, region) = (
+        pool.as_ref().map_or("", PoolName::as_str),
+        region.as_ref().map_or("", RegionName::as_str),
+    );
     [condition.name(), level.name(), pool, region]
 }
 
@@ -172,7 +230,13 @@ mod tests {
 
     #[test]
     fn each_failure_of_a_receiver_has_its_own_hint() {
-        let hint = |is_taken, status| hint_for_reply(&ReceiverReply { is_taken, status, text: String::new() });
+        let hint = |is_taken, status| {
+            hint_for_reply(&ReceiverReply {
+                is_taken,
+                status,
+                text: String::new(),
+            })
+        };
         assert_eq!(hint(true, Some(200)), None);
         let hints = [None, Some(302), Some(400), Some(403), Some(404), Some(429), Some(500)];
         let hints: std::collections::BTreeSet<_> = hints.map(|status| hint(false, status).unwrap()).into();

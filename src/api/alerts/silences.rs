@@ -111,16 +111,29 @@ impl Operation for BeginSilence {
     type Response = NewSilenceResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let Self { pool, region, condition, all, duration, reason } = self;
+        let Self {
+            pool,
+            region,
+            condition,
+            all,
+            duration,
+            reason,
+        } = self;
         let is_limited = pool.is_some() || region.is_some() || condition.is_some();
         if is_limited == all {
-            return Err(ApiError::bad_body("Set a pool, a region or a condition, or only \"all\": true."));
+            return Err(ApiError::bad_body(
+                "Set a pool, a region or a condition, or only \"all\": true.",
+            ));
         }
         let duration = parse_duration_field("duration", Some(&duration), DURATIONS)?.unwrap_or_default();
         let pool = pool.map(|name| find_catalog_pool(&call.handles, &name)).transpose()?;
-        let region = region.map(|name| name.parse().map_err(|why| ApiError::bad_field("region", why))).transpose()?;
+        let region = region
+            .map(|name| name.parse().map_err(|why| ApiError::bad_field("region", why)))
+            .transpose()?;
         let applied = call.handles.catalog.applied();
-        let warning = region.as_ref().and_then(|region| describe_unused_region(region, &applied.catalog));
+        let warning = region
+            .as_ref()
+            .and_then(|region| describe_unused_region(region, &applied.catalog));
         let silencing = SilenceChange::Begin {
             pool,
             region,
@@ -128,10 +141,15 @@ impl Operation for BeginSilence {
             duration_ms: whole_ms(duration),
             reason: check_reason(reason)?,
         };
-        let (revision, mut written) =
-            call.write_headers()?.write_with_log_revision(&call.handles, CatalogChange::Silence(silencing)).await?;
+        let (revision, mut written) = call
+            .write_headers()?
+            .write_with_log_revision(&call.handles, CatalogChange::Silence(silencing))
+            .await?;
         written.warnings.extend(warning);
-        Ok(NewSilenceResponse { silence: SilenceChange::silence_id(revision), written })
+        Ok(NewSilenceResponse {
+            silence: SilenceChange::silence_id(revision),
+            written,
+        })
     }
 }
 
@@ -155,7 +173,10 @@ fn parse_condition(name: &str) -> Result<String, ApiError> {
         Some(near) => format!("Did you mean {near}?"),
         None => format!("Use one of {}.", names.join(", ")),
     };
-    Err(ApiError::bad_body(format!("Unknown condition {:?}. {hint}", evenkeel_core::settings::shorten(name))))
+    Err(ApiError::bad_body(format!(
+        "Unknown condition {:?}. {hint}",
+        evenkeel_core::settings::shorten(name)
+    )))
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -171,7 +192,8 @@ impl Operation for EndSilence {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        call.write(CatalogChange::Silence(SilenceChange::End { id: self.silence })).await
+        call.write(CatalogChange::Silence(SilenceChange::End { id: self.silence }))
+            .await
     }
 }
 
@@ -185,7 +207,10 @@ mod tests {
 
     #[test]
     fn a_region_that_no_node_names_has_a_warning() {
-        let mut node = Node::new("web-1".parse::<NodeId>().unwrap(), SocketAddr::from(([10, 0, 0, 1], 80)).into());
+        let mut node = Node::new(
+            "web-1".parse::<NodeId>().unwrap(),
+            SocketAddr::from(([10, 0, 0, 1], 80)).into(),
+        );
         node.region = Some("eu".parse().unwrap());
         let mut pool = Pool::new("web".parse::<PoolName>().unwrap());
         pool.nodes = vec![node];

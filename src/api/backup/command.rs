@@ -42,12 +42,21 @@ pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> 
     let is_piped = is_standard_stream(file);
     if is_piped && io::stdout().is_terminal() {
         let message = "A backup has private keys, so it is not written to a terminal";
-        return Err(CliError::new(message, "Redirect the output. With `kubectl exec` or `docker exec`, leave out -t."));
+        return Err(CliError::new(
+            message,
+            "Redirect the output. With `kubectl exec` or `docker exec`, leave out -t.",
+        ));
     }
 
-    let mut response: BackupResponse = request.api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?;
+    let mut response: BackupResponse = request
+        .api
+        .call_at_command_socket(&GetBackup {})
+        .await?
+        .read_verbatim()?;
     if is_piped && response.backup.catalog.is_empty() {
-        response.warnings.push("The catalog is empty, so keep your earlier backups.".to_owned());
+        response
+            .warnings
+            .push("The catalog is empty, so keep your earlier backups.".to_owned());
     }
 
     let summary = BackupSummary::new(file, &response);
@@ -58,7 +67,10 @@ pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> 
 
     // Unlike other output, a backup that its reader has cut short is a failure.
     writeln!(io::stdout(), "{}", *file::encode(&response.backup)).map_err(|error| {
-        CliError::new(format_args!("Cannot write the backup: {error}"), "Check the program or the disk that gets it.")
+        CliError::new(
+            format_args!("Cannot write the backup: {error}"),
+            "Check the program or the disk that gets it.",
+        )
     })?;
     if request.json {
         report_progress(json!(summary));
@@ -90,8 +102,14 @@ impl<'b> BackupSummary<'b> {
 
         Self {
             file: file.display().to_string(),
-            users: backup.secrets.iter().filter(|secret| secret.user_name().is_some()).count(),
-            certificates: with_value.filter(|secret| secret.name.starts_with(CERTIFICATE_PREFIX)).count(),
+            users: backup
+                .secrets
+                .iter()
+                .filter(|secret| secret.user_name().is_some())
+                .count(),
+            certificates: with_value
+                .filter(|secret| secret.name.starts_with(CERTIFICATE_PREFIX))
+                .count(),
             bans: backup.bans.len(),
             files: &backup.files,
             warnings,
@@ -123,12 +141,18 @@ impl<'b> BackupSummary<'b> {
 
 /// Saves a backup in a file. A doubtful backup never replaces another one.
 fn save(file: &Path, BackupResponse { backup, warnings }: &BackupResponse, force: bool) -> Result<(), CliError> {
-    let doubt = warnings.first().map(String::as_str).or(backup.catalog.is_empty().then_some("The catalog is empty."));
+    let doubt = warnings
+        .first()
+        .map(String::as_str)
+        .or(backup.catalog.is_empty().then_some("The catalog is empty."));
     if let Some(doubt) = doubt
         && force
         && file.exists()
     {
-        let message = format!("{} is not replaced, because it may be the better backup. {doubt}", file.display());
+        let message = format!(
+            "{} is not replaced, because it may be the better backup. {doubt}",
+            file.display()
+        );
         return Err(CliError::new(message, "Choose another name."));
     }
 
@@ -153,8 +177,15 @@ fn write_file(path: &Path, text: &str, force: bool) -> io::Result<()> {
 }
 
 fn describe_files(heading: &str, files: &[String]) -> String {
-    let lines: String = files.iter().map(|file| format!("  {}\n", file.replace(char::is_control, "?"))).collect();
-    if lines.is_empty() { lines } else { format!("{heading}:\n{lines}") }
+    let lines: String = files
+        .iter()
+        .map(|file| format!("  {}\n", file.replace(char::is_control, "?")))
+        .collect();
+    if lines.is_empty() {
+        lines
+    } else {
+        format!("{heading}:\n{lines}")
+    }
 }
 
 #[derive(Clone, Debug, Args)]
@@ -175,19 +206,35 @@ pub(crate) struct RestoreArgs {
 }
 
 /// Runs `evenkeel restore`.
-pub(crate) async fn restore(RestoreArgs { file, yes, dry_run, request }: &RestoreArgs) -> Result<(), CliError> {
+pub(crate) async fn restore(
+    RestoreArgs {
+        file,
+        yes,
+        dry_run,
+        request,
+    }: &RestoreArgs,
+) -> Result<(), CliError> {
     let (backup, api) = (read_file(file)?, &request.api);
     let current = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
     let in_use = api.call(&GetCatalog {}).await?.read()?;
-    let diff = DiffCatalog { body: CatalogRequest::new(backup.catalog.clone()) };
+    let diff = DiffCatalog {
+        body: CatalogRequest::new(backup.catalog.clone()),
+    };
     let DiffResponse { difference, warnings } = api.call(&diff).await?.read_verbatim()?;
     let plan = RestorePlan::new(&backup, &current, sys::wall_now_ms());
     let preview = format!("{difference}{}{}", plan.describe(), format_warnings(&warnings));
     let mut result = json!({ "changed": false, "difference": difference, "entries": plan, "warnings": warnings });
     let is_same = difference.is_empty() && plan.is_empty();
     if is_same || *dry_run {
-        return request
-            .print(&result, &(preview + if is_same { "No changes: the cluster has all of it\n" } else { "" }));
+        return request.print(
+            &result,
+            &(preview
+                + if is_same {
+                    "No changes: the cluster has all of it\n"
+                } else {
+                    ""
+                }),
+        );
     }
     if !difference.is_empty() && in_use.file.follow {
         return Err(CliError::new(
@@ -197,34 +244,61 @@ pub(crate) async fn restore(RestoreArgs { file, yes, dry_run, request }: &Restor
     }
     let election = api.call(&GetLeader {}).await?.read()?;
     if !difference.is_empty() && election.leader.is_none() {
-        return Err(CliError::new("Nothing was changed, because there is no leader", election.hint_without_leader()));
+        return Err(CliError::new(
+            "Nothing was changed, because there is no leader",
+            election.hint_without_leader(),
+        ));
     }
     // This includes a cluster in which a restore was interrupted.
     let loses_nothing = current.catalog.is_empty() && plan.only_adds();
     if !request.json {
         // The whole catalog would say little, and the headers in its routes may have tokens.
-        let preview = if loses_nothing { format!("+ the catalog\n{}", plan.describe()) } else { preview };
+        let preview = if loses_nothing {
+            format!("+ the catalog\n{}", plan.describe())
+        } else {
+            preview
+        };
         write!(io::stdout(), "{preview}")?;
     }
     if !yes && !loses_nothing {
-        confirm(request, &format!("Restore the backup of {}?", backup.at.replace(char::is_control, "?")))?;
+        confirm(
+            request,
+            &format!("Restore the backup of {}?", backup.at.replace(char::is_control, "?")),
+        )?;
     }
     // With the catalog first, the cluster would order its certificates again, and refuse its users.
     write_entries(request, &plan).await?;
     if !difference.is_empty() {
-        result["written"] = api.call_if_match(&PutCatalog { body: diff.body }, in_use.etag).await?.json;
+        result["written"] = api
+            .call_if_match(&PutCatalog { body: diff.body }, in_use.etag)
+            .await?
+            .json;
     }
     result["changed"] = true.into();
-    let later = if loses_nothing { format_warnings(&warnings) } else { String::new() };
-    let files = describe_files(&format!("It does not have these files of {}", backup.peer), &backup.files);
+    let later = if loses_nothing {
+        format_warnings(&warnings)
+    } else {
+        String::new()
+    };
+    let files = describe_files(
+        &format!("It does not have these files of {}", backup.peer),
+        &backup.files,
+    );
     request.print(&result, &format!("Restored the backup.\n{files}{later}"))
 }
 
 fn read_file(path: &Path) -> Result<Backup, CliError> {
     let is_piped = is_standard_stream(path);
-    let name = if is_piped { "the standard input".into() } else { path.to_string_lossy() };
+    let name = if is_piped {
+        "the standard input".into()
+    } else {
+        path.to_string_lossy()
+    };
     let refuse = |why: &dyn std::fmt::Display, hint: &str| {
-        CliError::new(format_args!("Cannot restore {name}: {why}"), format_args!("Nothing was changed. {hint}"))
+        CliError::new(
+            format_args!("Cannot restore {name}: {why}"),
+            format_args!("Nothing was changed. {hint}"),
+        )
     };
     if is_piped && io::stdin().is_terminal() {
         return Err(refuse(&"it is a terminal", "Redirect the input, or name a file."));
@@ -241,16 +315,23 @@ fn read_file(path: &Path) -> Result<Backup, CliError> {
 }
 
 async fn write_entries(request: &RequestArgs, RestorePlan { secrets, bans, .. }: &RestorePlan) -> Result<(), CliError> {
-    let of_secrets =
-        secrets.chunks(SECRETS_PER_REQUEST).map(|some| RestoreEntries { secrets: some.to_vec(), bans: Vec::new() });
-    let of_bans = bans.chunks(BANS_PER_REQUEST).map(|some| RestoreEntries { secrets: Vec::new(), bans: some.to_vec() });
+    let of_secrets = secrets.chunks(SECRETS_PER_REQUEST).map(|some| RestoreEntries {
+        secrets: some.to_vec(),
+        bans: Vec::new(),
+    });
+    let of_bans = bans.chunks(BANS_PER_REQUEST).map(|some| RestoreEntries {
+        secrets: Vec::new(),
+        bans: some.to_vec(),
+    });
     let parts: Vec<RestoreEntries> = of_secrets.chain(of_bans).collect();
     for (number, part) in (1..).zip(&parts) {
         if parts.len() > 2 {
             report_progress(format_args!("Writing part {number} of {}", parts.len()));
         }
         let warnings = request.api.call(part).await?.read()?;
-        warnings.iter().for_each(|warning| report_progress(format_args!("warning: {warning}")));
+        warnings
+            .iter()
+            .for_each(|warning| report_progress(format_args!("warning: {warning}")));
     }
     Ok(())
 }

@@ -28,7 +28,10 @@ pub(super) fn encode(backup: &Backup) -> Zeroizing<String> {
 /// Reads a file. Its line ends may have changed on the way, as in a mail or on Windows.
 pub(super) fn decode(bytes: &[u8]) -> Result<Backup, BackupFileError> {
     let text = Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
-    let rest = text.trim_start_matches('\u{feff}').strip_prefix(NAME).ok_or(BackupFileError::Foreign)?;
+    let rest = text
+        .trim_start_matches('\u{feff}')
+        .strip_prefix(NAME)
+        .ok_or(BackupFileError::Foreign)?;
     let (head, json) = rest.trim_end().split_once('\n').ok_or(BackupFileError::Damaged)?;
     match head.trim_end().split_once(' ') {
         Some((FORMAT, checksum)) if checksum == TokenHash::of(json).to_string() => {
@@ -59,7 +62,10 @@ mod tests {
         for at in 0..text.len() {
             let mut changed = text.as_bytes().to_vec();
             changed[at] ^= 1;
-            assert!(decode(&changed).is_err() && decode(&text.as_bytes()[..at]).is_err(), "at {at}");
+            assert!(
+                decode(&changed).is_err() && decode(&text.as_bytes()[..at]).is_err(),
+                "at {at}"
+            );
         }
         let later = FORMAT_1.replace("backup-1", "backup-2");
         assert_eq!(decode(later.as_bytes()).err(), Some(BackupFileError::LaterFormat));

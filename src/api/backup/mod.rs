@@ -65,7 +65,14 @@ fn belongs_in_backup(name: &str) -> bool {
 
 fn require_secrets(handles: &Handles) -> Result<(), ApiError> {
     let message = "This peer has no listeners, so it keeps no users and certificates";
-    let error = || ApiError::new(StatusCode::CONFLICT, "no_listeners", message, "Use a machine that has listeners.");
+    let error = || {
+        ApiError::new(
+            StatusCode::CONFLICT,
+            "no_listeners",
+            message,
+            "Use a machine that has listeners.",
+        )
+    };
     handles.secrets.is_kept_here().then_some(()).ok_or_else(error)
 }
 
@@ -90,8 +97,9 @@ impl Operation for GetBackup {
         // A peer that has just started may lack some.
         handles.secrets.exchange_with_all().await;
         let (table, state) = (handles.secrets.table(), handles.state());
-        let secrets =
-            table.with_prefix("").filter(|(name, of)| belongs_in_backup(name) && of.scope != SecretScope::Memory);
+        let secrets = table
+            .with_prefix("")
+            .filter(|(name, of)| belongs_in_backup(name) && of.scope != SecretScope::Memory);
         let secrets = secrets.map(|(name, secret)| BackupSecret {
             name: name.to_owned(),
             value: secret.value.to_string(),
@@ -103,21 +111,43 @@ impl Operation for GetBackup {
         let backup = Backup {
             at: now_rfc3339(),
             peer: handles.id.clone(),
-            files: handles.settings_files.load().iter().map(|file| file.display().to_string()).collect(),
+            files: handles
+                .settings_files
+                .load()
+                .iter()
+                .map(|file| file.display().to_string())
+                .collect(),
             catalog: JsonObject::clone(state.applied.desired()),
             secrets: secrets.collect(),
             bans: bans
-                .map(|ban| BackupBan { client: ban.client, until_ms: ban.until_ms, reason: ban.reason })
+                .map(|ban| BackupBan {
+                    client: ban.client,
+                    until_ms: ban.until_ms,
+                    reason: ban.reason,
+                })
                 .collect(),
         };
         let lacks_secrets =
             !handles.users.missing_passwords().is_empty() || !handles.secrets.unreadable_files().is_empty();
         let doubts = [
-            (state.leader().is_none(), "There is no leader, so the catalog of this peer may be outdated."),
-            (state.applied.behind.is_some(), "This peer cannot use the latest catalog, so it has an earlier one."),
-            (lacks_secrets, "This peer lacks some passwords or certificates; `evenkeel health` says why."),
+            (
+                state.leader().is_none(),
+                "There is no leader, so the catalog of this peer may be outdated.",
+            ),
+            (
+                state.applied.behind.is_some(),
+                "This peer cannot use the latest catalog, so it has an earlier one.",
+            ),
+            (
+                lacks_secrets,
+                "This peer lacks some passwords or certificates; `evenkeel health` says why.",
+            ),
         ];
-        let warnings = doubts.into_iter().filter(|(is_so, _)| *is_so).map(|(_, text)| text.to_owned()).collect();
+        let warnings = doubts
+            .into_iter()
+            .filter(|(is_so, _)| *is_so)
+            .map(|(_, text)| text.to_owned())
+            .collect();
         tracing::info!("Read the users and private keys for a backup or a restore");
         Ok(BackupResponse { backup, warnings })
     }
@@ -141,30 +171,65 @@ impl Operation for RestoreEntries {
         let handles = &call.handles;
         require_secrets(handles)?;
         if let Some(other) = self.secrets.iter().find(|secret| !belongs_in_backup(&secret.name)) {
-            return Err(ApiError::bad_field("secrets", format_args!("{:?} is no user or certificate", other.name)));
+            return Err(ApiError::bad_field(
+                "secrets",
+                format_args!("{:?} is no user or certificate", other.name),
+            ));
         }
         let names: Vec<String> = self.secrets.iter().map(|secret| secret.name.clone()).collect();
-        let changes =
-            self.secrets.into_iter().map(|BackupSecret { name, value, is_public, expires_ms, precedence }| {
-                let scope = if is_public { SecretScope::Public } else { SecretScope::Saved };
+        let changes = self.secrets.into_iter().map(
+            |BackupSecret {
+                 name,
+                 value,
+                 is_public,
+                 expires_ms,
+                 precedence,
+             }| {
+                let scope = if is_public {
+                    SecretScope::Public
+                } else {
+                    SecretScope::Saved
+                };
                 // A password must not win over a removal that has not seen it.
                 let precedence = if name.starts_with(USER_PREFIX) { 0 } else { precedence };
-                SecretChange { precedence, ..SecretChange::new(name, value, (scope, expires_ms)) }
-            });
+                SecretChange {
+                    precedence,
+                    ..SecretChange::new(name, value, (scope, expires_ms))
+                }
+            },
+        );
         let mut delivery = handles.secrets.share(changes.collect()).await;
         let mut warnings = Vec::new();
-        for BackupBan { client, until_ms, reason } in self.bans {
+        for BackupBan {
+            client,
+            until_ms,
+            reason,
+        } in self.bans
+        {
             let left = Duration::from_millis(until_ms.saturating_sub(sys::wall_now_ms()));
             let error = handles.limits.ban(client, left, reason).err();
             warnings.extend(error.map(|error| format!("{client} is not banned again: {error}.")));
         }
-        delivery.unsaved.extend(handles.limits.save().await.err().map(|error| (handles.id.clone(), error)));
+        delivery.unsaved.extend(
+            handles
+                .limits
+                .save()
+                .await
+                .err()
+                .map(|error| (handles.id.clone(), error)),
+        );
         ApiError::unless_saved(&delivery.unsaved)?;
         let (message, hint) = if names.iter().any(|name| handles.secrets.table().get(name).is_none()) {
-            ("The cluster has no room for all users and certificates".to_owned(), "Restore into an empty cluster.")
+            (
+                "The cluster has no room for all users and certificates".to_owned(),
+                "Restore into an empty cluster.",
+            )
         } else if !delivery.silent.is_empty() {
             // Such a peer might order the certificates again.
-            (format!("No response from {}", join_values(&delivery.silent)), "Run the same command again.")
+            (
+                format!("No response from {}", join_values(&delivery.silent)),
+                "Run the same command again.",
+            )
         } else {
             return Ok(warnings);
         };

@@ -32,7 +32,11 @@ impl RestorePlan {
     pub(super) fn new(backup: &Backup, current: &Backup, now_ms: u64) -> Self {
         let known: HashMap<&str, &BackupSecret> = current.secrets.iter().map(|of| (of.name.as_str(), of)).collect();
         let mut plan = Self::default();
-        for secret in backup.secrets.iter().filter(|of| !of.value.is_empty() && now_ms < of.expires_ms) {
+        for secret in backup
+            .secrets
+            .iter()
+            .filter(|of| !of.value.is_empty() && now_ms < of.expires_ms)
+        {
             match (secret.user_name(), known.get(secret.name.as_str())) {
                 (Some(user), None) => plan.added_users.push(user),
                 (Some(user), Some(known)) if known.expires_ms < secret.expires_ms => plan.removed_users.push(user),
@@ -44,10 +48,16 @@ impl RestorePlan {
             }
             plan.secrets.push(secret.clone());
         }
-        [&mut plan.added_users, &mut plan.removed_users, &mut plan.changed_users].into_iter().for_each(|of| of.sort());
+        [&mut plan.added_users, &mut plan.removed_users, &mut plan.changed_users]
+            .into_iter()
+            .for_each(|of| of.sort());
         let banned: HashSet<_> = current.bans.iter().map(|ban| ban.client).collect();
-        plan.bans =
-            backup.bans.iter().filter(|ban| now_ms < ban.until_ms && !banned.contains(&ban.client)).cloned().collect();
+        plan.bans = backup
+            .bans
+            .iter()
+            .filter(|ban| now_ms < ban.until_ms && !banned.contains(&ban.client))
+            .cloned()
+            .collect();
         plan.ban_count = plan.bans.len();
         plan
     }
@@ -65,13 +75,22 @@ impl RestorePlan {
     pub(super) fn describe(&self) -> String {
         let users = [
             ("+ users", &self.added_users),
-            ("~ users whose password goes back to that of the backup", &self.changed_users),
+            (
+                "~ users whose password goes back to that of the backup",
+                &self.changed_users,
+            ),
             ("! users who were removed, and can log in again", &self.removed_users),
         ];
         let users = users.iter().filter(|(_, names)| !names.is_empty());
         let counts = [("certificates", self.certificates), ("bans", self.ban_count)];
-        let counts = counts.iter().filter(|(_, count)| *count > 0).map(|(kind, count)| format!("+ {kind}: {count}\n"));
-        users.map(|(change, names)| format!("{change}: {}\n", names.join(", "))).chain(counts).collect()
+        let counts = counts
+            .iter()
+            .filter(|(_, count)| *count > 0)
+            .map(|(kind, count)| format!("+ {kind}: {count}\n"));
+        users
+            .map(|(change, names)| format!("{change}: {}\n", names.join(", ")))
+            .chain(counts)
+            .collect()
     }
 }
 
@@ -134,7 +153,16 @@ mod tests {
         );
         let plan = RestorePlan::new(&saved, &current, NOW_MS);
         let written = Vec::from_iter(plan.secrets.iter().map(|secret| secret.name.as_str()));
-        assert_eq!(written, ["certificate-lost", "certificate-older", "user.proxy.1", "user.site.2", "user.site.3"]);
+        assert_eq!(
+            written,
+            [
+                "certificate-lost",
+                "certificate-older",
+                "user.proxy.1",
+                "user.site.2",
+                "user.site.3"
+            ]
+        );
         assert_eq!(
             plan.describe(),
             "+ users: new (proxy)\n~ users whose password goes back to that of the backup: ada\n\

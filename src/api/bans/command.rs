@@ -37,12 +37,18 @@ pub(crate) async fn bans(args: &BansArgs, color: bool) -> Result<(), CliError> {
     match &args.command {
         None => {
             args.request
-                .show(&ListBans {}, |list| format_list(&COLUMNS, &list.items, "No client is banned", color))
+                .show(&ListBans {}, |list| {
+                    format_list(&COLUMNS, &list.items, "No client is banned", color)
+                })
                 .await
         }
         Some(BansCommand::Add(args)) => {
-            args.show(|_, ban| format!("{} is banned until {}\n", ban.client, ban.until)).await
+            args.show(|_, ban| format!("{} is banned until {}\n", ban.client, ban.until))
+                .await
         }
-        Some(BansCommand::Remove(args)) => args.show(|of, _| format!("The ban of {} is removed\n", of.client)).await,
+        Some(BansCommand::Remove(args)) => {
+            args.show(|of, _| format!("The ban of {} is removed\n", of.client))
+                .await
+        }
     }
 }

@@ -37,8 +37,21 @@ pub(crate) struct BanResponse {
 }
 
 impl From<Ban> for BanResponse {
-    fn from(Ban { client, since_ms, until_ms, reason, .. }: Ban) -> Self {
-        Self { client: client.to_string(), since: rfc3339_from_ms(since_ms), until: rfc3339_from_ms(until_ms), reason }
+    fn from(
+        Ban {
+            client,
+            since_ms,
+            until_ms,
+            reason,
+            ..
+        }: Ban,
+    ) -> Self {
+        Self {
+            client: client.to_string(),
+            since: rfc3339_from_ms(since_ms),
+            until: rfc3339_from_ms(until_ms),
+            reason,
+        }
     }
 }
 
@@ -50,7 +63,11 @@ impl Operation for ListBans {
     type Response = ListResponse<BanResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        Ok(call.paginate(call.handles.limits.bans(), |ban| ban.client.to_string(), BanResponse::from))
+        Ok(call.paginate(
+            call.handles.limits.bans(),
+            |ban| ban.client.to_string(),
+            BanResponse::from,
+        ))
     }
 }
 
@@ -81,7 +98,10 @@ impl Operation for AddBan {
         let duration = parse_duration_field("duration", self.duration.as_deref(), Duration::from_secs(1)..=BAN_MAX)?;
         let duration = duration.unwrap_or(DURATION_DEFAULT);
         let reason = format!("added by {}: {}", by.as_str(), check_reason(self.reason)?);
-        let ban = call.handles.limits.ban(client, duration, reason.trim_end_matches(": ").to_owned());
+        let ban = call
+            .handles
+            .limits
+            .ban(client, duration, reason.trim_end_matches(": ").to_owned());
         let ban = ban.map_err(|error| to_api_error(&format!("Cannot ban {client}"), error))?;
         tracing::info!(by = by.as_str(), %client, seconds = duration.as_secs(), "Banned a client");
         confirm(ban, &call.handles).await
@@ -111,19 +131,28 @@ impl Operation for RemoveBan {
 
 /// Responds with a ban when its change is on the disk of this peer.
 async fn confirm(ban: Ban, handles: &Handles) -> Result<BanResponse, ApiError> {
-    let unsaved = handles.limits.save().await.err().map(|error| (handles.id.clone(), error));
+    let unsaved = handles
+        .limits
+        .save()
+        .await
+        .err()
+        .map(|error| (handles.id.clone(), error));
     ApiError::unless_saved(&unsaved.into_iter().collect())?;
     Ok(ban.into())
 }
 
 fn to_api_error(action: &str, error: BanError) -> ApiError {
     let (status, code, hint) = match error {
-        BanError::Protected => {
-            (StatusCode::CONFLICT, "address_protected", "Ban a narrower range, or use a route with then.refuse.")
-        }
-        BanError::NotBanned | BanError::Within(_) => {
-            (StatusCode::NOT_FOUND, "not_banned", "`evenkeel bans` or GET /api/v1/bans lists the bans.")
-        }
+        BanError::Protected => (
+            StatusCode::CONFLICT,
+            "address_protected",
+            "Ban a narrower range, or use a route with then.refuse.",
+        ),
+        BanError::NotBanned | BanError::Within(_) => (
+            StatusCode::NOT_FOUND,
+            "not_banned",
+            "`evenkeel bans` or GET /api/v1/bans lists the bans.",
+        ),
     };
     ApiError::new(status, code, format!("{action}: {error}"), hint)
 }

@@ -87,25 +87,49 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
         }
         CatalogCommand::Show(ShowArgs { request, .. }) => {
             let reply = request.api.call(&GetCatalog {}).await?;
-            let desired = if request.json { None } else { Some(reply.read_verbatim()?.desired) };
+            let desired = if request.json {
+                None
+            } else {
+                Some(reply.read_verbatim()?.desired)
+            };
             request.print(&reply.json, &format!("{:#}\n", json!(desired)))
         }
         CatalogCommand::Diff(DiffArgs { file, request }) => {
             let PreparedFile { body, sites, .. } = prepare_file(file, request).await?;
-            let difference = request.api.call(&DiffCatalog { body }).await?.read_verbatim()?.difference;
+            let difference = request
+                .api
+                .call(&DiffCatalog { body })
+                .await?
+                .read_verbatim()?
+                .difference;
             let summary = if difference.is_empty() { "No differences\n" } else { "" };
             request.print(&json!(difference), &(difference_text(&difference, &sites) + summary))
         }
-        CatalogCommand::History(RevisionArgs { revision: None, request }) => {
+        CatalogCommand::History(RevisionArgs {
+            revision: None,
+            request,
+        }) => {
             request
-                .show(&ListRevisions {}, |list| format_list(&REVISION_COLUMNS, &list.items, "No revisions yet", color))
+                .show(&ListRevisions {}, |list| {
+                    format_list(&REVISION_COLUMNS, &list.items, "No revisions yet", color)
+                })
                 .await
         }
-        CatalogCommand::History(RevisionArgs { revision: Some(revision), request }) => {
-            let reply = request.api.call(&GetRevision { revision: revision.to_string() }).await?;
+        CatalogCommand::History(RevisionArgs {
+            revision: Some(revision),
+            request,
+        }) => {
+            let reply = request
+                .api
+                .call(&GetRevision {
+                    revision: revision.to_string(),
+                })
+                .await?;
             // The difference quotes its values, with their line breaks.
             let difference = reply.read_verbatim().ok().and_then(|revision| revision.difference);
-            request.print_reply(&reply, |revision| revision_text(RevisionResponse { difference, ..revision }, color))
+            request.print_reply(&reply, |revision| {
+                revision_text(RevisionResponse { difference, ..revision }, color)
+            })
         }
         CatalogCommand::Rollback(args) => roll_back(args).await,
     }
@@ -130,14 +154,32 @@ fn revision_text(revision: RevisionResponse, color: bool) -> String {
     }
 }
 
-async fn roll_back(RollbackArgs { revision, dry_run, yes, request }: &RollbackArgs) -> Result<(), CliError> {
+async fn roll_back(
+    RollbackArgs {
+        revision,
+        dry_run,
+        yes,
+        request,
+    }: &RollbackArgs,
+) -> Result<(), CliError> {
     let etag = request.api.call(&GetCatalog {}).await?.read()?.etag;
     // The peer computes the difference, because this user may not see all values of the catalog.
-    let earlier = request.api.call(&GetRevision { revision: revision.to_string() }).await?.read_verbatim()?;
+    let earlier = request
+        .api
+        .call(&GetRevision {
+            revision: revision.to_string(),
+        })
+        .await?
+        .read_verbatim()?;
     let hint = "The peer may run an older version of Evenkeel. Update it.";
-    let difference = earlier.rollback_difference.ok_or_else(|| CliError::new("The difference is unknown", hint))?;
+    let difference = earlier
+        .rollback_difference
+        .ok_or_else(|| CliError::new("The difference is unknown", hint))?;
     if *dry_run {
-        return request.print(&json!({ "changed": false, "difference": difference }), &difference.to_string());
+        return request.print(
+            &json!({ "changed": false, "difference": difference }),
+            &difference.to_string(),
+        );
     }
     if !request.json {
         write!(io::stdout(), "{difference}")?;
@@ -145,8 +187,14 @@ async fn roll_back(RollbackArgs { revision, dry_run, yes, request }: &RollbackAr
     if !difference.is_empty() && !yes {
         confirm(request, &confirmation_prompt(&difference))?;
     }
-    let written = request.api.call_if_match(&RollBack { revision: *revision }, etag).await?;
-    request.print(&json!({ "difference": difference, "written": written.json }), &written_text(&written.read()?))
+    let written = request
+        .api
+        .call_if_match(&RollBack { revision: *revision }, etag)
+        .await?;
+    request.print(
+        &json!({ "difference": difference, "written": written.json }),
+        &written_text(&written.read()?),
+    )
 }
 
 #[derive(Clone, Debug, Args)]
@@ -169,15 +217,34 @@ pub(crate) struct ApplyArgs {
 }
 
 /// Runs `evenkeel apply`.
-pub(crate) async fn apply(ApplyArgs { file, yes, dry_run, request }: &ApplyArgs) -> Result<(), CliError> {
-    let PreparedFile { body, sites, etag, mut warnings } = prepare_file(file, request).await?;
+pub(crate) async fn apply(
+    ApplyArgs {
+        file,
+        yes,
+        dry_run,
+        request,
+    }: &ApplyArgs,
+) -> Result<(), CliError> {
+    let PreparedFile {
+        body,
+        sites,
+        etag,
+        mut warnings,
+    } = prepare_file(file, request).await?;
     let diff = DiffCatalog { body };
-    let DiffResponse { difference, warnings: warnings_of_peer } = request.api.call(&diff).await?.read_verbatim()?;
+    let DiffResponse {
+        difference,
+        warnings: warnings_of_peer,
+    } = request.api.call(&diff).await?.read_verbatim()?;
     warnings.extend(warnings_of_peer);
 
     let preview = difference_text(&difference, &sites) + &sites.reword(&format_warnings(&warnings));
     if difference.is_empty() || *dry_run {
-        let summary = if difference.is_empty() { "No changes: the catalog matches the file\n" } else { "" };
+        let summary = if difference.is_empty() {
+            "No changes: the catalog matches the file\n"
+        } else {
+            ""
+        };
         let result = json!({ "changed": false, "difference": difference, "warnings": warnings });
         return request.print(&result, &(preview + summary));
     }
@@ -196,7 +263,12 @@ pub(crate) async fn apply(ApplyArgs { file, yes, dry_run, request }: &ApplyArgs)
 
 /// Formats the difference to a file, with the lines of its sites.
 fn difference_text(difference: &CatalogDiff, sites: &SitePlaces) -> String {
-    let place = |site: &str| format!(" ({})", sites.origin(site).map_or("removed".to_owned(), ToString::to_string));
+    let place = |site: &str| {
+        format!(
+            " ({})",
+            sites.origin(site).map_or("removed".to_owned(), ToString::to_string)
+        )
+    };
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = difference.write_with_places(&mut text, place);
@@ -214,8 +286,11 @@ struct PreparedFile {
 
 /// Reads the catalog sections of a settings file, and fits its sites to the versions of the peers.
 async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile, CliError> {
-    let CatalogSections { mut desired, sites, skipped } =
-        config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))?;
+    let CatalogSections {
+        mut desired,
+        sites,
+        skipped,
+    } = config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))?;
     let stored = request.api.call(&GetCatalog {}).await?.read()?;
 
     let mut warnings = describe_skipped(&skipped, request).await;
@@ -224,7 +299,12 @@ async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile
     }
     warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
 
-    Ok(PreparedFile { body: CatalogRequest::new(desired), sites, etag: stored.etag, warnings })
+    Ok(PreparedFile {
+        body: CatalogRequest::new(desired),
+        sites,
+        etag: stored.etag,
+        warnings,
+    })
 }
 
 /// Returns the warnings about sections of a file that are not applied.
@@ -239,7 +319,9 @@ async fn describe_skipped(skipped: &[SkippedSection], request: &RequestArgs) -> 
     }
 
     let is_open = |name: &str| open_listeners.iter().any(|listener| listener.name.as_str() == name);
-    let missing = skipped.iter().filter(|section| !section.unless_listener.as_deref().is_some_and(is_open));
+    let missing = skipped
+        .iter()
+        .filter(|section| !section.unless_listener.as_deref().is_some_and(is_open));
     missing.map(|section| section.warning.to_string()).collect()
 }
 
@@ -267,7 +349,10 @@ mod tests {
 
     #[test]
     fn the_first_revision_has_no_missing_predecessor() {
-        for (revision, expected) in [(1, "\nThis is the first revision\n"), (7, "\nChanges unknown: the previous ")] {
+        for (revision, expected) in [
+            (1, "\nThis is the first revision\n"),
+            (7, "\nChanges unknown: the previous "),
+        ] {
             let text = revision_text(complete(&json!({ "revision": revision, "difference": null })), false);
             assert!(text.contains(expected), "{text}");
         }

@@ -35,13 +35,22 @@ use super::operation::{
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    let own = endpoints_of![GetCatalog, PutCatalog, DiffCatalog, ListRevisions, GetRevision, RollBack];
+    let own = endpoints_of![
+        GetCatalog,
+        PutCatalog,
+        DiffCatalog,
+        ListRevisions,
+        GetRevision,
+        RollBack
+    ];
     own.into_iter().chain(resources::endpoints()).collect()
 }
 
 /// Keys in the response of `GET /api/v1/catalog` other than `desired`. A `PUT` request may send them back; they are
 /// ignored.
-const SHOWN: [&str; 9] = ["revision", "etag", "source", "managed", "behind", "warnings", "file", "level", "as_of"];
+const SHOWN: [&str; 9] = [
+    "revision", "etag", "source", "managed", "behind", "warnings", "file", "level", "as_of",
+];
 
 #[derive(Deserialize, JsonSchema, Serialize)]
 pub(crate) struct GetCatalog {}
@@ -60,7 +69,11 @@ impl Operation for GetCatalog {
             CatalogSource::Committed { body, etag, .. } => (
                 "cluster",
                 &body.managed,
-                Some(if Caller::can_see_secrets(caller) { *etag } else { Etag::of(&desired) }),
+                Some(if Caller::can_see_secrets(caller) {
+                    *etag
+                } else {
+                    Etag::of(&desired)
+                }),
             ),
         };
         let response = CatalogResponse {
@@ -111,7 +124,10 @@ pub(crate) struct UnusableRevision {
 }
 
 pub(crate) fn unusable_revision(applied: &AppliedCatalog) -> Option<UnusableRevision> {
-    applied.behind.as_ref().map(|behind| UnusableRevision { revision: behind.revision, why: behind.why.clone() })
+    applied.behind.as_ref().map(|behind| UnusableRevision {
+        revision: behind.revision,
+        why: behind.why.clone(),
+    })
 }
 
 /// State of the catalog in this peer's own settings file.
@@ -127,7 +143,10 @@ pub(crate) struct CatalogFileResponse {
 impl CatalogFileResponse {
     fn from_handles(handles: &Handles, applied: &AppliedCatalog) -> Self {
         let differs = encode_canonical(&handles.catalog_file.last_read()) != encode_canonical(applied.desired());
-        Self { follow: handles.catalog_file.is_followed, differs }
+        Self {
+            follow: handles.catalog_file.is_followed,
+            differs,
+        }
     }
 }
 
@@ -144,13 +163,22 @@ pub(crate) struct CatalogRequest {
 
 impl CatalogRequest {
     pub(crate) fn new(desired: JsonObject) -> Self {
-        Self { desired, other: JsonObject::new() }
+        Self {
+            desired,
+            other: JsonObject::new(),
+        }
     }
 
     fn into_desired(self) -> Result<JsonObject, ApiError> {
-        let error =
-            |key| ApiError::bad_body(format!("Unexpected key {key:?} outside of `desired`. Move it into `desired`."));
-        self.other.keys().find(|key| !SHOWN.contains(&key.as_str())).map_or(Ok(self.desired), |key| Err(error(key)))
+        let error = |key| {
+            ApiError::bad_body(format!(
+                "Unexpected key {key:?} outside of `desired`. Move it into `desired`."
+            ))
+        };
+        self.other
+            .keys()
+            .find(|key| !SHOWN.contains(&key.as_str()))
+            .map_or(Ok(self.desired), |key| Err(error(key)))
     }
 }
 
@@ -160,13 +188,20 @@ pub(crate) struct PutCatalog {
 }
 
 impl Operation for PutCatalog {
-    const ROUTE: ApiRoute =
-        ApiRoute::put("/api/v1/catalog", Admin, "Replace the catalog; drains and other runtime state are kept")
-            .idempotent();
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/v1/catalog",
+        Admin,
+        "Replace the catalog; drains and other runtime state are kept",
+    )
+    .idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let written = call.write(CatalogChange::Apply { desired: self.body.into_desired()? }).await?;
+        let written = call
+            .write(CatalogChange::Apply {
+                desired: self.body.into_desired()?,
+            })
+            .await?;
         Ok(call.with_catalog_etag(written))
     }
 }
@@ -187,15 +222,24 @@ pub(crate) struct DiffCatalog {
 }
 
 impl Operation for DiffCatalog {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/catalog/diff", Viewer, "Show what replacing the catalog would change");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/catalog/diff",
+        Viewer,
+        "Show what replacing the catalog would change",
+    );
     type Response = DiffResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let desired = self.body.into_desired()?;
         // A catalog that `PUT` would reject has no difference to show.
         let read = call.handles.catalog.applied().check(&desired).map_err(write_error)?;
-        let catalog = Arc::new(call.handles.state().discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
+        let catalog = Arc::new(
+            call.handles
+                .state()
+                .discovered
+                .add_to(&read.catalog, None)
+                .unwrap_or(read.catalog),
+        );
         let difference = difference_to_current(&call.handles, call.caller.as_ref(), &desired);
 
         let mut warnings = renames::describe_renames(&call.handles.catalog.applied(), &catalog);
@@ -206,15 +250,23 @@ impl Operation for DiffCatalog {
 
 /// Formats the warnings about a catalog: those from reading it, and those that need the settings of this peer.
 fn format_catalog_warnings(handles: &Handles, catalog: &Arc<Catalog>, of_reading: &[Warning]) -> Vec<String> {
-    let of_reading = of_reading.iter().filter(|warning| !is_about_filled_pool(warning, catalog));
-    of_reading.chain(&handles.catalog_warnings(catalog)).map(ToString::to_string).collect()
+    let of_reading = of_reading
+        .iter()
+        .filter(|warning| !is_about_filled_pool(warning, catalog));
+    of_reading
+        .chain(&handles.catalog_warnings(catalog))
+        .map(ToString::to_string)
+        .collect()
 }
 
 /// Compares a catalog with the current one. The difference has no changes of passwords if the caller may not see them:
 /// it would tell whether a guess is right.
 fn difference_to_current(handles: &Handles, caller: Option<&Caller>, desired: &JsonObject) -> CatalogDiff {
     let applied = handles.catalog.applied();
-    let (now, desired) = (visible_catalog(caller, applied.desired()), visible_catalog(caller, desired));
+    let (now, desired) = (
+        visible_catalog(caller, applied.desired()),
+        visible_catalog(caller, desired),
+    );
     compare_documents(&now, &desired, applied.managed().unwrap_or(&ManagedState::default()))
 }
 
@@ -235,8 +287,19 @@ struct ChangeResponse {
 impl ChangeResponse {
     /// `etag` is the ETag of the catalog that the caller may know.
     fn new(record: &CatalogHistoryEntry, etag: Option<Etag>) -> Self {
-        let (by, via, what) = (record.by.as_str().to_owned(), record.via.to_string(), record.what.clone());
-        Self { revision: record.change_number(), at: rfc3339_from_ms(record.at_ms), by, via, what, etag }
+        let (by, via, what) = (
+            record.by.as_str().to_owned(),
+            record.via.to_string(),
+            record.what.clone(),
+        );
+        Self {
+            revision: record.change_number(),
+            at: rfc3339_from_ms(record.at_ms),
+            by,
+            via,
+            what,
+            etag,
+        }
     }
 }
 
@@ -244,18 +307,30 @@ impl ChangeResponse {
 struct ListRevisions {}
 
 impl Operation for ListRevisions {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/catalog/history", "List recent changes of the catalog, newest first");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/catalog/history",
+        "List recent changes of the catalog, newest first",
+    );
     type Response = ListResponse<ChangeResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let catalog = &call.handles.catalog;
         let history = catalog.history();
         let items = if call.sees_secrets() {
-            history.iter().rev().map(|record| ChangeResponse::new(record, Some(record.etag))).collect()
+            history
+                .iter()
+                .rev()
+                .map(|record| ChangeResponse::new(record, Some(record.etag)))
+                .collect()
         } else {
-            let visible = catalog.etags_without_secrets(history.iter().map(|record| record.etag).collect()).await;
-            history.iter().rev().map(|record| ChangeResponse::new(record, visible.get(&record.etag).copied())).collect()
+            let visible = catalog
+                .etags_without_secrets(history.iter().map(|record| record.etag).collect())
+                .await;
+            history
+                .iter()
+                .rev()
+                .map(|record| ChangeResponse::new(record, visible.get(&record.etag).copied()))
+                .collect()
         };
         Ok(ListResponse::new(items, None, call.handles.dead_peers()))
     }
@@ -289,7 +364,11 @@ impl Operation for GetRevision {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (record, desired) = desired_at(&call.handles, self.revision.parse().ok(), &self.revision).await?;
         let catalog = &call.handles.catalog;
-        let before = catalog.history().into_iter().take_while(|earlier| earlier.revision < record.revision).last();
+        let before = catalog
+            .history()
+            .into_iter()
+            .take_while(|earlier| earlier.revision < record.revision)
+            .last();
         let before = match before {
             Some(before) => catalog.fetch_desired(before.etag).await,
             None => None,
@@ -315,8 +394,12 @@ struct RollBack {
 }
 
 impl Operation for RollBack {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/catalog/rollback", Admin, "Roll back the catalog to an earlier revision").idempotent();
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/catalog/rollback",
+        Admin,
+        "Roll back the catalog to an earlier revision",
+    )
+    .idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -333,9 +416,15 @@ async fn desired_at(
     requested: &str,
 ) -> Result<(CatalogHistoryEntry, JsonObject), ApiError> {
     let history = handles.catalog.history();
-    let record = history.iter().find(|record| Some(record.change_number()) == revision).cloned();
+    let record = history
+        .iter()
+        .find(|record| Some(record.change_number()) == revision)
+        .cloned();
     let record = record.ok_or_else(|| {
-        let revisions: Vec<String> = history.iter().map(|record| record.change_number().to_string()).collect();
+        let revisions: Vec<String> = history
+            .iter()
+            .map(|record| record.change_number().to_string())
+            .collect();
         ApiError::unknown_revision(requested, &revisions)
     })?;
     let desired = handles.catalog.fetch_desired(record.etag).await;
@@ -345,6 +434,9 @@ async fn desired_at(
 
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let applied = handles.catalog.applied();
-    page.write_single(metrics::CATALOG_REVISION, [applied.last_change_number().map_or(0, Revision::get)])?;
+    page.write_single(
+        metrics::CATALOG_REVISION,
+        [applied.last_change_number().map_or(0, Revision::get)],
+    )?;
     page.write_single(metrics::CATALOG_BEHIND, [applied.behind.is_some()])
 }

@@ -45,14 +45,19 @@ fn user_changes(events: &[Arc<EventList>]) -> Vec<UserChange> {
             EventKind::PlanBegun(PlanEvent { by, plan, node, .. }) => {
                 (by, format!("{} of node {node}", plan.name()), None)
             }
-            EventKind::PlanRefused { by, plan, pool, reason, .. } => {
-                (by, format!("{} in pool {pool}, refused: {reason}", plan.name()), None)
-            }
+            EventKind::PlanRefused {
+                by, plan, pool, reason, ..
+            } => (by, format!("{} in pool {pool}, refused: {reason}", plan.name()), None),
             EventKind::NodeTested { node, test, by } => (by, format!("{test} of node {node}"), None),
             _ => return None,
         };
         let by = by.clone();
-        (!by.is_empty()).then(|| UserChange { at_ms: event.event.at_ms, by, what: capitalized(&what), revision })
+        (!by.is_empty()).then(|| UserChange {
+            at_ms: event.event.at_ms,
+            by,
+            what: capitalized(&what),
+            revision,
+        })
     });
     let mut changes: Vec<UserChange> = changes.collect();
     changes.sort_by_key(|change| std::cmp::Reverse(change.at_ms));
@@ -64,11 +69,20 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let dashboard = &page.dashboard;
     let range = match page.query.get("range") {
         Some(_) => page.range(),
-        None => TimeRange { length: RangeLength::Week, ..page.range() },
+        None => TimeRange {
+            length: RangeLength::Week,
+            ..page.range()
+        },
     };
     // Other events are often so many that these would be left out.
     let of_kind = |kind: &str| {
-        dashboard.events_if_loaded(HistoryFilter { kind: Some(kind.to_owned()), ..HistoryFilter::default() }, range)
+        dashboard.events_if_loaded(
+            HistoryFilter {
+                kind: Some(kind.to_owned()),
+                ..HistoryFilter::default()
+            },
+            range,
+        )
     };
     let [catalog, plans, refused, tests] = KINDS.map(of_kind);
     let (catalog, plans, refused, tests) = tokio::join!(catalog, plans, refused, tests);
@@ -77,7 +91,10 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let history = dashboard.handles.catalog.history();
     let revisions: Vec<u64> = history.iter().map(CatalogHistoryEntry::change_number).collect();
     let load = |known| summarize_revisions(dashboard.handles.clone(), known);
-    let summaries = dashboard.revisions.get("", (Duration::from_secs(1), Dashboard::PATIENCE), load).await;
+    let summaries = dashboard
+        .revisions
+        .get("", (Duration::from_secs(1), Dashboard::PATIENCE), load)
+        .await;
     let content = html! {
         h1 { "Who did what" }
         (range_links(range, &page))
@@ -141,10 +158,24 @@ pub(crate) async fn show_revision(page: PageContext, Path(revision): Path<String
     let PageContext { dashboard, visitor, .. } = &page;
     // The version before the comparison: if somebody changes the catalog later, the rollback is refused.
     let etag = dashboard.call(visitor, GetCatalog {}, None).await?.etag;
-    let RevisionResponse { change, difference, rollback_difference: rollback, .. } =
-        dashboard.call(visitor, GetRevision { revision: revision.clone() }, None).await?;
+    let RevisionResponse {
+        change,
+        difference,
+        rollback_difference: rollback,
+        ..
+    } = dashboard
+        .call(
+            visitor,
+            GetRevision {
+                revision: revision.clone(),
+            },
+            None,
+        )
+        .await?;
     let at = time_element(parse_time(&change.at, 0).unwrap_or_default(), TimeStyle::Full);
-    let has_effect = rollback.as_ref().is_some_and(|diff| !diff.changes.is_empty() || !diff.other.is_empty());
+    let has_effect = rollback
+        .as_ref()
+        .is_some_and(|diff| !diff.changes.is_empty() || !diff.other.is_empty());
     let action = Some(&ROLLBACK).filter(|action| has_effect && page.can_change() && visitor.may(action.route));
     let title = format!("Revision {revision}");
     let content = html! {
@@ -184,7 +215,13 @@ pub(crate) const ROLLBACK: Action = Action {
     fields: &[],
     route: &RollBack::ROUTE,
     perform: |input| {
-        Box::pin(async { input.write(RollBack { revision: input.number("revision")?.unwrap_or_default() }).await })
+        Box::pin(async {
+            input
+                .write(RollBack {
+                    revision: input.number("revision")?.unwrap_or_default(),
+                })
+                .await
+        })
     },
 };
 
@@ -198,7 +235,12 @@ mod tests {
     #[test]
     fn the_list_has_what_users_did_and_not_what_the_cluster_did() {
         let event = |at_ms: u64, happened: EventKind| TimelineEvent {
-            event: Event { id: at_ms.to_string(), at_ms, peer: "ams-1".parse().unwrap(), happened },
+            event: Event {
+                id: at_ms.to_string(),
+                at_ms,
+                peer: "ams-1".parse().unwrap(),
+                happened,
+            },
             by: Vec::new(),
             also: Vec::new(),
         };
@@ -218,23 +260,42 @@ mod tests {
             test: "speed test".to_owned(),
             by: "eve".to_owned(),
         };
-        let lists =
-            [events, vec![event(10, tested)]].map(|events| Arc::new(EventList { events, ..EventList::default() }));
+        let lists = [events, vec![event(10, tested)]].map(|events| {
+            Arc::new(EventList {
+                events,
+                ..EventList::default()
+            })
+        });
         let changes = user_changes(&lists);
-        let shown: Vec<(&str, &str, Option<u64>)> =
-            changes.iter().map(|change| (change.by.as_str(), change.what.as_str(), change.revision)).collect();
-        assert_eq!(shown, [("eve", "Speed test of node web-1", None), ("ada", "Drain node \"web-1\"", Some(4))]);
+        let shown: Vec<(&str, &str, Option<u64>)> = changes
+            .iter()
+            .map(|change| (change.by.as_str(), change.what.as_str(), change.revision))
+            .collect();
+        assert_eq!(
+            shown,
+            [
+                ("eve", "Speed test of node web-1", None),
+                ("ada", "Drain node \"web-1\"", Some(4))
+            ]
+        );
     }
 
     #[test]
     fn the_page_says_what_the_list_lacks() {
         let list = |left_out: usize, missing: &[&str]| {
             let missing = missing.iter().map(|peer| peer.parse().unwrap()).collect();
-            Arc::new(EventList { left_out, missing, ..EventList::default() })
+            Arc::new(EventList {
+                left_out,
+                missing,
+                ..EventList::default()
+            })
         };
         assert_eq!(omission_notice(&[list(0, &[]), list(0, &[])]).into_string(), "");
         let text = omission_notice(&[list(0, &["waw-1"]), list(1, &["fra-1", "waw-1"])]).into_string();
         assert!(text.contains("some of the older ones are not shown"), "{text}");
-        assert!(text.contains("Without the events of fra-1, waw-1, which did not respond."), "{text}");
+        assert!(
+            text.contains("Without the events of fra-1, waw-1, which did not respond."),
+            "{text}"
+        );
     }
 }

@@ -49,7 +49,9 @@ fn sites_by_host(catalog: &Catalog) -> BTreeMap<&HostPattern, &HostPattern> {
 
 /// Names the drained nodes that are removed while a new node gets their address.
 fn describe_ended_drains(applied: &AppliedCatalog, next: &Catalog) -> Vec<String> {
-    let Some(managed) = applied.managed() else { return Vec::new() };
+    let Some(managed) = applied.managed() else {
+        return Vec::new();
+    };
     let current_nodes = nodes_by_id(&applied.catalog);
     let next_nodes = nodes_by_id(next);
 
@@ -58,7 +60,9 @@ fn describe_ended_drains(applied: &AppliedCatalog, next: &Catalog) -> Vec<String
 
     let mut warnings = Vec::new();
     for (id, state) in &managed.nodes {
-        let Some(Node { address, .. }) = current_nodes.get(id) else { continue };
+        let Some(Node { address, .. }) = current_nodes.get(id) else {
+            continue;
+        };
         if state.is_draining() && !next_nodes.contains_key(id) && added_addresses.contains(address) {
             warnings.push(format!(
                 "the drain of node \"{id}\" ends, because {address} gets requests under a new name; run `evenkeel \

@@ -37,13 +37,23 @@ pub(super) fn endpoints() -> Vec<Endpoint> {
             "id" => Endpoint::variant(list, summary, move |of| CreateResource::<true> { kind, ..of }),
             _ => Endpoint::variant(list, summary, move |of| CreateResource::<false> { kind, ..of }),
         });
-        all.push(Endpoint::variant(one, format!("Create or replace a {kind}"), move |of| PutResource { kind, ..of }));
-        all.push(Endpoint::variant(one, format!("Delete a {kind}"), move |of| DeleteResource { kind, ..of }));
+        all.push(Endpoint::variant(
+            one,
+            format!("Create or replace a {kind}"),
+            move |of| PutResource { kind, ..of },
+        ));
+        all.push(Endpoint::variant(one, format!("Delete a {kind}"), move |of| {
+            DeleteResource { kind, ..of }
+        }));
         // Pools and nodes have a state, so their folders have the operations that show them.
         if kind != ResourceKind::Pool {
             let summary = |what: String| format!("{what}, as defined in the catalog");
-            all.push(Endpoint::variant(list, summary(format!("List {kind}s")), move |_| ListResources { kind }));
-            all.push(Endpoint::variant(one, summary(format!("Get a {kind}")), move |of| GetResource { kind, ..of }));
+            all.push(Endpoint::variant(list, summary(format!("List {kind}s")), move |_| {
+                ListResources { kind }
+            }));
+            all.push(Endpoint::variant(one, summary(format!("Get a {kind}")), move |of| {
+                GetResource { kind, ..of }
+            }));
         }
     }
     all
@@ -86,8 +96,9 @@ struct CreateNode {
 }
 
 impl Operation for CreateNode {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/nodes", Admin, "Create a node").with_query(&["pool"]).with_statuses(&[201]);
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/nodes", Admin, "Create a node")
+        .with_query(&["pool"])
+        .with_statuses(&[201]);
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -119,12 +130,29 @@ async fn create(
     content: JsonObject,
 ) -> Result<WriteReceipt, ApiError> {
     let Some(Value::String(id)) = content.get(kind.id_key()).cloned() else {
-        return Err(ApiError::bad_body(format!("A new {kind} needs `{}`, a string", kind.id_key())));
+        return Err(ApiError::bad_body(format!(
+            "A new {kind} needs `{}`, a string",
+            kind.id_key()
+        )));
     };
     let name = ResourceName { kind, id };
-    let written = call.write(CatalogChange::Put { name: name.clone(), pool, content, mode: PutMode::Create }).await?;
+    let written = call
+        .write(CatalogChange::Put {
+            name: name.clone(),
+            pool,
+            content,
+            mode: PutMode::Create,
+        })
+        .await?;
     // A repeated request gets the same status as the first one.
-    Ok(with_resource_headers(call, &name, WriteReceipt { created: true, ..written }))
+    Ok(with_resource_headers(
+        call,
+        &name,
+        WriteReceipt {
+            created: true,
+            ..written
+        },
+    ))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -141,7 +169,16 @@ impl Operation for PutResource {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        put(call, ResourceName { kind: self.kind, id: self.id }, None, self.body).await
+        put(
+            call,
+            ResourceName {
+                kind: self.kind,
+                id: self.id,
+            },
+            None,
+            self.body,
+        )
+        .await
     }
 }
 
@@ -160,8 +197,16 @@ impl Operation for PutNode {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        put(call, ResourceName { kind: ResourceKind::Node, id: self.node }, self.pool.map(|pool| pool.0), self.body)
-            .await
+        put(
+            call,
+            ResourceName {
+                kind: ResourceKind::Node,
+                id: self.node,
+            },
+            self.pool.map(|pool| pool.0),
+            self.body,
+        )
+        .await
     }
 }
 
@@ -172,7 +217,14 @@ async fn put(
     content: JsonObject,
 ) -> Result<WriteReceipt, ApiError> {
     let (before, mode) = (call.handles.catalog.applied(), call.write_headers()?.mode);
-    let written = call.write(CatalogChange::Put { name: name.clone(), pool, content, mode }).await?;
+    let written = call
+        .write(CatalogChange::Put {
+            name: name.clone(),
+            pool,
+            content,
+            mode,
+        })
+        .await?;
     // If the write had to be repeated at a second leader, the result does not say whether the resource is new.
     let created = written.created || (written.etag.is_none() && find_resource(before.desired(), &name).is_none());
     Ok(with_resource_headers(call, &name, WriteReceipt { created, ..written }))
@@ -188,7 +240,8 @@ fn with_resource_headers(
     if written.created {
         let location = HeaderValue::from_str(&format!("/api/v1/{kind}s/{id}"));
         call.status = StatusCode::CREATED;
-        call.response_headers.extend(location.map(|location| (header::LOCATION, location)));
+        call.response_headers
+            .extend(location.map(|location| (header::LOCATION, location)));
     }
     written
 }
@@ -205,7 +258,13 @@ impl Operation for DeleteResource {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        call.write(CatalogChange::Delete { name: ResourceName { kind: self.kind, id: self.id } }).await
+        call.write(CatalogChange::Delete {
+            name: ResourceName {
+                kind: self.kind,
+                id: self.id,
+            },
+        })
+        .await
     }
 }
 
@@ -231,9 +290,17 @@ impl Operation for DeleteNode {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         if must_forget_instead_of_delete(&call.handles, &self.id)? {
             let node = parse_node_id(&call.handles, &self.id)?;
-            return request_plan(call, OperationAction::Forget { node }).await.map(NodeDeletion::Planned);
+            return request_plan(call, OperationAction::Forget { node })
+                .await
+                .map(NodeDeletion::Planned);
         }
-        DeleteResource { id: self.id, kind: ResourceKind::Node }.run(call).await.map(NodeDeletion::Written)
+        DeleteResource {
+            id: self.id,
+            kind: ResourceKind::Node,
+        }
+        .run(call)
+        .await
+        .map(NodeDeletion::Written)
     }
 }
 
@@ -252,10 +319,21 @@ impl Operation for ListResources {
         let written = list_resources(applied.desired(), self.kind).into_iter();
         let mut resources: BTreeMap<&str, Cow<'_, JsonObject>> =
             written.map(|(id, _, of)| (id, Cow::Borrowed(of))).collect();
-        for server in applied.catalog.servers().iter().filter(|_| self.kind == ResourceKind::Server) {
-            resources.entry(server.id.as_str()).or_insert_with(|| Cow::Owned(describe_discovered(server)));
+        for server in applied
+            .catalog
+            .servers()
+            .iter()
+            .filter(|_| self.kind == ResourceKind::Server)
+        {
+            resources
+                .entry(server.id.as_str())
+                .or_insert_with(|| Cow::Owned(describe_discovered(server)));
         }
-        Ok(call.paginate(resources, |(id, _)| (*id).to_owned(), |(_, resource)| Definition(resource.into_owned())))
+        Ok(call.paginate(
+            resources,
+            |(id, _)| (*id).to_owned(),
+            |(_, resource)| Definition(resource.into_owned()),
+        ))
     }
 }
 
@@ -271,9 +349,17 @@ impl Operation for GetResource {
     type Response = Definition;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (applied, name) = (call.handles.catalog.applied(), ResourceName { kind: self.kind, id: self.id });
+        let (applied, name) = (
+            call.handles.catalog.applied(),
+            ResourceName {
+                kind: self.kind,
+                id: self.id,
+            },
+        );
         let Some((_, resource)) = find_resource(applied.desired(), &name) else {
-            let ids = list_resources(applied.desired(), name.kind).into_iter().map(|(id, ..)| id);
+            let ids = list_resources(applied.desired(), name.kind)
+                .into_iter()
+                .map(|(id, ..)| id);
             return Err(ApiError::unknown(name.kind.key(), &name.id, ids));
         };
         call.set_etag(Some(Etag::of(resource)));
@@ -286,8 +372,12 @@ impl Operation for GetResource {
 /// have to be stopped.
 fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, ApiError> {
     let applied = handles.catalog.applied();
-    let Some(managed) = applied.managed() else { return Ok(false) };
-    let Some((node, started)) = managed.started.get_key_value(id) else { return Ok(false) };
+    let Some(managed) = applied.managed() else {
+        return Ok(false);
+    };
+    let Some((node, started)) = managed.started.get_key_value(id) else {
+        return Ok(false);
+    };
     let (_, executor) = managed.locate_started_node(node, started);
     if !handles.view.load().members().contains(executor) {
         return Ok(true);
@@ -305,10 +395,23 @@ fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, Ap
 }
 
 /// Describes a server from the list of a source with the keys of a written one.
-fn describe_discovered(Server { id, region, address, labels }: &Server) -> JsonObject {
+fn describe_discovered(
+    Server {
+        id,
+        region,
+        address,
+        labels,
+    }: &Server,
+) -> JsonObject {
     let labels: BTreeMap<&str, &str> = labels.iter().map(|(name, text)| (&**name, &**text)).collect();
     let keys = ["id", "region", "address", "labels", "discovered"].map(str::to_owned);
-    let values = [json!(id), json!(region), json!(address.to_string()), json!(labels), json!(true)];
+    let values = [
+        json!(id),
+        json!(region),
+        json!(address.to_string()),
+        json!(labels),
+        json!(true),
+    ];
     keys.into_iter().zip(values).collect()
 }
 
@@ -327,9 +430,14 @@ impl JsonSchema for Definition {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let kinds = descriptions().iter().filter(|section| ["region", "server", "route"].contains(&&*section.name));
+        let kinds = descriptions()
+            .iter()
+            .filter(|section| ["region", "server", "route"].contains(&&*section.name));
         let keys = kinds.flat_map(|section| section.json_properties(descriptions()));
-        let (keys, text) = (JsonObject::from_iter(keys), "A region, a server or a route, as in a settings file.");
+        let (keys, text) = (
+            JsonObject::from_iter(keys),
+            "A region, a server or a route, as in a settings file.",
+        );
         json_schema!({ "type": "object", "description": text, "properties": keys, "additionalProperties": true })
     }
 }

@@ -38,11 +38,17 @@ fn summarize(difference: &CatalogDiff) -> Vec<String> {
         match change.operation {
             DiffOperation::Add => format!("added {name}"),
             DiffOperation::Remove => format!("removed {name}"),
-            DiffOperation::Change => format!("changed {} of {name}", join_values(change.keys.iter().map(|of| &of.key))),
+            DiffOperation::Change => format!(
+                "changed {} of {name}",
+                join_values(change.keys.iter().map(|of| &of.key))
+            ),
         }
     };
-    let sections: BTreeSet<&str> =
-        difference.other.iter().filter_map(|of| of.key.split(['.', ' ', '[']).next()).collect();
+    let sections: BTreeSet<&str> = difference
+        .other
+        .iter()
+        .filter_map(|of| of.key.split(['.', ' ', '[']).next())
+        .collect();
     let sections = sections.iter().map(|section| format!("changed {section}"));
     let mut lines: Vec<String> = difference.changes.iter().map(describe).chain(sections).collect();
     if lines.len() > LINES_MAX {
@@ -63,8 +69,20 @@ mod tests {
         let before = json!({ "pool": [{ "name": "web", "retries": 1 }, { "name": "old" }] });
         let after = json!({ "pool": [{ "name": "web", "retries": 7 }, { "name": "new" }], "acme": { "email": "a@b" } });
         let object = |value: &Value| value.as_object().unwrap().clone();
-        let mut lines = summarize(&compare_documents(&object(&before), &object(&after), &ManagedState::default()));
+        let mut lines = summarize(&compare_documents(
+            &object(&before),
+            &object(&after),
+            &ManagedState::default(),
+        ));
         lines.sort();
-        assert_eq!(lines, ["added pool new", "changed acme", "changed retries of pool web", "removed pool old"]);
+        assert_eq!(
+            lines,
+            [
+                "added pool new",
+                "changed acme",
+                "changed retries of pool web",
+                "removed pool old"
+            ]
+        );
     }
 }

@@ -14,7 +14,11 @@ use crate::api::access::Caller;
 
 /// Returns the desired state of a catalog, without passwords unless the caller may see them.
 pub(crate) fn visible_catalog<'d>(caller: Option<&Caller>, desired: &'d JsonObject) -> Cow<'d, JsonObject> {
-    if Caller::can_see_secrets(caller) { Cow::Borrowed(desired) } else { Cow::Owned(hide_secrets(desired)) }
+    if Caller::can_see_secrets(caller) {
+        Cow::Borrowed(desired)
+    } else {
+        Cow::Owned(hide_secrets(desired))
+    }
 }
 
 /// Returns the ETag of the whole catalog for users who may not read passwords.
@@ -33,7 +37,9 @@ pub(crate) fn required_etag(
 ) -> Result<Option<Etag>, CatalogWriteError> {
     let resource = change.resource();
     let may_have_secrets = resource.as_ref().is_none_or(|name| name.kind == ResourceKind::Pool);
-    let Some(etag) = sent.filter(|_| may_have_secrets) else { return Ok(sent) };
+    let Some(etag) = sent.filter(|_| may_have_secrets) else {
+        return Ok(sent);
+    };
     let actual = find_etag(applied.desired(), resource.as_ref());
     let visible = find_etag(&hide_secrets(applied.desired()), resource.as_ref());
     if visible == Some(etag) {
@@ -42,7 +48,9 @@ pub(crate) fn required_etag(
         // The leader may have a later catalog than this peer.
         Ok(sent)
     } else {
-        Err(CatalogWriteError::Changed { etag: visible.as_ref().map(ToString::to_string).unwrap_or_default() })
+        Err(CatalogWriteError::Changed {
+            etag: visible.as_ref().map(ToString::to_string).unwrap_or_default(),
+        })
     }
 }
 
@@ -57,15 +65,30 @@ pub(crate) fn visible_position(caller: &Caller, position: TimelinePosition) -> T
 
 /// Returns an event as the caller may see it.
 pub(crate) fn visible_event(caller: &Caller, mut event: TimelineEvent) -> TimelineEvent {
-    event.event.id = visible_position(caller, TimelinePosition { at_ms: event.event.at_ms, name: event.event.id }).name;
-    event.also = event.also.into_iter().map(|position| visible_position(caller, position)).collect();
+    event.event.id = visible_position(
+        caller,
+        TimelinePosition {
+            at_ms: event.event.at_ms,
+            name: event.event.id,
+        },
+    )
+    .name;
+    event.also = event
+        .also
+        .into_iter()
+        .map(|position| visible_position(caller, position))
+        .collect();
     event
 }
 
 /// Returns a page of events as the caller may see it.
 pub(crate) fn visible_events(caller: &Caller, page: HistoryPage<TimelineEvent>) -> HistoryPage<TimelineEvent> {
     HistoryPage {
-        items: page.items.into_iter().map(|event| visible_event(caller, event)).collect(),
+        items: page
+            .items
+            .into_iter()
+            .map(|event| visible_event(caller, event))
+            .collect(),
         next: page.next.map(|next| visible_position(caller, next)),
     }
 }
@@ -79,7 +102,10 @@ pub(crate) fn shared_event_id(id: &str) -> Cow<'_, str> {
 /// whole one in the order of events, so that a list continues behind the event. `None`: it is an id of another kind.
 fn shorten_event_id(id: &str) -> Option<String> {
     let (revision, _) = id.strip_prefix("catalog-")?.split_once('-')?;
-    revision.parse::<u64>().ok().map(|revision| format!("catalog-{revision}-~"))
+    revision
+        .parse::<u64>()
+        .ok()
+        .map(|revision| format!("catalog-{revision}-~"))
 }
 
 #[cfg(test)]
@@ -110,19 +136,37 @@ mod tests {
             catalog.as_object().unwrap().clone()
         };
         let applied = AppliedCatalog {
-            source: CatalogSource::File { desired: Arc::new(desired("secret")) },
+            source: CatalogSource::File {
+                desired: Arc::new(desired("secret")),
+            },
             catalog: Arc::default(),
             warnings: Arc::default(),
             behind: None,
         };
-        let change = CatalogChange::Apply { desired: JsonObject::new() };
+        let change = CatalogChange::Apply {
+            desired: JsonObject::new(),
+        };
         let (actual, visible) = (Etag::of(&desired("secret")), Etag::of(&desired("(not shown)")));
         let required = |sent: Etag, sees_secrets: bool| required_etag(Some(sent), sees_secrets, &change, &applied);
         assert_eq!(required(visible, false), Ok(Some(actual)));
-        assert_eq!(required(actual, false), Err(CatalogWriteError::Changed { etag: visible.to_string() }));
+        assert_eq!(
+            required(actual, false),
+            Err(CatalogWriteError::Changed {
+                etag: visible.to_string()
+            })
+        );
         // An admin may have read the catalog with the account of a viewer.
-        assert_eq!((required(visible, true), required(actual, true)), (Ok(Some(actual)), Ok(Some(actual))));
-        let drain = CatalogChange::Undrain { node: "broker-1".parse().unwrap() };
-        assert_eq!(required_etag(Some(actual), false, &drain, &applied), Ok(Some(actual)), "nodes have no passwords");
+        assert_eq!(
+            (required(visible, true), required(actual, true)),
+            (Ok(Some(actual)), Ok(Some(actual)))
+        );
+        let drain = CatalogChange::Undrain {
+            node: "broker-1".parse().unwrap(),
+        };
+        assert_eq!(
+            required_etag(Some(actual), false, &drain, &applied),
+            Ok(Some(actual)),
+            "nodes have no passwords"
+        );
     }
 }

@@ -97,7 +97,11 @@ struct BindArgs {
 /// Runs `evenkeel certificates` and its subcommands.
 pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result<(), CliError> {
     match &args.command {
-        None => args.request.show(&ListCertificates {}, |list| certificates_text(&list.items, color)).await,
+        None => {
+            args.request
+                .show(&ListCertificates {}, |list| certificates_text(&list.items, color))
+                .await
+        }
         Some(CertificatesCommand::Add(args)) => {
             let next = "`evenkeel certificates` shows its order";
             args.show(|of, written| {
@@ -108,7 +112,8 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
         Some(CertificatesCommand::Import(args)) => import(args).await,
         Some(CertificatesCommand::RemoveImport(args)) => remove_import(args).await,
         Some(CertificatesCommand::Remove(args)) => {
-            args.show(|of, written| with_warnings(&written, &format!("{} is removed. {KEEP_FILE}", of.name))).await
+            args.show(|of, written| with_warnings(&written, &format!("{} is removed. {KEEP_FILE}", of.name)))
+                .await
         }
         Some(CertificatesCommand::ReplaceAccount(request)) => replace_account(request).await,
         Some(CertificatesCommand::Revoke(args)) => revoke(args).await,
@@ -128,17 +133,34 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
             let failed = || CliError::new(format_args!("An order for {} may fail", operation.name), hint);
             reply.read()?.ok.then_some(()).ok_or_else(failed)
         }
-        Some(CertificatesCommand::Bind(BindArgs { key_id, key_file, request })) => {
+        Some(CertificatesCommand::Bind(BindArgs {
+            key_id,
+            key_file,
+            request,
+        })) => {
             let key = read_secret(key_file, KEY_FILE_BYTES_MAX, "Save the key as the only line of a file.")?;
-            let binding = BindAccount { key_id: key_id.clone(), key: key.to_string() };
-            request.show(&binding, |_| "The peers have the key, and use it for their next account\n".to_owned()).await
+            let binding = BindAccount {
+                key_id: key_id.clone(),
+                key: key.to_string(),
+            };
+            request
+                .show(&binding, |_| {
+                    "The peers have the key, and use it for their next account\n".to_owned()
+                })
+                .await
         }
     }
 }
 
 const KEEP_FILE: &str = "Make the same change in catalog.toml, or the next `apply` undoes it.";
 
-async fn import(ImportArgs { certificate_file, key_file, request }: &ImportArgs) -> Result<(), CliError> {
+async fn import(
+    ImportArgs {
+        certificate_file,
+        key_file,
+        request,
+    }: &ImportArgs,
+) -> Result<(), CliError> {
     let hint = "Name a PEM file. To convert a .pfx or .p12 file, run `openssl pkcs12 -in FILE -nodes -out NEW`.";
     let read_pem = |file: &Path| read_secret(file, PEM_FILE_BYTES_MAX, hint);
     let chain = read_pem(certificate_file)?;
@@ -157,7 +179,10 @@ async fn remove_import(OperationArgs { operation, request }: &OperationArgs<Dele
     let reply = request.api.call(operation).await?;
     request.print_reply(&reply, |response| {
         let names = join_values(&response.certificate.names);
-        format!("{}Removed the imported certificate for {names}\n", format_warnings(&response.warnings))
+        format!(
+            "{}Removed the imported certificate for {names}\n",
+            format_warnings(&response.warnings)
+        )
     })
 }
 
@@ -175,7 +200,10 @@ async fn replace_account(request: &RequestArgs) -> Result<(), CliError> {
 
 async fn revoke(RevokeArgs { yes, request }: &RevokeArgs) -> Result<(), CliError> {
     if !yes {
-        confirm(request, "Revoke all certificates from before `replace-account`? This cannot be undone.")?;
+        confirm(
+            request,
+            "Revoke all certificates from before `replace-account`? This cannot be undone.",
+        )?;
     }
 
     let mut revoked = 0;
@@ -188,7 +216,10 @@ async fn revoke(RevokeArgs { yes, request }: &RevokeArgs) -> Result<(), CliError
         report_progress(format_args!("{revoked} revoked, {} left", batch.remaining));
     }
 
-    let text = format!("Revoked {}. Earlier backups contain them, so make a new one.\n", count_certificates(revoked));
+    let text = format!(
+        "Revoked {}. Earlier backups contain them, so make a new one.\n",
+        count_certificates(revoked)
+    );
     request.print(&json!(RevocationResponse { revoked, remaining: 0 }), &text)
 }
 
@@ -200,11 +231,22 @@ fn read_secret(file: &Path, bytes_max: usize, hint: &str) -> Result<Zeroizing<St
     let failed = |why: String| CliError::new(format_args!("Cannot read {}: {why}", file.display()), hint);
     let mut bytes = Zeroizing::new(Vec::new());
     read_bounded(file, bytes_max, &mut bytes, "").map_err(|error| failed(error.why))?;
-    Ok(Zeroizing::new(decode_text(&bytes).map_err(|_| failed("it is not text".to_owned()))?.trim().to_owned()))
+    Ok(Zeroizing::new(
+        decode_text(&bytes)
+            .map_err(|_| failed("it is not text".to_owned()))?
+            .trim()
+            .to_owned(),
+    ))
 }
 
 const COLUMNS: [Column<CertificateResponse>; 5] = [
-    ("NAMES", |of| if of.names.is_empty() { "-".to_owned() } else { join_values(&of.names) }),
+    ("NAMES", |of| {
+        if of.names.is_empty() {
+            "-".to_owned()
+        } else {
+            join_values(&of.names)
+        }
+    }),
     ("STATE", |of| of.state.to_string()),
     ("AUTHORITY", |of| or_dash(of.authority.as_ref())),
     ("EXPIRES", |of| format_minute(of.expires.as_deref())),
@@ -218,12 +260,16 @@ const COLUMNS: [Column<CertificateResponse>; 5] = [
 
 /// Formats a time of the API without its seconds.
 fn format_minute(time: Option<&str>) -> String {
-    time.and_then(|time| time.get(..16)).map_or_else(|| "-".to_owned(), |minute| format!("{minute}Z"))
+    time.and_then(|time| time.get(..16))
+        .map_or_else(|| "-".to_owned(), |minute| format!("{minute}Z"))
 }
 
 fn certificates_text(certificates: &[CertificateResponse], color: bool) -> String {
     let mut text = format_list(&COLUMNS, certificates, "No certificates", color);
-    for certificate in certificates.iter().filter(|of| of.error.is_some() || of.state == "missing") {
+    for certificate in certificates
+        .iter()
+        .filter(|of| of.error.is_some() || of.state == "missing")
+    {
         let name = or_dash(certificate.names.first());
         if let Some(error) = &certificate.error {
             if certificate.left_out.is_empty() {

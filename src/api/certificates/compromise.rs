@@ -21,8 +21,11 @@ pub(super) struct ReplacementResponse {
 }
 
 impl Operation for ReplaceAccount {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/acme/replace-account", Admin, "Replace the ACME account and all ordered certificates");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/acme/replace-account",
+        Admin,
+        "Replace the ACME account and all ordered certificates",
+    );
     type Response = ReplacementResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -35,7 +38,10 @@ impl Operation for ReplaceAccount {
 
         let mut warnings = replacement.warnings;
         warnings.extend(delivery_warnings(&replacement.delivery)?);
-        Ok(ReplacementResponse { certificates: handles.certificates.list().len(), warnings })
+        Ok(ReplacementResponse {
+            certificates: handles.certificates.list().len(),
+            warnings,
+        })
     }
 }
 
@@ -53,8 +59,11 @@ pub(super) struct RevocationResponse {
 }
 
 impl Operation for RevokeCertificates {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/acme/revoke", Admin, "Revoke the certificates of a replaced ACME account");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/acme/revoke",
+        Admin,
+        "Revoke the certificates of a replaced ACME account",
+    );
     type Response = RevocationResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -64,7 +73,11 @@ impl Operation for RevokeCertificates {
         let RevocationProgress { revoked, remaining } =
             result.map_err(|error| to_api_error("Cannot revoke the old certificates", &error))?;
 
-        tracing::info!(revoked, remaining, "Certificates of a replaced ACME account were revoked");
+        tracing::info!(
+            revoked,
+            remaining,
+            "Certificates of a replaced ACME account were revoked"
+        );
         Ok(RevocationResponse { revoked, remaining })
     }
 }
@@ -72,12 +85,14 @@ impl Operation for RevokeCertificates {
 fn to_api_error(action: &str, error: &CompromiseError) -> ApiError {
     let (code, hint) = match error {
         CompromiseError::NoAuthority => ("no_authority", "Ask the issuers of your certificates to replace them."),
-        CompromiseError::Authority(_) => {
-            ("authority_failed", "Check whether this peer reaches the authority, and run the command again.")
-        }
-        CompromiseError::NothingToRevoke => {
-            ("nothing_to_revoke", "After a theft, run `evenkeel certificates replace-account` first.")
-        }
+        CompromiseError::Authority(_) => (
+            "authority_failed",
+            "Check whether this peer reaches the authority, and run the command again.",
+        ),
+        CompromiseError::NothingToRevoke => (
+            "nothing_to_revoke",
+            "After a theft, run `evenkeel certificates replace-account` first.",
+        ),
         CompromiseError::NotReplaced(_) => (
             "not_replaced",
             "`evenkeel certificates` shows the orders. Wait for them, or remove names that fail from the catalog.",

@@ -34,8 +34,11 @@ pub(super) struct ImportCertificate {
 }
 
 impl Operation for ImportCertificate {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/imported-certificates", Admin, "Give a certificate to all peers, in place of an order");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/imported-certificates",
+        Admin,
+        "Give a certificate to all peers, in place of an order",
+    );
     type Response = ImportResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -46,8 +49,14 @@ impl Operation for ImportCertificate {
         let key = self.key.as_deref().map(String::as_str);
         let import = NewImport::parse(&self.chain, key, sys::wall_now()).map_err(|error| to_api_error(&error))?;
         let ordered_before = handles.certificates.list();
-        let delivery = import.share(&handles.secrets).await.map_err(|error| to_api_error(&error))?;
-        tracing::info!(names = join_values(&import.certificate.names), "A certificate was imported");
+        let delivery = import
+            .share(&handles.secrets)
+            .await
+            .map_err(|error| to_api_error(&error))?;
+        tracing::info!(
+            names = join_values(&import.certificate.names),
+            "A certificate was imported"
+        );
 
         let mut warnings = delivery_warnings(&delivery)?;
         let imports = handles.certificates.imports();
@@ -77,7 +86,12 @@ fn require_current_peers(handles: &Handles) -> Result<(), ApiError> {
     }
 
     let message = format!("Imported certificates need version 0.3, and these peers have an earlier one: {outdated}");
-    Err(ApiError::new(StatusCode::CONFLICT, "peers_outdated", message, "Upgrade them or shut them down first."))
+    Err(ApiError::new(
+        StatusCode::CONFLICT,
+        "peers_outdated",
+        message,
+        "Upgrade them or shut them down first.",
+    ))
 }
 
 fn to_api_error(error: &ImportError) -> ApiError {
@@ -85,7 +99,12 @@ fn to_api_error(error: &ImportError) -> ApiError {
         ImportError::NoRoom => (StatusCode::CONFLICT, "too_many_certificates"),
         _ => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_certificate"),
     };
-    ApiError::new(status, code, format!("Nothing was imported, because {error}"), error.advice())
+    ApiError::new(
+        status,
+        code,
+        format!("Nothing was imported, because {error}"),
+        error.advice(),
+    )
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -96,8 +115,11 @@ pub(super) struct DeleteImport {
 }
 
 impl Operation for DeleteImport {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/imported-certificates/{certificate}", Admin, "Remove an imported certificate");
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/imported-certificates/{certificate}",
+        Admin,
+        "Remove an imported certificate",
+    );
     type Response = ImportResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -110,9 +132,15 @@ impl Operation for DeleteImport {
         require_keys(handles)?;
 
         let delivery = remove_import(&handles.secrets, imported).await;
-        tracing::info!(names = join_values(&imported.names), "An imported certificate was removed");
+        tracing::info!(
+            names = join_values(&imported.names),
+            "An imported certificate was removed"
+        );
 
         let certificate = CertificateResponse::from_imported(imported, sys::wall_now_ms());
-        Ok(ImportResponse { certificate, warnings: delivery_warnings(&delivery)? })
+        Ok(ImportResponse {
+            certificate,
+            warnings: delivery_warnings(&delivery)?,
+        })
     }
 }

@@ -102,7 +102,9 @@ impl CertificateResponse {
                 .to_owned(),
             ),
             next_step_at: (at_ms > now_ms).then(|| rfc3339_from_ms(at_ms)),
-            error: certificate.failure().map(|failure| format!("{}. {}", failure.error, failure.advice)),
+            error: certificate
+                .failure()
+                .map(|failure| format!("{}. {}", failure.error, failure.advice)),
             dns_records: handles
                 .catalog
                 .applied()
@@ -115,13 +117,27 @@ impl CertificateResponse {
         }
     }
 
-    fn from_file(CertificateUse { purpose, names, issuer, period }: &CertificateUse, now_ms: u64) -> Self {
-        Self { file_of: Some(purpose.clone()), ..Self::without_order(names, issuer.as_deref(), *period, now_ms) }
+    fn from_file(
+        CertificateUse {
+            purpose,
+            names,
+            issuer,
+            period,
+        }: &CertificateUse,
+        now_ms: u64,
+    ) -> Self {
+        Self {
+            file_of: Some(purpose.clone()),
+            ..Self::without_order(names, issuer.as_deref(), *period, now_ms)
+        }
     }
 
     fn from_imported(certificate: &ImportedCertificate, now_ms: u64) -> Self {
         let issuer = certificate.issuer.as_deref();
-        Self { imported: true, ..Self::without_order(&certificate.names, issuer, certificate.validity(), now_ms) }
+        Self {
+            imported: true,
+            ..Self::without_order(&certificate.names, issuer, certificate.validity(), now_ms)
+        }
     }
 
     /// Describes a certificate that the user has to renew.
@@ -151,18 +167,28 @@ impl CertificateResponse {
 pub(crate) fn all_certificates(handles: &Handles) -> Vec<CertificateResponse> {
     let (now_ms, files) = (sys::wall_now_ms(), handles.alerts.certificates.now());
     let ordered = handles.certificates.list();
-    let ordered = ordered.iter().map(|of| CertificateResponse::from_ordered(of, handles, now_ms));
+    let ordered = ordered
+        .iter()
+        .map(|of| CertificateResponse::from_ordered(of, handles, now_ms));
     let imports = handles.certificates.imports();
-    let imported = imports.all().iter().map(|imported| CertificateResponse::from_imported(imported, now_ms));
-    ordered.chain(imported).chain(files.iter().map(|file| CertificateResponse::from_file(file, now_ms))).collect()
+    let imported = imports
+        .all()
+        .iter()
+        .map(|imported| CertificateResponse::from_imported(imported, now_ms));
+    ordered
+        .chain(imported)
+        .chain(files.iter().map(|file| CertificateResponse::from_file(file, now_ms)))
+        .collect()
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
 struct ListCertificates {}
 
 impl Operation for ListCertificates {
-    const ROUTE: ApiRoute =
-        ApiRoute::list("/api/v1/certificates", "List the certificates of the cluster and of this peer");
+    const ROUTE: ApiRoute = ApiRoute::list(
+        "/api/v1/certificates",
+        "List the certificates of the cluster and of this peer",
+    );
     type Response = ListResponse<CertificateResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -194,11 +220,15 @@ impl Operation for PutCertificate {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (name, other_names) = (parse_name(&self.name)?, self.other_names);
-        let names: Value = [name.to_string()].into_iter().chain(other_names.iter().flatten().cloned()).collect();
+        let names: Value = [name.to_string()]
+            .into_iter()
+            .chain(other_names.iter().flatten().cloned())
+            .collect();
         let change = |desired: &mut JsonObject| {
             let list = desired.entry("certificate").or_insert_with(|| json!([]));
-            let list =
-                list.as_array_mut().ok_or_else(|| ApiError::bad_body("`certificate` in the catalog is not a list"))?;
+            let list = list
+                .as_array_mut()
+                .ok_or_else(|| ApiError::bad_body("`certificate` in the catalog is not a list"))?;
             match list.iter_mut().find(|certificate| has_name(certificate, &name)) {
                 Some(_) if other_names.is_none() => {}
                 Some(certificate) => certificate["names"] = names.clone(),
@@ -219,8 +249,11 @@ struct DeleteCertificate {
 }
 
 impl Operation for DeleteCertificate {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/certificates/{certificate}", Admin, "Remove a certificate from the catalog");
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/certificates/{certificate}",
+        Admin,
+        "Remove a certificate from the catalog",
+    );
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -228,13 +261,20 @@ impl Operation for DeleteCertificate {
         if call.handles.certificates.imports().covers(&parse_name(&self.name)?) {
             let message = format!("{} has an imported certificate", self.name);
             let hint = "Run `evenkeel certificates remove-import` with a name that `evenkeel certificates` lists.";
-            return Err(ApiError::new(StatusCode::CONFLICT, "certificate_imported", message, hint));
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                "certificate_imported",
+                message,
+                hint,
+            ));
         }
 
         let name = find_name(&call.handles, &self.name)?;
         let change = |desired: &mut JsonObject| {
             let lists = desired.get_mut("certificate").and_then(Value::as_array_mut);
-            lists.into_iter().for_each(|list| list.retain(|certificate| !has_name(certificate, &name)));
+            lists
+                .into_iter()
+                .for_each(|list| list.retain(|certificate| !has_name(certificate, &name)));
             Ok(())
         };
         let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
@@ -243,8 +283,14 @@ impl Operation for DeleteCertificate {
 }
 
 fn has_name(certificate: &Value, name: &SiteName) -> bool {
-    let names = certificate["names"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    names.filter_map(|text| text.parse::<SiteName>().ok()).any(|other| other == *name)
+    let names = certificate["names"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    names
+        .filter_map(|text| text.parse::<SiteName>().ok())
+        .any(|other| other == *name)
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -255,21 +301,38 @@ struct RenewCertificate {
 }
 
 impl Operation for RenewCertificate {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/certificates/{certificate}/renew", Operator, "Order a certificate now");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/certificates/{certificate}/renew",
+        Operator,
+        "Order a certificate now",
+    );
     type Response = CertificateResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let name = find_name(&call.handles, &self.name)?;
-        let ordered = call.handles.certificates.list().into_iter().find(|ordered| ordered.wanted.names.contains(&name));
+        let ordered = call
+            .handles
+            .certificates
+            .list()
+            .into_iter()
+            .find(|ordered| ordered.wanted.names.contains(&name));
         let Some(mut certificate) = ordered else {
             let message = format!("{name} has an imported certificate, so none is ordered");
             let hint = "Import a new certificate, or run `evenkeel certificates remove-import`.";
-            return Err(ApiError::new(StatusCode::CONFLICT, "certificate_imported", message, hint));
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                "certificate_imported",
+                message,
+                hint,
+            ));
         };
 
         call.handles.certificates.hurry(&mut certificate).await;
-        Ok(CertificateResponse::from_ordered(&certificate, &call.handles, sys::wall_now_ms()))
+        Ok(CertificateResponse::from_ordered(
+            &certificate,
+            &call.handles,
+            sys::wall_now_ms(),
+        ))
     }
 }
 
@@ -305,7 +368,10 @@ impl Operation for CheckCertificate {
         }
 
         let findings = check_name(&call.handles.certificates, &parse_name(&self.name)?).await;
-        Ok(CheckResponse { ok: findings.iter().all(|finding| finding.ok), findings })
+        Ok(CheckResponse {
+            ok: findings.iter().all(|finding| finding.ok),
+            findings,
+        })
     }
 }
 
@@ -327,16 +393,25 @@ struct BindAccount {
 }
 
 impl Operation for BindAccount {
-    const ROUTE: ApiRoute = ApiRoute::put("/api/v1/acme/binding", Admin, "Set the key of an external account binding");
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/v1/acme/binding",
+        Admin,
+        "Set the key of an external account binding",
+    );
     type Response = BindingResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let Self { key_id, key } = self;
         let key = URL_SAFE_NO_PAD.decode(key.trim().trim_end_matches('=').replace('+', "-").replace('/', "_"));
-        let key = key.ok().filter(|key| (1..=1_024).contains(&key.len()) && (1..=1_024).contains(&key_id.len()));
+        let key = key
+            .ok()
+            .filter(|key| (1..=1_024).contains(&key.len()) && (1..=1_024).contains(&key_id.len()));
         let key =
             key.ok_or_else(|| ApiError::bad_body("The key must be base64url, and key and id have 1 to 1,024 bytes."))?;
-        let binding = AccountBinding { key_id: key_id.clone(), key: key.into() };
+        let binding = AccountBinding {
+            key_id: key_id.clone(),
+            key: key.into(),
+        };
         ApiError::unless_saved(&call.handles.certificates.bind_account(&binding).await.unsaved)?;
         Ok(BindingResponse { key_id })
     }
@@ -345,7 +420,12 @@ impl Operation for BindAccount {
 fn parse_name(text: &str) -> Result<SiteName, ApiError> {
     text.parse().map_err(|error| {
         let message = format!("Invalid name of a certificate: {error}");
-        ApiError::new(StatusCode::NOT_FOUND, "unknown_certificate", message, "Write a name such as shop.example.com.")
+        ApiError::new(
+            StatusCode::NOT_FOUND,
+            "unknown_certificate",
+            message,
+            "Write a name such as shop.example.com.",
+        )
     })
 }
 
@@ -353,10 +433,19 @@ fn parse_name(text: &str) -> Result<SiteName, ApiError> {
 fn find_name(handles: &Handles, text: &str) -> Result<SiteName, ApiError> {
     let name = parse_name(text)?;
     let applied = handles.catalog.applied();
-    let known: Vec<&SiteName> = applied.catalog.certificates().iter().flat_map(|wanted| &wanted.names).collect();
+    let known: Vec<&SiteName> = applied
+        .catalog
+        .certificates()
+        .iter()
+        .flat_map(|wanted| &wanted.names)
+        .collect();
 
     if !known.contains(&&name) {
-        return Err(ApiError::unknown("certificate", text, known.into_iter().map(SiteName::as_str)));
+        return Err(ApiError::unknown(
+            "certificate",
+            text,
+            known.into_iter().map(SiteName::as_str),
+        ));
     }
     Ok(name)
 }
@@ -368,27 +457,48 @@ fn require_keys(handles: &Handles) -> Result<(), ApiError> {
     }
 
     let message = "This peer has no listeners, so it keeps no certificates";
-    Err(ApiError::new(StatusCode::CONFLICT, "no_listeners", message, "Use a machine that has listeners."))
+    Err(ApiError::new(
+        StatusCode::CONFLICT,
+        "no_listeners",
+        message,
+        "Use a machine that has listeners.",
+    ))
 }
 
 /// Returns a warning for each peer that a change has not reached, or an error if a peer could not save it.
 fn delivery_warnings(delivery: &Delivery) -> Result<Vec<String>, ApiError> {
     ApiError::unless_saved(&delivery.unsaved)?;
-    Ok(delivery.unreached.iter().map(|peer| format!("Peer {peer} gets the change when it is back.")).collect())
+    Ok(delivery
+        .unreached
+        .iter()
+        .map(|peer| format!("Peer {peer} gets the change when it is back."))
+        .collect())
 }
 
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let certificates = handles.alerts.certificates.first_to_end();
-    let ends = certificates.iter().map(|(purpose, period)| ([purpose.as_str()], period.end_ms() / 1_000));
+    let ends = certificates
+        .iter()
+        .map(|(purpose, period)| ([purpose.as_str()], period.end_ms() / 1_000));
     let ordered = handles.certificates.list();
     let of_ordered = |read: fn(&OrderedCertificate) -> Option<u64>| {
-        ordered.iter().filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
+        ordered
+            .iter()
+            .filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
     };
     let ordered_ends = of_ordered(|certificate| Some(certificate.status_in_use().issued.as_ref()?.expires_ms / 1_000));
     let imports = handles.certificates.imports();
-    let imported_ends = imports.periods().map(|(name, period)| ([name], period.end_ms() / 1_000));
-    page.write_metric(metrics::CERTIFICATE_EXPIRY, ends.chain(ordered_ends).chain(imported_ends))?;
-    page.write_metric(metrics::CERTIFICATE_NEXT_ORDER, of_ordered(|of| Some(of.next_order().1 / 1_000)))?;
+    let imported_ends = imports
+        .periods()
+        .map(|(name, period)| ([name], period.end_ms() / 1_000));
+    page.write_metric(
+        metrics::CERTIFICATE_EXPIRY,
+        ends.chain(ordered_ends).chain(imported_ends),
+    )?;
+    page.write_metric(
+        metrics::CERTIFICATE_NEXT_ORDER,
+        of_ordered(|of| Some(of.next_order().1 / 1_000)),
+    )?;
     page.write_metric(
         metrics::CERTIFICATE_FAILURES,
         of_ordered(|of| Some(of.failure().map_or(0, |of| of.count.into()))),

@@ -51,10 +51,19 @@ pub(crate) async fn show(page: PageContext) -> Response {
 
 /// Shows a table under the heading with this id. `last_column` is for the next step, or for the user of a file.
 fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: &[&CertificateResponse]) -> Markup {
-    let time =
-        |text: &Option<String>| Some(time_element(parse_time(text.as_ref()?, page.now_ms).ok()?, TimeStyle::Full));
-    let columns =
-        [("Names", None), ("State", None), ("Authority", Some("wide")), ("Expires", Some("wide")), (last_column, None)];
+    let time = |text: &Option<String>| {
+        Some(time_element(
+            parse_time(text.as_ref()?, page.now_ms).ok()?,
+            TimeStyle::Full,
+        ))
+    };
+    let columns = [
+        ("Names", None),
+        ("State", None),
+        ("Authority", Some("wide")),
+        ("Expires", Some("wide")),
+        (last_column, None),
+    ];
     html! {
         div.table {
             table aria-labelledby=(id) tabindex="0" {
@@ -115,7 +124,12 @@ const ADD: Action = Action {
             catalog.toml too, or the next apply removes it.",
     fields: &[],
     route: &PutCertificate::ROUTE,
-    perform: |input| Box::pin(input.write(PutCertificate { name: input.subject(), other_names: None })),
+    perform: |input| {
+        Box::pin(input.write(PutCertificate {
+            name: input.subject(),
+            other_names: None,
+        }))
+    },
 };
 
 const RENEW: Action = Action {
@@ -128,7 +142,10 @@ const RENEW: Action = Action {
     perform: |input| {
         Box::pin(async {
             input.call(RenewCertificate { name: input.subject() }).await?;
-            Ok(ActionOutcome::done("the page of the certificates shows the result of the order.", Vec::new()))
+            Ok(ActionOutcome::done(
+                "the page of the certificates shows the result of the order.",
+                Vec::new(),
+            ))
         })
     },
 };

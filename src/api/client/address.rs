@@ -26,13 +26,20 @@ impl ApiAddress {
     pub(crate) fn on_this_machine() -> Self {
         // If another service runs the command, the environment names the folder of that service.
         let in_environment = Environment::of_process().command_socket();
-        Self::of_sockets(in_environment.into_iter().chain([PathBuf::from("/run/evenkeel/commands.sock")]))
+        Self::of_sockets(
+            in_environment
+                .into_iter()
+                .chain([PathBuf::from("/run/evenkeel/commands.sock")]),
+        )
     }
 
     /// Returns the first of these sockets to which this user may connect, or else 127.0.0.1:8080.
     fn of_sockets(sockets: impl IntoIterator<Item = PathBuf>) -> Self {
         let open = sockets.into_iter().find(|socket| UnixStream::connect(socket).is_ok());
-        open.map_or_else(|| Self::Net(SocketAddr::from((Ipv4Addr::LOCALHOST, 8080)).into()), Self::Unix)
+        open.map_or_else(
+            || Self::Net(SocketAddr::from((Ipv4Addr::LOCALHOST, 8080)).into()),
+            Self::Unix,
+        )
     }
 
     /// Returns true if the peer on this machine has a socket for commands to which this user may not connect.
@@ -66,9 +73,10 @@ impl ApiAddress {
     pub(crate) fn after_move(&self, new: Self) -> Self {
         match (self, new) {
             // A peer may know its machine by another address than its clients do.
-            (Self::Net(old), Self::Net(new)) if !self.is_local() => {
-                Self::Net(NodeAddress { host: old.host.clone(), ..new })
-            }
+            (Self::Net(old), Self::Net(new)) if !self.is_local() => Self::Net(NodeAddress {
+                host: old.host.clone(),
+                ..new
+            }),
             (_, new) => new,
         }
     }
@@ -125,7 +133,9 @@ impl Serialize for ApiAddress {
 
 impl<'de> Deserialize<'de> for ApiAddress {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(serde::de::Error::custom)
     }
 }
 
@@ -155,7 +165,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let [missing, open] = ["missing.sock", "open.sock"].map(|name| folder.path().join(name));
         let _listener = std::os::unix::net::UnixListener::bind(&open).unwrap();
-        assert_eq!(ApiAddress::of_sockets([missing.clone(), open.clone()]), ApiAddress::Unix(open));
+        assert_eq!(
+            ApiAddress::of_sockets([missing.clone(), open.clone()]),
+            ApiAddress::Unix(open)
+        );
         assert_eq!(ApiAddress::of_sockets([missing]).to_string(), "127.0.0.1:8080");
     }
 
@@ -163,9 +176,21 @@ mod tests {
     fn clients_on_other_machines_reach_a_moved_api_at_the_same_host() {
         for (old, new, expected) in [
             ("127.0.0.1:8080", "http://127.0.0.1:9090", "127.0.0.1:9090"),
-            ("unix:/run/evenkeel/api.sock", "https://0.0.0.0:9090", "https://0.0.0.0:9090"),
-            ("localhost:8080", "unix:/run/evenkeel/api.sock", "unix:/run/evenkeel/api.sock"),
-            ("https://lb.example:8080", "https://10.0.0.1:9090", "https://lb.example:9090"),
+            (
+                "unix:/run/evenkeel/api.sock",
+                "https://0.0.0.0:9090",
+                "https://0.0.0.0:9090",
+            ),
+            (
+                "localhost:8080",
+                "unix:/run/evenkeel/api.sock",
+                "unix:/run/evenkeel/api.sock",
+            ),
+            (
+                "https://lb.example:8080",
+                "https://10.0.0.1:9090",
+                "https://lb.example:9090",
+            ),
         ] {
             let [old, new] = [old, new].map(|text| text.parse::<ApiAddress>().unwrap());
             assert_eq!(old.after_move(new).to_string(), expected);

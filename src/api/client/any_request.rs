@@ -47,12 +47,18 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
         None => Bytes::new(),
         Some(text) => {
             let cannot = |error: &dyn fmt::Display| {
-                CliError::new(format_args!("Cannot read the request body: {error}"), "Write JSON to standard input.")
+                CliError::new(
+                    format_args!("Cannot read the request body: {error}"),
+                    "Write JSON to standard input.",
+                )
             };
             let mut bytes = text.as_bytes().to_vec();
             if text == "-" {
                 bytes.clear();
-                io::stdin().lock().read_to_end(&mut bytes).map_err(|error| cannot(&error))?;
+                io::stdin()
+                    .lock()
+                    .read_to_end(&mut bytes)
+                    .map_err(|error| cannot(&error))?;
             }
             let text = decode_text(&bytes).map_err(|error| cannot(&error))?;
             let body: Value = serde_json::from_str(&text).map_err(|error| {
@@ -72,8 +78,15 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
         (None, Some(_)) => Method::POST,
         (None, None) => Method::GET,
     };
-    let request = ApiRequest { method, target: args.path.clone(), headers: Vec::new(), body };
-    let (status, bytes) = send(&args.api, &request).await.map_err(|error| error.into_cli_error(&args.api))?;
+    let request = ApiRequest {
+        method,
+        target: args.path.clone(),
+        headers: Vec::new(),
+        body,
+    };
+    let (status, bytes) = send(&args.api, &request)
+        .await
+        .map_err(|error| error.into_cli_error(&args.api))?;
     let mut out = io::stdout().lock();
     match serde_json::from_slice::<Value>(&bytes) {
         Ok(body) if !status.is_success() && body["error"].is_object() => {

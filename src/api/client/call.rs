@@ -40,7 +40,10 @@ pub(crate) struct Reply<T> {
 
 impl<T: DeserializeOwned> Reply<T> {
     pub(crate) fn new(json: Value) -> Self {
-        Self { json, response: PhantomData }
+        Self {
+            json,
+            response: PhantomData,
+        }
     }
 
     /// Returns the response for a terminal: spaces replace control characters, which could move the cursor.
@@ -75,9 +78,13 @@ fn unreadable_response(error: impl std::fmt::Display) -> CliError {
 fn remove_unknown_item(json: &mut Value, error: &serde_path_to_error::Error<serde_json::Error>) -> Option<()> {
     static WARNING: Once = Once::new();
     let path = error.path().to_string();
-    let (list, rest) = path.rsplit_once('[').filter(|_| error.inner().to_string().starts_with("unknown variant"))?;
+    let (list, rest) = path
+        .rsplit_once('[')
+        .filter(|_| error.inner().to_string().starts_with("unknown variant"))?;
     let index: usize = rest.split_once(']')?.0.parse().ok()?;
-    let items = json.pointer_mut(&format!("/{}", list.replace(['.', '['], "/").replace(']', "")))?.as_array_mut()?;
+    let items = json
+        .pointer_mut(&format!("/{}", list.replace(['.', '['], "/").replace(']', "")))?
+        .as_array_mut()?;
     (index < items.len()).then(|| items.remove(index))?;
     let warning = format!("warning: items with values of a later version are left out; --json shows them ({path})");
     WARNING.call_once(|| drop(writeln!(io::stderr(), "{warning}")));
@@ -102,9 +109,10 @@ fn without_control_characters(json: &Value) -> Value {
     match json {
         Value::String(text) => text.replace(char::is_control, " ").into(),
         Value::Array(items) => items.iter().map(without_control_characters).collect(),
-        Value::Object(fields) => {
-            fields.iter().map(|(name, value)| (name.clone(), without_control_characters(value))).collect()
-        }
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, value)| (name.clone(), without_control_characters(value)))
+            .collect(),
         other => other.clone(),
     }
 }
@@ -133,7 +141,13 @@ impl ApiCallError {
     /// Converts the error of a request for this path to that of a command. Some hints of the API are replaced by
     /// those for the command line.
     pub(crate) fn into_cli_error(self, api: &ApiConnection, path: &str) -> CliError {
-        let ErrorResponse { code, mut message, hint, faults, against } = match (self.response(), self) {
+        let ErrorResponse {
+            code,
+            mut message,
+            hint,
+            faults,
+            against,
+        } = match (self.response(), self) {
             (_, Self::NoResponse(error)) => return error.into_cli_error(api),
             (Some(error), _) => error,
             (None, _) => {
@@ -141,15 +155,31 @@ impl ApiCallError {
                 return CliError::new("The response is not from the API of a peer", hint);
             }
         };
-        for InvalidSetting { key, found, wrong, allowed, hint } in faults {
+        for InvalidSetting {
+            key,
+            found,
+            wrong,
+            allowed,
+            hint,
+        } in faults
+        {
             message += &format!("\n\n{key}");
-            for (name, text) in [("found:", found), ("wrong:", Some(wrong)), ("allowed:", allowed), ("hint:", hint)] {
+            for (name, text) in [
+                ("found:", found),
+                ("wrong:", Some(wrong)),
+                ("allowed:", allowed),
+                ("hint:", hint),
+            ] {
                 message.extend(text.map(|text| format!("\n    {name:<9}{text}")));
             }
         }
         let candidates = against.iter().flat_map(|against| &against.candidates);
         message.extend(candidates.map(|of| format!("\n  {}: {}", of.server, of.found)));
-        let hint = match (code.as_str(), against.as_ref().map(|against| against.constraint.as_str()), path) {
+        let hint = match (
+            code.as_str(),
+            against.as_ref().map(|against| against.constraint.as_str()),
+            path,
+        ) {
             (_, Some("moves_per_hour" | "cooldown"), _) => "Wait, or use --ignore-limits.",
             (_, Some("executor"), _) => {
                 "Start a peer that has this driver, or correct [[driver]] in its settings file."
@@ -202,7 +232,9 @@ impl ApiConnection {
         etag: Option<Etag>,
     ) -> Result<Reply<O::Response>, CliError> {
         let mut request = ApiRequest::of(operation);
-        request.headers.extend(etag.map(|etag| ("if-match", format!("\"{etag}\""))));
+        request
+            .headers
+            .extend(etag.map(|etag| ("if-match", format!("\"{etag}\""))));
         self.send_to_route(request, &O::ROUTE).await.map(Reply::new)
     }
 
@@ -213,7 +245,10 @@ impl ApiConnection {
     ) -> Result<Reply<O::Response>, CliError> {
         self.try_call(operation).await.map_err(|error| match error {
             ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) if self.needs_other_user() => {
-                CliError::new("This command needs root, or the user that runs the peer", "Run it again with sudo.")
+                CliError::new(
+                    "This command needs root, or the user that runs the peer",
+                    "Run it again with sudo.",
+                )
             }
             ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) => CliError::new(
                 "This command works only at the command socket of a peer of this version",
@@ -229,12 +264,18 @@ impl ApiConnection {
         &self,
         operation: &impl Callable<Response = ListResponse<T>>,
     ) -> Vec<T> {
-        self.call(operation).await.and_then(|reply| reply.read()).map(|list| list.items).unwrap_or_default()
+        self.call(operation)
+            .await
+            .and_then(|reply| reply.read())
+            .map(|list| list.items)
+            .unwrap_or_default()
     }
 
     /// Sends one request for an operation, for commands that handle its errors themselves.
     pub(crate) async fn try_call<O: Callable>(&self, operation: &O) -> Result<Reply<O::Response>, ApiCallError> {
-        self.send_once(&ApiRequest::of(operation), &O::ROUTE).await.map(Reply::new)
+        self.send_once(&ApiRequest::of(operation), &O::ROUTE)
+            .await
+            .map(Reply::new)
     }
 
     /// Sends a request whose response is a stream, and passes each line to the function `on_line`, until that fails.
@@ -261,8 +302,14 @@ impl ApiConnection {
     async fn send_to_route(&self, mut request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
         // The peer would close the connection during the upload, and the error message would not tell why.
         if request.body.len() > API_BODY_BYTES_MAX {
-            let message = format!("The request has {} bytes; the maximum is {API_BODY_BYTES_MAX}", request.body.len());
-            return Err(CliError::new(message, "Nothing was changed. Make the catalog or the file smaller."));
+            let message = format!(
+                "The request has {} bytes; the maximum is {API_BODY_BYTES_MAX}",
+                request.body.len()
+            );
+            return Err(CliError::new(
+                message,
+                "Nothing was changed. Make the catalog or the file smaller.",
+            ));
         }
         let convert = |error: ApiCallError| error.into_cli_error(self, route.path);
         if route.is_paged {
@@ -272,12 +319,16 @@ impl ApiConnection {
             return self.send_once(&request, route).await.map_err(convert);
         }
         // Only a success settles an unknown outcome: an error of a later attempt says nothing about the first one.
-        request.headers.push(("idempotency-key", IdempotencyId::random(&mut Rng::new()).to_string()));
+        request
+            .headers
+            .push(("idempotency-key", IdempotencyId::random(&mut Rng::new()).to_string()));
         let mut why = String::new();
         for _ in 0..WRITE_ATTEMPTS_MAX {
             match self.send_once(&request, route).await {
                 Err(error) if error.may_have_succeeded() || !why.is_empty() => {
-                    why = error.response().map_or_else(|| convert(error).to_string(), |error| error.message);
+                    why = error
+                        .response()
+                        .map_or_else(|| convert(error).to_string(), |error| error.message);
                 }
                 result => return result.map_err(convert),
             }
@@ -315,7 +366,11 @@ impl ApiConnection {
         let body = parse_json(status, &bytes)?;
         // Health reports also come with status 503.
         let is_result = route.statuses.contains(&status.as_u16()) && ErrorResponse::from_json(&body).is_none();
-        if status.is_success() || is_result { Ok(body) } else { Err(ApiCallError::Rejected(status, body)) }
+        if status.is_success() || is_result {
+            Ok(body)
+        } else {
+            Err(ApiCallError::Rejected(status, body))
+        }
     }
 }
 
@@ -350,12 +405,27 @@ mod tests {
             (&[NO_LEADER], "no leader"),
             (&[UNKNOWN, OK], "revision 7"),
             (&[UNKNOWN, NO_LEADER, OK], "revision 7"),
-            (&[UNKNOWN, NO_LEADER, NO_LEADER], "It is not known whether the change was made: no leader"),
-            (&[TOO_SLOW, CHANGED, CHANGED], "It is not known whether the change was made: changed"),
-            (&[FROM_A_PROXY, UNKNOWN, NO_LEADER], "It is not known whether the change was made: no leader"),
+            (
+                &[UNKNOWN, NO_LEADER, NO_LEADER],
+                "It is not known whether the change was made: no leader",
+            ),
+            (
+                &[TOO_SLOW, CHANGED, CHANGED],
+                "It is not known whether the change was made: changed",
+            ),
+            (
+                &[FROM_A_PROXY, UNKNOWN, NO_LEADER],
+                "It is not known whether the change was made: no leader",
+            ),
         ] {
             let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let api: ApiConnection = server.local_addr().unwrap().to_string().parse::<ApiAddress>().unwrap().into();
+            let api: ApiConnection = server
+                .local_addr()
+                .unwrap()
+                .to_string()
+                .parse::<ApiAddress>()
+                .unwrap()
+                .into();
             let change: UndrainNode = complete(&json!({}));
             let respond = async {
                 for response in responses {
@@ -432,8 +502,14 @@ mod tests {
         let respond = async {
             let mut request_lines = Vec::new();
             for (status, body) in [
-                ("200 OK", json!({"as_of": "x", "items": [1, 2], "next": "b c", "missing_peers": ["fra-1"]})),
-                ("200 OK", json!({"as_of": "x", "items": [3], "next": null, "missing_peers": ["fra-1", "waw-1"]})),
+                (
+                    "200 OK",
+                    json!({"as_of": "x", "items": [1, 2], "next": "b c", "missing_peers": ["fra-1"]}),
+                ),
+                (
+                    "200 OK",
+                    json!({"as_of": "x", "items": [3], "next": null, "missing_peers": ["fra-1", "waw-1"]}),
+                ),
                 (
                     "404 Not Found",
                     json!({"error": {"code": "unknown_pool", "message": "no such pool", "hint": "look"}}),
@@ -442,7 +518,13 @@ mod tests {
                 let (mut stream, _) = server.accept().await.unwrap();
                 let mut head = vec![0; 4_096];
                 let length = stream.read(&mut head).await.unwrap();
-                request_lines.push(String::from_utf8_lossy(&head[..length]).lines().next().unwrap().to_owned());
+                request_lines.push(
+                    String::from_utf8_lossy(&head[..length])
+                        .lines()
+                        .next()
+                        .unwrap()
+                        .to_owned(),
+                );
                 let body = body.to_string();
                 let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 stream.write_all(response.as_bytes()).await.unwrap();
@@ -451,28 +533,50 @@ mod tests {
         };
         let request = async {
             let list = api.call(&ListNodes { pool: None }).await.unwrap().json;
-            let error = api.call(&ListNodes { pool: Some("x".to_owned().into()) }).await.unwrap_err();
+            let error = api
+                .call(&ListNodes {
+                    pool: Some("x".to_owned().into()),
+                })
+                .await
+                .unwrap_err();
             (list, error)
         };
         let (request_lines, (list, error)) = tokio::join!(respond, request);
-        assert_eq!(list, json!({"as_of": "x", "items": [1, 2, 3], "next": null, "missing_peers": ["fra-1", "waw-1"]}));
+        assert_eq!(
+            list,
+            json!({"as_of": "x", "items": [1, 2, 3], "next": null, "missing_peers": ["fra-1", "waw-1"]})
+        );
         assert!(matches!(error, CliError::Failed { message, hint } if message == "no such pool" && hint == "look"));
-        let request_lines: Vec<_> = request_lines.iter().map(|line| line.split(' ').nth(1).unwrap()).collect();
-        assert_eq!(request_lines, ["/api/v1/nodes", "/api/v1/nodes?after=b%20c", "/api/v1/nodes?pool=x"]);
+        let request_lines: Vec<_> = request_lines
+            .iter()
+            .map(|line| line.split(' ').nth(1).unwrap())
+            .collect();
+        assert_eq!(
+            request_lines,
+            ["/api/v1/nodes", "/api/v1/nodes?after=b%20c", "/api/v1/nodes?pool=x"]
+        );
     }
 
     #[test]
     fn a_response_of_another_version_may_lack_fields_and_have_unknown_ones() {
         let mut node = json!(complete::<NodeResponse>(&json!({ "id": "web-1" })));
-        node.as_object_mut().unwrap().retain(|name, _| !["source", "per_address", "speed"].contains(&name.as_str()));
+        node.as_object_mut()
+            .unwrap()
+            .retain(|name, _| !["source", "per_address", "speed"].contains(&name.as_str()));
         (node["state"]["verdict"], node["later"]) = (json!("sleeping\u{1b}"), json!(7));
         let reply = Reply::<NodeResponse>::new(node.clone());
         let verdict = reply.read().unwrap().state.verdict;
-        assert_eq!((verdict.known(), verdict.as_str(), &reply.json), (None, "sleeping ", &node));
+        assert_eq!(
+            (verdict.known(), verdict.as_str(), &reply.json),
+            (None, "sleeping ", &node)
+        );
 
         node["weight"] = json!("heavy");
         let error = Reply::<NodeResponse>::new(node).read().unwrap_err().to_string();
-        assert!(error.starts_with("Cannot read the response: weight: invalid type"), "{error}");
+        assert!(
+            error.starts_with("Cannot read the response: weight: invalid type"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -481,9 +585,15 @@ mod tests {
         let read = |items: Value| {
             let list = json!({ "items": items, "next": null, "as_of": "", "missing_peers": [] });
             let list = Reply::<ListResponse<evenkeel_cluster::supervise::ChildStatus>>::new(list).read();
-            list.map(|list| Vec::from_iter(list.items.into_iter().map(|item| item.name))).ok()
+            list.map(|list| Vec::from_iter(list.items.into_iter().map(|item| item.name)))
+                .ok()
         };
-        let names = read(json!([child("paused"), child("running"), child("asleep"), child("stopped")]));
+        let names = read(json!([
+            child("paused"),
+            child("running"),
+            child("asleep"),
+            child("stopped")
+        ]));
         assert_eq!(names.unwrap(), ["running", "stopped"]);
         assert_eq!(read(json!([child("running"), { "name": 7 }])), None);
     }

@@ -67,13 +67,19 @@ pub(crate) struct ConnectionOptionsError {
 
 impl ConnectionOptionsError {
     pub(crate) fn new(message: impl fmt::Display, hint: &str) -> Self {
-        Self { message: message.to_string(), hint: hint.to_owned() }
+        Self {
+            message: message.to_string(),
+            hint: hint.to_owned(),
+        }
     }
 }
 
 impl From<ApiAddress> for ApiConnection {
     fn from(api: ApiAddress) -> Self {
-        Self { api: Some(api), ..Self::default() }
+        Self {
+            api: Some(api),
+            ..Self::default()
+        }
     }
 }
 
@@ -102,7 +108,10 @@ impl ApiConnection {
     /// Returns true if neither an option nor a context names an API, and the user may not use the socket of the peer on
     /// this machine.
     pub(crate) fn needs_other_user(&self) -> bool {
-        let is_default = self.target.get().is_some_and(|target| target.address == ApiAddress::on_this_machine());
+        let is_default = self
+            .target
+            .get()
+            .is_some_and(|target| target.address == ApiAddress::on_this_machine());
         self.api.is_none() && is_default && ApiAddress::needs_other_user()
     }
 
@@ -112,7 +121,13 @@ impl ApiConnection {
             (Some(_), None) => SavedContext::default(),
             (_, name) => SavedContexts::read()?.select(name.as_deref())?,
         };
-        let SavedContext { api, user, password_file, token_file, ca_file } = context;
+        let SavedContext {
+            api,
+            user,
+            password_file,
+            token_file,
+            ca_file,
+        } = context;
         let address = self.api.clone().or(api).unwrap_or_else(ApiAddress::on_this_machine);
         // User and credentials always come from the same place: the token of a context is not valid for a user from a
         // flag.
@@ -122,13 +137,23 @@ impl ApiConnection {
             true => (self.user.clone(), self.password_file.clone(), self.token_file.clone()),
             false => (user, self.password_file.clone().or(password_file), token_file),
         };
-        let tls = address.is_tls().then(|| tls_config(self.ca_file.as_deref().or(ca_file.as_deref()))).transpose()?;
+        let tls = address
+            .is_tls()
+            .then(|| tls_config(self.ca_file.as_deref().or(ca_file.as_deref())))
+            .transpose()?;
         let authorization = authorization_header(login, &address)?;
         if authorization.is_some() && address.is_unencrypted_remote() {
             let hint = format!("Use https://{address}. Except on its own machine, a peer requires TLS.");
-            return Err(ConnectionOptionsError::new("Refused to send a password or token without TLS", &hint));
+            return Err(ConnectionOptionsError::new(
+                "Refused to send a password or token without TLS",
+                &hint,
+            ));
         }
-        Ok(ApiTarget { address, authorization, tls })
+        Ok(ApiTarget {
+            address,
+            authorization,
+            tls,
+        })
     }
 }
 
@@ -158,7 +183,10 @@ fn authorization_header(
         },
     };
     let both = Zeroizing::new(format!("{user}:{}", *password));
-    Ok(Some(Zeroizing::new(format!("Basic {}", STANDARD.encode(both.as_bytes())))))
+    Ok(Some(Zeroizing::new(format!(
+        "Basic {}",
+        STANDARD.encode(both.as_bytes())
+    ))))
 }
 
 fn read_first_line(file: &Path) -> Result<Zeroizing<String>, ConnectionOptionsError> {
@@ -168,7 +196,9 @@ fn read_first_line(file: &Path) -> Result<Zeroizing<String>, ConnectionOptionsEr
             "The first line of the file must contain the password or token.",
         )
     };
-    let bytes = std::fs::read(file).map(Zeroizing::new).map_err(|error| cannot(&error))?;
+    let bytes = std::fs::read(file)
+        .map(Zeroizing::new)
+        .map_err(|error| cannot(&error))?;
     let bytes = decode_by_byte_order_mark(&bytes).map_or(bytes, Zeroizing::new);
     let text = decode_text(&bytes).map_err(|error| cannot(&error))?;
     let line = text.lines().next().unwrap_or_default().trim();
@@ -214,7 +244,10 @@ mod tests {
             let secret = read_first_line(&path).unwrap_or_else(|error| panic!("{form}: {}", error.message));
             assert_eq!(*secret, "größe 7", "{form}");
         }
-        for (bytes, cause) in [(&b"gr\xf6\xdfe"[..], "line 1 is not valid UTF-8"), (b"\n", "the first line is empty")] {
+        for (bytes, cause) in [
+            (&b"gr\xf6\xdfe"[..], "line 1 is not valid UTF-8"),
+            (b"\n", "the first line is empty"),
+        ] {
             std::fs::write(&path, bytes).unwrap();
             let error = read_first_line(&path).unwrap_err();
             assert!(error.message.contains(cause), "{}", error.message);

@@ -103,7 +103,9 @@ pub(crate) struct SavedContexts {
 impl SavedContexts {
     /// Reads the contexts of this user; empty if there is no file.
     pub(crate) fn read() -> Result<Self, ConnectionOptionsError> {
-        let Some(file) = config::user_file_path("contexts.toml") else { return Ok(Self::default()) };
+        let Some(file) = config::user_file_path("contexts.toml") else {
+            return Ok(Self::default());
+        };
         Self::read_from(&file)
     }
 
@@ -124,7 +126,9 @@ impl SavedContexts {
 
     /// Returns the context with this name, or without a name the default one. Empty if there is no default context.
     pub(crate) fn select(&self, name: Option<&str>) -> Result<SavedContext, ConnectionOptionsError> {
-        let Some(name) = name.or(self.current.as_deref()) else { return Ok(SavedContext::default()) };
+        let Some(name) = name.or(self.current.as_deref()) else {
+            return Ok(SavedContext::default());
+        };
         self.context.get(name).cloned().ok_or_else(|| {
             let contexts: Vec<&str> = self.context.keys().map(String::as_str).collect();
             let hint = match &contexts[..] {
@@ -160,7 +164,14 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
     let message = match &args.command {
         None => return Ok(out.write_all(contexts_text(&contexts, args.json, color).as_bytes())?),
-        Some(ContextCommand::Set(SetContextArgs { name, api, user, password_file, token_file, ca_file })) => {
+        Some(ContextCommand::Set(SetContextArgs {
+            name,
+            api,
+            user,
+            password_file,
+            token_file,
+            ca_file,
+        })) => {
             // Absolute paths work from every folder.
             let absolute = |file: &Option<PathBuf>| file.as_ref().map(std::path::absolute).transpose();
             let context = SavedContext {
@@ -187,7 +198,10 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
         }
     };
     contexts.write(&file).map_err(|error| {
-        CliError::new(format_args!("Cannot write {}: {error}", file.display()), "The contexts were not changed.")
+        CliError::new(
+            format_args!("Cannot write {}: {error}", file.display()),
+            "The contexts were not changed.",
+        )
     })?;
     Ok(writeln!(out, "{message}")?)
 }
@@ -203,8 +217,15 @@ fn contexts_text(contexts: &SavedContexts, json: bool, color: bool) -> String {
         return "No contexts. Example: `evenkeel context set prod --api https://10.0.0.1:8080 --user ada`\n".to_owned();
     }
     let columns: [Column<ContextRow<'_>>; 3] = [
-        ("CONTEXT", |(name, _, is_current)| format!("{name}{}", if *is_current { " *" } else { "" })),
-        ("API", |(_, context, _)| context.api.as_ref().map_or("this machine".to_owned(), ToString::to_string)),
+        ("CONTEXT", |(name, _, is_current)| {
+            format!("{name}{}", if *is_current { " *" } else { "" })
+        }),
+        ("API", |(_, context, _)| {
+            context
+                .api
+                .as_ref()
+                .map_or("this machine".to_owned(), ToString::to_string)
+        }),
         ("LOGIN", |(_, context, _)| match (&context.user, &context.token_file) {
             (_, Some(file)) => format!("token in {}", file.display()),
             (Some(user), None) => user.clone(),
@@ -212,7 +233,10 @@ fn contexts_text(contexts: &SavedContexts, json: bool, color: bool) -> String {
         }),
     ];
     let is_current = |name| contexts.current.as_ref() == Some(name);
-    let rows = contexts.context.iter().map(|(name, context)| (name.as_str(), context, is_current(name)));
+    let rows = contexts
+        .context
+        .iter()
+        .map(|(name, context)| (name.as_str(), context, is_current(name)));
     let rows: Vec<ContextRow<'_>> = rows.collect();
     format_table(&columns, &rows, color)
 }
@@ -225,19 +249,32 @@ mod tests {
     fn saved_contexts_are_read_back_and_selected() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("evenkeel/contexts.toml");
-        assert_eq!(SavedContexts::read_from(&file).unwrap().select(None).unwrap(), SavedContext::default());
+        assert_eq!(
+            SavedContexts::read_from(&file).unwrap().select(None).unwrap(),
+            SavedContext::default()
+        );
         let prod = SavedContext {
             api: Some("https://10.0.0.1:8080".parse().unwrap()),
             user: Some("ada".to_owned()),
             ..SavedContext::default()
         };
-        let saved =
-            SavedContexts { current: Some("prod".to_owned()), context: [("prod".to_owned(), prod.clone())].into() };
+        let saved = SavedContexts {
+            current: Some("prod".to_owned()),
+            context: [("prod".to_owned(), prod.clone())].into(),
+        };
         saved.write(&file).unwrap();
         let read = SavedContexts::read_from(&file).unwrap();
-        assert_eq!((read.select(None).unwrap(), read.select(Some("prod")).unwrap()), (prod.clone(), prod));
+        assert_eq!(
+            (read.select(None).unwrap(), read.select(Some("prod")).unwrap()),
+            (prod.clone(), prod)
+        );
         assert!(read.select(Some("test")).unwrap_err().hint.contains("prod"));
         std::fs::write(&file, "current = 7").unwrap();
-        assert!(SavedContexts::read_from(&file).unwrap_err().hint.contains("Correct the file"));
+        assert!(
+            SavedContexts::read_from(&file)
+                .unwrap_err()
+                .hint
+                .contains("Correct the file")
+        );
     }
 }

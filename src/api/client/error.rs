@@ -27,7 +27,10 @@ pub(crate) enum CliError {
 impl CliError {
     /// Creates the error of a command from what happened and what to do.
     pub(crate) fn new(message: impl Display, hint: impl Display) -> Self {
-        Self::Failed { message: message.to_string(), hint: hint.to_string() }
+        Self::Failed {
+            message: message.to_string(),
+            hint: hint.to_string(),
+        }
     }
 
     /// Creates the result for errors in the settings that were already printed.
@@ -93,6 +96,9 @@ mod tests {
 
     #[test]
     fn a_failure_shows_the_cause_and_a_hint() {
-        assert_eq!(exit_code_and_text(CliError::new("it broke", "mend it")).1, "evenkeel: it broke\n  mend it");
+        assert_eq!(
+            exit_code_and_text(CliError::new("it broke", "mend it")).1,
+            "evenkeel: it broke\n  mend it"
+        );
     }
 }

@@ -10,7 +10,12 @@ pub(crate) use crate::api::operation::values::or_dash;
 
 /// Formats a number with one decimal digit and its unit.
 pub(crate) fn format_number(number: impl Into<Option<f64>>, unit: &str) -> String {
-    or_dash(number.into().filter(|number| !number.is_nan()).map(|number| format!("{number:.1}{unit}")))
+    or_dash(
+        number
+            .into()
+            .filter(|number| !number.is_nan())
+            .map(|number| format!("{number:.1}{unit}")),
+    )
 }
 
 /// Formats a number with the words that follow it, such as `1 check was` and `2 checks were`.
@@ -22,11 +27,27 @@ pub(crate) fn format_count(count: u64, singular: &str, plural: &str) -> String {
 pub(crate) fn format_duration(time: Duration) -> String {
     let seconds = time.as_secs();
     if seconds == 0 {
-        return if time.is_zero() { "0 s".to_owned() } else { format!("{} ms", time.as_millis()) };
+        return if time.is_zero() {
+            "0 s".to_owned()
+        } else {
+            format!("{} ms", time.as_millis())
+        };
     }
-    let units = [(seconds / 86_400, "d"), (seconds / 3_600 % 24, "h"), (seconds / 60 % 60, "min"), (seconds % 60, "s")];
-    let largest = units.iter().skip_while(|(count, _)| *count == 0).take(2).filter(|(count, _)| *count > 0);
-    largest.map(|(count, unit)| format!("{count} {unit}")).collect::<Vec<_>>().join(" ")
+    let units = [
+        (seconds / 86_400, "d"),
+        (seconds / 3_600 % 24, "h"),
+        (seconds / 60 % 60, "min"),
+        (seconds % 60, "s"),
+    ];
+    let largest = units
+        .iter()
+        .skip_while(|(count, _)| *count == 0)
+        .take(2)
+        .filter(|(count, _)| *count > 0);
+    largest
+        .map(|(count, unit)| format!("{count} {unit}"))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Formats a duration in whole milliseconds.
@@ -36,12 +57,20 @@ pub(crate) fn format_ms(ms: u64) -> String {
 
 /// Formats the list of peers that did not respond to a request; empty if all did.
 pub(crate) fn missing_peers_text(peers: &[PeerId]) -> String {
-    if peers.is_empty() { String::new() } else { format!("\nIncomplete: no response from {}\n", join_values(peers)) }
+    if peers.is_empty() {
+        String::new()
+    } else {
+        format!("\nIncomplete: no response from {}\n", join_values(peers))
+    }
 }
 
 /// Describes the catalog revision that a write has created, and whether the peer has applied it.
 pub(crate) fn describe_revision(written: &WriteReceipt) -> String {
-    let not_applied = if written.applied { "" } else { ", which the contacted peer has not applied yet" };
+    let not_applied = if written.applied {
+        ""
+    } else {
+        ", which the contacted peer has not applied yet"
+    };
     format!("revision {}{not_applied}", written.revision)
 }
 
@@ -52,7 +81,10 @@ pub(crate) fn with_warnings(written: &WriteReceipt, line: &str) -> String {
 
 /// Formats warnings, one in each line.
 pub(crate) fn format_warnings(warnings: &[String]) -> String {
-    warnings.iter().map(|warning| format!("warning: {}\n", warning.replace(char::is_control, " "))).collect()
+    warnings
+        .iter()
+        .map(|warning| format!("warning: {}\n", warning.replace(char::is_control, " ")))
+        .collect()
 }
 
 #[cfg(test)]

@@ -56,13 +56,20 @@ impl RequestArgs {
         reply: &Reply<T>,
         text: impl FnOnce(T) -> String,
     ) -> Result<(), CliError> {
-        self.print(&reply.json, &if self.json { String::new() } else { text(reply.read()?) })
+        self.print(
+            &reply.json,
+            &if self.json { String::new() } else { text(reply.read()?) },
+        )
     }
 
     /// Prints the result of a command: with `--json` the JSON, and else the text.
     pub(crate) fn print(&self, json: &Value, text: &str) -> Result<(), CliError> {
         let mut out = io::stdout().lock();
-        Ok(if self.json { writeln!(out, "{json}") } else { out.write_all(text.as_bytes()) }?)
+        Ok(if self.json {
+            writeln!(out, "{json}")
+        } else {
+            out.write_all(text.as_bytes())
+        }?)
     }
 }
 
@@ -78,7 +85,9 @@ pub(crate) struct OperationArgs<O: Args> {
 impl<O: Args + Callable> OperationArgs<O> {
     /// Calls the operation, and prints its response. The function `text` also gets the input.
     pub(crate) async fn show(&self, text: impl FnOnce(&O, O::Response) -> String) -> Result<(), CliError> {
-        self.request.show(&self.operation, |response| text(&self.operation, response)).await
+        self.request
+            .show(&self.operation, |response| text(&self.operation, response))
+            .await
     }
 }
 
@@ -120,6 +129,9 @@ pub(crate) fn confirm(request: &RequestArgs, question: &str) -> Result<(), CliEr
     io::stdin().lock().read_line(&mut answer)?;
     match answer.trim() {
         "y" | "yes" | "Y" | "Yes" => Ok(()),
-        _ => Err(CliError::new("Canceled: nothing was changed", "To confirm, answer y, or add --yes.")),
+        _ => Err(CliError::new(
+            "Canceled: nothing was changed",
+            "To confirm, answer y, or add --yes.",
+        )),
     }
 }

@@ -64,7 +64,14 @@ mod tests {
         assert_eq!(create_with(&path, fill).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(!path.exists());
         create(&path, "one").unwrap();
-        assert_eq!(create_with(&path, fill).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(fs::read_to_string(&path).unwrap(), "one\n", "the existing file is unchanged");
+        assert_eq!(
+            create_with(&path, fill).unwrap_err().kind(),
+            io::ErrorKind::AlreadyExists
+        );
+        assert_eq!(
+            fs::read_to_string(&path).unwrap(),
+            "one\n",
+            "the existing file is unchanged"
+        );
     }
 }

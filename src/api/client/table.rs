@@ -28,7 +28,11 @@ pub(crate) fn format_table<'r, R: 'r>(
 
 /// Formats a list as a table. If the list is empty, the sentence `empty` replaces the table.
 pub(crate) fn format_list<R>(columns: &[Column<R>], rows: &[R], empty: &str, color: bool) -> String {
-    if rows.is_empty() { format!("{empty}\n") } else { format_table(columns, rows, color) }
+    if rows.is_empty() {
+        format!("{empty}\n")
+    } else {
+        format_table(columns, rows, color)
+    }
 }
 
 /// Formats a list like [`format_list`], and names the peers whose data it lacks.
@@ -64,12 +68,16 @@ impl OutputTable {
 
     fn with_width(columns: &[&str], color: bool, width: Option<u16>) -> Self {
         let mut table = comfy_table::Table::new();
-        table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled).force_no_tty();
+        table
+            .load_style(presets::NOTHING)
+            .set_content_arrangement(ContentArrangement::Disabled)
+            .force_no_tty();
         if color {
             table.enforce_styling();
         }
-        let header =
-            columns.iter().map(|name| Cell::new(name.trim_start_matches(['~', '>'])).add_attribute(Attribute::Bold));
+        let header = columns
+            .iter()
+            .map(|name| Cell::new(name.trim_start_matches(['~', '>'])).add_attribute(Attribute::Bold));
         table.set_header(header);
         for (at, name) in columns.iter().enumerate() {
             if let Some(column) = table.column_mut(at) {
@@ -79,8 +87,18 @@ impl OutputTable {
                 }
             }
         }
-        let may_go = columns.iter().enumerate().filter(|(_, name)| name.starts_with('~')).map(|(at, _)| at).collect();
-        Self { table, color, may_go, width }
+        let may_go = columns
+            .iter()
+            .enumerate()
+            .filter(|(_, name)| name.starts_with('~'))
+            .map(|(at, _)| at)
+            .collect();
+        Self {
+            table,
+            color,
+            may_go,
+            width,
+        }
     }
 
     /// Adds a row to the table. States get a color.
@@ -98,8 +116,10 @@ impl OutputTable {
         let mut table = self.table.clone();
         for at in self.may_go.iter().rev() {
             let widths = table.column_max_content_widths();
-            let shown =
-                widths.iter().enumerate().filter(|(at, _)| table.column(*at).is_some_and(|column| !column.is_hidden()));
+            let shown = widths
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| table.column(*at).is_some_and(|column| !column.is_hidden()));
             // Each column is followed by two spaces. With colors, this includes the last one.
             let needed: usize = shown.map(|(_, width)| usize::from(*width) + 2).sum();
             if self.width.is_none_or(|width| needed <= usize::from(width)) {
@@ -131,7 +151,14 @@ mod tests {
         let lines = |width| {
             let mut table = OutputTable::with_width(&["NODE", "~POOL", "VERDICT", "~>REQUESTS"], false, width);
             table.add_row(["web-1", "web", "up", "7"].map(str::to_owned));
-            table.to_text().lines().next().unwrap().split_whitespace().map(str::to_owned).collect::<Vec<_>>()
+            table
+                .to_text()
+                .lines()
+                .next()
+                .unwrap()
+                .split_whitespace()
+                .map(str::to_owned)
+                .collect::<Vec<_>>()
         };
         assert_eq!(lines(None), ["NODE", "POOL", "VERDICT", "REQUESTS"]);
         assert_eq!(lines(Some(80)), ["NODE", "POOL", "VERDICT", "REQUESTS"]);

@@ -11,7 +11,10 @@ use super::error::CliError;
 
 /// Returns the number of columns of the terminal; `None` if standard output is not a terminal.
 pub(crate) fn width() -> Option<u16> {
-    rustix::termios::tcgetwinsize(io::stdout()).ok().map(|size| size.ws_col).filter(|width| *width > 0)
+    rustix::termios::tcgetwinsize(io::stdout())
+        .ok()
+        .map(|size| size.ws_col)
+        .filter(|width| *width > 0)
 }
 
 /// Prompts for a password on the terminal of this process, even if standard input is redirected. The input is not
@@ -25,8 +28,12 @@ pub(crate) fn prompt_password(prompt: &str) -> io::Result<Zeroizing<String>> {
     BufReader::new(&terminal).read_line(&mut line)?;
     drop(hidden);
     (&terminal).write_all(b"\n")?;
-    let password = line.strip_suffix('\n').map(|typed| typed.strip_suffix('\r').unwrap_or(typed));
-    password.map(|typed| Zeroizing::new(typed.to_owned())).ok_or_else(|| io::Error::other("no password was entered"))
+    let password = line
+        .strip_suffix('\n')
+        .map(|typed| typed.strip_suffix('\r').unwrap_or(typed));
+    password
+        .map(|typed| Zeroizing::new(typed.to_owned()))
+        .ok_or_else(|| io::Error::other("no password was entered"))
 }
 
 /// A terminal with echo turned off, until this is dropped.
@@ -90,7 +97,10 @@ fn read_password(name: &str) -> Result<Zeroizing<String>, CliError> {
     };
     let password = ask(&format!("New password for {name}: "))?;
     if *ask("Repeat the password: ")? != *password {
-        return Err(CliError::new("The passwords do not match", "Nothing was changed. Try again."));
+        return Err(CliError::new(
+            "The passwords do not match",
+            "Nothing was changed. Try again.",
+        ));
     }
     Ok(password)
 }
@@ -101,7 +111,12 @@ mod tests {
 
     #[test]
     fn a_password_has_no_line_ending_and_no_byte_order_mark() {
-        for line in ["correct horse\n", "correct horse\r\n", "\u{feff}correct horse\r\n", "correct horse"] {
+        for line in [
+            "correct horse\n",
+            "correct horse\r\n",
+            "\u{feff}correct horse\r\n",
+            "correct horse",
+        ] {
             assert_eq!(password_in_line(line), "correct horse", "{line:?}");
         }
     }

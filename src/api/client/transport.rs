@@ -50,9 +50,18 @@ pub(crate) async fn send(api: &ApiConnection, request: &ApiRequest) -> Result<(S
     let exchange = async {
         let response = begin_exchange(api, request).await?;
         let status = response.status();
-        Ok((status, response.into_body().read_to_end(RESPONSE_BYTES_MAX).await.map_err(ApiRequestError::Connection)?))
+        Ok((
+            status,
+            response
+                .into_body()
+                .read_to_end(RESPONSE_BYTES_MAX)
+                .await
+                .map_err(ApiRequestError::Connection)?,
+        ))
     };
-    timeout(RESPONSE_TIMEOUT, exchange).await.unwrap_or(Err(ApiRequestError::Timeout))
+    timeout(RESPONSE_TIMEOUT, exchange)
+        .await
+        .unwrap_or(Err(ApiRequestError::Timeout))
 }
 
 /// Error of a request to the API that got no valid response.
@@ -137,14 +146,20 @@ pub(crate) async fn read_lines(
 ) -> Result<Option<(StatusCode, Bytes)>, ApiRequestError> {
     let late = |_| ApiRequestError::Timeout;
     api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
-    let response = timeout(RESPONSE_TIMEOUT, begin_exchange(api, request)).await.map_err(late)??;
+    let response = timeout(RESPONSE_TIMEOUT, begin_exchange(api, request))
+        .await
+        .map_err(late)??;
     let (status, mut body) = (response.status(), response.into_body());
     if !status.is_success() {
-        let body = timeout(READ_TIMEOUT, body.read_to_end(RESPONSE_BYTES_MAX)).await.map_err(late)?;
+        let body = timeout(READ_TIMEOUT, body.read_to_end(RESPONSE_BYTES_MAX))
+            .await
+            .map_err(late)?;
         return Ok(Some((status, body.map_err(ApiRequestError::Connection)?)));
     }
-    while let Some(line) =
-        timeout(READ_TIMEOUT, body.next_line()).await.map_err(late)?.map_err(ApiRequestError::Connection)?
+    while let Some(line) = timeout(READ_TIMEOUT, body.next_line())
+        .await
+        .map_err(late)?
+        .map_err(ApiRequestError::Connection)?
         && on_line(&line)
     {}
     Ok(None)
@@ -165,11 +180,15 @@ pub(crate) async fn open_stream(address: &ApiAddress) -> io::Result<BoxedStream>
 async fn connect(api: &ApiConnection) -> Result<BoxedStream, ApiRequestError> {
     let ApiTarget { address, tls, .. } = api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
     let stream = open_stream(address).await.map_err(ApiRequestError::Connect)?;
-    let (ApiAddress::Net(address), Some(tls)) = (address, tls) else { return Ok(stream) };
+    let (ApiAddress::Net(address), Some(tls)) = (address, tls) else {
+        return Ok(stream);
+    };
     let name = server_name(&address.host).map_err(|error| ApiRequestError::Connect(io::Error::other(error)))?;
     let connector = TlsConnector::from(Arc::clone(tls));
     let stream = connector.connect(name.clone(), stream).await;
-    Ok(Box::new(stream.map_err(|error| ApiRequestError::Tls(ClientHandshakeError::new(error, name)))?))
+    Ok(Box::new(stream.map_err(|error| {
+        ApiRequestError::Tls(ClientHandshakeError::new(error, name))
+    })?))
 }
 
 /// Sends a request on a new connection, and waits for the head of its response.
@@ -177,13 +196,27 @@ async fn begin_exchange(
     api: &ApiConnection,
     request: &ApiRequest,
 ) -> Result<http::Response<ResponseBody>, ApiRequestError> {
-    let ApiTarget { address, authorization, .. } =
-        api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
-    let ApiRequest { method, target, headers, body } = request;
-    let mut head = Request::builder().method(method).uri(target).header(HOST, address.authority());
+    let ApiTarget {
+        address, authorization, ..
+    } = api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
+    let ApiRequest {
+        method,
+        target,
+        headers,
+        body,
+    } = request;
+    let mut head = Request::builder()
+        .method(method)
+        .uri(target)
+        .header(HOST, address.authority());
     let content_type = (!body.is_empty()).then(|| ("content-type", "application/json".to_owned()));
-    head = headers.iter().chain(&content_type).fold(head, |head, (name, value)| head.header(*name, value));
-    let mut request = head.body(Full::new(body.clone())).map_err(|error| ApiRequestError::Connection(error.into()))?;
+    head = headers
+        .iter()
+        .chain(&content_type)
+        .fold(head, |head, (name, value)| head.header(*name, value));
+    let mut request = head
+        .body(Full::new(body.clone()))
+        .map_err(|error| ApiRequestError::Connection(error.into()))?;
     if let Some(value) = authorization {
         let mut field = HeaderValue::from_str(value).map_err(|error| ApiRequestError::Connection(error.into()))?;
         field.set_sensitive(true);
@@ -202,7 +235,9 @@ mod tests {
     fn a_name_that_does_not_resolve_gets_a_hint_to_check_it() {
         let api = ApiConnection::from("lb.invalid:8080".parse::<ApiAddress>().unwrap());
         let error = ApiRequestError::Connect(io::Error::other("failed to lookup address information"));
-        let CliError::Failed { hint, .. } = error.into_cli_error(&api) else { panic!("another kind of error") };
+        let CliError::Failed { hint, .. } = error.into_cli_error(&api) else {
+            panic!("another kind of error")
+        };
         assert!(hint.starts_with("Check the name"), "{hint}");
     }
 
@@ -221,10 +256,16 @@ mod tests {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let api = format!("https://{}", silent.local_addr().unwrap());
         let api = ApiConnection::from(api.parse::<ApiAddress>().unwrap());
-        let request =
-            ApiRequest { method: Method::GET, target: "/".to_owned(), headers: Vec::new(), body: Bytes::new() };
+        let request = ApiRequest {
+            method: Method::GET,
+            target: "/".to_owned(),
+            headers: Vec::new(),
+            body: Bytes::new(),
+        };
         let followed = read_lines(&api, &request, |_| true);
-        let result = timeout(2 * RESPONSE_TIMEOUT, followed).await.expect("an error after the timeout");
+        let result = timeout(2 * RESPONSE_TIMEOUT, followed)
+            .await
+            .expect("an error after the timeout");
         let message = result.unwrap_err().to_string();
         assert!(message.contains("no response within 10s"), "{message}");
     }

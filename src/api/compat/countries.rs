@@ -44,8 +44,10 @@ pub(super) struct GetStats {
 }
 
 impl Operation for GetStats {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/load-balancer/stats", "Get the healthy nodes and their connections, by country");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/load-balancer/stats",
+        "Get the healthy nodes and their connections, by country",
+    );
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -54,14 +56,23 @@ impl Operation for GetStats {
         let mut countries = BTreeMap::new();
         let mut turns: BTreeMap<_, u64> = BTreeMap::new();
         for (region, nodes) in group_by_region(&view, pool.as_ref()) {
-            let of_turns = nodes.iter().filter(|(pool, _)| pool.pool.strategy_in(region) == Strategy::RoundRobin);
+            let of_turns = nodes
+                .iter()
+                .filter(|(pool, _)| pool.pool.strategy_in(region) == Strategy::RoundRobin);
             let counted = of_turns.map(|(_, node)| node.live.counts.turns.load(std::sync::atomic::Ordering::Relaxed));
             turns.insert(region, counted.sum());
-            let healthy: Vec<&NodeView> =
-                nodes.iter().map(|(_, node)| &***node).filter(|node| node.is_usable()).collect();
+            let healthy: Vec<&NodeView> = nodes
+                .iter()
+                .map(|(_, node)| &***node)
+                .filter(|node| node.is_usable())
+                .collect();
             let total: u32 = healthy.iter().map(|node| node.live.in_flight_everywhere()).sum();
             #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 nodes")]
-            let average = if healthy.is_empty() { 0.0 } else { f64::from(total) / healthy.len() as f64 };
+            let average = if healthy.is_empty() {
+                0.0
+            } else {
+                f64::from(total) / healthy.len() as f64
+            };
             let shown = |node: &&'_ NodeView| {
                 json!(CountryNodeResponse {
                     id: &node.node.id,
@@ -114,11 +125,17 @@ impl Operation for GetBestNode {
         let pool = find_pool(&view, self.pool.as_deref())?;
         let by_region = group_by_region(&view, pool.as_ref());
         let region = find_name("region", &self.country, by_region.keys().copied())?;
-        let best = by_region[&region].iter().map(|(_, node)| node).filter(|node| node.is_usable()).max_by(|a, b| {
-            let fewer = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
-            let backups_last = b.node.backup.cmp(&a.node.backup);
-            backups_last.then_with(|| a.health_score().total_cmp(&b.health_score())).then_with(fewer)
-        });
+        let best = by_region[&region]
+            .iter()
+            .map(|(_, node)| node)
+            .filter(|node| node.is_usable())
+            .max_by(|a, b| {
+                let fewer = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
+                let backups_last = b.node.backup.cmp(&a.node.backup);
+                backups_last
+                    .then_with(|| a.health_score().total_cmp(&b.health_score()))
+                    .then_with(fewer)
+            });
         let Some(best) = best else {
             let message = format!("No healthy node is available in {region}");
             let hint = format!(
@@ -185,14 +202,20 @@ pub(super) struct SetStrategy {
 }
 
 impl Operation for SetStrategy {
-    const ROUTE: ApiRoute =
-        ApiRoute::put("/api/load-balancer/strategy/{country}", Admin, "Set the load-balancing strategy for a country")
-            .with_query(&["pool"]);
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/load-balancer/strategy/{country}",
+        Admin,
+        "Set the load-balancing strategy for a country",
+    )
+    .with_query(&["pool"]);
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let strategy: Strategy = self.strategy.parse().map_err(|error| {
-            ApiError::bad_body(format!("{error}. Use one of {}.", Strategy::ALL.map(|(name, _)| name).join(", ")))
+            ApiError::bad_body(format!(
+                "{error}. Use one of {}.",
+                Strategy::ALL.map(|(name, _)| name).join(", ")
+            ))
         })?;
         let pool = pool_of_region(&call.handles.view.load(), &self.country, self.pool.as_deref())?;
         let change = |desired: &mut JsonObject| {

@@ -68,9 +68,21 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
             "Forecast the load of a region",
             identity::<GetForecast>,
         ),
-        Endpoint::variant("/api/failover/force/{node}", "Move a node to another server", identity::<MoveNode>),
-        Endpoint::variant("/api/failover/status", "Same as /api/v1/failover", identity::<GetFailover>),
-        Endpoint::variant("/api/v1/lb/failover/status", "Same as /api/v1/failover", identity::<GetFailover>),
+        Endpoint::variant(
+            "/api/failover/force/{node}",
+            "Move a node to another server",
+            identity::<MoveNode>,
+        ),
+        Endpoint::variant(
+            "/api/failover/status",
+            "Same as /api/v1/failover",
+            identity::<GetFailover>,
+        ),
+        Endpoint::variant(
+            "/api/v1/lb/failover/status",
+            "Same as /api/v1/failover",
+            identity::<GetFailover>,
+        ),
     ];
     own.into_iter().chain(variants).collect()
 }
@@ -100,11 +112,18 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
     }
     match &pools[..] {
         [pool] => Ok(PoolName::clone(pool)),
-        [] => Err(ApiError::unknown("region", region, by_region.keys().map(|region| region.as_str()))),
+        [] => Err(ApiError::unknown(
+            "region",
+            region,
+            by_region.keys().map(|region| region.as_str()),
+        )),
         several => {
             let names: Vec<&str> = several.iter().map(|pool| pool.as_str()).collect();
             let hint = format!("Add ?pool= with one of {}.", names.join(", "));
-            Err(ApiError::bad_query(format!("More than one pool has nodes in {region}"), hint))
+            Err(ApiError::bad_query(
+                format!("More than one pool has nodes in {region}"),
+                hint,
+            ))
         }
     }
 }
@@ -114,8 +133,10 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
 struct GetSettings {}
 
 impl Operation for GetSettings {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/config", "Get the settings of the peer, each with its origin; secrets are hidden");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/config",
+        "Get the settings of the peer, each with its origin; secrets are hidden",
+    );
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -123,8 +144,10 @@ impl Operation for GetSettings {
         let pools = applied.catalog.pools();
         let of_scaled = pools.iter().find_map(|pool| pool.scaling.as_ref());
         let band = of_scaled.and_then(|scaling| scaling.connections.as_ref());
-        let strategies: serde_json::Map<String, Value> =
-            pools.iter().map(|pool| (pool.name.to_string(), pool.strategy.name().into())).collect();
+        let strategies: serde_json::Map<String, Value> = pools
+            .iter()
+            .map(|pool| (pool.name.to_string(), pool.strategy.name().into()))
+            .collect();
         let answer = json!({
             "load_balancer": {
                 "enabled": true,
@@ -156,16 +179,31 @@ mod tests {
     fn a_scaled_region_belongs_to_its_pool_before_the_first_node_has_started() {
         let scaled = |name: &str, region: &str| {
             let regions = Some(vec![region.parse().unwrap()]);
-            let scaling = Some(Scaling { regions, ..Scaling::new("exits".parse().unwrap()) });
-            Pool { scaling, ..Pool::new(name.parse().unwrap()) }
+            let scaling = Some(Scaling {
+                regions,
+                ..Scaling::new("exits".parse().unwrap())
+            });
+            Pool {
+                scaling,
+                ..Pool::new(name.parse().unwrap())
+            }
         };
         let catalog = Catalog::new(vec![scaled("us-exits", "us"), scaled("jp-exits", "jp")]).unwrap();
-        let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "ams-1".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let view = first_view(&catalog, Arc::new(Members::alone(own)), sys::now());
         assert_eq!(pool_of_region(&view, "jp", None).unwrap().as_str(), "jp-exits");
         assert!(pool_of_region(&view, "uk", None).is_err());
         let by_region = group_by_region(&view, Some(&"us-exits".parse().unwrap()));
         assert!(by_region[&"us".parse::<RegionName>().unwrap()].is_empty());
-        assert_eq!(group_by_region(&view, None).into_keys().map(RegionName::as_str).collect::<Vec<_>>(), ["jp", "us"]);
+        assert_eq!(
+            group_by_region(&view, None)
+                .into_keys()
+                .map(RegionName::as_str)
+                .collect::<Vec<_>>(),
+            ["jp", "us"]
+        );
     }
 }

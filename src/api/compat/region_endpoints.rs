@@ -32,15 +32,25 @@ pub(crate) fn add_endpoint(
 ) -> Result<String, ApiError> {
     let nodes = list_resources(desired, ResourceKind::Node).into_iter();
     let existing_ids: Vec<String> = nodes.map(|(id, ..)| id.to_owned()).collect();
-    let new =
-        (1..).map(|number| format!("{region}-{number}")).find(|id| !existing_ids.contains(id)).unwrap_or_default();
-    let replaced = weight.map(|weight| set_region_weight(desired, region, weight)).transpose()?.flatten();
+    let new = (1..)
+        .map(|number| format!("{region}-{number}"))
+        .find(|id| !existing_ids.contains(id))
+        .unwrap_or_default();
+    let replaced = weight
+        .map(|weight| set_region_weight(desired, region, weight))
+        .transpose()?
+        .flatten();
     let pools = resource_list_mut(desired, ResourceKind::Pool)?;
     if pool == POOL && !pools.iter().any(|pool| pool["name"] == POOL) {
         pools.push(json!({ "name": POOL, "host": "node" }));
     }
-    let nodes = resource_list_mut(find_resource_mut(desired, ResourceKind::Pool, pool)?, ResourceKind::Node)?;
-    let existing = nodes.iter().position(|node| is_same_address(&node["address"], address) && node["region"] == region);
+    let nodes = resource_list_mut(
+        find_resource_mut(desired, ResourceKind::Pool, pool)?,
+        ResourceKind::Node,
+    )?;
+    let existing = nodes
+        .iter()
+        .position(|node| is_same_address(&node["address"], address) && node["region"] == region);
     let at = existing.unwrap_or_else(|| {
         nodes.push(json!({ "id": new, "address": address, "region": region }));
         nodes.len() - 1
@@ -119,7 +129,11 @@ fn list_pools_in_region<'d>(desired: &'d JsonObject, region: &str) -> BTreeSet<&
 fn missing_endpoint_error(desired: &JsonObject, region: &str, pool: &str, others: &BTreeSet<&str>) -> ApiError {
     if others.is_empty() {
         let nodes = list_resources(desired, ResourceKind::Node).into_iter();
-        return ApiError::unknown("region", region, nodes.filter_map(|(.., node)| node.get("region")?.as_str()));
+        return ApiError::unknown(
+            "region",
+            region,
+            nodes.filter_map(|(.., node)| node.get("region")?.as_str()),
+        );
     }
     let names = others.iter().copied().collect::<Vec<_>>().join(", ");
     let message = format!("Pool {pool:?} has no endpoint in region {region:?}");
@@ -136,7 +150,9 @@ fn restore_region_weight(desired: &mut JsonObject, region: &str, labels: &Value)
     let regions = resource_list_mut(desired, ResourceKind::Region)?;
     let is_unchanged = |existing: &Value| existing["name"] == region && existing["weight"].as_f64() == Some(weight);
     let at = regions.iter().position(is_unchanged);
-    let Some((at, settings)) = at.and_then(|at| Some((at, regions[at].as_object_mut()?))) else { return Ok(()) };
+    let Some((at, settings)) = at.and_then(|at| Some((at, regions[at].as_object_mut()?))) else {
+        return Ok(());
+    };
     match serde_json::from_str::<Value>(before) {
         Ok(before) => {
             settings.insert("weight".to_owned(), before);
@@ -158,7 +174,11 @@ fn parse_weight(label: &Value) -> Option<f64> {
 
 /// Removes an empty list, as if it had never existed.
 fn remove_empty_list(object: &mut JsonObject, kind: ResourceKind) {
-    if object.get(kind.key()).and_then(Value::as_array).is_some_and(Vec::is_empty) {
+    if object
+        .get(kind.key())
+        .and_then(Value::as_array)
+        .is_some_and(Vec::is_empty)
+    {
         object.shift_remove(kind.key());
     }
 }
@@ -193,7 +213,12 @@ mod tests {
     #[test]
     fn removed_endpoints_leave_no_trace() {
         for before in catalogs() {
-            for weights in [&[None][..], &[Some(0.5)], &[Some(3.0), Some(0.5)], &[Some(0.5), None, Some(2.0)]] {
+            for weights in [
+                &[None][..],
+                &[Some(0.5)],
+                &[Some(3.0), Some(0.5)],
+                &[Some(0.5), None, Some(2.0)],
+            ] {
                 let mut desired = before.clone();
                 for (at, weight) in weights.iter().enumerate() {
                     add_endpoint(&mut desired, POOL, "eu", &format!("10.0.1.{at}:80"), *weight).unwrap();
@@ -201,7 +226,10 @@ mod tests {
                 let last = weights.iter().rev().flatten().next();
                 let weight = desired.get("region").and_then(|regions| regions[0]["weight"].as_f64());
                 assert!(last.is_none_or(|last| weight == Some(*last)), "{desired:?}");
-                assert_eq!(remove_endpoints(&mut desired, POOL, "eu", false).unwrap(), weights.len());
+                assert_eq!(
+                    remove_endpoints(&mut desired, POOL, "eu", false).unwrap(),
+                    weights.len()
+                );
                 assert_eq!(desired, before, "{weights:?}");
             }
         }
@@ -213,9 +241,15 @@ mod tests {
             let mut desired = before.clone();
             let id = add_endpoint(&mut desired, POOL, "eu", "10.0.1.1:80", Some(0.25)).unwrap();
             let once = desired.clone();
-            assert_eq!(add_endpoint(&mut desired, POOL, "eu", "10.0.1.1:80", Some(0.25)).unwrap(), id);
+            assert_eq!(
+                add_endpoint(&mut desired, POOL, "eu", "10.0.1.1:80", Some(0.25)).unwrap(),
+                id
+            );
             assert_eq!(desired, once);
-            assert_eq!(add_endpoint(&mut desired, POOL, "eu", "10.0.1.1:80", Some(4.0)).unwrap(), id);
+            assert_eq!(
+                add_endpoint(&mut desired, POOL, "eu", "10.0.1.1:80", Some(4.0)).unwrap(),
+                id
+            );
             assert_eq!(remove_endpoints(&mut desired, POOL, "eu", false).unwrap(), 1);
             assert_eq!(desired, before);
         }
@@ -241,10 +275,16 @@ mod tests {
         let web = json!({ "name": "web", "node": [{ "id": "us-1", "address": "10.0.0.1:80", "region": "us" }] });
         let before = object(&json!({ "pool": [web] }));
         let mut desired = before.clone();
-        assert_eq!(add_endpoint(&mut desired, "web", "eu", "10.0.1.1:80", Some(0.5)).unwrap(), "eu-1");
+        assert_eq!(
+            add_endpoint(&mut desired, "web", "eu", "10.0.1.1:80", Some(0.5)).unwrap(),
+            "eu-1"
+        );
         assert_eq!(desired["pool"].as_array().map(Vec::len), Some(1));
         let in_default_pool = remove_endpoints(&mut desired, POOL, "eu", false).unwrap_err();
-        assert!(format!("{in_default_pool:?}").contains("?pool= with one of web"), "{in_default_pool:?}");
+        assert!(
+            format!("{in_default_pool:?}").contains("?pool= with one of web"),
+            "{in_default_pool:?}"
+        );
         assert_eq!(remove_endpoints(&mut desired, "web", "eu", true).unwrap(), 1);
         assert_eq!(desired, before);
         assert!(add_endpoint(&mut desired, "unknown", "eu", "10.0.1.1:80", None).is_err());

@@ -28,7 +28,11 @@ fn region_rows(view: &View) -> Vec<Value> {
             _ => "healthy",
         };
         // Old measurements of unhealthy nodes are ignored.
-        let nearest = nodes.iter().filter(|node| node.is_usable()).filter_map(|node| node.latency).min();
+        let nearest = nodes
+            .iter()
+            .filter(|node| node.is_usable())
+            .filter_map(|node| node.latency)
+            .min();
         let held_away = view.regions().shifts().iter().any(|shift| shift.region == *region);
         json!({
             "region": region,
@@ -44,15 +48,21 @@ fn region_rows(view: &View) -> Vec<Value> {
         })
     };
     // A scaled region without nodes has no traffic that could fail.
-    group_by_region(view, None).into_iter().filter(|(_, nodes)| !nodes.is_empty()).map(row).collect()
+    group_by_region(view, None)
+        .into_iter()
+        .filter(|(_, nodes)| !nodes.is_empty())
+        .map(row)
+        .collect()
 }
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct GetRegionStatus {}
 
 impl Operation for GetRegionStatus {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/lb/status", "Get the health of the regions, and the strategy that selects one");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/lb/status",
+        "Get the health of the regions, and the strategy that selects one",
+    );
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -118,11 +128,17 @@ impl Operation for SetRegionStrategy {
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let Self { strategy: requested, parameters, .. } = self;
+        let Self {
+            strategy: requested,
+            parameters,
+            ..
+        } = self;
         let found = RegionStrategy::ALL.iter().find(|(name, _)| *name == requested);
         let (name, _) = found.ok_or_else(|| {
             let names = RegionStrategy::ALL.map(|(name, _)| name).join(", ");
-            ApiError::bad_body(format!("Unknown strategy {requested:?} for regions. Use one of {names}."))
+            ApiError::bad_body(format!(
+                "Unknown strategy {requested:?} for regions. Use one of {names}."
+            ))
         })?;
         if let Some(parameter) = parameters.keys().next() {
             return Err(ApiError::bad_body(format!(
@@ -132,8 +148,14 @@ impl Operation for SetRegionStrategy {
         }
         let pool = find_pool(&call.handles.view.load(), self.pool.as_deref())?;
         let change = |desired: &mut JsonObject| {
-            for of_pool in resource_list_mut(desired, ResourceKind::Pool)?.iter_mut().filter_map(Value::as_object_mut) {
-                if pool.as_ref().is_none_or(|pool| of_pool.get("name").and_then(Value::as_str) == Some(pool.as_str())) {
+            for of_pool in resource_list_mut(desired, ResourceKind::Pool)?
+                .iter_mut()
+                .filter_map(Value::as_object_mut)
+            {
+                if pool
+                    .as_ref()
+                    .is_none_or(|pool| of_pool.get("name").and_then(Value::as_str) == Some(pool.as_str()))
+                {
                     of_pool.insert("region_strategy".to_owned(), (*name).into());
                 }
             }
@@ -156,14 +178,21 @@ fn endpoint_pool(handles: &Handles, name: Option<&str>) -> Result<String, ApiErr
 /// Returns true if a listener of this peer, or a route, uses a pool.
 fn is_pool_used(pool: &str, handles: &Handles, desired: &JsonObject) -> bool {
     let routes = desired.get(ResourceKind::Route.key()).and_then(Value::as_array);
-    handles.listeners.now().iter().any(|listener| listener.pool.as_str() == pool)
+    handles
+        .listeners
+        .now()
+        .iter()
+        .any(|listener| listener.pool.as_str() == pool)
         || routes.is_some_and(|routes| routes.iter().any(|route| uses_pool(route, pool)))
 }
 
 /// Returns true if a route sends requests, or copies of them, to a pool.
 fn uses_pool(route: &Value, pool: &str) -> bool {
     let then = &route["then"];
-    then["pool"] == pool || ["fallback", "check", "mirror"].into_iter().any(|key| then[key]["pool"] == pool)
+    then["pool"] == pool
+        || ["fallback", "check", "mirror"]
+            .into_iter()
+            .any(|key| then[key]["pool"] == pool)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -187,10 +216,19 @@ impl Operation for AddRegionEndpoint {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let pool = endpoint_pool(&call.handles, self.pool.as_deref())?;
-        let Self { region, endpoint, weight, .. } = self;
+        let Self {
+            region,
+            endpoint,
+            weight,
+            ..
+        } = self;
         let change = |desired: &mut JsonObject| {
             let id = add_endpoint(desired, &pool, region.as_str(), &endpoint.to_string(), weight)?;
-            let regions = desired.get(ResourceKind::Region.key()).and_then(Value::as_array).into_iter().flatten();
+            let regions = desired
+                .get(ResourceKind::Region.key())
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten();
             let weight = regions.into_iter().find(|existing| existing["name"] == region.as_str());
             let weight = weight.and_then(|region| region["weight"].as_f64()).unwrap_or(1.0);
             Ok((id, weight, is_pool_used(&pool, &call.handles, desired)))
@@ -224,8 +262,11 @@ pub(super) struct RemoveRegionEndpoints {
 }
 
 impl Operation for RemoveRegionEndpoints {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/lb/regions/{region}", Admin, "Remove the endpoints of a region from a pool");
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/lb/regions/{region}",
+        Admin,
+        "Remove the endpoints of a region from a pool",
+    );
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -251,12 +292,29 @@ pub(super) struct TriggerShift {
 }
 
 impl Operation for TriggerShift {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/lb/failover/trigger", Operator, "Shift traffic away from a region");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/lb/failover/trigger",
+        Operator,
+        "Shift traffic away from a region",
+    );
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let Self { from_region: region, to_region: to, duration, reason } = self;
-        ShiftRegion { region, to, percent: None, duration, reason }.run(call).await
+        let Self {
+            from_region: region,
+            to_region: to,
+            duration,
+            reason,
+        } = self;
+        ShiftRegion {
+            region,
+            to,
+            percent: None,
+            duration,
+            reason,
+        }
+        .run(call)
+        .await
     }
 }
 

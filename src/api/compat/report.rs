@@ -25,9 +25,18 @@ impl Operation for GetCountryReport {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (report, missing_peers) = build_report(&call.handles, self.hours).await?;
-        let performance_trends =
-            report.nodes.iter().map(|(node, found)| (node, NodeTrends::from_report(found))).collect();
-        let Report { period_hours, summary, by_region: by_country, recommendations, .. } = &report;
+        let performance_trends = report
+            .nodes
+            .iter()
+            .map(|(node, found)| (node, NodeTrends::from_report(found)))
+            .collect();
+        let Report {
+            period_hours,
+            summary,
+            by_region: by_country,
+            recommendations,
+            ..
+        } = &report;
         let generated_at = now_rfc3339();
         let shown = CountryReportResponse {
             period_hours: *period_hours,

@@ -74,7 +74,9 @@ impl RuleCondition {
     /// Returns the listeners of a peer that the rule names, or all if it names none.
     fn select_listeners<'l>(&self, listeners: &'l [BoundListener]) -> Vec<&'l BoundListener> {
         let is_meant = |listener: &&BoundListener| {
-            self.listener.as_ref().is_none_or(|names| names.iter().any(|name| name == listener.name.as_str()))
+            self.listener
+                .as_ref()
+                .is_none_or(|names| names.iter().any(|name| name == listener.name.as_str()))
         };
         listeners.iter().filter(is_meant).collect()
     }
@@ -110,7 +112,9 @@ impl RuleCondition {
         let needs_http = self.source_device.is_some() || (self.domain.is_some() && !self.is_for_proxies(listeners));
         if needs_http && self.listener.is_some() && meant.iter().any(is_proxy) {
             let cure = "Create a rule that names only proxy listeners, and has no \"source_device\".";
-            return Some(format!("The rule has no effect at listeners with protocol = \"proxy\". {cure}"));
+            return Some(format!(
+                "The rule has no effect at listeners with protocol = \"proxy\". {cure}"
+            ));
         }
         if meant.iter().any(is_http) || (self.listener.is_some() && !needs_http) {
             return None;
@@ -121,7 +125,9 @@ impl RuleCondition {
             let name = &first.name;
             format!("Create it again with the names of listeners in \"condition\": \"listener\": [\"{name}\"].")
         };
-        Some(format!("The rule has no effect at this peer: its listeners have protocol = \"tcp\". {cure}"))
+        Some(format!(
+            "The rule has no effect at this peer: its listeners have protocol = \"tcp\". {cure}"
+        ))
     }
 }
 
@@ -151,17 +157,35 @@ impl Operation for CreateRule {
         let mut rule = self.body;
         let view = call.handles.view.load();
         let then = match &rule.action {
-            RuleAction { node: Some(node), country: None, pool: None } => json!({ "node": node }),
-            RuleAction { node: None, country: Some(country), pool } => {
+            RuleAction {
+                node: Some(node),
+                country: None,
+                pool: None,
+            } => json!({ "node": node }),
+            RuleAction {
+                node: None,
+                country: Some(country),
+                pool,
+            } => {
                 json!({ "pool": pool_of_region(&view, country, pool.as_deref())?, "region": country })
             }
-            RuleAction { node: None, country: None, pool: Some(pool) } => json!({ "pool": pool }),
-            _ => return Err(ApiError::bad_body("Invalid \"action\". Set a country, a node or a pool.")),
+            RuleAction {
+                node: None,
+                country: None,
+                pool: Some(pool),
+            } => json!({ "pool": pool }),
+            _ => {
+                return Err(ApiError::bad_body(
+                    "Invalid \"action\". Set a country, a node or a pool.",
+                ));
+            }
         };
         let node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
         let listeners = call.handles.listeners.now();
-        rule.condition
-            .name_proxy_listeners(&listeners, node.map(|(of, _)| of.pool.name.as_str()).or(then["pool"].as_str()));
+        rule.condition.name_proxy_listeners(
+            &listeners,
+            node.map(|(of, _)| of.pool.name.as_str()).or(then["pool"].as_str()),
+        );
         drop(view);
         let mut when = match serde_json::to_value(&rule.condition) {
             Ok(Value::Object(condition)) => condition,
@@ -191,11 +215,15 @@ impl Operation for CreateRule {
             content.insert(key.to_owned(), value);
         }
         let applied = call.handles.catalog.applied();
-        let routes =
-            list_resources(applied.desired(), ResourceKind::Route).into_iter().map(|(id, _, route)| (id, route));
+        let routes = list_resources(applied.desired(), ResourceKind::Route)
+            .into_iter()
+            .map(|(id, _, route)| (id, route));
         let routes: BTreeMap<&str, &JsonObject> = routes.collect();
         let id = choose_route_name(&rule.name, &content, &routes).ok_or_else(|| {
-            ApiError::bad_body(format!("Invalid value {:?} for \"name\": it has no letter or digit", rule.name))
+            ApiError::bad_body(format!(
+                "Invalid value {:?} for \"name\": it has no letter or digit",
+                rule.name
+            ))
         })?;
         // The name depends on the existing routes, so the write cannot be made idempotent.
         let mut headers = call.write_headers()?.reject_conditions_and_key()?;
@@ -204,17 +232,31 @@ impl Operation for CreateRule {
             headers = headers.with_if_match(Etag::of(route));
         }
         let change = CatalogChange::Put {
-            name: ResourceName { kind: ResourceKind::Route, id: id.clone() },
+            name: ResourceName {
+                kind: ResourceKind::Route,
+                id: id.clone(),
+            },
             pool: None,
             content,
-            mode: if existing.is_some() { PutMode::Replace } else { PutMode::Create },
+            mode: if existing.is_some() {
+                PutMode::Replace
+            } else {
+                PutMode::Create
+            },
         };
-        let mut written = headers.write(&call.handles, change).await.map_err(ApiError::without_idempotency_key)?;
-        written.warnings.extend(rule.condition.describe_missing_requests(&listeners));
+        let mut written = headers
+            .write(&call.handles, change)
+            .await
+            .map_err(ApiError::without_idempotency_key)?;
+        written
+            .warnings
+            .extend(rule.condition.describe_missing_requests(&listeners));
         let mut shown = serde_json::to_value(&rule).unwrap_or_default();
         shown["id"] = id.into();
         let (revision, warnings) = (written.revision, written.warnings);
-        Ok(CompatObject(json!({ "status": "rule_created", "rule": shown, "revision": revision, "warnings": warnings })))
+        Ok(CompatObject(
+            json!({ "status": "rule_created", "rule": shown, "revision": revision, "warnings": warnings }),
+        ))
     }
 }
 
@@ -231,7 +273,9 @@ fn choose_route_name(name: &str, content: &JsonObject, routes: &BTreeMap<&str, &
 
 /// Returns the possible names of a route for a rule with this name, in order; `None` if it has no letter or digit.
 fn possible_route_names(name: &str) -> Option<impl Iterator<Item = String>> {
-    let plain = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit(), "-");
+    let plain = name
+        .to_ascii_lowercase()
+        .replace(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit(), "-");
     let words: Vec<&str> = plain.split('-').filter(|word| !word.is_empty()).collect();
     // Leaves space for the number that makes the name unique.
     let id: String = words.join("-").chars().take(ID_BYTES_MAX - 8).collect();
@@ -261,7 +305,11 @@ impl Operation for ListRules {
 
 /// Converts a route to a rule. Conditions that rules do not have keep their names in the route.
 fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
-    let mut condition = route.get("when").and_then(Value::as_object).cloned().unwrap_or_default();
+    let mut condition = route
+        .get("when")
+        .and_then(Value::as_object)
+        .cloned()
+        .unwrap_or_default();
     for (had, [of_proxies, of_others]) in CONDITIONS {
         if let Some(value) = condition.remove(of_proxies).or_else(|| condition.remove(of_others)) {
             condition.insert(had.to_owned(), value);
@@ -276,7 +324,11 @@ fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
         condition.remove("time");
         condition.insert("time_range".to_owned(), range.into());
     }
-    let mut action = route.get("then").and_then(Value::as_object).cloned().unwrap_or_default();
+    let mut action = route
+        .get("then")
+        .and_then(Value::as_object)
+        .cloned()
+        .unwrap_or_default();
     if let Some(region) = action.remove("region") {
         action.insert("country".to_owned(), region);
     }
@@ -300,9 +352,14 @@ impl Operation for DeleteRule {
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let name = ResourceName { kind: ResourceKind::Route, id: self.id };
+        let name = ResourceName {
+            kind: ResourceKind::Route,
+            id: self.id,
+        };
         let written = call.write(CatalogChange::Delete { name: name.clone() }).await?;
-        Ok(CompatObject(json!({ "status": "rule_deleted", "id": name.id, "revision": written.revision })))
+        Ok(CompatObject(
+            json!({ "status": "rule_deleted", "id": name.id, "revision": written.revision }),
+        ))
     }
 }
 
@@ -321,7 +378,10 @@ mod tests {
             let routes = existing.iter().map(|existing| (*existing, &other)).collect();
             choose_route_name(name, &object(&json!({ "then": { "pool": "web" } })), &routes)
         };
-        assert_eq!(name("Streaming on iPhones!", &[]).as_deref(), Some("streaming-on-iphones"));
+        assert_eq!(
+            name("Streaming on iPhones!", &[]).as_deref(),
+            Some("streaming-on-iphones")
+        );
         assert_eq!(name("a b", &["a-b", "a-b-2"]).as_deref(), Some("a-b-3"));
         assert_eq!(name("!?", &[]), None);
         let long = name(&"x".repeat(200), &[]).unwrap();
@@ -356,11 +416,20 @@ mod tests {
         let office = json!({ "client_ip_range": "192.168.1.0/24" });
         assert_eq!(warning("https", office.clone()), None);
         assert!(warning("tcp", office).is_some_and(|text| text.ends_with("\"listener\": [\"front\"].")));
-        assert_eq!(warning("tcp", json!({ "client_ip_range": "192.168.1.0/24", "listener": ["front"] })), None);
+        assert_eq!(
+            warning(
+                "tcp",
+                json!({ "client_ip_range": "192.168.1.0/24", "listener": ["front"] })
+            ),
+            None
+        );
         assert_eq!(warning("tcp", json!({ "listener": ["of-another-peer"] })), None);
         let phones = json!({ "source_device": "iPhone", "listener": ["front"] });
         assert!(warning("tcp", phones).is_some_and(|text| text.contains("only for HTTP requests")));
-        assert_eq!(warning("proxy", json!({ "domain": "a.example", "listener": ["front"] })), None);
+        assert_eq!(
+            warning("proxy", json!({ "domain": "a.example", "listener": ["front"] })),
+            None
+        );
         let phones = json!({ "source_device": "iPhone", "listener": ["front"] });
         assert!(warning("proxy", phones).is_some_and(|text| text.contains("protocol = \"proxy\"")));
     }

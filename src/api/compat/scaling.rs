@@ -21,17 +21,32 @@ pub(super) struct ScaleCountry {
 }
 
 impl Operation for ScaleCountry {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/load-balancer/scale-up/{country}", Operator, "Start a node in a country")
-            .with_query(&["pool"])
-            .with_statuses(&[202]);
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/load-balancer/scale-up/{country}",
+        Operator,
+        "Start a node in a country",
+    )
+    .with_query(&["pool"])
+    .with_statuses(&[202]);
     type Response = PlanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let region = find_region(&call.handles, &self.country)?;
-        let pool = self.pool.map_or_else(|| find_scaled_pool(&call.handles, &region), |pool| Ok(pool.0))?;
-        let direction = if self.is_down { ScaleDirection::Down } else { ScaleDirection::Up };
-        ScalePool { pool, region: self.country, direction }.run(call).await
+        let pool = self
+            .pool
+            .map_or_else(|| find_scaled_pool(&call.handles, &region), |pool| Ok(pool.0))?;
+        let direction = if self.is_down {
+            ScaleDirection::Down
+        } else {
+            ScaleDirection::Up
+        };
+        ScalePool {
+            pool,
+            region: self.country,
+            direction,
+        }
+        .run(call)
+        .await
     }
 }
 
@@ -63,7 +78,14 @@ fn no_scaled_pool(region: &RegionName, serving: &[&str]) -> OperationError {
         [pool] => format!(
             "Pool \"{pool}\", which serves region \"{region}\", has no `scaling` with a driver that can start nodes"
         ),
-        pools => format!("The pools that serve region \"{region}\" ({}) have no `scaling` for it", pools.join(", ")),
+        pools => format!(
+            "The pools that serve region \"{region}\" ({}) have no `scaling` for it",
+            pools.join(", ")
+        ),
     };
-    OperationError::Against { constraint: "enabled".to_owned(), reason, candidates: Vec::new() }
+    OperationError::Against {
+        constraint: "enabled".to_owned(),
+        reason,
+        candidates: Vec::new(),
+    }
 }

@@ -52,7 +52,12 @@ impl Operation for ListNodeSpeeds {
     type Response = Vec<SpeedTestSummary>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (found, _) = ListNodeSpeedTests { node: self.node, hours: self.hours }.find(&call.handles).await?;
+        let (found, _) = ListNodeSpeedTests {
+            node: self.node,
+            hours: self.hours,
+        }
+        .find(&call.handles)
+        .await?;
         Ok(found.into_iter().map(SpeedTestSummary::from).collect())
     }
 }
@@ -68,7 +73,9 @@ impl Operation for TestAllNodes {
     type Response = SpeedTestsResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        Ok(SpeedTestTargets { all: true, ..self.body }.start(&call.handles, None)?.await)
+        Ok(SpeedTestTargets { all: true, ..self.body }
+            .start(&call.handles, None)?
+            .await)
     }
 
     async fn respond(self, call: Call) -> Result<Response, ApiError> {
@@ -84,11 +91,17 @@ pub(super) struct TestOneNode {
 }
 
 impl Operation for TestOneNode {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/speed-test/node/{node}", Operator, "Run a speed test of a node now");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/speed-test/node/{node}",
+        Operator,
+        "Run a speed test of a node now",
+    );
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        Ok(CompatObject(without_envelope(&self.into_targets().start(&call.handles, None)?.await)))
+        Ok(CompatObject(without_envelope(
+            &self.into_targets().start(&call.handles, None)?.await,
+        )))
     }
 
     async fn respond(self, call: Call) -> Result<Response, ApiError> {
@@ -98,7 +111,12 @@ impl Operation for TestOneNode {
 
 impl TestOneNode {
     fn into_targets(self) -> SpeedTestTargets {
-        SpeedTestTargets { nodes: vec![self.node], all: false, peers: false, ..self.body }
+        SpeedTestTargets {
+            nodes: vec![self.node],
+            all: false,
+            peers: false,
+            ..self.body
+        }
     }
 }
 

@@ -29,7 +29,13 @@ const ID_FIELD: &str = "id";
 
 /// Returns the action with this name, if the visitor may do it.
 fn find_allowed_action(dashboard: &Dashboard, name: &str, visitor: &Visitor) -> Result<&'static Action, PageError> {
-    let Some(action) = dashboard.actions.iter().copied().flatten().find(|action| action.name == name) else {
+    let Some(action) = dashboard
+        .actions
+        .iter()
+        .copied()
+        .flatten()
+        .find(|action| action.name == name)
+    else {
         let hint = "Choose an action on the page of a node, a region or a pool.";
         return Err(PageError::not_found("There is no such action", hint));
     };
@@ -45,11 +51,16 @@ fn missing_subject_error(action: &Action) -> PageError {
 /// `GET /ui/actions/{action}?node=|region=|pool=`: the form that asks for confirmation.
 pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let action = find_allowed_action(&page.dashboard, &name, &page.visitor)?;
-    let subject = page.query.get(action.subject.name()).ok_or_else(|| missing_subject_error(action))?;
+    let subject = page
+        .query
+        .get(action.subject.name())
+        .ok_or_else(|| missing_subject_error(action))?;
     let view = page.dashboard.handles.view.load();
     let regions = action.subject.selectable_regions(subject, &view);
     let node = subject.parse().ok().and_then(|id| view.node(&id));
-    let weight = node.filter(|_| action.name == "weight").map(|(_, node)| node.node.weight.get().to_string());
+    let weight = node
+        .filter(|_| action.name == "weight")
+        .map(|(_, node)| node.node.weight.get().to_string());
     let title = action.title_of(subject);
     let content = html! {
         h1 { (title) }
@@ -72,7 +83,11 @@ pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Re
 /// Returns the hidden fields of the form of an action. `etag`: version of the catalog that the reader has seen.
 pub(crate) fn hidden_fields(visitor: &Visitor, action: &Action, subject: &str, etag: Option<Etag>) -> Markup {
     let id = IdempotencyId::random(&mut Rng::new()).to_string();
-    let fields = [(TOKEN_FIELD, &*visitor.token), (ID_FIELD, &id), (action.subject.name(), subject)];
+    let fields = [
+        (TOKEN_FIELD, &*visitor.token),
+        (ID_FIELD, &id),
+        (action.subject.name(), subject),
+    ];
     html! {
         @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
         @if let Some(etag) = etag { input type="hidden" name="etag" value=(etag); }
@@ -81,7 +96,12 @@ pub(crate) fn hidden_fields(visitor: &Visitor, action: &Action, subject: &str, e
 
 /// Returns the input for a field. The first one has the focus.
 fn input(field: &ActionField, is_first: bool, regions: &[&str], value: Option<&str>) -> Markup {
-    let ActionField { name, label, kind, if_empty } = *field;
+    let ActionField {
+        name,
+        label,
+        kind,
+        if_empty,
+    } = *field;
     let hint = if_empty.map(|text| format!("Default: {text}."));
     let id = format!("field-{name}");
     let hint_id = hint.as_ref().map(|_| format!("hint-{name}"));
@@ -121,13 +141,18 @@ pub(crate) async fn start(
     form: ConfirmedForm,
 ) -> Result<Response, PageError> {
     let action = find_allowed_action(&dashboard, &name, &visitor)?;
-    let subject = form.get(action.subject.name()).filter(|subject| subject.len() <= SUBJECT_BYTES_MAX);
+    let subject = form
+        .get(action.subject.name())
+        .filter(|subject| subject.len() <= SUBJECT_BYTES_MAX);
     let subject = subject.ok_or_else(|| missing_subject_error(action))?.to_owned();
     let id = form
         .get(ID_FIELD)
         .filter(|id| id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'));
     let Some(id) = id.map(str::to_owned) else {
-        return Err(PageError::bad_request("The form is not complete", "Open the page again."));
+        return Err(PageError::bad_request(
+            "The form is not complete",
+            "Open the page again.",
+        ));
     };
     let run = ActionRun {
         id: id.clone(),
@@ -138,10 +163,19 @@ pub(crate) async fn start(
         outcome: None,
     };
     if dashboard.runs.add_if_new(run) {
-        let input = ActionInput { dashboard, visitor, id: id.clone(), subject, form };
+        let input = ActionInput {
+            dashboard,
+            visitor,
+            id: id.clone(),
+            subject,
+            form,
+        };
         let running = tokio::spawn(async move {
-            let failed =
-                |PageError { message, hint, .. }| ActionOutcome { is_done: false, message, details: vec![hint] };
+            let failed = |PageError { message, hint, .. }| ActionOutcome {
+                is_done: false,
+                message,
+                details: vec![hint],
+            };
             let outcome = (action.perform)(&input).await.unwrap_or_else(failed);
             input.dashboard.runs.set_outcome(&input.id, outcome);
         });
@@ -155,7 +189,10 @@ pub(crate) async fn start(
 pub(crate) async fn show_run(page: PageContext, Path(id): Path<String>) -> Result<Response, PageError> {
     let Some(run) = page.dashboard.runs.get(&id) else {
         let hint = "The list of changes shows what was done.";
-        return Err(PageError::not_found("The result of this action is not known any more", hint));
+        return Err(PageError::not_found(
+            "The result of this action is not known any more",
+            hint,
+        ));
     };
     let content = html! {
         h1 { (run.title) }
@@ -164,12 +201,18 @@ pub(crate) async fn show_run(page: PageContext, Path(id): Path<String>) -> Resul
         p { a.button href=(run.page) { "Continue" } " " a href="/ui/changes" { "Who did what" } }
     };
     let response = page.respond_with_live_page(&run.title, &content);
-    Ok(if run.outcome.is_none() { with_refresh(response) } else { response })
+    Ok(if run.outcome.is_none() {
+        with_refresh(response)
+    } else {
+        response
+    })
 }
 
 /// Lets browsers without JavaScript load the page again after two seconds.
 fn with_refresh(mut response: Response) -> Response {
-    response.headers_mut().insert(header::REFRESH, HeaderValue::from_static("2"));
+    response
+        .headers_mut()
+        .insert(header::REFRESH, HeaderValue::from_static("2"));
     response
 }
 

@@ -57,14 +57,22 @@ impl SubjectKind {
     /// Returns the regions that the form for this subject offers. For a pool, these are the regions in which it is
     /// scaled, even those without a node. For a region, these are the others.
     pub(crate) fn selectable_regions<'v>(self, subject: &str, view: &'v View) -> Vec<&'v str> {
-        let pool = view.pools().find(|pool| self == Self::Pool && pool.pool.name.as_str() == subject);
+        let pool = view
+            .pools()
+            .find(|pool| self == Self::Pool && pool.pool.name.as_str() == subject);
         let scaled = pool.and_then(|pool| pool.pool.scaling.as_ref()?.regions.as_ref());
         let mut regions: Vec<&str> = match scaled {
             Some(regions) => regions.iter().map(RegionName::as_str).collect(),
             None => {
-                let pools = view.pools().filter(|other| pool.is_none_or(|pool| pool.pool.name == other.pool.name));
-                let regions = pools.flat_map(|pool| &pool.nodes).map(|node| view.region_of(&node.node).as_str());
-                regions.filter(|region| self != Self::Region || *region != subject).collect()
+                let pools = view
+                    .pools()
+                    .filter(|other| pool.is_none_or(|pool| pool.pool.name == other.pool.name));
+                let regions = pools
+                    .flat_map(|pool| &pool.nodes)
+                    .map(|node| view.region_of(&node.node).as_str());
+                regions
+                    .filter(|region| self != Self::Region || *region != subject)
+                    .collect()
             }
         };
         regions.sort_unstable();
@@ -149,12 +157,20 @@ impl ActionInput {
 
     pub(crate) fn number<T: FromStr>(&self, field: &str) -> Result<Option<T>, ApiError> {
         let invalid = |text| ApiError::bad_field(field, format_args!("{text} is no whole number, or out of range"));
-        self.form.get(field).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
+        self.form
+            .get(field)
+            .map(|text| text.parse().map_err(|_| invalid(text)))
+            .transpose()
     }
 
     /// Runs an operation as the visitor. If the form has an ETag, the catalog must still have it.
     pub(crate) async fn call<O: Operation + Serialize>(&self, operation: O) -> Result<O::Response, PageError> {
-        let etag = self.form.get("etag").map(str::parse).transpose().map_err(|_| PageError::outdated_page())?;
+        let etag = self
+            .form
+            .get("etag")
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| PageError::outdated_page())?;
         self.dashboard.call(&self.visitor, operation, etag).await
     }
 
@@ -191,9 +207,20 @@ mod tests {
             assert_eq!(kind.selectable_regions(subject, &view), expected, "{subject}");
         }
         let scaling = Scaling::new("vpn".parse().unwrap());
-        let scaling = Some(Scaling { regions: Some(vec!["no".parse().unwrap()]), min_nodes: 0, ..scaling });
-        let catalog = Catalog::new(vec![Pool { scaling, ..Pool::new("exits".parse().unwrap()) }]).unwrap();
-        let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+        let scaling = Some(Scaling {
+            regions: Some(vec!["no".parse().unwrap()]),
+            min_nodes: 0,
+            ..scaling
+        });
+        let catalog = Catalog::new(vec![Pool {
+            scaling,
+            ..Pool::new("exits".parse().unwrap())
+        }])
+        .unwrap();
+        let own = Member {
+            id: "ams-1".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let view = first_view(&catalog, Arc::new(Members::alone(own)), sys::now());
         let regions = SubjectKind::Pool.selectable_regions("exits", &view);
         assert_eq!(regions, ["no"], "an operator can start the first node");

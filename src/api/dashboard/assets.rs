@@ -18,6 +18,8 @@ pub(crate) async fn icon() -> Response {
 
 fn asset_response(kind: &'static str, content: &'static str) -> Response {
     let mut response = content.into_response();
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     response
 }

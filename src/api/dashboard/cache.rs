@@ -103,11 +103,21 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
             return Arc::clone(entry);
         }
         if entries.len() >= ENTRIES_MAX {
-            let oldest = entries.iter().min_by_key(|(_, entry)| entry.lock().used).map(|(key, _)| key.clone());
+            let oldest = entries
+                .iter()
+                .min_by_key(|(_, entry)| entry.lock().used)
+                .map(|(key, _)| key.clone());
             oldest.map(|key| entries.remove(&key));
         }
-        let state = Mutex::new(EntryState { loaded: None, is_loading: false, used: now });
-        let entry = Arc::new(CacheEntry { result: watch::Sender::new(None), state });
+        let state = Mutex::new(EntryState {
+            loaded: None,
+            is_loading: false,
+            used: now,
+        });
+        let entry = Arc::new(CacheEntry {
+            result: watch::Sender::new(None),
+            state,
+        });
         entries.insert(key.to_owned(), Arc::clone(&entry));
         entry
     }
@@ -169,7 +179,11 @@ mod tests {
         sleep(slow).await;
         assert_eq!(run(&cache, "a", slow, &runs).await, Some(1));
         sleep(TIMES.0).await;
-        assert_eq!(run(&cache, "a", slow, &runs).await, Some(1), "the previous result is better than none");
+        assert_eq!(
+            run(&cache, "a", slow, &runs).await,
+            Some(1),
+            "the previous result is better than none"
+        );
     }
 
     #[test]
@@ -178,7 +192,10 @@ mod tests {
         let entry = cache.get_or_insert_entry("a", sys::now());
         let mut state = entry.lock();
         let page = thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .build()
+                .unwrap();
             runtime.block_on(run(&cache, "a", Duration::ZERO, &Arc::default()))
         });
         while entry.result.receiver_count() == 0 {

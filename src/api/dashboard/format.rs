@@ -32,7 +32,10 @@ impl TimeStyle {
 /// Shows a time in UTC. The script replaces it by the time in the reader's zone.
 pub(crate) fn time_element(at_ms: u64, style: TimeStyle) -> Markup {
     let exact = rfc3339_from_ms(at_ms);
-    let (date, clock) = (exact.get(..10).unwrap_or_default(), exact.get(11..16).unwrap_or_default());
+    let (date, clock) = (
+        exact.get(..10).unwrap_or_default(),
+        exact.get(11..16).unwrap_or_default(),
+    );
     let text = match style {
         TimeStyle::Full => format!("{date} {clock} UTC"),
         TimeStyle::Clock => clock.to_owned(),
@@ -67,7 +70,9 @@ pub(crate) fn format_number(value: f64) -> String {
         below if below < 99.95 => trim_zeros(&format!("{value:.1}")).to_owned(),
         _ => {
             let digits = format!("{value:.0}");
-            let (sign, digits) = digits.strip_prefix('-').map_or(("", digits.as_str()), |digits| ("-", digits));
+            let (sign, digits) = digits
+                .strip_prefix('-')
+                .map_or(("", digits.as_str()), |digits| ("-", digits));
             let mut text = sign.to_owned();
             for (at, digit) in digits.chars().enumerate() {
                 if at > 0 && (digits.len() - at) % 3 == 0 {
@@ -111,7 +116,9 @@ pub(crate) fn with_code(text: &str) -> Markup {
 /// Begins a text with a capital letter.
 pub(crate) fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+    letters
+        .next()
+        .map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
 /// A column of a table: its title, and the class of its cells in the stylesheet. `number` aligns them to the right, and
@@ -168,7 +175,11 @@ mod tests {
 
     #[test]
     fn backticks_mark_code() {
-        for (text, shown) in [("Run `a <b>`.", "Run <code>a &lt;b&gt;</code>."), ("it`s", "it`s"), ("", "")] {
+        for (text, shown) in [
+            ("Run `a <b>`.", "Run <code>a &lt;b&gt;</code>."),
+            ("it`s", "it`s"),
+            ("", ""),
+        ] {
             assert_eq!(with_code(text).into_string(), shown);
         }
     }
@@ -176,7 +187,14 @@ mod tests {
     #[test]
     fn a_time_is_shown_in_utc_with_its_exact_value() {
         let shown = time_element(1_795_262_823_004, TimeStyle::Full).into_string();
-        assert_eq!(shown, "<time datetime=\"2026-11-21T12:07:03.004Z\" data-time=\"full\">2026-11-21 12:07 UTC</time>");
-        assert!(time_element(1_795_262_823_004, TimeStyle::Date).into_string().contains(">11-21<"));
+        assert_eq!(
+            shown,
+            "<time datetime=\"2026-11-21T12:07:03.004Z\" data-time=\"full\">2026-11-21 12:07 UTC</time>"
+        );
+        assert!(
+            time_element(1_795_262_823_004, TimeStyle::Date)
+                .into_string()
+                .contains(">11-21<")
+        );
     }
 }

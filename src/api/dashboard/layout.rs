@@ -70,7 +70,10 @@ pub(crate) struct ShownHealth {
 
 impl ShownHealth {
     pub(crate) fn from_problems(problems: &[Problem]) -> Self {
-        Self { status: health_status(problems), has_warning: problems.iter().any(|of| of.severity != Severity::Notice) }
+        Self {
+            status: health_status(problems),
+            has_warning: problems.iter().any(|of| of.severity != Severity::Notice),
+        }
     }
 
     /// Returns the class, the symbol and the word for it, so that its color is not the only sign.
@@ -86,8 +89,12 @@ impl ShownHealth {
 
 /// Puts the content of a page into its frame.
 pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) -> Markup {
-    let (class, symbol, word) = frame.health.map_or(("empty", "i", "No servers yet"), ShownHealth::class_symbol_word);
-    let pages = NAVIGATION.into_iter().filter(|(path, _)| frame.sees_requests || *path != REQUESTS);
+    let (class, symbol, word) = frame
+        .health
+        .map_or(("empty", "i", "No servers yet"), ShownHealth::class_symbol_word);
+    let pages = NAVIGATION
+        .into_iter()
+        .filter(|(path, _)| frame.sees_requests || *path != REQUESTS);
     let place = frame.cluster.as_deref().unwrap_or(&frame.peer);
     document(
         &format!("{title} \u{2013} {place}"),
@@ -186,11 +193,18 @@ pub(crate) struct PageError {
 
 impl PageError {
     pub(crate) fn bad_request(message: &str, hint: &str) -> Self {
-        Self { status: StatusCode::BAD_REQUEST, message: message.to_owned(), hint: hint.to_owned() }
+        Self {
+            status: StatusCode::BAD_REQUEST,
+            message: message.to_owned(),
+            hint: hint.to_owned(),
+        }
     }
 
     pub(crate) fn not_found(message: &str, hint: &str) -> Self {
-        Self { status: StatusCode::NOT_FOUND, ..Self::bad_request(message, hint) }
+        Self {
+            status: StatusCode::NOT_FOUND,
+            ..Self::bad_request(message, hint)
+        }
     }
 
     /// Creates the error of a form without a valid page token.
@@ -206,16 +220,29 @@ impl PageError {
 
     /// Creates the error from an error response of the API.
     pub(crate) fn from_json(status: StatusCode, body: &Value) -> Self {
-        let unknown = || (status.canonical_reason().unwrap_or("The request failed").to_owned(), String::new());
+        let unknown = || {
+            (
+                status.canonical_reason().unwrap_or("The request failed").to_owned(),
+                String::new(),
+            )
+        };
         let (message, hint) = ErrorResponse::from_json(body).map_or_else(unknown, |error| (error.message, error.hint));
-        Self { status, message: capitalized(&message), hint }
+        Self {
+            status,
+            message: capitalized(&message),
+            hint,
+        }
     }
 }
 
 impl From<ApiError> for PageError {
     fn from(error: ApiError) -> Self {
         let (status, message, hint) = error.into_status_message_and_hint();
-        Self { status, message: capitalized(&message), hint }
+        Self {
+            status,
+            message: capitalized(&message),
+            hint,
+        }
     }
 }
 

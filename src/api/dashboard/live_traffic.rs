@@ -38,14 +38,24 @@ impl LiveTraffic {
     /// Returns the requests of a site per second, and the percentage of errors if it has any requests.
     pub(crate) fn of_site(&self, site: &str) -> (f64, Option<f64>) {
         let [requests, errors] = [&self.sites, &self.site_errors].map(|of| of.get(site).copied().unwrap_or_default());
-        (requests, (requests > 0.0).then(|| (100.0 * errors / requests).min(100.0)))
+        (
+            requests,
+            (requests > 0.0).then(|| (100.0 * errors / requests).min(100.0)),
+        )
     }
 }
 
 /// Reads the counters of all peers, and compares them with those of an earlier result.
 pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -> LiveTraffic {
-    let read = async || (sys::now(), read_counters(&handles, CounterSelection::default()).await.items.into());
-    let recent = previous.map(|of| of.starts.clone()).filter(|[_, next]| sys::now() < next.0 + 2 * WINDOW);
+    let read = async || {
+        (
+            sys::now(),
+            read_counters(&handles, CounterSelection::default()).await.items.into(),
+        )
+    };
+    let recent = previous
+        .map(|of| of.starts.clone())
+        .filter(|[_, next]| sys::now() < next.0 + 2 * WINDOW);
     let [start, next] = match recent {
         Some(starts) => starts,
         None => {
@@ -56,13 +66,21 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
     };
     let (now, (reports, _)) = tokio::join!(read(), handles.addresses.read_all(handles.context()));
     let readings = [&*start.1, &*now.1];
-    let flows =
-        |of: &RequestCounters| of.regions.iter().map(|(to, count)| ((of.region.clone(), to.clone()), *count)).collect();
+    let flows = |of: &RequestCounters| {
+        of.regions
+            .iter()
+            .map(|(to, count)| ((of.region.clone(), to.clone()), *count))
+            .collect()
+    };
     LiveTraffic {
         sites: rates(readings, |of| of.sites.clone()),
         site_errors: rates(readings, |of| of.site_errors.clone()),
         flows: rates(readings, flows),
         addresses: describe_addresses(&reports),
-        starts: if now.0 < next.0 + WINDOW { [start, next] } else { [next, now] },
+        starts: if now.0 < next.0 + WINDOW {
+            [start, next]
+        } else {
+            [next, now]
+        },
     }
 }

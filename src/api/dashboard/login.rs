@@ -19,10 +19,17 @@ const OVERVIEW: &str = "/ui/";
 /// Sends a visitor to the login page, and from there back to the requested page.
 pub(crate) fn redirect_to_login(request: &Request) -> Response {
     let page = request.uri().path_and_query().map_or(OVERVIEW, |page| page.as_str());
-    let page = if request.method() == Method::GET { page } else { OVERVIEW };
+    let page = if request.method() == Method::GET {
+        page
+    } else {
+        OVERVIEW
+    };
     let login = link(LOGIN, &[("next", page)]);
     // For a link on another site, browsers leave out the cookie. They add it as soon as a page of this peer leads on.
-    let is_from_other_site = request.headers().get("sec-fetch-site").is_some_and(|site| site == "cross-site");
+    let is_from_other_site = request
+        .headers()
+        .get("sec-fetch-site")
+        .is_some_and(|site| site == "cross-site");
     if !is_from_other_site {
         return Redirect::to(&login).into_response();
     }
@@ -75,7 +82,10 @@ fn login_page(dashboard: &Dashboard, next: &str, user: &str, error: Option<&Page
             }
         }
     };
-    html_response(error.map_or(StatusCode::OK, |error| error.status), document("Log in", None, &body))
+    html_response(
+        error.map_or(StatusCode::OK, |error| error.status),
+        document("Log in", None, &body),
+    )
 }
 
 /// `POST /ui/login`: checks the password, and begins a session.
@@ -114,7 +124,10 @@ pub(crate) async fn log_in(
 /// Adapts an error to the form: its hints are for users of commands.
 fn adapt_login_error(error: PageError) -> PageError {
     match error.status {
-        StatusCode::UNAUTHORIZED => PageError { hint: "Try again.".to_owned(), ..error },
+        StatusCode::UNAUTHORIZED => PageError {
+            hint: "Try again.".to_owned(),
+            ..error
+        },
         _ => error,
     }
 }

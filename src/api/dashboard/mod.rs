@@ -108,7 +108,9 @@ impl Dashboard {
     /// Returns the current traffic; `None` while it is read for the first time.
     pub(crate) async fn live_traffic_if_loaded(&self) -> Option<Arc<LiveTraffic>> {
         let load = |previous| live_traffic::load(self.handles.clone(), previous);
-        self.live_traffic.get("", (live_traffic::MAX_AGE, Self::PATIENCE), load).await
+        self.live_traffic
+            .get("", (live_traffic::MAX_AGE, Self::PATIENCE), load)
+            .await
     }
 
     /// Runs an operation with the rights of the visitor. With an ETag, a write fails unless the target still has it.
@@ -135,7 +137,9 @@ impl Dashboard {
         };
         let result = running.await.map_err(PageError::from);
         let status = result.as_ref().map_or_else(|error| error.status, |_| call.status);
-        record.iter_mut().for_each(|record| record.status = Some(status.as_u16()));
+        record
+            .iter_mut()
+            .for_each(|record| record.status = Some(status.as_u16()));
         result
     }
 }

@@ -79,8 +79,11 @@ impl PageContext {
 
     /// Shows a button for each action that can work now, and that the visitor may perform.
     pub(crate) fn action_buttons(&self, candidates: &[(Action, bool)], subject: &str) -> Markup {
-        let actions =
-            Vec::from_iter(candidates.iter().filter(|(action, works)| *works && self.visitor.may(action.route)));
+        let actions = Vec::from_iter(
+            candidates
+                .iter()
+                .filter(|(action, works)| *works && self.visitor.may(action.route)),
+        );
         html! {
             @if !actions.is_empty() {
                 ul.actions aria-label="Actions" {
@@ -118,12 +121,26 @@ impl PageContext {
     }
 
     fn frame(&self, is_live: bool) -> PageFrame {
-        let Self { dashboard, visitor, now_ms, uri, .. } = self;
+        let Self {
+            dashboard,
+            visitor,
+            now_ms,
+            uri,
+            ..
+        } = self;
         let has_nodes = !is_empty(&dashboard.handles);
         PageFrame {
-            cluster: dashboard.handles.cluster.as_ref().map(|cluster| cluster.name.to_string()),
+            cluster: dashboard
+                .handles
+                .cluster
+                .as_ref()
+                .map(|cluster| cluster.name.to_string()),
             peer: dashboard.handles.id.to_string(),
-            user: visitor.caller.user.as_ref().map(|user| (user.to_string(), visitor.caller.role.name())),
+            user: visitor
+                .caller
+                .user
+                .as_ref()
+                .map(|user| (user.to_string(), visitor.caller.role.name())),
             login: visitor.login,
             page_token: visitor.token.to_string(),
             sees_requests: visitor.may(&ListRequests::ROUTE),
@@ -139,7 +156,9 @@ impl PageContext {
 /// Returns the address of a peer's dashboard; `None` if browsers that reach the dashboard of `own` may not reach it.
 pub(crate) fn dashboard_address(peer: &PeerResponse, own: &PeerResponse) -> Option<String> {
     let address: Uri = peer.api.as_deref()?.parse().ok()?;
-    let scheme = address.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
+    let scheme = address
+        .scheme_str()
+        .filter(|scheme| matches!(*scheme, "http" | "https"))?;
     let authority: SocketAddr = address.authority()?.as_str().parse().ok()?;
     let machine = |peer: &PeerResponse| peer.addresses.first().map(|address| address.ip().to_canonical());
     let is_same_machine = machine(peer).is_some() && machine(peer) == machine(own);
@@ -171,7 +190,11 @@ mod tests {
             ("10.0.0.2:7940", "javascript://127.0.0.1:8080", None),
             ("10.0.0.2:7940", "", None),
         ] {
-            assert_eq!(dashboard_address(&peer(address, api), &own).as_deref(), expected, "{api}");
+            assert_eq!(
+                dashboard_address(&peer(address, api), &own).as_deref(),
+                expected,
+                "{api}"
+            );
         }
     }
 }

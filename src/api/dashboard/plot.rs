@@ -43,15 +43,25 @@ impl PlottedValue {
 /// Draws a plot with its latest value, and marks the time without data.
 pub(crate) fn draw(plot: &Plot) -> Markup {
     let measurements = || plot.values.iter().filter_map(|value| value.value);
-    let highest =
-        measurements().fold(None, |highest: Option<f64>, value| Some(highest.map_or(value, |h| h.max(value))));
+    let highest = measurements().fold(None, |highest: Option<f64>, value| {
+        Some(highest.map_or(value, |h| h.max(value)))
+    });
     let latest = plot.values.last().and_then(|value| value.value);
-    let (latest, most) = (format_measurement(latest, plot.unit), format_measurement(highest, plot.unit));
+    let (latest, most) = (
+        format_measurement(latest, plot.unit),
+        format_measurement(highest, plot.unit),
+    );
     // The script shows the one under the pointer.
-    let points =
-        plot.values.iter().filter_map(|of| Some(format!("{},{:.3}", of.at_ms + of.interval_ms / 2, of.value?)));
+    let points = plot
+        .values
+        .iter()
+        .filter_map(|of| Some(format!("{},{:.3}", of.at_ms + of.interval_ms / 2, of.value?)));
     let top = round_up_to_axis_end(highest.unwrap_or_default());
-    let style = if plot.period.end - plot.period.start > CLOCK_MS_MAX { TimeStyle::Date } else { TimeStyle::Clock };
+    let style = if plot.period.end - plot.period.start > CLOCK_MS_MAX {
+        TimeStyle::Date
+    } else {
+        TimeStyle::Clock
+    };
     let step = (plot.period.end - plot.period.start) / SECTIONS;
     html! {
         figure.plot {
@@ -102,7 +112,9 @@ fn gaps(plot: &Plot) -> Vec<Range<u64>> {
 
 /// Returns true if the data begins later than the period.
 fn has_late_begin(plot: &Plot) -> bool {
-    plot.values.first().is_some_and(|first| first.at_ms > plot.period.start + first.interval_ms)
+    plot.values
+        .first()
+        .is_some_and(|first| first.at_ms > plot.period.start + first.interval_ms)
 }
 
 /// Returns the path of the line. It is interrupted where values are missing.
@@ -118,7 +130,11 @@ fn line_path(plot: &Plot, top: f64) -> String {
         let y = HEIGHT - height / top * HEIGHT;
         let command = if is_next { 'L' } else { 'M' };
         // Writing to a string cannot fail. The short line makes a single value visible.
-        let _ = write!(path, "{command}{} {y:.1}h.1", format_x(plot, value.at_ms + value.interval_ms / 2));
+        let _ = write!(
+            path,
+            "{command}{} {y:.1}h.1",
+            format_x(plot, value.at_ms + value.interval_ms / 2)
+        );
         previous_end = Some(value.end_ms());
     }
     path
@@ -148,22 +164,46 @@ mod tests {
     use super::*;
 
     fn plot(values: &[(u64, Option<f64>)]) -> Plot {
-        let value = |&(at, value): &(u64, Option<f64>)| PlottedValue { at_ms: at * 100, interval_ms: 100, value };
-        Plot { title: "Requests", unit: "/s", period: 0..1_000, values: values.iter().map(value).collect() }
+        let value = |&(at, value): &(u64, Option<f64>)| PlottedValue {
+            at_ms: at * 100,
+            interval_ms: 100,
+            value,
+        };
+        Plot {
+            title: "Requests",
+            unit: "/s",
+            period: 0..1_000,
+            values: values.iter().map(value).collect(),
+        }
     }
 
     #[test]
     fn the_line_is_interrupted_where_values_are_missing() {
-        let values = [(5, Some(5.0)), (6, Some(10.0)), (7, None), (8, Some(0.0)), (9, Some(2.0))];
-        assert_eq!(line_path(&plot(&values), 10.0), "M330.0 50.0h.1L390.0 0.0h.1M510.0 100.0h.1L570.0 80.0h.1");
+        let values = [
+            (5, Some(5.0)),
+            (6, Some(10.0)),
+            (7, None),
+            (8, Some(0.0)),
+            (9, Some(2.0)),
+        ];
+        assert_eq!(
+            line_path(&plot(&values), 10.0),
+            "M330.0 50.0h.1L390.0 0.0h.1M510.0 100.0h.1L570.0 80.0h.1"
+        );
     }
 
     #[test]
     fn time_without_data_is_marked() {
         let gaps = |values: &[(u64, Option<f64>)]| -> Vec<(u64, u64)> {
-            gaps(&plot(values)).into_iter().map(|gap| (gap.start, gap.end)).collect()
+            gaps(&plot(values))
+                .into_iter()
+                .map(|gap| (gap.start, gap.end))
+                .collect()
         };
-        assert_eq!(gaps(&[(4, Some(1.0)), (5, Some(1.0)), (9, None)]), [(0, 400), (600, 900)]);
+        assert_eq!(
+            gaps(&[(4, Some(1.0)), (5, Some(1.0)), (9, None)]),
+            [(0, 400), (600, 900)]
+        );
         assert_eq!(gaps(&[(0, Some(1.0)), (1, Some(1.0))]), [(200, 1_000)]);
         assert_eq!(gaps(&[]), [(0, 1_000)]);
         let full: Vec<(u64, Option<f64>)> = (0..8).map(|at| (at, Some(1.0))).collect();
@@ -173,17 +213,31 @@ mod tests {
     #[test]
     fn a_plot_says_its_values_in_words() {
         let shown = draw(&plot(&[(4, Some(1_500.0)), (5, Some(12.0))])).into_string();
-        assert!(shown.contains("aria-label=\"Requests: latest 12\u{a0}/s, highest 1,500\u{a0}/s\""), "{shown}");
+        assert!(
+            shown.contains("aria-label=\"Requests: latest 12\u{a0}/s, highest 1,500\u{a0}/s\""),
+            "{shown}"
+        );
         assert!(
             shown.contains("<span>2,000</span><span>1,000</span>") && shown.contains("There is no data before"),
             "{shown}"
         );
-        assert!(draw(&plot(&[])).into_string().contains("There is no data for this period."));
+        assert!(
+            draw(&plot(&[]))
+                .into_string()
+                .contains("There is no data for this period.")
+        );
     }
 
     #[test]
     fn the_scale_ends_at_a_round_number() {
-        for (highest, end) in [(0.0, 1.0), (0.3, 0.5), (1.0, 1.0), (1.1, 2.0), (42.0, 50.0), (501.0, 1_000.0)] {
+        for (highest, end) in [
+            (0.0, 1.0),
+            (0.3, 0.5),
+            (1.0, 1.0),
+            (1.1, 2.0),
+            (42.0, 50.0),
+            (501.0, 1_000.0),
+        ] {
             assert!((round_up_to_axis_end(highest) - end).abs() < 1e-9, "{highest}");
         }
     }

@@ -17,19 +17,32 @@ impl PageQuery {
     /// Parses the query of a request.
     pub(crate) fn from_uri(uri: &Uri) -> Self {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri).map(|Query(pairs)| pairs);
-        Self(pairs.unwrap_or_default().into_iter().filter(|(_, value)| !value.trim().is_empty()).collect())
+        Self(
+            pairs
+                .unwrap_or_default()
+                .into_iter()
+                .filter(|(_, value)| !value.trim().is_empty())
+                .collect(),
+        )
     }
 
     /// Returns the value of a parameter.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(other, _)| other == name).map(|(_, value)| value.trim())
+        self.0
+            .iter()
+            .find(|(other, _)| other == name)
+            .map(|(_, value)| value.trim())
     }
 
     /// Returns a link to `path` with these parameters, in which the ones in `changes` are replaced. An empty value
     /// removes a parameter.
     pub(crate) fn link(&self, path: &str, changes: &[(&str, &str)]) -> String {
         let is_kept = |(name, _): &&(String, String)| changes.iter().all(|(changed, _)| changed != name);
-        let kept = self.0.iter().filter(is_kept).map(|(name, value)| (name.as_str(), value.as_str()));
+        let kept = self
+            .0
+            .iter()
+            .filter(is_kept)
+            .map(|(name, value)| (name.as_str(), value.as_str()));
         link(path, &kept.chain(changes.iter().copied()).collect::<Vec<_>>())
     }
 }
@@ -74,12 +87,18 @@ mod tests {
     #[test]
     fn links_keep_the_other_parameters() {
         let query = PageQuery::from_uri(&"/ui/nodes?q=a%20%26b&state=&pool=web&page=3".parse().unwrap());
-        assert_eq!((query.get("q"), query.get("state"), query.get("pool")), (Some("a &b"), None, Some("web")));
+        assert_eq!(
+            (query.get("q"), query.get("state"), query.get("pool")),
+            (Some("a &b"), None, Some("web"))
+        );
         assert_eq!(
             query.link("/ui/nodes", &[("page", ""), ("sort", "score")]),
             "/ui/nodes?q=a%20%26b&pool=web&sort=score"
         );
-        assert_eq!(link("/ui/nodes", &[("q", "\"><script>")]), "/ui/nodes?q=%22%3E%3Cscript%3E");
+        assert_eq!(
+            link("/ui/nodes", &[("q", "\"><script>")]),
+            "/ui/nodes?q=%22%3E%3Cscript%3E"
+        );
         assert_eq!(link("/ui/nodes", &[("q", "")]), "/ui/nodes");
     }
 }

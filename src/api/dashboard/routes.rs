@@ -39,13 +39,20 @@ pub(crate) fn pages_of_site(pages: Router<Dashboard>, dashboard: Dashboard) -> R
         check_origin(&request, true)?;
         Ok::<_, PageError>(next.run(request).await)
     };
-    let pages = with_actions(pages).route("/", get(|| async { Redirect::to("/ui/") })).fallback(page_not_found);
-    with_assets_and_limits(pages).layer(from_fn(same_origin)).with_state(dashboard)
+    let pages = with_actions(pages)
+        .route("/", get(|| async { Redirect::to("/ui/") }))
+        .fallback(page_not_found);
+    with_assets_and_limits(pages)
+        .layer(from_fn(same_origin))
+        .with_state(dashboard)
 }
 
 fn with_actions(pages: Router<Dashboard>) -> Router<Dashboard> {
     pages
-        .route("/ui/actions/{action}", get(action_pages::show_form).post(action_pages::start))
+        .route(
+            "/ui/actions/{action}",
+            get(action_pages::show_form).post(action_pages::start),
+        )
         .route("/ui/runs/{id}", get(action_pages::show_run))
         .route("/ui/{*path}", get(page_not_found))
 }
@@ -58,11 +65,17 @@ fn with_assets_and_limits(pages: Router<Dashboard>) -> Router<Dashboard> {
         .route("/ui/icon.svg", get(assets::icon))
         .layer(from_fn(read_body))
         .layer(RequestBodyLimitLayer::new(FORM_BYTES_MAX))
-        .layer(TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT))
+        .layer(TimeoutLayer::with_status_code(
+            StatusCode::SERVICE_UNAVAILABLE,
+            REQUEST_TIMEOUT,
+        ))
 }
 
 async fn page_not_found(uri: Uri) -> PageError {
-    PageError::not_found(&format!("There is no page {}", uri.path()), "The address may be misspelled.")
+    PageError::not_found(
+        &format!("There is no page {}", uri.path()),
+        "The address may be misspelled.",
+    )
 }
 
 /// Sends browsers from `/` to the dashboard. Programs get the same response as before.
@@ -75,21 +88,35 @@ pub(crate) async fn redirect_browser_to_dashboard(request: Request, next: Next) 
 
 /// Returns true if the client asks for HTML by name, as browsers do.
 fn accepts_html(fields: &HeaderMap) -> bool {
-    let kinds = fields.get_all(header::ACCEPT).iter().filter_map(|field| field.to_str().ok());
-    kinds.flat_map(|field| field.split(',')).any(|kind| kind.trim().starts_with("text/html"))
+    let kinds = fields
+        .get_all(header::ACCEPT)
+        .iter()
+        .filter_map(|field| field.to_str().ok());
+    kinds
+        .flat_map(|field| field.split(','))
+        .any(|kind| kind.trim().starts_with("text/html"))
 }
 
 /// Converts an error response of the API's layers into a page, if the request was for one.
 pub(crate) async fn show_error_if_page(path: &str, response: Response) -> Response {
     let is_page = path == "/ui" || path.starts_with("/ui/");
-    let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
+    let is_json = response
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind == "application/json");
     let status = response.status();
     if !is_page || !is_json || !(status.is_client_error() || status.is_server_error()) {
         return response;
     }
     let (mut head, body) = response.into_parts();
-    let bytes = Limited::new(body, ERROR_BYTES_MAX).collect().await.map(http_body_util::Collected::to_bytes);
-    let error = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let bytes = Limited::new(body, ERROR_BYTES_MAX)
+        .collect()
+        .await
+        .map(http_body_util::Collected::to_bytes);
+    let error = bytes
+        .ok()
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .unwrap_or_default();
     let page = PageError::from_json(status, &error).into_response();
     // `Allow` and `Retry-After` stay.
     head.headers.remove(header::CONTENT_LENGTH);

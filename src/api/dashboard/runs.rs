@@ -69,12 +69,23 @@ impl ActionRuns {
 
 impl ActionOutcome {
     pub(crate) fn done(message: impl Into<String>, details: impl IntoIterator<Item = String>) -> Self {
-        Self { is_done: true, message: message.into(), details: details.into_iter().collect() }
+        Self {
+            is_done: true,
+            message: message.into(),
+            details: details.into_iter().collect(),
+        }
     }
 }
 
 impl From<WriteReceipt> for ActionOutcome {
-    fn from(WriteReceipt { changed, revision, warnings, .. }: WriteReceipt) -> Self {
+    fn from(
+        WriteReceipt {
+            changed,
+            revision,
+            warnings,
+            ..
+        }: WriteReceipt,
+    ) -> Self {
         let saved = format!("this is revision {revision} of the catalog.");
         Self::done(if changed { &saved } else { "nothing had to be changed." }, warnings)
     }
@@ -96,11 +107,18 @@ mod tests {
             outcome: None,
         };
         assert!(runs.add_if_new(run(1)) && !runs.add_if_new(run(1)) && runs.add_if_new(run(2)));
-        let outcome = ActionOutcome { is_done: true, message: "Done".to_owned(), details: Vec::new() };
+        let outcome = ActionOutcome {
+            is_done: true,
+            message: "Done".to_owned(),
+            details: Vec::new(),
+        };
         runs.set_outcome("1", outcome.clone());
         assert_eq!(runs.get("1").unwrap().outcome, Some(outcome));
         assert!(runs.get("2").is_some_and(|run| run.outcome.is_none()));
         (3..=RUNS_MAX + 1).for_each(|id| assert!(runs.add_if_new(run(id))));
-        assert!(runs.get("1").is_none() && runs.get("2").is_some(), "only the latest actions are kept");
+        assert!(
+            runs.get("1").is_none() && runs.get("2").is_some(),
+            "only the latest actions are kept"
+        );
     }
 }

@@ -49,9 +49,14 @@ pub(crate) struct TimeRange {
 impl TimeRange {
     /// Reads the period from the parameters `range` and `until`. An end in the future is now.
     pub(crate) fn from_query(query: &PageQuery, now_ms: u64) -> Self {
-        let length = RangeLength::ALL.into_iter().find(|length| query.get("range") == Some(length.name()));
+        let length = RangeLength::ALL
+            .into_iter()
+            .find(|length| query.get("range") == Some(length.name()));
         let until_ms = query.get("until").and_then(|text| text.parse().ok());
-        Self { length: length.unwrap_or_default(), until_ms: until_ms.filter(|until| *until < now_ms) }
+        Self {
+            length: length.unwrap_or_default(),
+            until_ms: until_ms.filter(|until| *until < now_ms),
+        }
     }
 
     /// Returns the begin and the end of the period, in milliseconds since 1970.
@@ -69,7 +74,11 @@ impl TimeRange {
     /// the next one does.
     pub(crate) fn next_until(self, now_ms: u64) -> Option<String> {
         let until = self.until_ms?.saturating_add(self.length.ms());
-        Some(if until < now_ms { until.to_string() } else { String::new() })
+        Some(if until < now_ms {
+            until.to_string()
+        } else {
+            String::new()
+        })
     }
 }
 
@@ -88,7 +97,10 @@ mod tests {
         let last_day = range("range=day");
         assert_eq!(last_day.bounds(NOW_MS), NOW_MS - 86_400_000..NOW_MS);
         assert_eq!(last_day.bounds(NOW_MS + 5), NOW_MS + 5 - 86_400_000..NOW_MS + 5);
-        assert_eq!((last_day.previous_until_ms(NOW_MS), last_day.next_until(NOW_MS)), (NOW_MS - 86_400_000, None));
+        assert_eq!(
+            (last_day.previous_until_ms(NOW_MS), last_day.next_until(NOW_MS)),
+            (NOW_MS - 86_400_000, None)
+        );
     }
 
     #[test]

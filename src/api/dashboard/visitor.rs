@@ -43,14 +43,27 @@ pub(crate) enum LoginKind {
 
 impl Visitor {
     /// Creates the visitor for a user whom a worker of this process has authenticated.
-    pub(crate) fn from_site(DashboardUser { name, role, token, client }: DashboardUser, gate: &Authenticator) -> Self {
+    pub(crate) fn from_site(
+        DashboardUser {
+            name,
+            role,
+            token,
+            client,
+        }: DashboardUser,
+        gate: &Authenticator,
+    ) -> Self {
         let role = match role {
             DashboardRole::Admin => UserRole::Admin,
             DashboardRole::Operator => UserRole::Operator,
             DashboardRole::Viewer => UserRole::Viewer,
         };
         let caller = gate.create_caller_of_site(sanitize_line(&name), role);
-        Self { caller, client: ApiClient::Ip(client), token: token.into(), login: LoginKind::Site }
+        Self {
+            caller,
+            client: ApiClient::Ip(client),
+            token: token.into(),
+            login: LoginKind::Site,
+        }
     }
 
     /// Returns true if the user may use the operation with this route.
@@ -61,7 +74,10 @@ impl Visitor {
     /// Returns the name of the user, or the address of the client if the API has no users. The history of the catalog
     /// shows the same.
     pub(crate) fn name(&self) -> String {
-        self.caller.user.as_ref().map_or_else(|| self.client.to_string(), ToString::to_string)
+        self.caller
+            .user
+            .as_ref()
+            .map_or_else(|| self.client.to_string(), ToString::to_string)
     }
 }
 
@@ -73,7 +89,11 @@ pub(crate) async fn require_login(
 ) -> Result<Response, PageError> {
     let client = ApiClient::from_extensions(request.extensions());
     let fields = request.headers();
-    let usage = if fields.contains_key(REFRESH) { SessionUse::Automatic } else { SessionUse::Active };
+    let usage = if fields.contains_key(REFRESH) {
+        SessionUse::Automatic
+    } else {
+        SessionUse::Active
+    };
     let gate = &dashboard.gate;
     let session = session_id(fields, &dashboard.handles.id).filter(|_| !gate.needs_no_login());
     let session = session.and_then(|id| Some((gate.find_session_user(id, usage)?, id)));
@@ -82,7 +102,10 @@ pub(crate) async fn require_login(
         None if gate.needs_no_login() || fields.contains_key(header::AUTHORIZATION) => {
             match gate.authenticate(fields, client).await {
                 Ok(caller) => {
-                    let identity = caller.user.as_ref().map_or_else(String::new, |user| format!("user {user}"));
+                    let identity = caller
+                        .user
+                        .as_ref()
+                        .map_or_else(String::new, |user| format!("user {user}"));
                     (caller, identity, LoginKind::Header)
                 }
                 Err(error) if error.is_unauthenticated() => return Ok(login::redirect_to_login(&request)),
@@ -95,7 +118,12 @@ pub(crate) async fn require_login(
         return Err(ApiError::forbidden(user, caller.role, UserRole::Viewer).into());
     }
     let token = gate.csrf_token(&identity).into();
-    request.extensions_mut().insert(Visitor { caller, client, token, login });
+    request.extensions_mut().insert(Visitor {
+        caller,
+        client,
+        token,
+        login,
+    });
     Ok(next.run(request).await)
 }
 
@@ -106,7 +134,11 @@ pub(crate) struct ConfirmedForm(Vec<(String, String)>);
 impl ConfirmedForm {
     /// Returns the value of a field; `None` if it is missing or empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        let found = self.0.iter().find(|(other, _)| other == name).map(|(_, value)| value.trim());
+        let found = self
+            .0
+            .iter()
+            .find(|(other, _)| other == name)
+            .map(|(_, value)| value.trim());
         found.filter(|value| !value.is_empty())
     }
 }
@@ -116,13 +148,22 @@ impl<S: Send + Sync> FromRequest<S> for ConfirmedForm {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
         debug_assert_eq!(request.method(), Method::POST);
-        let token = request.extensions().get::<Visitor>().map(|visitor| Arc::clone(&visitor.token));
-        let Form(fields) = Form::<Vec<(String, String)>>::from_request(request, state).await.map_err(|_| {
-            PageError::bad_request("The form could not be read", "Open the page again.").into_response()
-        })?;
+        let token = request
+            .extensions()
+            .get::<Visitor>()
+            .map(|visitor| Arc::clone(&visitor.token));
+        let Form(fields) = Form::<Vec<(String, String)>>::from_request(request, state)
+            .await
+            .map_err(|_| {
+                PageError::bad_request("The form could not be read", "Open the page again.").into_response()
+            })?;
         let form = Self(fields);
         let is_right = token.is_some_and(|token| form.get(TOKEN_FIELD).is_some_and(|sent| is_same_token(sent, &token)));
-        if is_right { Ok(form) } else { Err(PageError::outdated_page().into_response()) }
+        if is_right {
+            Ok(form)
+        } else {
+            Err(PageError::outdated_page().into_response())
+        }
     }
 }
 

@@ -7,11 +7,15 @@ use crate::api::operation::join_values;
 
 /// Runs `evenkeel explain --dns`.
 pub(crate) async fn explain_dns(request: &RequestArgs, operation: &ExplainDns, color: bool) -> Result<(), CliError> {
-    request.show(operation, |explanation| explanation_text(&explanation, color)).await
+    request
+        .show(operation, |explanation| explanation_text(&explanation, color))
+        .await
 }
 
 const COLUMNS: [Column<DnsCandidateResponse>; 6] = [
-    ("CANDIDATE", |it| format!("{}{}", it.id, if it.picked { " *" } else { "" })),
+    ("CANDIDATE", |it| {
+        format!("{}{}", it.id, if it.picked { " *" } else { "" })
+    }),
     ("REGION", |it| it.region.to_string()),
     ("RANK", |it| it.rank.words()),
     (">WEIGHT", |it| format_number(it.weight, "")),
@@ -31,8 +35,18 @@ fn explanation_text(explanation: &DnsExplanationResponse, color: bool) -> String
         addresses => format!("{addresses} this time, for {} s", explanation.ttl_s),
     };
     let lines = [
-        format!("Peer {}, client {} in region {}", explanation.peer, explanation.client, explanation.client_region,),
-        format!("Regions: {}", if regions.is_empty() { "-".to_owned() } else { regions.join(", ") }),
+        format!(
+            "Peer {}, client {} in region {}",
+            explanation.peer, explanation.client, explanation.client_region,
+        ),
+        format!(
+            "Regions: {}",
+            if regions.is_empty() {
+                "-".to_owned()
+            } else {
+                regions.join(", ")
+            }
+        ),
         format!("{} resolves to {subject}: {answer}", explanation.name),
     ];
     let text = lines.join("\n") + "\n";
@@ -75,6 +89,9 @@ mod tests {
         }
         (explanation["pool"], explanation["addresses"]) = (json!("web"), json!([]));
         let text = explanation_text(&complete(&explanation), false);
-        assert!(text.contains("resolves to nodes of pool web: no address of this type\n"), "{text}");
+        assert!(
+            text.contains("resolves to nodes of pool web: no address of this type\n"),
+            "{text}"
+        );
     }
 }

@@ -37,8 +37,10 @@ pub(crate) struct ExplainDns {
 }
 
 impl Operation for ExplainDns {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/explain/dns", "Show which addresses a client gets for a DNS name, and why");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/explain/dns",
+        "Show which addresses a client gets for a DNS name, and why",
+    );
     type Response = DnsExplanationResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -72,7 +74,11 @@ impl Operation for ExplainDns {
                 hint,
             )
         })?;
-        Ok(DnsExplanationResponse::from_explanation(&answer, from, &call.handles.id))
+        Ok(DnsExplanationResponse::from_explanation(
+            &answer,
+            from,
+            &call.handles.id,
+        ))
     }
 }
 
@@ -121,12 +127,20 @@ impl DnsExplanationResponse {
         let candidates = match pool {
             Some(name) => {
                 let view = answer.directory.view();
-                let nodes = view.pool(name).map(|pool| view.rank_instances(pool)).unwrap_or_default();
-                nodes.into_iter().map(|node| DnsCandidateResponse::from_node(node, answer)).collect()
+                let nodes = view
+                    .pool(name)
+                    .map(|pool| view.rank_instances(pool))
+                    .unwrap_or_default();
+                nodes
+                    .into_iter()
+                    .map(|node| DnsCandidateResponse::from_node(node, answer))
+                    .collect()
             }
             None => {
                 let peers = answer.directory.peers().iter();
-                peers.map(|peer| DnsCandidateResponse::from_peer(peer, &answer.addresses)).collect()
+                peers
+                    .map(|peer| DnsCandidateResponse::from_peer(peer, &answer.addresses))
+                    .collect()
             }
         };
         let region = |(name, outcome): &(RegionName, RegionOutcome)| RegionResult {
@@ -148,10 +162,21 @@ impl DnsExplanationResponse {
 }
 
 impl DnsCandidateResponse {
-    fn from_node(RankedNode { node, region, against, .. }: RankedNode<'_>, answer: &DnsExplanation) -> Self {
-        let addresses: Vec<IpAddr> = node.addresses.iter().map(|address| address.ip().to_canonical()).collect();
+    fn from_node(
+        RankedNode {
+            node, region, against, ..
+        }: RankedNode<'_>,
+        answer: &DnsExplanation,
+    ) -> Self {
+        let addresses: Vec<IpAddr> = node
+            .addresses
+            .iter()
+            .map(|address| address.ip().to_canonical())
+            .collect();
         let (rank, lost) = answer.directory.rank_node(node, region);
-        let against = against.into_iter().chain(lost.map(|reason| RankReason { reason, by: Vec::new() }));
+        let against = against
+            .into_iter()
+            .chain(lost.map(|reason| RankReason { reason, by: Vec::new() }));
         Self {
             id: node.node.id.to_string(),
             region: region.clone(),
@@ -169,11 +194,18 @@ impl DnsCandidateResponse {
         Self {
             id: peer.id.to_string(),
             region: peer.region.clone(),
-            rank: if unnamed.is_some() { NodeRank::Excluded } else { peer.status.rank() }.into(),
+            rank: if unnamed.is_some() {
+                NodeRank::Excluded
+            } else {
+                peer.status.rank()
+            }
+            .into(),
             picked: peer.addresses.iter().any(|address| answer.contains(address)),
             addresses: peer.addresses.clone(),
             weight: 1.0,
-            excluded: reasons.map(|reason| RankReason { reason, by: Vec::new() }.into()).collect(),
+            excluded: reasons
+                .map(|reason| RankReason { reason, by: Vec::new() }.into())
+                .collect(),
         }
     }
 }
@@ -183,5 +215,8 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     let counters = handles.dns.as_ref().map(|dns| &dns.counters);
     let results = counters.iter().flat_map(|counters| counters.by_result());
     page.write_metric(metrics::DNS_QUERIES, results.map(|(name, count)| ([name], count)))?;
-    page.write_single(metrics::DNS_LIMITED, counters.iter().map(|counters| counters.rate_limited_queries()))
+    page.write_single(
+        metrics::DNS_LIMITED,
+        counters.iter().map(|counters| counters.rate_limited_queries()),
+    )
 }

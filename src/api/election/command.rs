@@ -42,13 +42,19 @@ pub(crate) async fn electors(args: &ElectorsArgs, color: bool) -> Result<(), Cli
     match &args.command {
         None => {
             args.request
-                .show(&ListElectors {}, |of| electors_table(&of.list.items, color) + &warnings_text(&of.warnings))
+                .show(&ListElectors {}, |of| {
+                    electors_table(&of.list.items, color) + &warnings_text(&of.warnings)
+                })
                 .await
         }
         Some(ElectorsCommand::Add(args)) => args.show(|_, changed| changed_electors_text(&changed)).await,
         Some(ElectorsCommand::Remove(args)) => args.show(|_, changed| changed_electors_text(&changed)).await,
         Some(ElectorsCommand::Forget {
-            args: OperationArgs { operation: RemoveElector { peer, .. }, request },
+            args:
+                OperationArgs {
+                    operation: RemoveElector { peer, .. },
+                    request,
+                },
             yes,
         }) => {
             if !yes {
@@ -56,7 +62,13 @@ pub(crate) async fn electors(args: &ElectorsArgs, color: bool) -> Result<(), Cli
                 confirm(request, &format!("Is elector {peer} lost for good? {risk} Remove it?"))?;
             }
             request
-                .show(&RemoveElector { peer: peer.clone(), forget: true }, |changed| changed_electors_text(&changed))
+                .show(
+                    &RemoveElector {
+                        peer: peer.clone(),
+                        forget: true,
+                    },
+                    |changed| changed_electors_text(&changed),
+                )
                 .await
         }
     }
@@ -64,9 +76,15 @@ pub(crate) async fn electors(args: &ElectorsArgs, color: bool) -> Result<(), Cli
 
 /// Formats the list of electors after one was added or removed.
 fn changed_electors_text(body: &ElectorsChanged) -> String {
-    let warning = body.warning.as_ref().map_or_else(String::new, |warning| format!("warning: {warning}\n"));
-    let here =
-        if body.here_alone { " (on this peer only). Run the same command on every remaining elector." } else { "" };
+    let warning = body
+        .warning
+        .as_ref()
+        .map_or_else(String::new, |warning| format!("warning: {warning}\n"));
+    let here = if body.here_alone {
+        " (on this peer only). Run the same command on every remaining elector."
+    } else {
+        ""
+    };
     format!("electors: {}{here}\n{warning}", join_values(&body.electors))
 }
 
@@ -85,7 +103,10 @@ fn electors_table(electors: &[ElectorResponse], color: bool) -> String {
 
 /// Formats the warnings about the electors, one per line.
 pub(crate) fn warnings_text(warnings: &[String]) -> String {
-    warnings.iter().map(|warning| format!("  warning: {warning}\n")).collect()
+    warnings
+        .iter()
+        .map(|warning| format!("  warning: {warning}\n"))
+        .collect()
 }
 
 /// Runs `evenkeel leader`.
@@ -102,5 +123,9 @@ fn leader_text(body: &LeaderResponse, color: bool) -> String {
     if let Some(reason) = &body.waits_for {
         text += &format!("  reason: {reason}\n");
     }
-    format!("{text}{}\n{}", warnings_text(&body.warnings), electors_table(&body.electors, color))
+    format!(
+        "{text}{}\n{}",
+        warnings_text(&body.warnings),
+        electors_table(&body.electors, color)
+    )
 }

@@ -35,8 +35,10 @@ const SETTLED_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct GetLeader {}
 
 impl Operation for GetLeader {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/leader", "Get the leader and the electors, or why there is no leader");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/leader",
+        "Get the leader and the electors, or why there is no leader",
+    );
     type Response = LeaderResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -95,14 +97,28 @@ impl LeaderResponse {
     pub(crate) fn from_handles(handles: &Handles) -> Self {
         let status = handles.election_status();
         let states = all_peers(handles);
-        let region =
-            |id: &PeerId| states.iter().find(|peer| peer.id.as_ref() == Some(id)).and_then(|peer| peer.region.clone());
-        let state =
-            |id: &PeerId| states.iter().find(|peer| peer.id.as_ref() == Some(id)).map(|peer| peer.state.clone());
+        let region = |id: &PeerId| {
+            states
+                .iter()
+                .find(|peer| peer.id.as_ref() == Some(id))
+                .and_then(|peer| peer.region.clone())
+        };
+        let state = |id: &PeerId| {
+            states
+                .iter()
+                .find(|peer| peer.id.as_ref() == Some(id))
+                .map(|peer| peer.state.clone())
+        };
         let electors: Vec<ElectorResponse> = (status.electors.iter().flat_map(Electors::iter))
-            .map(|id| ElectorResponse { id: id.clone(), state: state(id) })
+            .map(|id| ElectorResponse {
+                id: id.clone(),
+                state: state(id),
+            })
             .collect();
-        let leader = status.leader(&handles.id).map(|id| LeadingPeerResponse { id: id.clone(), region: region(id) });
+        let leader = status.leader(&handles.id).map(|id| LeadingPeerResponse {
+            id: id.clone(),
+            region: region(id),
+        });
         let ago = sys::now().saturating_duration_since(status.since);
         let wall_now = sys::wall_now();
         Self {
@@ -112,7 +128,9 @@ impl LeaderResponse {
             since: rfc3339(wall_now.checked_sub(ago).unwrap_or(wall_now)),
             quorum: (!electors.is_empty()).then_some(electors.len() / 2 + 1),
             electors,
-            committed_revision: status.committed.map(|revision| handles.catalog.applied().change_number_at(revision)),
+            committed_revision: status
+                .committed
+                .map(|revision| handles.catalog.applied().change_number_at(revision)),
             cluster_id: status.cluster.map(|id: ClusterId| id.to_string()),
             warnings: warnings(handles, &status),
         }
@@ -127,7 +145,12 @@ fn warnings(handles: &Handles, status: &ElectionStatus) -> Vec<String> {
         warnings.extend(unwise.map(|warning| warning.to_string()));
     }
     warnings.extend(handles.disk_error().map(|error| disk_failing(&error).message));
-    warnings.extend(status.damage.iter().map(|damage| format!("Data was damaged when this peer started: {damage}")));
+    warnings.extend(
+        status
+            .damage
+            .iter()
+            .map(|damage| format!("Data was damaged when this peer started: {damage}")),
+    );
     let strangers = status.strangers.iter();
     warnings.extend(strangers.map(|(peer, cluster)| {
         format!(
@@ -156,8 +179,17 @@ impl Operation for ListElectors {
     type Response = ElectorsResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let LeaderResponse { electors, quorum, warnings, .. } = LeaderResponse::from_handles(&call.handles);
-        Ok(ElectorsResponse { list: ListResponse::new(electors, None, call.handles.dead_peers()), quorum, warnings })
+        let LeaderResponse {
+            electors,
+            quorum,
+            warnings,
+            ..
+        } = LeaderResponse::from_handles(&call.handles);
+        Ok(ElectorsResponse {
+            list: ListResponse::new(electors, None, call.handles.dead_peers()),
+            quorum,
+            warnings,
+        })
     }
 }
 
@@ -189,7 +221,12 @@ impl Operation for AddElector {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let by = call.write_headers()?.into_unconditional_author()?;
         let peer = self.id.parse().map_err(|why| ApiError::bad_field("id", why))?;
-        describe_electors(call.handles.catalog.change_electors(ElectorsChange::Add(peer), by).await)
+        describe_electors(
+            call.handles
+                .catalog
+                .change_electors(ElectorsChange::Add(peer), by)
+                .await,
+        )
     }
 }
 
@@ -210,7 +247,10 @@ impl Operation for RemoveElector {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (handles, by) = (&call.handles, call.write_headers()?.into_unconditional_author()?);
-        let peer: PeerId = self.peer.parse().map_err(|_| ApiError::unknown("peer", &self.peer, std::iter::empty()))?;
+        let peer: PeerId = self
+            .peer
+            .parse()
+            .map_err(|_| ApiError::unknown("peer", &self.peer, std::iter::empty()))?;
         if !self.forget {
             return describe_electors(handles.catalog.change_electors(ElectorsChange::Remove(peer), by).await);
         }
@@ -218,9 +258,23 @@ impl Operation for RemoveElector {
         if let Some(reason) = reason_to_keep_elector(&peer, &handles.state().peers) {
             return Err(electors_error(&ChangeElectorsError::Declined(reason)));
         }
-        handles.catalog.forget_elector(peer, by).await.map_err(|why| electors_error(&why))?;
-        let electors = handles.election_status().electors.iter().flat_map(Electors::iter).cloned().collect();
-        Ok(ElectorsChanged { electors, warning: None, here_alone: true })
+        handles
+            .catalog
+            .forget_elector(peer, by)
+            .await
+            .map_err(|why| electors_error(&why))?;
+        let electors = handles
+            .election_status()
+            .electors
+            .iter()
+            .flat_map(Electors::iter)
+            .cloned()
+            .collect();
+        Ok(ElectorsChanged {
+            electors,
+            warning: None,
+            here_alone: true,
+        })
     }
 }
 
@@ -239,7 +293,11 @@ async fn wait_without_leader(handles: &Handles) {
 fn describe_electors(outcome: Result<Electors, ChangeElectorsError>) -> Result<ElectorsChanged, ApiError> {
     let electors = outcome.map_err(|why| electors_error(&why))?;
     let warning = electors.warning().map(|warning| warning.to_string());
-    Ok(ElectorsChanged { electors: electors.iter().cloned().collect(), warning, here_alone: false })
+    Ok(ElectorsChanged {
+        electors: electors.iter().cloned().collect(),
+        warning,
+        here_alone: false,
+    })
 }
 
 fn electors_error(refused: &ChangeElectorsError) -> ApiError {
@@ -263,7 +321,10 @@ fn electors_error(refused: &ChangeElectorsError) -> ApiError {
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let status = handles.election_status();
     page.write_single(metrics::ELECTION_TERM, [status.term.get()])?;
-    page.write_single(metrics::ELECTION_LEADING, [matches!(status.leadership, Leadership::Own { .. })])?;
+    page.write_single(
+        metrics::ELECTION_LEADING,
+        [matches!(status.leadership, Leadership::Own { .. })],
+    )?;
     page.write_single(metrics::ELECTION_LEADER_KNOWN, [status.leader(&handles.id).is_some()])?;
     page.write_single(metrics::ELECTORS, [status.electors.as_ref().map_or(0, Electors::len)])
 }

@@ -34,10 +34,19 @@ const COLUMNS: [Column<EventResponse>; 4] = [
 pub(crate) async fn events(args: &EventsArgs, color: bool) -> Result<(), CliError> {
     let OperationArgs { operation, request } = &args.list;
     if args.follow {
-        return print_new_events(request, FollowEvents { events: operation.clone() }).await;
+        return print_new_events(
+            request,
+            FollowEvents {
+                events: operation.clone(),
+            },
+        )
+        .await;
     }
-    let no_match =
-        operation.scope.no_match_text("events", "24 hours", operation.kind.as_deref().map(|kind| ("kind", kind)));
+    let no_match = operation.scope.no_match_text(
+        "events",
+        "24 hours",
+        operation.kind.as_deref().map(|kind| ("kind", kind)),
+    );
     show_matches(request, operation, &COLUMNS, &no_match, color).await
 }
 
@@ -49,14 +58,18 @@ async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Res
     loop {
         let (mut stream, mut id) = (ApiRequest::of(&operation), last_id.clone());
         stream.headers.push(("accept", STREAM.to_owned()));
-        stream.headers.extend((!id.is_empty()).then(|| (LAST_EVENT_ID, id.clone())));
+        stream
+            .headers
+            .extend((!id.is_empty()).then(|| (LAST_EVENT_ID, id.clone())));
         let on_line = |line: &str| {
             match line.split_once(": ") {
                 Some(("id", value)) => value.clone_into(&mut id),
                 Some(("data", data)) => {
                     let text = |of: EventResponse| format!("{}  {}  {}\n", of.at, of.happened.kind, of.summary);
                     // A line is incomplete if the connection breaks.
-                    let Ok(event) = serde_json::from_str(data) else { return Ok(()) };
+                    let Ok(event) = serde_json::from_str(data) else {
+                        return Ok(());
+                    };
                     request.print_reply(&Reply::new(event), text)?;
                 }
                 // An empty line ends an event, which then counts as received.
@@ -119,7 +132,9 @@ mod tests {
             ("bad_query", false),
         ] {
             assert_eq!(
-                is_temporary(&rejected(json!({ "error": { "code": code, "message": "", "hint": "" } }))),
+                is_temporary(&rejected(
+                    json!({ "error": { "code": code, "message": "", "hint": "" } })
+                )),
                 expected,
                 "{code}"
             );

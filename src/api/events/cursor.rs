@@ -34,7 +34,10 @@ pub(crate) struct StreamPositionError;
 impl StreamPosition {
     /// Creates the position of a client whose event stream begins now.
     pub(crate) fn starting_at(now_ms: u64) -> Self {
-        Self { from_ms: now_ms.saturating_sub(CLOCKS_APART_MS), delivered: Vec::new() }
+        Self {
+            from_ms: now_ms.saturating_sub(CLOCKS_APART_MS),
+            delivered: Vec::new(),
+        }
     }
 
     pub(crate) fn since_ms(&self) -> u64 {
@@ -66,7 +69,9 @@ fn event_mark(event: &TimelinePosition) -> (u64, u32) {
 impl fmt::Display for StreamPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.from_ms)?;
-        self.delivered.iter().try_for_each(|(at_ms, hash)| write!(f, "-{:x}.{hash:x}", at_ms - self.from_ms))
+        self.delivered
+            .iter()
+            .try_for_each(|(at_ms, hash)| write!(f, "-{:x}.{hash:x}", at_ms - self.from_ms))
     }
 }
 
@@ -75,15 +80,24 @@ impl FromStr for StreamPosition {
 
     fn from_str(text: &str) -> Result<Self, StreamPositionError> {
         let mut parts = text.split('-');
-        let from_ms: u64 = parts.next().and_then(|from| from.parse().ok()).ok_or(StreamPositionError)?;
+        let from_ms: u64 = parts
+            .next()
+            .and_then(|from| from.parse().ok())
+            .ok_or(StreamPositionError)?;
         let delivered = parts.map(|part| {
             let (after, hash) = part.split_once('.')?;
             let at_ms = from_ms.checked_add(u64::from_str_radix(after, 16).ok()?)?;
             Some((at_ms, u32::from_str_radix(hash, 16).ok()?))
         });
-        let delivered: Vec<(u64, u32)> =
-            delivered.take(NAMED_MAX + 1).collect::<Option<_>>().ok_or(StreamPositionError)?;
-        if delivered.len() > NAMED_MAX { Err(StreamPositionError) } else { Ok(Self { from_ms, delivered }) }
+        let delivered: Vec<(u64, u32)> = delivered
+            .take(NAMED_MAX + 1)
+            .collect::<Option<_>>()
+            .ok_or(StreamPositionError)?;
+        if delivered.len() > NAMED_MAX {
+            Err(StreamPositionError)
+        } else {
+            Ok(Self { from_ms, delivered })
+        }
     }
 }
 
@@ -92,7 +106,10 @@ mod tests {
     use super::*;
 
     fn event(id: &str, at_ms: u64) -> TimelinePosition {
-        TimelinePosition { at_ms, name: id.to_owned() }
+        TimelinePosition {
+            at_ms,
+            name: id.to_owned(),
+        }
     }
 
     #[test]
@@ -112,7 +129,11 @@ mod tests {
             assert_eq!(resumed.was_delivered(&event(id, at_ms)), was_sent, "{id}");
         }
         position.mark_delivered(&event("much later", 200_000));
-        assert_eq!(position.to_string().split('-').count(), 2, "old events are no longer listed: {position}");
+        assert_eq!(
+            position.to_string().split('-').count(),
+            2,
+            "old events are no longer listed: {position}"
+        );
     }
 
     #[test]

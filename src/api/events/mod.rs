@@ -48,9 +48,11 @@ struct FollowEvents {
 }
 
 impl Operation for FollowEvents {
-    const ROUTE: ApiRoute =
-        ApiRoute::list("/api/v1/events", "List past events, or follow new ones as text/event-stream")
-            .with_media_types("application/json", Some(STREAM));
+    const ROUTE: ApiRoute = ApiRoute::list(
+        "/api/v1/events",
+        "List past events, or follow new ones as text/event-stream",
+    )
+    .with_media_types("application/json", Some(STREAM));
     type Response = ListResponse<EventResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -58,8 +60,15 @@ impl Operation for FollowEvents {
     }
 
     async fn respond(self, mut call: Call) -> Result<Response, ApiError> {
-        let accepted = call.headers.get_all(header::ACCEPT).iter().filter_map(|field| field.to_str().ok());
-        if !accepted.flat_map(|field| field.split(',')).any(|kind| kind.trim().starts_with(STREAM)) {
+        let accepted = call
+            .headers
+            .get_all(header::ACCEPT)
+            .iter()
+            .filter_map(|field| field.to_str().ok());
+        if !accepted
+            .flat_map(|field| field.split(','))
+            .any(|kind| kind.trim().starts_with(STREAM))
+        {
             return Ok(Json(self.run(&mut call).await?).into_response());
         }
         let HistoryScope { since, until, .. } = &self.events.scope;
@@ -69,7 +78,10 @@ impl Operation for FollowEvents {
             return Err(ApiError::unknown_parameter(name, &["kind", "node", "pool", "region"]));
         }
         let only = self.events.to_query(&call)?.only;
-        let last_event_id = call.headers.get(LAST_EVENT_ID).map(|id| id.to_str().ok().and_then(|id| id.parse().ok()));
+        let last_event_id = call
+            .headers
+            .get(LAST_EVENT_ID)
+            .map(|id| id.to_str().ok().and_then(|id| id.parse().ok()));
         if last_event_id.as_ref().is_some_and(Option::is_none) {
             return Err(ApiError::bad_header(
                 LAST_EVENT_ID,
@@ -79,13 +91,19 @@ impl Operation for FollowEvents {
         }
         let Ok(place) = Arc::clone(&call.api.streams).try_acquire_owned() else {
             let message = format!("This peer already serves {API_STREAMS_MAX} event streams, the maximum");
-            return Err(ApiError::unavailable(ServerErrorCode::TooManyStreams, message, "Use another peer."));
+            return Err(ApiError::unavailable(
+                ServerErrorCode::TooManyStreams,
+                message,
+                "Use another peer.",
+            ));
         };
         let (caller, Call { handles, api, .. }) = (viewer(&call), call);
         let (out, parts) = stream_channel();
         Ok(streaming_response(STREAM, parts, async move {
             let _place = place;
-            api.events.stream_to_client(handles, only, last_event_id.flatten(), caller, out).await;
+            api.events
+                .stream_to_client(handles, only, last_event_id.flatten(), caller, out)
+                .await;
         }))
     }
 }
@@ -126,6 +144,10 @@ impl Operation for ListEvents {
         let (caller, mut query) = (viewer(call), self.to_query(call)?);
         query.after = query.after.map(|after| visible_position(&caller, after));
         let (page, missing) = call.handles.timeline(query).await;
-        Ok(page_response(visible_events(&caller, page), EventResponse::from_timeline, missing))
+        Ok(page_response(
+            visible_events(&caller, page),
+            EventResponse::from_timeline,
+            missing,
+        ))
     }
 }

@@ -64,8 +64,14 @@ where
     P: Future<Output = (HistoryPage<TimelineEvent>, Vec<PeerId>)>,
 {
     let what = HistoryKind::Events;
-    let mut query =
-        HistoryQuery { what, from_ms: period.start, until_ms: period.end, after: None, limit: HISTORY_ITEMS_MAX, only };
+    let mut query = HistoryQuery {
+        what,
+        from_ms: period.start,
+        until_ms: period.end,
+        after: None,
+        limit: HISTORY_ITEMS_MAX,
+        only,
+    };
     let mut list = EventList::default();
     // The list has to begin in this period: before it, there are too many events to read, and after it too few.
     let mut search = period;
@@ -156,12 +162,24 @@ fn filter_from_query(query: &PageQuery) -> Result<HistoryFilter, Vec<FilterProbl
     let mut problems = Vec::new();
     let kind = query.get("kind").map(str::to_owned);
     if let Some(kind) = query.get("kind").filter(|kind| !EventKind::KINDS.contains(kind)) {
-        problems.push(FilterProblem { name: "kind", text: format!("Unknown kind of events {kind:?}.") });
+        problems.push(FilterProblem {
+            name: "kind",
+            text: format!("Unknown kind of events {kind:?}."),
+        });
     }
     let node = parse_name(query, "node", &mut problems);
     let pool = parse_name(query, "pool", &mut problems);
     let region = parse_name(query, "region", &mut problems);
-    if problems.is_empty() { Ok(HistoryFilter { kind, node, pool, region }) } else { Err(problems) }
+    if problems.is_empty() {
+        Ok(HistoryFilter {
+            kind,
+            node,
+            pool,
+            region,
+        })
+    } else {
+        Err(problems)
+    }
 }
 
 /// Parses a parameter as a name. Adds an invalid one to the problems.
@@ -174,7 +192,10 @@ fn parse_name<T: FromStr<Err = IdError>>(
     match value.parse() {
         Ok(parsed) => Some(parsed),
         Err(error) => {
-            problems.push(FilterProblem { name, text: format!("Invalid {name} {value:?}: {error}.") });
+            problems.push(FilterProblem {
+                name,
+                text: format!("Invalid {name} {value:?}: {error}."),
+            });
             None
         }
     }
@@ -182,9 +203,20 @@ fn parse_name<T: FromStr<Err = IdError>>(
 
 /// Returns the names in a filter that do not exist now. There may be events from before they were deleted.
 fn unknown_names(filter: &HistoryFilter, view: &View) -> Vec<FilterProblem> {
-    let HistoryFilter { kind: _, node, pool, region } = filter;
-    let node = node.as_ref().filter(|node| view.node(node).is_none()).map(|node| ("node", node.as_str()));
-    let pool = pool.as_ref().filter(|pool| view.pool(pool).is_none()).map(|pool| ("pool", pool.as_str()));
+    let HistoryFilter {
+        kind: _,
+        node,
+        pool,
+        region,
+    } = filter;
+    let node = node
+        .as_ref()
+        .filter(|node| view.node(node).is_none())
+        .map(|node| ("node", node.as_str()));
+    let pool = pool
+        .as_ref()
+        .filter(|pool| view.pool(pool).is_none())
+        .map(|pool| ("pool", pool.as_str()));
     let region = region.as_ref().filter(|region| {
         let mut nodes = view.pools().flat_map(|pool| &pool.nodes);
         view.regions().get(region).is_none()
@@ -193,7 +225,12 @@ fn unknown_names(filter: &HistoryFilter, view: &View) -> Vec<FilterProblem> {
     });
     let region = region.map(|region| ("region", region.as_str()));
     let unknown = [node, pool, region].into_iter().flatten();
-    unknown.map(|(name, value)| FilterProblem { name, text: format!("There is no {name} {value} now.") }).collect()
+    unknown
+        .map(|(name, value)| FilterProblem {
+            name,
+            text: format!("There is no {name} {value} now."),
+        })
+        .collect()
 }
 
 /// `GET /ui/events?range=&until=&kind=&node=&pool=&region=`: the events of a period.
@@ -202,7 +239,13 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let (problems, events) = match filter_from_query(&page.query) {
         Ok(filter) => {
             let unknown = unknown_names(&filter, &page.dashboard.handles.view.load());
-            (unknown, event_list(page.dashboard.events_if_loaded(filter, range).await.as_deref(), EVENTS_MAX))
+            (
+                unknown,
+                event_list(
+                    page.dashboard.events_if_loaded(filter, range).await.as_deref(),
+                    EVENTS_MAX,
+                ),
+            )
         }
         Err(problems) => (problems, html! {}),
     };
@@ -250,7 +293,15 @@ mod tests {
 
     #[test]
     fn an_earlier_period_has_no_events_of_the_next_one() {
-        let period = |until_ms| event_period(TimeRange { until_ms, ..TimeRange::default() }, 9_000_000);
+        let period = |until_ms| {
+            event_period(
+                TimeRange {
+                    until_ms,
+                    ..TimeRange::default()
+                },
+                9_000_000,
+            )
+        };
         assert_eq!(period(Some(5_000_000)), 1_400_000..5_000_000);
         assert_eq!(period(None), 5_400_000..9_060_000, "clocks of other peers may be ahead");
     }
@@ -259,9 +310,18 @@ mod tests {
     async fn a_list_names_the_peers_that_are_missing_in_any_page() {
         let page_of = |query: HistoryQuery| {
             let is_first = query.after.is_none();
-            let next = is_first.then(|| TimelinePosition { at_ms: 5, name: String::new() });
+            let next = is_first.then(|| TimelinePosition {
+                at_ms: 5,
+                name: String::new(),
+            });
             let missing = if is_first { "waw-1" } else { "fra-1" };
-            ready((HistoryPage { items: Vec::new(), next }, vec![missing.parse().unwrap()]))
+            ready((
+                HistoryPage {
+                    items: Vec::new(),
+                    next,
+                },
+                vec![missing.parse().unwrap()],
+            ))
         };
         let list = read_latest_events(page_of, HistoryFilter::default(), 0..10).await;
         assert_eq!(join_values(&list.missing), "fra-1, waw-1");
@@ -276,9 +336,23 @@ mod tests {
             peer: "ams-1".parse().unwrap(),
             happened: EventKind::LeaderChanged { leader: None, term: 1 },
         };
-        let events = vec![TimelineEvent { event, by: Vec::new(), also: Vec::new() }];
-        let text = event_list(Some(&EventList { events, ..EventList::default() }), 1).into_string();
-        assert!(text.contains("data-key=\"catalog-12-~\"") && !text.contains(etag), "{text}");
+        let events = vec![TimelineEvent {
+            event,
+            by: Vec::new(),
+            also: Vec::new(),
+        }];
+        let text = event_list(
+            Some(&EventList {
+                events,
+                ..EventList::default()
+            }),
+            1,
+        )
+        .into_string();
+        assert!(
+            text.contains("data-key=\"catalog-12-~\"") && !text.contains(etag),
+            "{text}"
+        );
     }
 
     #[tokio::test]
@@ -297,8 +371,17 @@ mod tests {
                 by: Vec::new(),
                 also: Vec::new(),
             });
-            let next = (until_ms < 10_000).then(|| TimelinePosition { at_ms: until_ms - 1, name: String::new() });
-            ready((HistoryPage { items: items.collect(), next }, Vec::new()))
+            let next = (until_ms < 10_000).then(|| TimelinePosition {
+                at_ms: until_ms - 1,
+                name: String::new(),
+            });
+            ready((
+                HistoryPage {
+                    items: items.collect(),
+                    next,
+                },
+                Vec::new(),
+            ))
         };
         // The longer period has no events after that.
         for (end_ms, left_out) in [(10_000, 4_201), (1_000_000, 1_901)] {
@@ -307,7 +390,10 @@ mod tests {
             assert_eq!(times, (9_700..10_000).rev().collect::<Vec<u64>>(), "until {end_ms}");
             assert_eq!((list.left_out, list.has_unread), (left_out, true), "until {end_ms}");
             let text = event_list(Some(&list), EVENTS_MAX).into_string();
-            assert!(text.contains(&format!("At least {left_out} older events are not shown.")), "{text}");
+            assert!(
+                text.contains(&format!("At least {left_out} older events are not shown.")),
+                "{text}"
+            );
         }
     }
 }

@@ -92,16 +92,24 @@ impl EventBroadcaster {
         // Events that were already sent and may also arrive from the subscription.
         let mut already_sent = HashSet::new();
         let had = position;
-        let mut position = had.clone().unwrap_or_else(|| StreamPosition::starting_at(sys::wall_now_ms()));
+        let mut position = had
+            .clone()
+            .unwrap_or_else(|| StreamPosition::starting_at(sys::wall_now_ms()));
         // The first message has an id, so that a client that is disconnected before the first event can resume without
         // a gap.
-        if out.send(format!("retry: 1000\nid: {position}\n\n").into()).await.is_err() {
+        if out
+            .send(format!("retry: 1000\nid: {position}\n\n").into())
+            .await
+            .is_err()
+        {
             return;
         }
         if let Some(had) = had {
             let mut after = None;
             loop {
-                let (page, _) = handles.timeline(events_query(had.since_ms(), after, only.clone())).await;
+                let (page, _) = handles
+                    .timeline(events_query(had.since_ms(), after, only.clone()))
+                    .await;
                 for event in page.items {
                     already_sent.extend(event.places().map(|place| place.name));
                     let event = visible_event(&caller, event);
@@ -156,7 +164,14 @@ async fn latest_events(handles: &Handles) -> Vec<TimelineEvent> {
 fn events_query(from_ms: u64, after: Option<TimelinePosition>, only: HistoryFilter) -> HistoryQuery {
     // The clocks of other peers may be ahead.
     let until_ms = sys::wall_now_ms() + 2 * LATE_MAX_MS;
-    HistoryQuery { what: HistoryKind::Events, from_ms, until_ms, after, limit: HISTORY_ITEMS_MAX, only }
+    HistoryQuery {
+        what: HistoryKind::Events,
+        from_ms,
+        until_ms,
+        after,
+        limit: HISTORY_ITEMS_MAX,
+        only,
+    }
 }
 
 /// Formats an event for the event stream. Its data is one line of JSON, as in lists.
@@ -187,8 +202,16 @@ mod tests {
         tokio::spawn(async move { history.write().await });
         let from_ms = sys::wall_now_ms() - 5_000;
         for number in 0..=HISTORY_ITEMS_MAX as u64 {
-            let happened = EventKind::LeaderChanged { leader: Some(peer.clone()), term: number };
-            events.keep(Event { id: number.to_string(), at_ms: from_ms + number, peer: peer.clone(), happened });
+            let happened = EventKind::LeaderChanged {
+                leader: Some(peer.clone()),
+                term: number,
+            };
+            events.keep(Event {
+                id: number.to_string(),
+                at_ms: from_ms + number,
+                peer: peer.clone(),
+                happened,
+            });
         }
         // The history is written in the background.
         let all_found = async {

@@ -43,13 +43,26 @@ Examples:
 pub(crate) async fn explain(args: &ExplainArgs, color: bool) -> Result<(), CliError> {
     if let Some(name) = &args.dns {
         let (from, record_type) = (args.operation.from.clone(), args.record_type.clone());
-        return explain_dns(&args.request, &ExplainDns { name: name.clone(), from, record_type }, color).await;
+        return explain_dns(
+            &args.request,
+            &ExplainDns {
+                name: name.clone(),
+                from,
+                record_type,
+            },
+            color,
+        )
+        .await;
     }
-    args.request.show(&args.operation, |explanation| explanation_text(&explanation, color)).await
+    args.request
+        .show(&args.operation, |explanation| explanation_text(&explanation, color))
+        .await
 }
 
 const COLUMNS: [Column<CandidateResponse>; 8] = [
-    ("NODE", |node| format!("{}{}", node.id, if node.picked { " *" } else { "" })),
+    ("NODE", |node| {
+        format!("{}{}", node.id, if node.picked { " *" } else { "" })
+    }),
     ("REGION", |node| node.region.to_string()),
     ("RANK", |node| node.rank.words()),
     (">SCORE", |node| format_number(node.health_score, "")),
@@ -133,9 +146,14 @@ Route api rejects the request with 429
 ";
         let of_request = explanation(json!({ "action": "refuse", "status": 429, "node": null }));
         assert_eq!(explanation_text(&complete(&of_request), false), expected);
-        let of_connection =
-            explanation_text(&complete(&explanation(json!({ "action": "reset", "node": null }))), false);
-        assert!(of_connection.ends_with("\nRoute api resets the connection\n"), "{of_connection}");
+        let of_connection = explanation_text(
+            &complete(&explanation(json!({ "action": "reset", "node": null }))),
+            false,
+        );
+        assert!(
+            of_connection.ends_with("\nRoute api resets the connection\n"),
+            "{of_connection}"
+        );
     }
 
     #[test]

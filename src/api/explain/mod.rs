@@ -67,11 +67,18 @@ impl Operation for Explain {
     type Response = ExplainResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (proxy, server_name) = (parse_client_ip("proxy", self.proxy.as_deref())?, requested_server_name(&self)?);
+        let (proxy, server_name) = (
+            parse_client_ip("proxy", self.proxy.as_deref())?,
+            requested_server_name(&self)?,
+        );
         let from = parse_client_ip("from", self.from.as_deref())?.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         let listener = parse_name::<ListenerName>("listener", self.listener.as_deref())?;
         let head = match self.url.as_deref() {
-            Some(url) => Some(build_request_head(url, self.method.as_deref().unwrap_or("GET"), &self.header)?),
+            Some(url) => Some(build_request_head(
+                url,
+                self.method.as_deref().unwrap_or("GET"),
+                &self.header,
+            )?),
             None if listener.is_some() || server_name.is_some() => None,
             None => {
                 return Err(ApiError::bad_query(
@@ -81,13 +88,24 @@ impl Operation for Explain {
             }
         };
         let scheme = self.url.as_deref().map(url_scheme);
-        let question = ExplainRequest { listener, scheme, head, from, proxy, server_name };
+        let question = ExplainRequest {
+            listener,
+            scheme,
+            head,
+            from,
+            proxy,
+            server_name,
+        };
         let answer = call.handles.explainer.explain(&question, &mut Rng::new());
         let answer = answer.map_err(|why| match &why {
             ExplainError::NoListener(name) => ApiError::unknown(
                 "listener",
                 name.as_str(),
-                call.handles.listeners.now().iter().map(|listener| listener.name.as_str()),
+                call.handles
+                    .listeners
+                    .now()
+                    .iter()
+                    .map(|listener| listener.name.as_str()),
             ),
             ExplainError::OtherProtocol(..) => ApiError::new(
                 StatusCode::BAD_REQUEST,
@@ -108,9 +126,16 @@ impl Operation for Explain {
                 "Use a peer that has such a listener.",
             ),
         })?;
-        let warnings =
-            Vec::from_iter(describe_missing_certificate(&call.handles, self.url.as_deref(), &question, &answer));
-        let mut response = ExplainResponse { warnings, ..ExplainResponse::from_explanation(&answer, &call.handles.id) };
+        let warnings = Vec::from_iter(describe_missing_certificate(
+            &call.handles,
+            self.url.as_deref(),
+            &question,
+            &answer,
+        ));
+        let mut response = ExplainResponse {
+            warnings,
+            ..ExplainResponse::from_explanation(&answer, &call.handles.id)
+        };
 
         if let ExplainedAction::File(request) = &answer.end
             && answer.rejection().is_none()
@@ -132,7 +157,12 @@ fn describe_missing_certificate(
     answer: &Explanation,
 ) -> Option<String> {
     let status = handles.settings.load_full()?;
-    let listener = status.settings.proxy.listeners.iter().find(|listener| listener.name == answer.listener)?;
+    let listener = status
+        .settings
+        .proxy
+        .listeners
+        .iter()
+        .find(|listener| listener.name == answer.listener)?;
     let host_of = |url: &str| Some(encode_url(url).parse::<Uri>().ok()?.host()?.to_ascii_lowercase());
     let host = match &answer.end {
         _ if listener.tls.is_some() => question.server_name.as_deref()?.to_owned(),
@@ -154,7 +184,12 @@ fn requested_server_name(request: &Explain) -> Result<Option<Arc<str>>, ApiError
         let url = request.url.as_deref().filter(|url| url_scheme(url).is_secure());
         return Ok(url.and_then(|url| parse_server_name(encode_url(url).parse::<Uri>().ok()?.host()?.as_bytes())));
     };
-    let error = || ApiError::bad_query(format!("Invalid server name {name:?}"), "Use a name such as mail.example.com.");
+    let error = || {
+        ApiError::bad_query(
+            format!("Invalid server name {name:?}"),
+            "Use a name such as mail.example.com.",
+        )
+    };
     parse_server_name(name.as_bytes()).map(Some).ok_or_else(error)
 }
 
@@ -169,7 +204,10 @@ fn encode_url(url: &str) -> String {
         }
     }
     let authority = sent.find("://").map_or(0, |at| at + 3);
-    if let Some(question) = sent[authority..].find(['/', '?']).filter(|at| sent[authority + at..].starts_with('?')) {
+    if let Some(question) = sent[authority..]
+        .find(['/', '?'])
+        .filter(|at| sent[authority + at..].starts_with('?'))
+    {
         sent.insert(authority + question, '/');
     }
     sent
@@ -184,16 +222,23 @@ fn url_scheme(url: &str) -> Scheme {
 /// Returns the request head for a URL.
 fn build_request_head(url: &str, method: &str, fields: &[String]) -> Result<Vec<u8>, ApiError> {
     const HINT: &str = "Use a full URL, such as http://shop.example/cart.";
-    let parsed: Uri =
-        encode_url(url).parse().map_err(|error| ApiError::bad_query(format!("Invalid URL {url:?}: {error}"), HINT))?;
+    let parsed: Uri = encode_url(url)
+        .parse()
+        .map_err(|error| ApiError::bad_query(format!("Invalid URL {url:?}: {error}"), HINT))?;
     let Some(authority) = parsed.authority() else {
         return Err(ApiError::bad_query(format!("URL {url:?} has no host"), HINT));
     };
     if !matches!(parsed.scheme_str(), Some("http" | "https")) {
-        return Err(ApiError::bad_query(format!("URL {url:?} does not begin with http:// or https://"), HINT));
+        return Err(ApiError::bad_query(
+            format!("URL {url:?} does not begin with http:// or https://"),
+            HINT,
+        ));
     }
     if fields.len() > FIELDS_MAX {
-        return Err(ApiError::bad_query(format!("More than {FIELDS_MAX} headers"), "Use fewer headers."));
+        return Err(ApiError::bad_query(
+            format!("More than {FIELDS_MAX} headers"),
+            "Use fewer headers.",
+        ));
     }
     let target = parsed.path_and_query().map_or("/", |target| target.as_str());
     let mut head = format!("{method} {target} HTTP/1.1\r\nHost: {authority}\r\n");
@@ -208,7 +253,10 @@ fn build_request_head(url: &str, method: &str, fields: &[String]) -> Result<Vec<
     }
     head.push_str("\r\n");
     if method.is_empty() || method.contains(|c: char| !c.is_ascii_graphic()) {
-        return Err(ApiError::bad_query(format!("Invalid method {method:?}"), "Use a method such as GET."));
+        return Err(ApiError::bad_query(
+            format!("Invalid method {method:?}"),
+            "Use a method such as GET.",
+        ));
     }
     Ok(head.into_bytes())
 }
@@ -220,8 +268,11 @@ mod tests {
 
     #[test]
     fn the_scheme_of_a_url_has_any_case() {
-        for (url, scheme) in [("https://a/", Scheme::Https), ("HTTPS://a/", Scheme::Https), ("HTTP://a/", Scheme::Http)]
-        {
+        for (url, scheme) in [
+            ("https://a/", Scheme::Https),
+            ("HTTPS://a/", Scheme::Https),
+            ("HTTP://a/", Scheme::Http),
+        ] {
             assert_eq!(url_scheme(url), scheme, "{url}");
             assert!(build_request_head(url, "GET", &[]).is_ok(), "{url}");
         }

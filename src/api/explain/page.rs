@@ -26,7 +26,12 @@ const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OP
 /// `GET /ui/explain?url=&method=&from=&headers=&listener=`: the form, and the explanation if there is a URL or a
 /// listener.
 pub(crate) async fn show(page: PageContext) -> Response {
-    let PageContext { dashboard, visitor, query, .. } = &page;
+    let PageContext {
+        dashboard,
+        visitor,
+        query,
+        ..
+    } = &page;
     let listeners = dashboard.handles.listeners.now();
     let listeners: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
     let explained = match read_form(query) {
@@ -48,13 +53,24 @@ pub(crate) async fn show(page: PageContext) -> Response {
 
 /// Returns the operation for the values of the form; `None` if it is empty.
 fn read_form(query: &PageQuery) -> Option<Explain> {
-    let url = query.get("url").map(|url| if has_scheme(url) { url.to_owned() } else { format!("http://{url}") });
+    let url = query.get("url").map(|url| {
+        if has_scheme(url) {
+            url.to_owned()
+        } else {
+            format!("http://{url}")
+        }
+    });
     if url.is_none() && query.get("listener").is_none() {
         return None;
     }
     let field = |name: &str| query.get(name).map(str::to_owned);
     let headers = query.get("headers").filter(|_| url.is_some()).unwrap_or_default();
-    let header = headers.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    let header = headers
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .map(str::to_owned)
+        .collect();
     let method = field("method").filter(|_| url.is_some());
     Some(Explain {
         url,
@@ -68,7 +84,8 @@ fn read_form(query: &PageQuery) -> Option<Explain> {
 
 /// Returns true if a URL begins with a scheme. There may be another URL in its query.
 fn has_scheme(url: &str) -> bool {
-    url.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#']))
+    url.split_once("://")
+        .is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#']))
 }
 
 fn form(query: &PageQuery, listeners: &[&str]) -> Markup {
@@ -158,7 +175,10 @@ mod tests {
             ("", None),
             ("method=GET&from=10.0.0.1", None),
             ("url=shop.example/cart", Some("url=http%3A%2F%2Fshop.example%2Fcart")),
-            ("url=shop.example/?to=https://a", Some("url=http%3A%2F%2Fshop.example%2F%3Fto%3Dhttps%3A%2F%2Fa")),
+            (
+                "url=shop.example/?to=https://a",
+                Some("url=http%3A%2F%2Fshop.example%2F%3Fto%3Dhttps%3A%2F%2Fa"),
+            ),
             (
                 "url=https://a&method=POST&from=::1&headers=Cookie:%20a%3Db%0D%0A%0D%0AX:1",
                 Some("url=https%3A%2F%2Fa&from=%3A%3A1&method=POST&header=Cookie%3A%20a%3Db&header=X%3A1"),

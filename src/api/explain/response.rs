@@ -91,11 +91,10 @@ impl ExplainResponse {
             name: route.name.to_string(),
             priority: route.priority,
             login: route.then.login.is_some(),
-            check: route
-                .then
-                .check
-                .as_ref()
-                .map(|check| AuthorizationCheck { pool: check.pool.clone(), path: check.path.to_string() }),
+            check: route.then.check.as_ref().map(|check| AuthorizationCheck {
+                pool: check.pool.clone(),
+                path: check.path.to_string(),
+            }),
             mirror: route.then.mirror.as_ref().map(|mirror| mirror.pool.clone()),
         };
         Self {
@@ -107,15 +106,28 @@ impl ExplainResponse {
             ended_by: limited_by.or_else(|| answer.ending_route()).map(ToString::to_string),
             limits: answer.limits.iter().map(LimitResponse::new).collect(),
             end,
-            proxy_protocol: pool.and_then(|pool| pool.pool.proxy_protocol).map(|version| version.name().to_owned()),
-            candidates: chances.into_iter().map(|chance| CandidateResponse::from_candidate(chance, picked)).collect(),
+            proxy_protocol: pool
+                .and_then(|pool| pool.pool.proxy_protocol)
+                .map(|version| version.name().to_owned()),
+            candidates: chances
+                .into_iter()
+                .map(|chance| CandidateResponse::from_candidate(chance, picked))
+                .collect(),
             warnings: Vec::new(),
         }
     }
 }
 
 impl CandidateResponse {
-    fn from_candidate(RankedNode { node, region, rank, against }: RankedNode<'_>, picked: Option<&NodeId>) -> Self {
+    fn from_candidate(
+        RankedNode {
+            node,
+            region,
+            rank,
+            against,
+        }: RankedNode<'_>,
+        picked: Option<&NodeId>,
+    ) -> Self {
         Self {
             id: node.node.id.clone(),
             region: region.clone(),
@@ -151,7 +163,10 @@ pub(crate) struct NodeIssue {
 
 impl From<RankReason> for NodeIssue {
     fn from(RankReason { reason, by }: RankReason) -> Self {
-        Self { reason: reason.to_owned(), by }
+        Self {
+            reason: reason.to_owned(),
+            by,
+        }
     }
 }
 
@@ -195,16 +210,38 @@ pub(crate) struct ConnectionUsage {
 }
 
 impl LimitResponse {
-    fn new(RouteLimitStatus { route, per, limit, refuses }: &RouteLimitStatus) -> Self {
+    fn new(
+        RouteLimitStatus {
+            route,
+            per,
+            limit,
+            refuses,
+        }: &RouteLimitStatus,
+    ) -> Self {
         let (limit, rate, connections) = match *limit {
-            LimitUsage::Rate { rate, burst, left, wait } => (
+            LimitUsage::Rate {
+                rate,
+                burst,
+                left,
+                wait,
+            } => (
                 "rate",
-                Some(RateUsage { rate: rate.to_string(), burst: burst.get(), left, wait_ms: to_ms(wait) }),
+                Some(RateUsage {
+                    rate: rate.to_string(),
+                    burst: burst.get(),
+                    left,
+                    wait_ms: to_ms(wait),
+                }),
                 None,
             ),
-            LimitUsage::Connections { max, in_flight } => {
-                ("connections", None, Some(ConnectionUsage { max: max.get(), in_flight }))
-            }
+            LimitUsage::Connections { max, in_flight } => (
+                "connections",
+                None,
+                Some(ConnectionUsage {
+                    max: max.get(),
+                    in_flight,
+                }),
+            ),
         };
         Self {
             limit: limit.to_owned(),
@@ -260,28 +297,48 @@ pub(crate) struct Forwarding {
 
 impl ExplainedEnd {
     fn new(end: &ExplainedAction) -> Self {
-        let of = |action: &str, status: Option<u16>| Self { action: action.to_owned(), status, ..Self::default() };
+        let of = |action: &str, status: Option<u16>| Self {
+            action: action.to_owned(),
+            status,
+            ..Self::default()
+        };
         match end {
-            ExplainedAction::Malformed(status, reason) => {
-                Self { reason: Some((*reason).to_owned()), ..of("malformed", Some(*status)) }
-            }
-            ExplainedAction::Redirect(status, to) => {
-                Self { location: Some(to.clone()), ..of("redirect", Some(*status)) }
-            }
+            ExplainedAction::Malformed(status, reason) => Self {
+                reason: Some((*reason).to_owned()),
+                ..of("malformed", Some(*status))
+            },
+            ExplainedAction::Redirect(status, to) => Self {
+                location: Some(to.clone()),
+                ..of("redirect", Some(*status))
+            },
             ExplainedAction::Answer(status) => of("answer", Some(*status)),
             ExplainedAction::Health => of("health", None),
             ExplainedAction::Refuse(status) => of("refuse", Some(*status)),
             ExplainedAction::Reset => of("reset", None),
-            ExplainedAction::Close(error) => Self { reason: Some(error.to_string()), ..of("close", None) },
+            ExplainedAction::Close(error) => Self {
+                reason: Some(error.to_string()),
+                ..of("close", None)
+            },
             ExplainedAction::Banned => of("banned", None),
             ExplainedAction::Maintenance => of("maintenance", Some(503)),
             ExplainedAction::Dashboard => of("dashboard", None),
             ExplainedAction::Direct => of("direct", None),
             ExplainedAction::Decrypt => of("decrypt", None),
-            ExplainedAction::File(request) => {
-                Self { folder: Some(request.files.folder.to_string()), ..of("file", None) }
-            }
-            ExplainedAction::Forward { pool, role, is_passthrough, target, pick, regions, home, fallback, retry } => {
+            ExplainedAction::File(request) => Self {
+                folder: Some(request.files.folder.to_string()),
+                ..of("file", None)
+            },
+            ExplainedAction::Forward {
+                pool,
+                role,
+                is_passthrough,
+                target,
+                pick,
+                regions,
+                home,
+                fallback,
+                retry,
+            } => {
                 let forward = Forwarding {
                     pool: pool.clone(),
                     role: role.map(|role| role.name().to_owned()),
@@ -295,7 +352,10 @@ impl ExplainedEnd {
                     retry_node: retry.clone().and_then(Result::ok),
                     no_retry_because: retry.clone().and_then(Result::err).map(Open::from),
                 };
-                Self { forward: Some(forward), ..of("forward", None) }
+                Self {
+                    forward: Some(forward),
+                    ..of("forward", None)
+                }
             }
         }
     }
@@ -304,8 +364,18 @@ impl ExplainedEnd {
     /// have otherwise, so that programs find them in both cases, but no node gets the request.
     fn rejected(self, rejection: &ExplainedAction) -> Self {
         let Self { action, status, .. } = Self::new(rejection);
-        let forward = self.forward.map(|of| Forwarding { node: None, retry_node: None, no_retry_because: None, ..of });
-        Self { action, status: status.or(self.status), forward, ..self }
+        let forward = self.forward.map(|of| Forwarding {
+            node: None,
+            retry_node: None,
+            no_retry_because: None,
+            ..of
+        });
+        Self {
+            action,
+            status: status.or(self.status),
+            forward,
+            ..self
+        }
     }
 }
 
@@ -328,16 +398,27 @@ mod tests {
     fn explain_json(target: Option<&str>, refuses: Option<u16>) -> Value {
         let mut pool = Pool::new("web".parse().unwrap());
         pool.nodes = vec![Node::new("web-1".parse().unwrap(), "192.0.2.1:80".parse().unwrap())];
-        let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "ams-1".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let catalog = Catalog::new(vec![pool]).unwrap();
-        let limit = LimitUsage::Connections { max: NonZeroU32::MIN, in_flight: 1 };
+        let limit = LimitUsage::Connections {
+            max: NonZeroU32::MIN,
+            in_flight: 1,
+        };
         let explanation = Explanation {
             view: Arc::new(first_view(&catalog, Arc::new(Members::alone(own.clone())), sys::now())),
             listener: "front".parse().unwrap(),
             client: IpAddr::V4(Ipv4Addr::LOCALHOST),
             client_region: RegionName::default(),
             routes: Vec::new(),
-            limits: vec![RouteLimitStatus { route: "api".parse().unwrap(), per: "route".to_owned(), limit, refuses }],
+            limits: vec![RouteLimitStatus {
+                route: "api".parse().unwrap(),
+                per: "route".to_owned(),
+                limit,
+                refuses,
+            }],
             end: ExplainedAction::Forward {
                 pool: "web".parse().unwrap(),
                 role: None,
@@ -372,6 +453,9 @@ mod tests {
         assert_eq!(limited["candidates"][0]["picked"], false);
 
         let connection = explain_json(None, Some(429));
-        assert_eq!((&connection["end"]["action"], &connection["end"]["node"]), (&json!("reset"), &Value::Null));
+        assert_eq!(
+            (&connection["end"]["action"], &connection["end"]["node"]),
+            (&json!("reset"), &Value::Null)
+        );
     }
 }

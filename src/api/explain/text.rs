@@ -12,8 +12,19 @@ use crate::api::operation::{Open, join_values};
 
 /// Describes the matching routes, their limits, and the result. The candidates are not included.
 pub(crate) fn describe_explanation(explanation: &ExplainResponse) -> Vec<String> {
-    let ExplainResponse { peer, listener, client, client_region, routes, limits, end, .. } = explanation;
-    let mut lines = vec![format!("Peer {peer}, listener {listener}, client {client} in region {client_region}")];
+    let ExplainResponse {
+        peer,
+        listener,
+        client,
+        client_region,
+        routes,
+        limits,
+        end,
+        ..
+    } = explanation;
+    let mut lines = vec![format!(
+        "Peer {peer}, listener {listener}, client {client} in region {client_region}"
+    )];
     lines.extend(explanation.warnings.iter().cloned());
     // Such a connection ends, or is only decrypted, before any route applies.
     if matches!(end.action.as_str(), "close" | "decrypt" | "banned") {
@@ -21,7 +32,11 @@ pub(crate) fn describe_explanation(explanation: &ExplainResponse) -> Vec<String>
         return lines;
     }
     let names = join_values(routes.iter().map(|route| &route.name));
-    lines.push(if names.is_empty() { "No matching route".to_owned() } else { format!("Matching routes: {names}") });
+    lines.push(if names.is_empty() {
+        "No matching route".to_owned()
+    } else {
+        format!("Matching routes: {names}")
+    });
     lines.extend(limits.iter().map(describe_limit));
     if !is_rejected_by_limit(explanation) {
         lines.extend(routes.iter().flat_map(describe_skipped_steps));
@@ -44,18 +59,37 @@ pub(crate) fn is_rejected_by_limit(explanation: &ExplainResponse) -> bool {
 
 /// Describes the steps of a route that `explain` skips: a login, an authorization, or a copy.
 fn describe_skipped_steps(route: &MatchedRouteResponse) -> impl Iterator<Item = String> {
-    let check =
-        |of: &AuthorizationCheck| format!("sends an authorization request to pool {} at {} first", of.pool, of.path);
+    let check = |of: &AuthorizationCheck| {
+        format!(
+            "sends an authorization request to pool {} at {} first",
+            of.pool, of.path
+        )
+    };
     let steps = [
         route.login.then(|| "requires a login first".to_owned()),
         route.check.as_ref().map(check),
-        route.mirror.as_ref().map(|pool| format!("mirrors requests to pool {pool}")),
+        route
+            .mirror
+            .as_ref()
+            .map(|pool| format!("mirrors requests to pool {pool}")),
     ];
-    steps.into_iter().flatten().map(|step| format!("Route {} {step} (`explain` does not)", route.name))
+    steps
+        .into_iter()
+        .flatten()
+        .map(|step| format!("Route {} {step} (`explain` does not)", route.name))
 }
 
 /// Describes a limit that applies to a request, and how much of it the client has left.
-fn describe_limit(LimitResponse { limit, route, per, rate, connections, refuses }: &LimitResponse) -> String {
+fn describe_limit(
+    LimitResponse {
+        limit,
+        route,
+        per,
+        rate,
+        connections,
+        refuses,
+    }: &LimitResponse,
+) -> String {
     let description = match (rate, connections) {
         (Some(RateUsage { rate, burst, left, .. }), _) => format!("{rate} with a burst of {burst}, {left} left"),
         (_, Some(of)) => format!("at most {} at the same time, {} in flight", of.max, of.in_flight),
@@ -85,12 +119,24 @@ fn describe_retry(forward: &Forwarding) -> Option<String> {
 }
 
 /// Describes the result of routing the request.
-fn describe_result(ExplainResponse { end, ended_by, candidates, .. }: &ExplainResponse) -> String {
-    let by = ended_by.as_ref().map_or_else(|| "The listener".to_owned(), |route| format!("Route {route}"));
+fn describe_result(
+    ExplainResponse {
+        end,
+        ended_by,
+        candidates,
+        ..
+    }: &ExplainResponse,
+) -> String {
+    let by = ended_by
+        .as_ref()
+        .map_or_else(|| "The listener".to_owned(), |route| format!("Route {route}"));
     let (status, reason) = (or_dash(end.status), or_dash(end.reason.as_ref()));
     match (end.action.as_str(), &end.forward) {
         ("malformed", _) => format!("The listener rejects the request with {status}: {reason}"),
-        ("redirect", _) => format!("{by} redirects the client with {status} to {}", or_dash(end.location.as_ref())),
+        ("redirect", _) => format!(
+            "{by} redirects the client with {status} to {}",
+            or_dash(end.location.as_ref())
+        ),
         ("answer", _) => format!("{by} responds with {status} itself"),
         ("health", _) => "The listener responds with the health of the peer (`health_path`)".to_owned(),
         ("refuse", _) => format!("{by} rejects the request with {status}"),
@@ -102,22 +148,41 @@ fn describe_result(ExplainResponse { end, ended_by, candidates, .. }: &ExplainRe
         ("dashboard", _) => "The peer shows the dashboard to users who have a role in it".to_owned(),
         ("decrypt", _) => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
         ("file", _) if end.status.is_some_and(|status| status != 200) => {
-            format!("{by} looks for a file in folder {}, and responds with {status}", or_dash(end.folder.as_ref()))
+            format!(
+                "{by} looks for a file in folder {}, and responds with {status}",
+                or_dash(end.folder.as_ref())
+            )
         }
         ("file", _) => format!("{by} serves a file from folder {}", or_dash(end.folder.as_ref())),
-        (_, Some(forward)) => format!("{by} {}", describe_forwarding(forward, candidates.iter().find(|of| of.picked))),
+        (_, Some(forward)) => format!(
+            "{by} {}",
+            describe_forwarding(forward, candidates.iter().find(|of| of.picked))
+        ),
         (action, None) => format!("{by} has the action {action}"),
     }
 }
 
 fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>) -> String {
-    let Forwarding { pool, role, regions, node, home, fallback, .. } = forward;
+    let Forwarding {
+        pool,
+        role,
+        regions,
+        node,
+        home,
+        fallback,
+        ..
+    } = forward;
     let is_elsewhere = home != node && picked.is_some_and(|picked| !regions.contains(&picked.region));
     let searched = match Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ") {
         regions if regions.is_empty() => regions,
-        regions => format!(", trying regions {regions}{}", if is_elsewhere { ", then all others" } else { "" }),
+        regions => format!(
+            ", trying regions {regions}{}",
+            if is_elsewhere { ", then all others" } else { "" }
+        ),
     };
-    let fallback = fallback.as_ref().map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
+    let fallback = fallback
+        .as_ref()
+        .map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
     let through = picked.and_then(|node| node.through.as_ref());
     let through = through.map_or(String::new(), |peer| format!(", through peer {peer}"));
     let node = match (node, forward.none_because.as_ref().and_then(Open::known)) {
@@ -145,19 +210,32 @@ mod tests {
     fn a_node_of_a_session_is_named_as_such() {
         let end = json!({"action": "forward", "pool": "web", "node": "web-1", "home": "web-1", "regions": []});
         let text = describe_result(&complete(&json!({ "ended_by": null, "end": end })));
-        assert_eq!(text, "The listener forwards to pool web: node web-1, by session affinity");
+        assert_eq!(
+            text,
+            "The listener forwards to pool web: node web-1, by session affinity"
+        );
     }
 
     #[test]
     fn a_node_outside_the_preferred_regions_is_explained() {
         for (region, home, expected) in [
             ("eu", Value::Null, "trying regions eu: node web-1 this time"),
-            ("us", Value::Null, "trying regions eu, then all others: node web-1 this time"),
-            ("us", json!("web-1"), "trying regions eu: node web-1, by session affinity"),
+            (
+                "us",
+                Value::Null,
+                "trying regions eu, then all others: node web-1 this time",
+            ),
+            (
+                "us",
+                json!("web-1"),
+                "trying regions eu: node web-1, by session affinity",
+            ),
         ] {
             let end = json!({"action": "forward", "pool": "web", "node": "web-1", "home": home, "regions": ["eu"]});
             let candidates = json!([{"id": "web-1", "region": region, "picked": true}]);
-            let text = describe_result(&complete(&json!({ "ended_by": null, "end": end, "candidates": candidates })));
+            let text = describe_result(&complete(
+                &json!({ "ended_by": null, "end": end, "candidates": candidates }),
+            ));
             assert_eq!(text, format!("The listener forwards to pool web, {expected}"));
         }
     }
@@ -166,20 +244,54 @@ mod tests {
     fn the_retry_after_silence_is_described_with_the_reason_if_there_is_none() {
         for (next, reason, expected) in [
             (json!("web-2"), Value::Null, "is retried on another one, such as web-2"),
-            (json!("web-1"), Value::Null, "is retried on another address of this node"),
-            (Value::Null, json!("full"), "is retried on another one as soon as one is not full"),
-            (Value::Null, json!("disabled"), "is not retried, because the pool has avoid_silent_nodes = false"),
-            (Value::Null, json!("no_retries"), "is not retried, because the pool has retries = 0"),
-            (Value::Null, json!("method"), "is not retried, because its method is not idempotent"),
-            (Value::Null, json!("body"), "is not retried, because its body is longer than 64 KiB"),
-            (Value::Null, json!("no_other_node"), "is not retried, because no other node is available"),
+            (
+                json!("web-1"),
+                Value::Null,
+                "is retried on another address of this node",
+            ),
+            (
+                Value::Null,
+                json!("full"),
+                "is retried on another one as soon as one is not full",
+            ),
+            (
+                Value::Null,
+                json!("disabled"),
+                "is not retried, because the pool has avoid_silent_nodes = false",
+            ),
+            (
+                Value::Null,
+                json!("no_retries"),
+                "is not retried, because the pool has retries = 0",
+            ),
+            (
+                Value::Null,
+                json!("method"),
+                "is not retried, because its method is not idempotent",
+            ),
+            (
+                Value::Null,
+                json!("body"),
+                "is not retried, because its body is longer than 64 KiB",
+            ),
+            (
+                Value::Null,
+                json!("no_other_node"),
+                "is not retried, because no other node is available",
+            ),
         ] {
-            let text =
-                describe_retry(&complete(&json!({"node": "web-1", "retry_node": next, "no_retry_because": reason})));
-            assert_eq!(text, Some(format!("If node web-1 does not respond, the request {expected}")));
+            let text = describe_retry(&complete(
+                &json!({"node": "web-1", "retry_node": next, "no_retry_because": reason}),
+            ));
+            assert_eq!(
+                text,
+                Some(format!("If node web-1 does not respond, the request {expected}"))
+            );
         }
         assert_eq!(
-            describe_retry(&complete(&json!({"node": "db-1", "retry_node": null, "no_retry_because": null}))),
+            describe_retry(&complete(
+                &json!({"node": "db-1", "retry_node": null, "no_retry_because": null})
+            )),
             None
         );
     }

@@ -20,7 +20,12 @@ const TO: ActionField = ActionField {
 };
 
 const fn duration_field(if_empty: &'static str) -> ActionField {
-    ActionField { name: "duration", label: "Duration", kind: FieldKind::Duration, if_empty: Some(if_empty) }
+    ActionField {
+        name: "duration",
+        label: "Duration",
+        kind: FieldKind::Duration,
+        if_empty: Some(if_empty),
+    }
 }
 
 const SHIFT: Action = Action {
@@ -37,14 +42,27 @@ const SHIFT: Action = Action {
             if_empty: Some("100"),
         },
         duration_field("the time in failover.manual of the catalog"),
-        ActionField { name: "reason", label: "Reason", kind: FieldKind::Text, if_empty: Some("none") },
+        ActionField {
+            name: "reason",
+            label: "Reason",
+            kind: FieldKind::Text,
+            if_empty: Some("none"),
+        },
     ],
     route: &ShiftRegion::ROUTE,
     perform: |input| {
         Box::pin(async {
             let (region, to, percent) = (input.subject(), input.text("to"), input.number("percent")?);
             let (duration, reason) = (input.text("duration"), input.text("reason"));
-            input.write(ShiftRegion { region, to, percent, duration, reason }).await
+            input
+                .write(ShiftRegion {
+                    region,
+                    to,
+                    percent,
+                    duration,
+                    reason,
+                })
+                .await
         })
     },
 };
@@ -56,7 +74,11 @@ const RETURN: Action = Action {
     effect: "The region gets all of its traffic again. This also ends a drill.",
     fields: &[],
     route: &RestoreRegion::ROUTE,
-    perform: |input| Box::pin(input.write(RestoreRegion { region: input.subject() })),
+    perform: |input| {
+        Box::pin(input.write(RestoreRegion {
+            region: input.subject(),
+        }))
+    },
 };
 
 const DRILL: Action = Action {
@@ -79,7 +101,14 @@ const DRILL: Action = Action {
     perform: |input| {
         Box::pin(async {
             let (region, to, percent) = (input.subject(), input.text("to"), input.number("percent")?);
-            input.write(DrillRegion { region, to, percent, duration: input.text("duration") }).await
+            input
+                .write(DrillRegion {
+                    region,
+                    to,
+                    percent,
+                    duration: input.text("duration"),
+                })
+                .await
         })
     },
 };
@@ -89,7 +118,12 @@ const SCALE_UP: Action = Action {
     title: "Start a node",
     subject: SubjectKind::Pool,
     effect: "The driver of the pool starts one more node in the region.",
-    fields: &[ActionField { name: "region", label: "Region", kind: FieldKind::Region, if_empty: None }],
+    fields: &[ActionField {
+        name: "region",
+        label: "Region",
+        kind: FieldKind::Region,
+        if_empty: None,
+    }],
     route: &ScalePool::ROUTE,
     perform: |input| Box::pin(scale(input, ScaleDirection::Up)),
 };
@@ -99,27 +133,53 @@ const SCALE_DOWN: Action = Action {
     title: "Stop a node",
     subject: SubjectKind::Pool,
     effect: "A node that was started by scaling is drained and stopped. Nodes in the catalog are never stopped.",
-    fields: &[ActionField { name: "region", label: "Region", kind: FieldKind::Region, if_empty: None }],
+    fields: &[ActionField {
+        name: "region",
+        label: "Region",
+        kind: FieldKind::Region,
+        if_empty: None,
+    }],
     route: &ScalePool::ROUTE,
     perform: |input| Box::pin(scale(input, ScaleDirection::Down)),
 };
 
 async fn scale(input: &ActionInput, direction: ScaleDirection) -> Result<ActionOutcome, PageError> {
     let region = input.text("region").unwrap_or_default();
-    let plan = input.call(ScalePool { pool: input.subject(), region, direction }).await?;
-    Ok(ActionOutcome::done(format!("{plan}. The events show its progress."), Vec::new()))
+    let plan = input
+        .call(ScalePool {
+            pool: input.subject(),
+            region,
+            direction,
+        })
+        .await?;
+    Ok(ActionOutcome::done(
+        format!("{plan}. The events show its progress."),
+        Vec::new(),
+    ))
 }
 
 /// Returns the buttons for a region. `can_shift`: other regions have usable nodes.
 pub(crate) fn region_action_buttons(page: &PageContext, region: &str, is_shifted: bool, can_shift: bool) -> Markup {
     let can_shift = page.can_change() && !is_shifted && can_shift;
-    page.action_buttons(&[(RETURN, page.can_change() && is_shifted), (SHIFT, can_shift), (DRILL, can_shift)], region)
+    page.action_buttons(
+        &[
+            (RETURN, page.can_change() && is_shifted),
+            (SHIFT, can_shift),
+            (DRILL, can_shift),
+        ],
+        region,
+    )
 }
 
 /// Returns the buttons for a pool.
 pub(crate) fn pool_action_buttons(page: &PageContext, pool: &PoolView) -> Markup {
-    let (can_scale, applied) =
-        (page.can_change() && pool.pool.scaling.is_some(), page.dashboard.handles.catalog.applied());
+    let (can_scale, applied) = (
+        page.can_change() && pool.pool.scaling.is_some(),
+        page.dashboard.handles.catalog.applied(),
+    );
     let has_started = pool.nodes.iter().any(|node| applied.is_started(&node.node.id));
-    page.action_buttons(&[(SCALE_UP, can_scale), (SCALE_DOWN, can_scale && has_started)], pool.pool.name.as_str())
+    page.action_buttons(
+        &[(SCALE_UP, can_scale), (SCALE_DOWN, can_scale && has_started)],
+        pool.pool.name.as_str(),
+    )
 }

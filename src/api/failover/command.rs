@@ -80,13 +80,21 @@ node stays as it is, and can be moved again. If the peer comes back, the plan is
 /// Runs `evenkeel failover` and its subcommands.
 pub(crate) async fn failover(args: &FailoverArgs, color: bool) -> Result<(), CliError> {
     let Some(command) = &args.command else {
-        return args.request.show(&GetFailover {}, |status| status_text(&status, color)).await;
+        return args
+            .request
+            .show(&GetFailover {}, |status| status_text(&status, color))
+            .await;
     };
     match command {
-        FailoverCommand::Move { args, graceful, immediate } => {
+        FailoverCommand::Move {
+            args,
+            graceful,
+            immediate,
+        } => {
             let mut operation = args.operation.clone();
-            operation.mode =
-                graceful.then_some(FailoverMode::Graceful).or(immediate.then_some(FailoverMode::Immediate));
+            operation.mode = graceful
+                .then_some(FailoverMode::Graceful)
+                .or(immediate.then_some(FailoverMode::Immediate));
             args.request.show(&operation, |plan| plan_text(&plan)).await
         }
         FailoverCommand::Scale(args) => args.show(|_, plan| plan_text(&plan)).await,
@@ -96,22 +104,38 @@ pub(crate) async fn failover(args: &FailoverArgs, color: bool) -> Result<(), Cli
         }
         FailoverCommand::Drill(args) => {
             let shown = format!("`evenkeel events --region {}` shows its result", args.operation.region);
-            write(args, |of| format!("A drill of region {} is running; {shown}", of.region)).await
+            write(args, |of| {
+                format!("A drill of region {} is running; {shown}", of.region)
+            })
+            .await
         }
         FailoverCommand::Restore(args) => {
-            write(args, |of| format!("No traffic is shifted away from region {}", of.region)).await
+            write(args, |of| {
+                format!("No traffic is shifted away from region {}", of.region)
+            })
+            .await
         }
         FailoverCommand::Blacklist(args) => {
-            write(args, |of| format!("Server {} is blacklisted: no node is moved to it or started on it", of.server))
-                .await
+            write(args, |of| {
+                format!(
+                    "Server {} is blacklisted: no node is moved to it or started on it",
+                    of.server
+                )
+            })
+            .await
         }
         FailoverCommand::Allow(args) => write(args, |of| format!("Server {} is not blacklisted", of.server)).await,
     }
 }
 
 fn plan_text(plan: &PlanResponse) -> String {
-    let PlanResponse::Begun { candidates, .. } = plan else { return format!("{plan}\n") };
-    let candidates: String = candidates.iter().map(|of| format!("  {}: {}\n", of.server, of.found)).collect();
+    let PlanResponse::Begun { candidates, .. } = plan else {
+        return format!("{plan}\n");
+    };
+    let candidates: String = candidates
+        .iter()
+        .map(|of| format!("  {}: {}\n", of.server, of.found))
+        .collect();
     format!("{plan}; `evenkeel failover` shows its progress\n{candidates}")
 }
 
@@ -120,7 +144,8 @@ async fn write<O: Args + Callable<Response = WriteReceipt>>(
     args: &OperationArgs<O>,
     describe: impl FnOnce(&O) -> String,
 ) -> Result<(), CliError> {
-    args.show(|of, written| describe(of) + if written.changed { "\n" } else { " (no change)\n" }).await
+    args.show(|of, written| describe(of) + if written.changed { "\n" } else { " (no change)\n" })
+        .await
 }
 
 const PLANS: [Column<PlanStatus>; 8] = [
@@ -149,10 +174,16 @@ const DRILLS: [Column<DrillStatus>; 5] = [
     ("NEXT", |drill| or_dash(drill.next.as_ref())),
     ("LAST", |drill| or_dash(drill.last.as_ref().and_then(last_drill_time))),
     ("OUTCOME", |drill| match &drill.last {
-        Some(LastDrill { outcome: None, began: Some(_), .. }) => "in progress".to_owned(),
+        Some(LastDrill {
+            outcome: None,
+            began: Some(_),
+            ..
+        }) => "in progress".to_owned(),
         last => or_dash(last.as_ref().and_then(|last| last.outcome.as_ref())),
     }),
-    ("REASON", |drill| or_dash(drill.last.as_ref().and_then(|last| Some(&last.end.as_ref()?.why)))),
+    ("REASON", |drill| {
+        or_dash(drill.last.as_ref().and_then(|last| Some(&last.end.as_ref()?.why)))
+    }),
 ];
 
 const MOVED: [Column<MovedNodeStatus>; 3] = [
@@ -195,7 +226,11 @@ fn last_drill_time(drill: &LastDrill) -> Option<&String> {
 
 fn status_text(status: &FailoverStatus, color: bool) -> String {
     fn section<R>(title: &str, columns: &[Column<R>], rows: &[R], color: bool) -> String {
-        if rows.is_empty() { String::new() } else { format!("\n{title}\n{}", format_table(columns, rows, color)) }
+        if rows.is_empty() {
+            String::new()
+        } else {
+            format!("\n{title}\n{}", format_table(columns, rows, color))
+        }
     }
     let leader = match &status.leader {
         Some(leader) => format!("Leader: {leader}, term {}\n", status.term),
@@ -224,6 +259,9 @@ mod tests {
         assert_eq!(status_text(&complete(&empty), false), "Leader: ams-1, term 3\n");
         let plan = json!({ "intent": "i7", "plan": "move", "node": "us-1", "region": "us", "step": "act" });
         let text = status_text(&complete(&json!({ "leader": null, "plans": [plan] })), false);
-        assert!(text.starts_with("No leader") && text.contains("i7") && !text.contains("Shifted"), "{text}");
+        assert!(
+            text.starts_with("No leader") && text.contains("i7") && !text.contains("Shifted"),
+            "{text}"
+        );
     }
 }

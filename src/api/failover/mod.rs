@@ -42,7 +42,16 @@ fn find_server(handles: &Handles, id: &str) -> Result<ServerId, ApiError> {
     let applied = handles.catalog.applied();
     // A discovered server stays on the blacklist while its source does not list it.
     let blacklisted = applied.managed().into_iter().flat_map(|managed| managed.servers.keys());
-    find_name("server", id, applied.catalog.servers().iter().map(|server| &server.id).chain(blacklisted))
+    find_name(
+        "server",
+        id,
+        applied
+            .catalog
+            .servers()
+            .iter()
+            .map(|server| &server.id)
+            .chain(blacklisted),
+    )
 }
 
 pub(crate) fn find_region(handles: &Handles, name: &str) -> Result<RegionName, ApiError> {
@@ -58,7 +67,11 @@ pub(crate) fn find_region(handles: &Handles, name: &str) -> Result<RegionName, A
 fn list_regions(catalog: &Catalog) -> BTreeSet<&RegionName> {
     let written = catalog.regions().iter().map(|region| &region.name);
     let of_nodes = catalog.nodes().filter_map(|(_, node)| node.region.as_ref());
-    let scaled = catalog.pools().iter().filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref()).flatten();
+    let scaled = catalog
+        .pools()
+        .iter()
+        .filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref())
+        .flatten();
     written.chain(of_nodes).chain(scaled).collect()
 }
 
@@ -79,8 +92,16 @@ mod tests {
     #[test]
     fn the_region_of_a_scaled_pool_is_known_before_it_has_a_node() {
         let regions = Some(vec!["no".parse().unwrap()]);
-        let scaling = Some(Scaling { regions, min_nodes: 0, ..Scaling::new("vpn".parse().unwrap()) });
-        let catalog = Catalog::new(vec![Pool { scaling, ..Pool::new("exits".parse().unwrap()) }]).unwrap();
+        let scaling = Some(Scaling {
+            regions,
+            min_nodes: 0,
+            ..Scaling::new("vpn".parse().unwrap())
+        });
+        let catalog = Catalog::new(vec![Pool {
+            scaling,
+            ..Pool::new("exits".parse().unwrap())
+        }])
+        .unwrap();
         let names: Vec<&str> = list_regions(&catalog).into_iter().map(RegionName::as_str).collect();
         assert_eq!(names, ["no"]);
     }

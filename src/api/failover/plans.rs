@@ -44,8 +44,16 @@ impl Operation for MoveNode {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let node = parse_node_id(&call.handles, &self.node)?;
         let to = self.to.map(|to| find_server(&call.handles, &to)).transpose()?;
-        request_plan(call, OperationAction::Move { node, to, mode: self.mode, ignores_limits: self.ignore_limits })
-            .await
+        request_plan(
+            call,
+            OperationAction::Move {
+                node,
+                to,
+                mode: self.mode,
+                ignores_limits: self.ignore_limits,
+            },
+        )
+        .await
     }
 }
 
@@ -81,8 +89,19 @@ impl Operation for ScalePool {
     type Response = PlanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (pool, region) = (find_catalog_pool(&call.handles, &self.pool)?, find_region(&call.handles, &self.region)?);
-        request_plan(call, OperationAction::Scale { pool, region, up: self.direction == ScaleDirection::Up }).await
+        let (pool, region) = (
+            find_catalog_pool(&call.handles, &self.pool)?,
+            find_region(&call.handles, &self.region)?,
+        );
+        request_plan(
+            call,
+            OperationAction::Scale {
+                pool,
+                region,
+                up: self.direction == ScaleDirection::Up,
+            },
+        )
+        .await
     }
 }
 
@@ -114,14 +133,27 @@ impl Operation for ResolvePlan {
 #[serde(untagged)]
 #[schemars(rename = "PlanResult")]
 pub(crate) enum PlanResponse {
-    Begun { intent: PlanId, node: NodeId, to: Option<ServerId>, candidates: Vec<ServerCandidate> },
-    Closed { intent: PlanId, outcome: PlanOutcome },
+    Begun {
+        intent: PlanId,
+        node: NodeId,
+        to: Option<ServerId>,
+        candidates: Vec<ServerCandidate>,
+    },
+    Closed {
+        intent: PlanId,
+        outcome: PlanOutcome,
+    },
 }
 
 impl fmt::Display for PlanResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Begun { intent, node, to: Some(to), .. } => {
+            Self::Begun {
+                intent,
+                node,
+                to: Some(to),
+                ..
+            } => {
                 write!(f, "Plan {intent} has started: node {node}, target server {to}")
             }
             Self::Begun { intent, node, .. } => write!(f, "Plan {intent} has started: node {node}"),
@@ -142,12 +174,34 @@ pub(crate) async fn request_plan(call: &mut Call, action: OperationAction) -> Re
         ));
     }
     let by = headers.into_unconditional_author()?.as_str().to_owned();
-    match call.handles.failover.operate(ManualOperation { what: action, by, evidence: None }).await {
-        OperationResponse::Planned { intent, node, to, candidates } => {
+    match call
+        .handles
+        .failover
+        .operate(ManualOperation {
+            what: action,
+            by,
+            evidence: None,
+        })
+        .await
+    {
+        OperationResponse::Planned {
+            intent,
+            node,
+            to,
+            candidates,
+        } => {
             call.status = StatusCode::ACCEPTED;
-            Ok(PlanResponse::Begun { intent, node, to, candidates })
+            Ok(PlanResponse::Begun {
+                intent,
+                node,
+                to,
+                candidates,
+            })
         }
-        OperationResponse::Resolved { intent } => Ok(PlanResponse::Closed { intent, outcome: PlanOutcome::Resolved }),
+        OperationResponse::Resolved { intent } => Ok(PlanResponse::Closed {
+            intent,
+            outcome: PlanOutcome::Resolved,
+        }),
         OperationResponse::Refused(refused) => Err(plan_error(refused)),
     }
 }
@@ -161,7 +215,9 @@ pub(crate) fn plan_error(refused: OperationError) -> ApiError {
             message,
             "`evenkeel nodes` lists all nodes, and `evenkeel failover` all plans.",
         ),
-        OperationError::Against { constraint, candidates, .. } => {
+        OperationError::Against {
+            constraint, candidates, ..
+        } => {
             let hint = match constraint.as_str() {
                 "moves_per_hour" | "cooldown" => "Wait, or send {\"ignore_limits\": true}.",
                 "candidates" => "`against.candidates` has the result for each server.",

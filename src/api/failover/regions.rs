@@ -36,8 +36,12 @@ pub(crate) struct ShiftRegion {
 }
 
 impl Operation for ShiftRegion {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/regions/{region}/shift", Operator, "Shift traffic away from a region").idempotent();
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/regions/{region}/shift",
+        Operator,
+        "Shift traffic away from a region",
+    )
+    .idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -102,12 +106,22 @@ impl Operation for DrillRegion {
         let (handles, applied) = (&call.handles, call.handles.catalog.applied());
         let region = find_region(handles, &self.region)?;
         let written = applied.catalog.regions().iter().find(|written| written.name == region);
-        let scheduled = written.and_then(|written| Some(written.drill.as_ref()?.drill.clone())).unwrap_or_default();
+        let scheduled = written
+            .and_then(|written| Some(written.drill.as_ref()?.drill.clone()))
+            .unwrap_or_default();
         let percent = check_percent(self.percent.unwrap_or(scheduled.percent), Drill::PERCENT_MAX)?;
-        let duration = parse_duration_field("duration", self.duration.as_deref(), Drill::LASTS_MIN..=Drill::LASTS_MAX)?;
+        let duration = parse_duration_field(
+            "duration",
+            self.duration.as_deref(),
+            Drill::LASTS_MIN..=Drill::LASTS_MAX,
+        )?;
         let drill = DrillChange::Begin {
             region: require_nodes_elsewhere(handles, region)?,
-            to: self.to.map(|to| find_region(handles, &to)).transpose()?.or(scheduled.to),
+            to: self
+                .to
+                .map(|to| find_region(handles, &to))
+                .transpose()?
+                .or(scheduled.to),
             percent,
             duration_ms: whole_ms(duration.unwrap_or(scheduled.lasts)),
             scheduled_ms: None,
@@ -134,7 +148,9 @@ impl Operation for RestoreRegion {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let applied = call.handles.catalog.applied();
-        let shifted = applied.managed().and_then(|managed| find_shifted_region(managed, &self.region));
+        let shifted = applied
+            .managed()
+            .and_then(|managed| find_shifted_region(managed, &self.region));
         let region = shifted.map_or_else(|| find_region(&call.handles, &self.region), Ok)?;
         let change = CatalogChange::Shift(ShiftChange::End { region, begun: None });
         call.write(change).await

@@ -38,7 +38,12 @@ impl Operation for BlacklistServer {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let duration_ms = parse_duration_field("duration", self.duration.as_deref(), DAYS_30)?.map(whole_ms);
         let (server, reason) = (find_server(&call.handles, &self.server)?, check_reason(self.reason)?);
-        call.write(CatalogChange::Blacklist { server, duration_ms, reason }).await
+        call.write(CatalogChange::Blacklist {
+            server,
+            duration_ms,
+            reason,
+        })
+        .await
     }
 }
 
@@ -50,13 +55,19 @@ pub(super) struct AllowServer {
 }
 
 impl Operation for AllowServer {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/servers/{server}/blacklist", Operator, "Remove a server from the blacklist")
-            .idempotent();
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/servers/{server}/blacklist",
+        Operator,
+        "Remove a server from the blacklist",
+    )
+    .idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        call.write(CatalogChange::Unblacklist { server: find_server(&call.handles, &self.server)? }).await
+        call.write(CatalogChange::Unblacklist {
+            server: find_server(&call.handles, &self.server)?,
+        })
+        .await
     }
 }
 
@@ -66,16 +77,25 @@ pub(super) struct GetBlacklisting {
 }
 
 impl Operation for GetBlacklisting {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/servers/{server}/blacklist", "Get whether a server is on the blacklist");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/servers/{server}/blacklist",
+        "Get whether a server is on the blacklist",
+    );
     type Response = BlacklistStatus;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (server, applied) = (find_server(&call.handles, &self.server)?, call.handles.catalog.applied());
+        let (server, applied) = (
+            find_server(&call.handles, &self.server)?,
+            call.handles.catalog.applied(),
+        );
         let entry = applied.managed().and_then(|managed| managed.servers.get(&server));
         let entry = entry.filter(|entry| entry.is_blacklisted(sys::wall_now_ms()));
         let since = entry.map(|entry| rfc3339_from_ms(entry.at_ms));
-        Ok(BlacklistStatus { blacklisted: entry.is_some(), since, entry: BlacklistEntry::new(server, entry) })
+        Ok(BlacklistStatus {
+            blacklisted: entry.is_some(),
+            since,
+            entry: BlacklistEntry::new(server, entry),
+        })
     }
 }
 
@@ -100,6 +120,11 @@ pub(super) struct BlacklistEntry {
 impl BlacklistEntry {
     pub(super) fn new(server: ServerId, entry: Option<&ManagedServer>) -> Self {
         let until = entry.and_then(|entry| entry.blacklisted_until_ms).map(rfc3339_from_ms);
-        Self { server, until, reason: entry.map(|entry| entry.reason.clone()), by: entry.map(|entry| entry.by.clone()) }
+        Self {
+            server,
+            until,
+            reason: entry.map(|entry| entry.reason.clone()),
+            by: entry.map(|entry| entry.by.clone()),
+        }
     }
 }

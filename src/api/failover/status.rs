@@ -19,13 +19,18 @@ use crate::api::operation::{ApiError, ApiRoute, Call, Open, Operation, rfc3339_f
 pub(crate) struct GetFailover {}
 
 impl Operation for GetFailover {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/failover", "Get the failover status: plans, shifted regions and recent results");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/failover",
+        "Get the failover status: plans, shifted regions and recent results",
+    );
     type Response = FailoverStatus;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (applied, election, none) =
-            (call.handles.catalog.applied(), call.handles.election_status(), ManagedState::default());
+        let (applied, election, none) = (
+            call.handles.catalog.applied(),
+            call.handles.election_status(),
+            ManagedState::default(),
+        );
         let (catalog, managed, now_ms) = (&applied.catalog, applied.managed().unwrap_or(&none), sys::wall_now_ms());
         let ended = |attempt: &PlanAttempt| EndedPlan {
             plan: PlanStatus::new(attempt.id, attempt.intent.clone()),
@@ -33,27 +38,62 @@ impl Operation for GetFailover {
             ended: rfc3339_from_ms(attempt.ended_ms),
         };
         let moved = managed.nodes.iter().filter_map(|(id, node)| {
-            let NodeMove { server, address, intent, .. } = node.moved.clone()?;
-            Some(MovedNodeStatus { node: id.clone(), server, address, intent })
+            let NodeMove {
+                server,
+                address,
+                intent,
+                ..
+            } = node.moved.clone()?;
+            Some(MovedNodeStatus {
+                node: id.clone(),
+                server,
+                address,
+                intent,
+            })
         });
         let started = managed.started.iter().map(|(id, started)| {
             let (address, peer) = managed.locate_started_node(id, started);
-            let (pool, region, at) = (started.pool.clone(), started.region.clone(), rfc3339_from_ms(started.at_ms));
-            StartedNodeStatus { node: id.clone(), pool, region, address: address.to_owned(), peer: peer.clone(), at }
+            let (pool, region, at) = (
+                started.pool.clone(),
+                started.region.clone(),
+                rfc3339_from_ms(started.at_ms),
+            );
+            StartedNodeStatus {
+                node: id.clone(),
+                pool,
+                region,
+                address: address.to_owned(),
+                peer: peer.clone(),
+                at,
+            }
         });
         let blacklisted = managed.servers.iter().filter(|(_, entry)| entry.is_blacklisted(now_ms));
         Ok(FailoverStatus {
             leader: election.leader(&call.handles.id).cloned(),
             term: election.term,
-            plans: managed.intents.iter().map(|(id, intent)| PlanStatus::new(*id, intent.clone())).collect(),
+            plans: managed
+                .intents
+                .iter()
+                .map(|(id, intent)| PlanStatus::new(*id, intent.clone()))
+                .collect(),
             attempts: managed.attempts.iter().rev().map(ended).collect(),
-            attempts_failed: managed.attempts.iter().filter(|attempt| attempt.outcome != PlanOutcome::Done).count(),
-            shifts: managed.shifts.iter().map(|(region, shift)| ShiftStatus::new(region, shift)).collect(),
+            attempts_failed: managed
+                .attempts
+                .iter()
+                .filter(|attempt| attempt.outcome != PlanOutcome::Done)
+                .count(),
+            shifts: managed
+                .shifts
+                .iter()
+                .map(|(region, shift)| ShiftStatus::new(region, shift))
+                .collect(),
             shifts_enabled: catalog.region_failover_policy().enabled,
             drills: list_drills(catalog, managed, now_ms),
             moved: moved.collect(),
             started: started.collect(),
-            blacklisted: blacklisted.map(|(id, entry)| BlacklistEntry::new(id.clone(), Some(entry))).collect(),
+            blacklisted: blacklisted
+                .map(|(id, entry)| BlacklistEntry::new(id.clone(), Some(entry)))
+                .collect(),
             pools: catalog.pools().iter().filter_map(PoolAutomation::new).collect(),
             as_of: rfc3339_from_ms(now_ms),
         })
@@ -129,7 +169,11 @@ impl PlanStatus {
             region: intent.region,
             step: intent.step.into(),
             mode: intent.mode.into(),
-            driver: intent.driver.as_ref().map_or(FailoverDriver::STATIC, |driver| driver.as_str()).to_owned(),
+            driver: intent
+                .driver
+                .as_ref()
+                .map_or(FailoverDriver::STATIC, |driver| driver.as_str())
+                .to_owned(),
             executor: intent.executor,
             from: intent.from,
             from_address: intent.from_address,
@@ -218,12 +262,17 @@ pub(super) struct DrillResult {
 
 /// Lists the regions that have a schedule or have had a drill.
 fn list_drills(catalog: &Catalog, managed: &ManagedState, now_ms: u64) -> Vec<DrillStatus> {
-    let scheduled: BTreeMap<&RegionName, &ScheduledDrill> =
-        catalog.regions().iter().filter_map(|region| Some((&region.name, region.drill.as_ref()?))).collect();
+    let scheduled: BTreeMap<&RegionName, &ScheduledDrill> = catalog
+        .regions()
+        .iter()
+        .filter_map(|region| Some((&region.name, region.drill.as_ref()?)))
+        .collect();
     let names: BTreeSet<&RegionName> = scheduled.keys().copied().chain(managed.drills.keys()).collect();
     let next = |name: &RegionName| {
         let now = jiff::Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
-        u64::try_from(scheduled.get(name)?.at.next(now)?.as_millisecond()).ok().map(rfc3339_from_ms)
+        u64::try_from(scheduled.get(name)?.at.next(now)?.as_millisecond())
+            .ok()
+            .map(rfc3339_from_ms)
     };
     let last = |drill: &ManagedDrill| LastDrill {
         began: drill.begun.map(|_| rfc3339_from_ms(drill.at_ms)),
@@ -303,6 +352,10 @@ impl PoolAutomation {
             min_nodes: scaling.min_nodes,
             max_nodes: scaling.max_nodes,
         });
-        (failover.is_some() || scaling.is_some()).then(|| Self { pool: pool.name.clone(), failover, scaling })
+        (failover.is_some() || scaling.is_some()).then(|| Self {
+            pool: pool.name.clone(),
+            failover,
+            scaling,
+        })
     }
 }

@@ -48,7 +48,10 @@ pub(crate) async fn health(HealthArgs { retries, request }: &HealthArgs) -> Resu
     let status_of =
         |reply: &Reply<HealthResponse>| reply.read().map_or(HealthStatus::Unhealthy, |health| health.status());
     for _ in 1..*retries {
-        if result.as_ref().is_ok_and(|reply| status_of(reply) != HealthStatus::Unhealthy) {
+        if result
+            .as_ref()
+            .is_ok_and(|reply| status_of(reply) != HealthStatus::Unhealthy)
+        {
             break;
         }
         sleep(PAUSE).await;
@@ -76,7 +79,12 @@ pub(crate) async fn health(HealthArgs { retries, request }: &HealthArgs) -> Resu
 
 /// Formats all problems in a health report, one in each line.
 fn format_problems(report: &HealthResponse) -> String {
-    report.reasons.iter().chain(&report.other_problems).map(format_problem).collect()
+    report
+        .reasons
+        .iter()
+        .chain(&report.other_problems)
+        .map(format_problem)
+        .collect()
 }
 
 /// Runs `evenkeel status`. It succeeds with every valid response, even if the peer is not healthy.
@@ -84,8 +92,12 @@ pub(crate) async fn status(args: &PoolArgs, color: bool) -> Result<(), CliError>
     let mut report = args.request.api.call(&GetDetailedHealth {}).await?;
     if let Some(name) = &selected_pool(args).await {
         require_pool(&report.read()?.pools, name)?;
-        retain_items(&mut report.json, "pools", |pool: &PoolResponse| pool.name.as_str() == name);
-        retain_items(&mut report.json, "listeners", |listener: &ListenerResponse| listener.pool.as_str() == name);
+        retain_items(&mut report.json, "pools", |pool: &PoolResponse| {
+            pool.name.as_str() == name
+        });
+        retain_items(&mut report.json, "listeners", |listener: &ListenerResponse| {
+            listener.pool.as_str() == name
+        });
     }
     args.request.print_reply(&report, |report| status_text(&report, color))
 }
@@ -94,8 +106,12 @@ const PEER_COLUMNS: [Column<DetailedHealthResponse>; 6] = [
     ("PEER", |report| report.peer.id.to_string()),
     ("REGION", |report| report.peer.region.to_string()),
     ("STATUS", |report| report.health.status.to_string()),
-    ("READY", |report| String::from(if report.health.ready { "yes" } else { "no" })),
-    ("UPTIME", |report| format_duration(Duration::from_secs(report.uptime_seconds))),
+    ("READY", |report| {
+        String::from(if report.health.ready { "yes" } else { "no" })
+    }),
+    ("UPTIME", |report| {
+        format_duration(Duration::from_secs(report.uptime_seconds))
+    }),
     ("VERSION", |report| report.peer.version.to_string()),
 ];
 
@@ -103,7 +119,9 @@ const LISTENER_COLUMNS: [Column<ListenerResponse>; 7] = [
     ("LISTENER", |listener| listener.name.to_string()),
     ("ADDRESS", |listener| listener.address.to_string()),
     ("PROTOCOL", |listener| listener.protocol.to_string()),
-    ("POOL", |listener| or_dash(Some(&listener.pool).filter(|pool| !pool.is_empty()))),
+    ("POOL", |listener| {
+        or_dash(Some(&listener.pool).filter(|pool| !pool.is_empty()))
+    }),
     (">CONN", |listener| listener.counts.connections_open.to_string()),
     (">REQUESTS", |listener| listener.counts.requests_total.to_string()),
     (">REJECTED", |listener| listener.counts.requests_refused.to_string()),
@@ -113,7 +131,9 @@ const COMPONENT_COLUMNS: [Column<ChildStatus>; 7] = [
     ("COMPONENT", |component| component.name.to_string()),
     ("STATE", |component| Open::from(component.state).to_string()),
     (">EVENTS", |component| or_dash(component.events.as_ref())),
-    (">LONGEST STEP", |component| format_number(component.longest_step_ms, " ms")),
+    (">LONGEST STEP", |component| {
+        format_number(component.longest_step_ms, " ms")
+    }),
     (">QUEUE", |component| or_dash(component.queue.as_ref())),
     (">RESTARTS", |component| component.restarts.to_string()),
     ("LAST FAILURE", |component| or_dash(component.last_failure.as_ref())),
@@ -147,18 +167,31 @@ fn components_text(components: &[ChildStatus], color: bool) -> String {
     if shown.is_empty() {
         return format!("All components are running ({running})\n");
     }
-    format!("{}All other components are running ({running})\n", format_table(&COMPONENT_COLUMNS, shown, color))
+    format!(
+        "{}All other components are running ({running})\n",
+        format_table(&COMPONENT_COLUMNS, shown, color)
+    )
 }
 
 /// Formats the state of the cluster in one line; empty for a peer without a cluster. `leader` has the electors. The
 /// peer counts only those that it has met since its start and not forgotten.
 fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> String {
-    let Some(ClusterResponse { name: Some(name), peers, doubtful, .. }) = cluster else { return String::new() };
+    let Some(ClusterResponse {
+        name: Some(name),
+        peers,
+        doubtful,
+        ..
+    }) = cluster
+    else {
+        return String::new();
+    };
     let counts = peers.by_state().map(|(state, count)| (state.name(), count));
     let unknown = leader.electors.iter().filter(|elector| elector.state.is_none()).count();
     let counts = counts.into_iter().chain([("unreachable", unknown)]);
-    let counts: Vec<String> =
-        counts.filter(|(_, count)| *count > 0).map(|(state, count)| format!("{count} {state}")).collect();
+    let counts: Vec<String> = counts
+        .filter(|(_, count)| *count > 0)
+        .map(|(state, count)| format!("{count} {state}"))
+        .collect();
     let doubtful = match join_values(doubtful) {
         doubtful if doubtful.is_empty() => doubtful,
         doubtful => format!("; doubtful: {doubtful}"),
@@ -168,15 +201,25 @@ fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> S
 
 /// Formats the leader and the catalog revision in one line, with warnings below it.
 fn leader_and_catalog_lines(election: &LeaderResponse, catalog: &CatalogStatusResponse) -> String {
-    let leader =
-        election.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("leader {}", leader.id));
+    let leader = election
+        .leader
+        .as_ref()
+        .map_or_else(|| "no leader".to_owned(), |leader| format!("leader {}", leader.id));
     let revision = match catalog.revision {
         Some(revision) => format!("catalog revision {revision}"),
         None => "catalog from the settings file of this peer".to_owned(),
     };
     // The history of the catalog has other numbers than `behind`, which also counts changes that the leader makes.
-    let behind = if catalog.behind.is_none() { "" } else { ", not the latest" };
-    format!("  {leader}, term {}; {revision}{behind}\n{}", election.term, warnings_text(&election.warnings))
+    let behind = if catalog.behind.is_none() {
+        ""
+    } else {
+        ", not the latest"
+    };
+    format!(
+        "  {leader}, term {}; {revision}{behind}\n{}",
+        election.term,
+        warnings_text(&election.warnings)
+    )
 }
 
 #[cfg(test)]
@@ -200,17 +243,29 @@ mod tests {
             "listeners": [], "pools": []
         });
         let shown = status_text(&complete(&report), false);
-        assert!(shown.contains("ams-1  default  degraded  yes    1 h 2 min  0.1.0"), "{shown}");
+        assert!(
+            shown.contains("ams-1  default  degraded  yes    1 h 2 min  0.1.0"),
+            "{shown}"
+        );
         assert!(shown.contains("\n  no node of pool web is usable\n"), "{shown}");
-        assert!(shown.contains("\n  It is frozen. This began at 2026-11-21T03:02:11.480Z.\n"), "{shown}");
-        assert!(shown.ends_with("\nNo listeners\n\nNo pools\n\nAll components are running (1)\n"), "{shown}");
+        assert!(
+            shown.contains("\n  It is frozen. This began at 2026-11-21T03:02:11.480Z.\n"),
+            "{shown}"
+        );
+        assert!(
+            shown.ends_with("\nNo listeners\n\nNo pools\n\nAll components are running (1)\n"),
+            "{shown}"
+        );
     }
 
     #[test]
     fn status_says_how_to_find_out_why_a_node_is_down() {
         for (down, expected) in [(0, false), (1, true)] {
             let pool = json!({"name": "web", "nodes": {"total": 2, "down": down}});
-            let shown = status_text(&complete(&json!({"reasons": [], "listeners": [], "pools": [pool]})), false);
+            let shown = status_text(
+                &complete(&json!({"reasons": [], "listeners": [], "pools": [pool]})),
+                false,
+            );
             assert_eq!(shown.contains("run `evenkeel check-node NODE`"), expected, "{shown}");
         }
     }
@@ -234,7 +289,11 @@ mod tests {
         let leader = |id: &Value| json!({"leader": id, "term": 3, "warnings": []});
         let with_leader = leader(&json!({"id": "ams-1"}));
         for (leader, catalog, line) in [
-            (&with_leader, json!({"revision": 5, "behind": null}), "  leader ams-1, term 3; catalog revision 5\n"),
+            (
+                &with_leader,
+                json!({"revision": 5, "behind": null}),
+                "  leader ams-1, term 3; catalog revision 5\n",
+            ),
             (
                 &with_leader,
                 json!({"revision": 5, "behind": {"revision": 57}}),

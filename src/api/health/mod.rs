@@ -46,16 +46,26 @@ struct ReadinessResponse {
 struct GetReadiness {}
 
 impl Operation for GetReadiness {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/health", "Check whether this peer accepts traffic: 200, or 503 with the reason")
-            .with_access(RequiredAccess::Nothing)
-            .with_statuses(&[200, 503]);
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/health",
+        "Check whether this peer accepts traffic: 200, or 503 with the reason",
+    )
+    .with_access(RequiredAccess::Nothing)
+    .with_statuses(&[200, 503]);
     type Response = ReadinessResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let Err(why) = call.handles.ready() else { return Ok(ReadinessResponse { status: "ready", reason: None }) };
+        let Err(why) = call.handles.ready() else {
+            return Ok(ReadinessResponse {
+                status: "ready",
+                reason: None,
+            });
+        };
         call.status = StatusCode::SERVICE_UNAVAILABLE;
-        Ok(ReadinessResponse { status: "not_ready", reason: Some(why.name()) })
+        Ok(ReadinessResponse {
+            status: "not_ready",
+            reason: Some(why.name()),
+        })
     }
 }
 
@@ -91,7 +101,10 @@ impl Operation for GetDetailedHealth {
         let problems = call.api.problems.current();
         let health = HealthResponse::new(&call.handles, &problems);
         let uptime = sys::now().saturating_duration_since(call.handles.started);
-        let mut pools: Vec<_> = view.pools().map(|pool| PoolResponse::from_view(pool, &call.handles)).collect();
+        let mut pools: Vec<_> = view
+            .pools()
+            .map(|pool| PoolResponse::from_view(pool, &call.handles))
+            .collect();
         pools.sort_by(|a, b| a.name.cmp(&b.name));
         let bound = call.handles.listeners.now();
         let listeners = bound.iter().map(|listener| ListenerResponse {
@@ -113,7 +126,11 @@ impl Operation for GetDetailedHealth {
             uptime_seconds: uptime.as_secs(),
             listeners: listeners.collect(),
             pools,
-            cluster: call.handles.cluster.as_ref().map(|_| ClusterResponse::from_handles(&call.handles)),
+            cluster: call
+                .handles
+                .cluster
+                .as_ref()
+                .map(|_| ClusterResponse::from_handles(&call.handles)),
             leader,
             catalog: CatalogStatusResponse::from_handles(&call.handles),
             counts: sum_failures(&call.handles),
@@ -150,9 +167,17 @@ impl Operation for GetWebSocketHealth {
         /// Share of the connection limit above which the status is `degraded`.
         const CROWDED: f64 = 0.9;
         let listeners = call.handles.listeners.now();
-        let of_http = || listeners.iter().filter(|listener| matches!(listener.protocol, "http" | "https"));
-        let active_connections: u64 = of_http().map(|listener| listener.counts.upgrades_open.load(Relaxed)).sum();
-        let open: u64 = of_http().map(|listener| listener.counts.connections_open.load(Relaxed)).sum();
+        let of_http = || {
+            listeners
+                .iter()
+                .filter(|listener| matches!(listener.protocol, "http" | "https"))
+        };
+        let active_connections: u64 = of_http()
+            .map(|listener| listener.counts.upgrades_open.load(Relaxed))
+            .sum();
+        let open: u64 = of_http()
+            .map(|listener| listener.counts.connections_open.load(Relaxed))
+            .sum();
         let max: u64 = of_http().map(|listener| u64::from(listener.connections_max)).sum();
         #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 connections")]
         let ratio = if max == 0 { 0.0 } else { open as f64 / max as f64 };
@@ -163,14 +188,25 @@ impl Operation for GetWebSocketHealth {
         };
         call.status = http_status(status);
         let (connection_ratio, timestamp) = (round_to_thousandths(ratio), now_rfc3339());
-        Ok(WebSocketHealth { status, active_connections, max_connections: max, connection_ratio, timestamp })
+        Ok(WebSocketHealth {
+            status,
+            active_connections,
+            max_connections: max,
+            connection_ratio,
+            timestamp,
+        })
     }
 }
 
 /// Returns the failure counters, summed over all listeners.
 fn sum_failures(handles: &Handles) -> BTreeMap<String, u64> {
     let mut sums: BTreeMap<_, _> = FailureCounts::default().all().collect();
-    for (name, value) in handles.listeners.now().iter().flat_map(|listener| listener.failures.all()) {
+    for (name, value) in handles
+        .listeners
+        .now()
+        .iter()
+        .flat_map(|listener| listener.failures.all())
+    {
         *sums.entry(name).or_default() += value;
     }
     sums.into_iter().map(|(name, sum)| (name.to_owned(), sum)).collect()
@@ -214,7 +250,10 @@ pub(crate) struct CatalogStatusResponse {
 impl CatalogStatusResponse {
     fn from_handles(handles: &Handles) -> Self {
         let applied = handles.catalog.applied();
-        Self { revision: applied.last_change_number(), behind: unusable_revision(&applied) }
+        Self {
+            revision: applied.last_change_number(),
+            behind: unusable_revision(&applied),
+        }
     }
 }
 
@@ -259,6 +298,11 @@ impl ListenerTotals {
         let mut other: BTreeMap<_, _> = counts.all().map(|(name, count)| (name.to_owned(), count)).collect();
         let [connections_open, requests_total, requests_refused] =
             ["connections_open", "requests_total", "requests_refused"].map(|name| other.remove(name).unwrap_or(0));
-        Self { connections_open, requests_total, requests_refused, other }
+        Self {
+            connections_open,
+            requests_total,
+            requests_refused,
+            other,
+        }
     }
 }

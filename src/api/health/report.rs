@@ -15,12 +15,20 @@ use crate::peer::Handles;
 
 /// Returns the health status of a peer with these problems.
 pub(crate) fn health_status<'p>(problems: impl IntoIterator<Item = &'p Problem>) -> HealthStatus {
-    problems.into_iter().filter_map(|problem| problem.health).max().unwrap_or(HealthStatus::Healthy)
+    problems
+        .into_iter()
+        .filter_map(|problem| problem.health)
+        .max()
+        .unwrap_or(HealthStatus::Healthy)
 }
 
 /// Returns the status code of a response with this health status.
 pub(crate) fn http_status(status: HealthStatus) -> StatusCode {
-    if status == HealthStatus::Unhealthy { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK }
+    if status == HealthStatus::Unhealthy {
+        StatusCode::SERVICE_UNAVAILABLE
+    } else {
+        StatusCode::OK
+    }
 }
 
 /// An area of the health report. Each reason belongs to one.
@@ -37,8 +45,15 @@ pub(crate) enum HealthArea {
 }
 
 impl HealthArea {
-    const ALL: [Self; 7] =
-        [Self::Peer, Self::Listeners, Self::Nodes, Self::Peers, Self::Leader, Self::Catalog, Self::Disk];
+    const ALL: [Self; 7] = [
+        Self::Peer,
+        Self::Listeners,
+        Self::Nodes,
+        Self::Peers,
+        Self::Leader,
+        Self::Catalog,
+        Self::Disk,
+    ];
 
     /// Returns the area of a reason for the health status.
     fn of(code: ProblemCode) -> Self {
@@ -71,8 +86,11 @@ pub(crate) struct AreaHealth {
 /// Returns the status of every area.
 pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<String, AreaHealth> {
     let result = |area: HealthArea| {
-        let reasons =
-            || problems.iter().filter(|problem| problem.health.is_some() && HealthArea::of(problem.code) == area);
+        let reasons = || {
+            problems
+                .iter()
+                .filter(|problem| problem.health.is_some() && HealthArea::of(problem.code) == area)
+        };
         let messages: Vec<&str> = reasons().map(|reason| reason.message.as_str()).collect();
         (
             Open::from(area).to_string(),
@@ -111,13 +129,22 @@ impl HealthResponse {
 
     pub(crate) fn new(handles: &Handles, problems: &[Problem]) -> Self {
         let view = handles.view.load();
-        let mut empty: Vec<_> =
-            view.pools().filter(|pool| !is_serving(pool)).map(|pool| pool.pool.name.clone()).collect();
+        let mut empty: Vec<_> = view
+            .pools()
+            .filter(|pool| !is_serving(pool))
+            .map(|pool| pool.pool.name.clone())
+            .collect();
         empty.sort();
         let listed = |is_reason: bool| {
-            problems.iter().filter(|problem| problem.health.is_some() == is_reason).map(ProblemResponse::new).collect()
+            problems
+                .iter()
+                .filter(|problem| problem.health.is_some() == is_reason)
+                .map(ProblemResponse::new)
+                .collect()
         };
-        let given_up = problems.iter().filter(|problem| problem.code == ProblemCode::ChildGivenUp);
+        let given_up = problems
+            .iter()
+            .filter(|problem| problem.code == ProblemCode::ChildGivenUp);
         Self {
             status: health_status(problems).into(),
             timestamp: now_rfc3339(),

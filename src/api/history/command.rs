@@ -53,13 +53,17 @@ async fn samples(args: &OperationArgs<ListSamples>, color: bool) -> Result<(), C
         operation.resolution.get_or_insert_with(|| "all".to_owned());
     }
     let no_match =
-        operation.scope.no_match_text("samples", "hour", operation.peer.as_deref().map(|peer| ("peer", peer)));
+        operation
+            .scope
+            .no_match_text("samples", "hour", operation.peer.as_deref().map(|peer| ("peer", peer)));
     show_matches(&request, &operation, &SAMPLE_COLUMNS, &no_match, color).await
 }
 
 const SAMPLE_COLUMNS: [Column<SampleResponse>; 12] = [
     ("TIME", |of| of.at.to_string()),
-    ("INTERVAL", |of| format_duration(Duration::from_secs(of.sample.interval_s.into()))),
+    ("INTERVAL", |of| {
+        format_duration(Duration::from_secs(of.sample.interval_s.into()))
+    }),
     ("NODE", |of| of.sample.node.to_string()),
     ("REGION", |of| of.sample.region.to_string()),
     (">REQUESTS", |of| of.sample.requests.to_string()),
@@ -90,7 +94,10 @@ mod tests {
             "",
             false,
         );
-        assert!(text.contains("web-1") && text.contains("5 min") && text.contains(" -"), "{text}");
+        assert!(
+            text.contains("web-1") && text.contains("5 min") && text.contains(" -"),
+            "{text}"
+        );
         assert!(text.ends_with("Incomplete: no response from waw-1\n"), "{text}");
     }
 }

@@ -54,7 +54,10 @@ impl HistoryScope {
                 rfc3339_from_ms(from_ms),
                 rfc3339_from_ms(until_ms)
             );
-            return Err(ApiError::bad_query(message, "Use an earlier start (since), or a later end (until)."));
+            return Err(ApiError::bad_query(
+                message,
+                "Use an earlier start (since), or a later end (until).",
+            ));
         }
         let only = HistoryFilter {
             kind: None,
@@ -65,21 +68,48 @@ impl HistoryScope {
         let invalid =
             |after| ApiError::bad_parameter("after", after, "Use the value of `next` from the previous page.");
         let page = &call.page;
-        let after = page.after.as_deref().map(|after| after.parse().map_err(|_| invalid(after)));
-        Ok(HistoryQuery { what: kind, from_ms, until_ms, after: after.transpose()?, limit: page.limit(), only })
+        let after = page
+            .after
+            .as_deref()
+            .map(|after| after.parse().map_err(|_| invalid(after)));
+        Ok(HistoryQuery {
+            what: kind,
+            from_ms,
+            until_ms,
+            after: after.transpose()?,
+            limit: page.limit(),
+            only,
+        })
     }
 
     /// Says that no items are in this scope. `default_period` is the period that the API searches by default, and
     /// `more` the name and the value of a filter that only one command has.
     pub(crate) fn no_match_text(&self, items: &str, default_period: &str, more: Option<(&str, &str)>) -> String {
-        let Self { since, until, node, pool, region } = self;
-        let period =
-            if since.is_some() || until.is_some() { String::new() } else { format!(" in the last {default_period}") };
+        let Self {
+            since,
+            until,
+            node,
+            pool,
+            region,
+        } = self;
+        let period = if since.is_some() || until.is_some() {
+            String::new()
+        } else {
+            format!(" in the last {default_period}")
+        };
         let times = [("since", since), ("until", until)].map(|(name, time)| (name, time.as_deref()));
         let names = [("node", node), ("pool", pool), ("region", region)].map(|(name, of)| (name, of.as_deref()));
-        let filters = times.into_iter().chain(names).filter_map(|(name, value)| Some((name, value?))).chain(more);
+        let filters = times
+            .into_iter()
+            .chain(names)
+            .filter_map(|(name, value)| Some((name, value?)))
+            .chain(more);
         let filters: String = filters.map(|(name, value)| format!(" --{name} {value}")).collect();
-        if filters.is_empty() { format!("No {items}{period}") } else { format!("No {items}{period} match{filters}") }
+        if filters.is_empty() {
+            format!("No {items}{period}")
+        } else {
+            format!("No {items}{period} match{filters}")
+        }
     }
 }
 
@@ -89,7 +119,11 @@ pub(crate) fn page_response<T, S>(
     show: impl Fn(T) -> S,
     missing: Vec<PeerId>,
 ) -> ListResponse<S> {
-    ListResponse::new(page.items.into_iter().map(show).collect(), page.next.map(|next| next.to_string()), missing)
+    ListResponse::new(
+        page.items.into_iter().map(show).collect(),
+        page.next.map(|next| next.to_string()),
+        missing,
+    )
 }
 
 #[cfg(test)]

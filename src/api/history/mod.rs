@@ -55,20 +55,34 @@ pub(crate) struct ListSamples {
 }
 
 impl Operation for ListSamples {
-    const ROUTE: ApiRoute =
-        ApiRoute::list("/api/v1/history/samples", "List metrics of nodes over time, by default of the last hour");
+    const ROUTE: ApiRoute = ApiRoute::list(
+        "/api/v1/history/samples",
+        "List metrics of nodes over time, by default of the last hour",
+    );
     type Response = ListResponse<SampleResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let mut query = self.scope.to_query(call, HistoryKind::Events, SINCE_MS)?;
         let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
         query.what = HistoryKind::Samples(resolution);
-        let of = self.peer.as_deref().map(|id| find_peer(&call.handles, id)).transpose()?;
+        let of = self
+            .peer
+            .as_deref()
+            .map(|id| find_peer(&call.handles, id))
+            .transpose()?;
         let (page, missing) = call.handles.samples(query, of.as_ref()).await;
         let now_ms = sys::wall_now_ms();
         let shown = |sample: NodeSample| {
-            let sample = if resolution == Resolution::Whole { end_at_latest(sample, now_ms) } else { sample };
-            SampleResponse { at: rfc3339_from_ms(sample.at_ms), peer: of.clone(), sample }
+            let sample = if resolution == Resolution::Whole {
+                end_at_latest(sample, now_ms)
+            } else {
+                sample
+            };
+            SampleResponse {
+                at: rfc3339_from_ms(sample.at_ms),
+                peer: of.clone(),
+                sample,
+            }
         };
         Ok(page_response(page, shown, missing))
     }
@@ -78,7 +92,10 @@ impl Operation for ListSamples {
 /// ahead.
 fn end_at_latest(sample: NodeSample, now_ms: u64) -> NodeSample {
     let until_now_s = u32::try_from(now_ms.saturating_sub(sample.at_ms) / 1_000).unwrap_or(u32::MAX);
-    NodeSample { interval_s: sample.interval_s.min(until_now_s), ..sample }
+    NodeSample {
+        interval_s: sample.interval_s.min(until_now_s),
+        ..sample
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -99,7 +116,13 @@ impl Operation for ListRegionSamples {
     type Response = ListResponse<RegionSampleResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let scope = HistoryScope { since: self.since, until: self.until, region: self.region, node: None, pool: None };
+        let scope = HistoryScope {
+            since: self.since,
+            until: self.until,
+            region: self.region,
+            node: None,
+            pool: None,
+        };
         let mut query = scope.to_query(call, HistoryKind::Events, 24 * SINCE_MS)?;
         let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
         if resolution == Resolution::Whole {
@@ -118,7 +141,10 @@ fn parse_resolution(handles: &Handles, name: Option<&str>, query: &HistoryQuery)
     let Some(requested) = name else {
         return Ok(handles.history.resolution(query.from_ms, query.until_ms));
     };
-    let found = RESOLUTIONS.iter().find(|(name, _)| *name == requested).map(|(_, resolution)| *resolution);
+    let found = RESOLUTIONS
+        .iter()
+        .find(|(name, _)| *name == requested)
+        .map(|(_, resolution)| *resolution);
     found.ok_or_else(|| {
         let names = RESOLUTIONS.map(|(name, _)| name).join(", ");
         ApiError::bad_query(

@@ -29,7 +29,9 @@ impl Dashboard {
     pub(crate) async fn traffic_if_loaded(&self, only: HistoryFilter, range: TimeRange) -> Option<Arc<TrafficHistory>> {
         let key = format!("{range:?} {only:?}");
         let load = |previous| load_traffic(self.handles.clone(), only, range.bounds(sys::wall_now_ms()), previous);
-        self.traffic.get(&key, (range.length.max_age(), Self::PATIENCE), load).await
+        self.traffic
+            .get(&key, (range.length.max_age(), Self::PATIENCE), load)
+            .await
     }
 }
 
@@ -44,7 +46,12 @@ pub(crate) fn traffic_plots(history: Option<&TrafficHistory>, period: &Range<u64
             interval_ms: u64::from(point.interval_s) * 1_000,
             value: value(point),
         };
-        draw(&Plot { title, unit, period: period.clone(), values: history.points.iter().map(point).collect() })
+        draw(&Plot {
+            title,
+            unit,
+            period: period.clone(),
+            values: history.points.iter().map(point).collect(),
+        })
     };
     html! {
         div.plots {

@@ -81,15 +81,22 @@ pub(crate) async fn load_traffic(
     // If a peer is back whose data was missing, everything is read again.
     let dead = handles.dead_peers();
     let previous = previous.filter(|previous| previous.missing.iter().all(|peer| dead.contains(peer)));
-    let mut points = previous.map(|previous| settled_points(&previous.points, period.start)).unwrap_or_default();
-    let from_ms = points.last().map_or(period.start, |last| last.at_ms + u64::from(last.interval_s) * 1_000);
+    let mut points = previous
+        .map(|previous| settled_points(&previous.points, period.start))
+        .unwrap_or_default();
+    let from_ms = points
+        .last()
+        .map_or(period.start, |last| last.at_ms + u64::from(last.interval_s) * 1_000);
     let (nodes, regions) = count_nodes_and_regions(&handles, &only);
     let mut query = HistoryQuery {
         what: HistoryKind::Regions(resolution),
         from_ms,
         until_ms: period.end,
         after: None,
-        limit: (SAMPLES_PER_QUERY / nodes.max(1)).max(1).saturating_mul(regions.max(1)).min(HISTORY_ITEMS_MAX),
+        limit: (SAMPLES_PER_QUERY / nodes.max(1))
+            .max(1)
+            .saturating_mul(regions.max(1))
+            .min(HISTORY_ITEMS_MAX),
         only,
     };
     let (mut samples, mut missing) = (Vec::new(), Vec::new());
@@ -104,7 +111,11 @@ pub(crate) async fn load_traffic(
     }
     missing.sort_unstable();
     missing.dedup();
-    points.extend(add_up_regions(&samples).into_iter().filter(|point| is_written(point, now_ms)));
+    points.extend(
+        add_up_regions(&samples)
+            .into_iter()
+            .filter(|point| is_written(point, now_ms)),
+    );
     TrafficHistory { points, missing }
 }
 
@@ -116,14 +127,22 @@ fn is_written(point: &TrafficPoint, now_ms: u64) -> bool {
 /// Returns the points that will not change any more, from `from_ms` on.
 fn settled_points(points: &[TrafficPoint], from_ms: u64) -> Vec<TrafficPoint> {
     let Some(last) = points.last() else { return Vec::new() };
-    let until_ms = last.at_ms.saturating_sub(INTERVALS_AGAIN * u64::from(last.interval_s) * 1_000);
-    points.iter().filter(|point| (from_ms..until_ms).contains(&point.at_ms)).cloned().collect()
+    let until_ms = last
+        .at_ms
+        .saturating_sub(INTERVALS_AGAIN * u64::from(last.interval_s) * 1_000);
+    points
+        .iter()
+        .filter(|point| (from_ms..until_ms).contains(&point.at_ms))
+        .cloned()
+        .collect()
 }
 
 /// Returns the number of nodes that match the filter, and of their regions.
 fn count_nodes_and_regions(handles: &Handles, only: &HistoryFilter) -> (usize, usize) {
     let view = handles.view.load();
-    let pools = view.pools().filter(|pool| only.pool.as_ref().is_none_or(|name| *name == pool.pool.name));
+    let pools = view
+        .pools()
+        .filter(|pool| only.pool.as_ref().is_none_or(|name| *name == pool.pool.name));
     let nodes = pools.flat_map(|pool| &pool.nodes);
     let nodes = nodes.filter(|node| only.node.as_ref().is_none_or(|id| *id == node.node.id));
     let regions: Vec<&RegionName> = nodes.map(|node| view.region_of(&node.node)).collect();
@@ -134,9 +153,26 @@ fn count_nodes_and_regions(handles: &Handles, only: &HistoryFilter) -> (usize, u
 fn add_up_regions(samples: &[RegionSample]) -> Vec<TrafficPoint> {
     let mut intervals: BTreeMap<u64, (TrafficPoint, WeightedMean)> = BTreeMap::new();
     for RegionSample { sample, .. } in samples {
-        let NodeSample { at_ms, interval_s, requests, errors, connections_mean, response_ms, .. } = *sample;
-        let empty = TrafficPoint { at_ms, interval_s, requests: 0, errors: 0, connections: None, response_ms: None };
-        let (point, response) = intervals.entry(at_ms).or_insert_with(|| (empty, WeightedMean::default()));
+        let NodeSample {
+            at_ms,
+            interval_s,
+            requests,
+            errors,
+            connections_mean,
+            response_ms,
+            ..
+        } = *sample;
+        let empty = TrafficPoint {
+            at_ms,
+            interval_s,
+            requests: 0,
+            errors: 0,
+            connections: None,
+            response_ms: None,
+        };
+        let (point, response) = intervals
+            .entry(at_ms)
+            .or_insert_with(|| (empty, WeightedMean::default()));
         point.requests += requests;
         point.errors += errors;
         if let Some(connections) = connections_mean {
@@ -145,21 +181,38 @@ fn add_up_regions(samples: &[RegionSample]) -> Vec<TrafficPoint> {
         response.add(response_ms, requests as f64);
     }
     let points = intervals.into_values();
-    points.map(|(point, response)| TrafficPoint { response_ms: response.get(), ..point }).collect()
+    points
+        .map(|(point, response)| TrafficPoint {
+            response_ms: response.get(),
+            ..point
+        })
+        .collect()
 }
 
 /// Reads the traffic of each node that matches `only` in the last complete minute, or in the last complete interval of
 /// the history if that is longer.
 pub(crate) async fn load_node_traffic(handles: Handles, only: HistoryFilter, now_ms: u64) -> NodeTrafficList {
-    let Some(interval_ms) = handles.history.interval_ms() else { return NodeTrafficList::new() };
+    let Some(interval_ms) = handles.history.interval_ms() else {
+        return NodeTrafficList::new();
+    };
     let period = last_complete_minute(interval_ms, now_ms);
     let what = HistoryKind::Samples(Resolution::Whole);
-    let mut query =
-        HistoryQuery { what, from_ms: period.start, until_ms: period.end, after: None, limit: HISTORY_ITEMS_MAX, only };
+    let mut query = HistoryQuery {
+        what,
+        from_ms: period.start,
+        until_ms: period.end,
+        after: None,
+        limit: HISTORY_ITEMS_MAX,
+        only,
+    };
     let mut nodes = NodeTrafficList::new();
     for _ in 0..QUERIES_MAX {
         let (HistoryPage { items, next }, _) = handles.samples(query.clone(), None).await;
-        nodes.extend(items.into_iter().map(|sample| (sample.node.clone(), node_traffic(&sample, &period))));
+        nodes.extend(
+            items
+                .into_iter()
+                .map(|sample| (sample.node.clone(), node_traffic(&sample, &period))),
+        );
         query.after = next;
         if query.after.is_none() {
             break;
@@ -213,7 +266,11 @@ mod tests {
 
     #[test]
     fn regions_are_added_up_and_response_times_weighted_by_requests() {
-        let samples = [sample("eu", 0, 30, Some(10.0)), sample("us", 0, 10, Some(50.0)), sample("eu", 30_000, 0, None)];
+        let samples = [
+            sample("eu", 0, 30, Some(10.0)),
+            sample("us", 0, 10, Some(50.0)),
+            sample("eu", 30_000, 0, None),
+        ];
         let point = |at_ms, requests, errors, connections, response_ms| TrafficPoint {
             at_ms,
             interval_s: 30,
@@ -228,10 +285,20 @@ mod tests {
 
     #[test]
     fn the_traffic_of_nodes_is_added_up_by_their_requests() {
-        let traffic = |per_second, errors_percent, response_ms| NodeTraffic { per_second, errors_percent, response_ms };
-        let nodes =
-            [traffic(3.0, Some(0.0), Some(10.0)), traffic(0.0, None, None), traffic(1.0, Some(100.0), Some(50.0))];
-        assert_eq!(nodes.into_iter().reduce(NodeTraffic::plus), Some(traffic(4.0, Some(25.0), Some(20.0))));
+        let traffic = |per_second, errors_percent, response_ms| NodeTraffic {
+            per_second,
+            errors_percent,
+            response_ms,
+        };
+        let nodes = [
+            traffic(3.0, Some(0.0), Some(10.0)),
+            traffic(0.0, None, None),
+            traffic(1.0, Some(100.0), Some(50.0)),
+        ];
+        assert_eq!(
+            nodes.into_iter().reduce(NodeTraffic::plus),
+            Some(traffic(4.0, Some(25.0), Some(20.0)))
+        );
     }
 
     #[test]
@@ -246,14 +313,21 @@ mod tests {
     fn only_the_latest_intervals_are_read_again() {
         let samples: Vec<RegionSample> = (0..10).map(|at| sample("eu", at * 30_000, 1, None)).collect();
         let kept = settled_points(&add_up_regions(&samples), 60_000);
-        assert_eq!(kept.iter().map(|point| point.at_ms / 30_000).collect::<Vec<_>>(), [2, 3, 4, 5]);
+        assert_eq!(
+            kept.iter().map(|point| point.at_ms / 30_000).collect::<Vec<_>>(),
+            [2, 3, 4, 5]
+        );
         assert_eq!(settled_points(&[], 0), []);
     }
 
     #[test]
     fn recent_traffic_covers_complete_intervals() {
         assert_eq!(last_complete_minute(30_000, 125_000), 60_000..120_000);
-        assert_eq!(last_complete_minute(30_000, 121_000), 30_000..90_000, "the last interval may not be written yet");
+        assert_eq!(
+            last_complete_minute(30_000, 121_000),
+            30_000..90_000,
+            "the last interval may not be written yet"
+        );
         assert_eq!(last_complete_minute(300_000, 700_000), 300_000..600_000);
         let traffic = node_traffic(&sample("eu", 0, 30, Some(10.0)).sample, &(0..60_000));
         assert_eq!((traffic.per_second, traffic.response_ms), (0.5, Some(10.0)));

@@ -25,10 +25,21 @@ pub(crate) struct App {
 impl App {
     pub(crate) fn start(program: &OsStr, arguments: &[OsString]) -> io::Result<Self> {
         // In a process group of its own, the app does not get the Ctrl-C that begins its drain.
-        let child = Command::new(program).args(arguments).env_remove("EVENKEEL_TOKEN").process_group(0).spawn()?;
-        let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).ok_or(io::ErrorKind::NotFound)?;
+        let child = Command::new(program)
+            .args(arguments)
+            .env_remove("EVENKEEL_TOKEN")
+            .process_group(0)
+            .spawn()?;
+        let id = child
+            .id()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+            .ok_or(io::ErrorKind::NotFound)?;
         // With an earlier handler, the app would not inherit that `nohup` ignores this signal.
-        Ok(Self { child, id, hangups: unix::signal(SignalKind::hangup())? })
+        Ok(Self {
+            child,
+            id,
+            hangups: unix::signal(SignalKind::hangup())?,
+        })
     }
 
     /// Waits until the first process ends, and passes SIGHUP on to it.

@@ -70,7 +70,10 @@ fn parse_time(text: &str) -> Result<Duration, String> {
 pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::install()?;
     // A wrong token or pool needs a person. A peer that does not respond must not keep the app from starting.
-    args.request.api.load_address_and_credentials().map_err(|error| CliError::new(error.message, error.hint))?;
+    args.request
+        .api
+        .load_address_and_credentials()
+        .map_err(|error| CliError::new(error.message, error.hint))?;
     if let Err((error, Some(status))) = args.renew(false).await
         && status.is_client_error()
     {
@@ -107,15 +110,27 @@ pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
     }
     // An app without a handler ends by the signal that it was asked to end with.
     let is_stopped = ended.is_none() && status.signal() == Some(Signal::TERM.as_raw());
-    let code = status.code().or(status.signal().map(|signal| 128 + signal)).and_then(|code| code.try_into().ok());
-    if status.success() || is_stopped { Ok(()) } else { Err(CliError::Reported(code.unwrap_or(1))) }
+    let code = status
+        .code()
+        .or(status.signal().map(|signal| 128 + signal))
+        .and_then(|code| code.try_into().ok());
+    if status.success() || is_stopped {
+        Ok(())
+    } else {
+        Err(CliError::Reported(code.unwrap_or(1)))
+    }
 }
 
 impl RegisterArgs {
     fn start_app(&self) -> Result<Option<App>, CliError> {
-        let Some((program, arguments)) = self.command.split_first() else { return Ok(None) };
+        let Some((program, arguments)) = self.command.split_first() else {
+            return Ok(None);
+        };
         App::start(program, arguments).map(Some).map_err(|error| {
-            CliError::new(format_args!("Cannot start {}: {error}", program.display()), "Check the command after `--`.")
+            CliError::new(
+                format_args!("Cannot start {}: {error}", program.display()),
+                "Check the command after `--`.",
+            )
         })
     }
 
@@ -128,43 +143,87 @@ impl RegisterArgs {
             match &result {
                 Ok(lease) if is_news => {
                     // The lease matters more than the output.
-                    let _ = self.request.print_reply(lease, |of| format!("Registered {} at {}\n", of.node, of.address));
+                    let _ = self
+                        .request
+                        .print_reply(lease, |of| format!("Registered {} at {}\n", of.node, of.address));
                 }
                 Err((CliError::Failed { message, hint }, _)) if is_news => {
                     report_progress(format!("Cannot renew the lease, trying again: {message}\n  {hint}"));
                 }
                 _ => {}
             }
-            sleep(if result.is_ok() { self.ttl / 3 } else { RETRY_INTERVAL.min(self.ttl / 3) }).await;
+            sleep(if result.is_ok() {
+                self.ttl / 3
+            } else {
+                RETRY_INTERVAL.min(self.ttl / 3)
+            })
+            .await;
         }
     }
 
     /// Waits until no peer has a request at the node.
     async fn drain(&self) {
-        while !self.renew(true).await.is_ok_and(|lease| lease.read().is_ok_and(|of| of.active_requests == Some(0))) {
+        while !self
+            .renew(true)
+            .await
+            .is_ok_and(|lease| lease.read().is_ok_and(|of| of.active_requests == Some(0)))
+        {
             sleep(DRAIN_CHECK_INTERVAL).await;
         }
     }
 
     async fn renew(&self, draining: bool) -> Result<Reply<LeaseResponse>, (CliError, Option<StatusCode>)> {
-        let (pool, region, ttl) =
-            (self.pool.to_string(), self.region.clone(), Some(format!("{}ms", self.ttl.as_millis())));
-        let Self { port, address, weight, .. } = *self;
-        self.call(&RegisterInstance { pool, port, address, weight, region, ttl, draining }).await
+        let (pool, region, ttl) = (
+            self.pool.to_string(),
+            self.region.clone(),
+            Some(format!("{}ms", self.ttl.as_millis())),
+        );
+        let Self {
+            port, address, weight, ..
+        } = *self;
+        self.call(&RegisterInstance {
+            pool,
+            port,
+            address,
+            weight,
+            region,
+            ttl,
+            draining,
+        })
+        .await
     }
 
     async fn deregister(&self) -> Result<(), CliError> {
         let (pool, address) = (self.pool.to_string(), self.address.map(|ip| ip.to_string()));
-        self.call(&Deregister { pool, port: Some(self.port), address }).await.map(drop).map_err(|(error, _)| error)
+        self.call(&Deregister {
+            pool,
+            port: Some(self.port),
+            address,
+        })
+        .await
+        .map(drop)
+        .map_err(|(error, _)| error)
     }
 
     /// Calls an operation about this instance. An error has the status of the response, if there is one.
     async fn call<O: Callable>(&self, operation: &O) -> Result<Reply<O::Response>, (CliError, Option<StatusCode>)> {
-        let late = |_| (CliError::new("The API does not respond", "Check the address in --api."), None);
-        timeout(REQUEST_TIMEOUT, self.request.api.try_call(operation)).await.map_err(late)?.map_err(|error| {
-            let status = if let ApiCallError::Rejected(status, _) = error { Some(status) } else { None };
-            (error.into_cli_error(&self.request.api, O::ROUTE.path), status)
-        })
+        let late = |_| {
+            (
+                CliError::new("The API does not respond", "Check the address in --api."),
+                None,
+            )
+        };
+        timeout(REQUEST_TIMEOUT, self.request.api.try_call(operation))
+            .await
+            .map_err(late)?
+            .map_err(|error| {
+                let status = if let ApiCallError::Rejected(status, _) = error {
+                    Some(status)
+                } else {
+                    None
+                };
+                (error.into_cli_error(&self.request.api, O::ROUTE.path), status)
+            })
     }
 }
 

@@ -42,13 +42,22 @@ pub(crate) struct SourceResponse {
 impl SourceResponse {
     fn from_instance(instance: &InstanceStatus) -> Self {
         let (kind, peer) = (instance.source.kind().to_owned(), Some(instance.peer.clone()));
-        Self { kind, peer, local: instance.is_local, until: instance.until.map(format_instant) }
+        Self {
+            kind,
+            peer,
+            local: instance.is_local,
+            until: instance.until.map(format_instant),
+        }
     }
 
     /// Describes the source for people.
     pub(crate) fn describe(&self) -> String {
         let peer = self.peer.as_ref().map(|peer| format!(" at {peer}")).unwrap_or_default();
-        format!("{}{peer}{}", self.kind, if self.local { ", only for this peer" } else { "" })
+        format!(
+            "{}{peer}{}",
+            self.kind,
+            if self.local { ", only for this peer" } else { "" }
+        )
     }
 }
 
@@ -60,8 +69,15 @@ pub(crate) struct NodeSources<'a> {
 
 impl<'a> NodeSources<'a> {
     pub(crate) fn new(handles: &'a Handles) -> Self {
-        let used = handles.discovery.instances().into_iter().filter(|instance| instance.refusal.is_none());
-        Self { handles, discovered: used.map(|instance| (instance.id.clone(), instance)).collect() }
+        let used = handles
+            .discovery
+            .instances()
+            .into_iter()
+            .filter(|instance| instance.refusal.is_none());
+        Self {
+            handles,
+            discovered: used.map(|instance| (instance.id.clone(), instance)).collect(),
+        }
     }
 
     /// Returns the source of a node.
@@ -70,8 +86,15 @@ impl<'a> NodeSources<'a> {
             return SourceResponse::from_instance(instance);
         }
         let is_started = self.handles.state().applied.is_started(&node.id);
-        let kind = if is_started || node.run == RunState::Starting { "scaling" } else { "catalog" };
-        SourceResponse { kind: kind.to_owned(), ..SourceResponse::default() }
+        let kind = if is_started || node.run == RunState::Starting {
+            "scaling"
+        } else {
+            "catalog"
+        };
+        SourceResponse {
+            kind: kind.to_owned(),
+            ..SourceResponse::default()
+        }
     }
 }
 

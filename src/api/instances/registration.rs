@@ -63,12 +63,23 @@ pub(super) struct RegisterInstance {
 }
 
 impl Operation for RegisterInstance {
-    const ROUTE: ApiRoute =
-        ApiRoute::put("/api/v1/pools/{pool}/nodes/self", Register, "Register an instance, or renew its lease");
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/v1/pools/{pool}/nodes/self",
+        Register,
+        "Register an instance, or renew its lease",
+    );
     type Response = LeaseResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let Self { pool, port, address, weight, region, ttl, draining } = self;
+        let Self {
+            pool,
+            port,
+            address,
+            weight,
+            region,
+            ttl,
+            draining,
+        } = self;
         let pool = find_permitted_pool(call, &pool)?;
         let address = SocketAddr::new(permit_address(call, address)?, port.get());
         let weight = weight.map_or(Some(Weight::DEFAULT), Weight::new);
@@ -76,10 +87,26 @@ impl Operation for RegisterInstance {
             weight.ok_or_else(|| ApiError::bad_field("weight", format_args!("it must be 1 to {}", Weight::MAX)))?;
         let ttl = parse_duration_field("ttl", ttl.as_deref(), TTL)?.unwrap_or(TTL_DEFAULT);
         let (discovery, until) = (&call.handles.discovery, format_instant(sys::now() + ttl));
-        let registration = Registration { pool, address, weight, region, ttl, is_draining: draining };
+        let registration = Registration {
+            pool,
+            address,
+            weight,
+            region,
+            ttl,
+            is_draining: draining,
+        };
         let node = discovery.register(registration).map_err(to_api_error)?;
-        let active_requests = if draining { discovery.active_requests(&node).await } else { None };
-        Ok(LeaseResponse { node, address, until, active_requests })
+        let active_requests = if draining {
+            discovery.active_requests(&node).await
+        } else {
+            None
+        };
+        Ok(LeaseResponse {
+            node,
+            address,
+            until,
+            active_requests,
+        })
     }
 }
 
@@ -94,17 +121,26 @@ pub(super) struct Deregister {
 }
 
 impl Operation for Deregister {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/pools/{pool}/nodes/self", Register, "End the lease of an instance");
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/pools/{pool}/nodes/self",
+        Register,
+        "End the lease of an instance",
+    );
     type Response = LeaseEndResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let pool = find_permitted_pool(call, &self.pool)?;
-        let port = self.port.ok_or_else(|| ApiError::bad_query("The port is missing", "Example: ?port=8000"))?;
+        let port = self
+            .port
+            .ok_or_else(|| ApiError::bad_query("The port is missing", "Example: ?port=8000"))?;
         let ip = permit_address(call, parse_client_ip("address", self.address.as_deref())?)?;
         let address = SocketAddr::new(ip, port.get());
-        let (node, removed, delivery) =
-            call.handles.discovery.deregister(&pool, address).await.map_err(to_api_error)?;
+        let (node, removed, delivery) = call
+            .handles
+            .discovery
+            .deregister(&pool, address)
+            .await
+            .map_err(to_api_error)?;
         ApiError::unless_saved(&delivery.unsaved)?;
         Ok(LeaseEndResponse { node, removed })
     }
@@ -112,12 +148,25 @@ impl Operation for Deregister {
 
 /// Returns the pool with this name. The role `register` learns nothing about other pools than its own.
 fn find_permitted_pool(call: &Call, name: &str) -> Result<PoolName, ApiError> {
-    let own = call.caller.as_ref().and_then(|caller| caller.registers.as_ref()).map(|scope| &scope.pool);
+    let own = call
+        .caller
+        .as_ref()
+        .and_then(|caller| caller.registers.as_ref())
+        .map(|scope| &scope.pool);
     if let Some(own) = own.filter(|own| own.as_str() != name) {
-        return Err(forbidden(format!("This token registers instances only in pool {own}"), "Correct the pool."));
+        return Err(forbidden(
+            format!("This token registers instances only in pool {own}"),
+            "Correct the pool.",
+        ));
     }
     let view = call.handles.view.load();
-    find_name("pool", name, view.pools().map(|pool| &pool.pool.name).filter(|pool| own.is_none_or(|own| own == *pool)))
+    find_name(
+        "pool",
+        name,
+        view.pools()
+            .map(|pool| &pool.pool.name)
+            .filter(|pool| own.is_none_or(|own| own == *pool)),
+    )
 }
 
 /// Returns the address of an instance, if the caller may register it.
@@ -132,7 +181,10 @@ fn permit_address(call: &Call, named: Option<IpAddr>) -> Result<IpAddr, ApiError
         return Ok(address);
     }
     let hint = "Leave the address out, or add its range to `addresses` of the [[api.user]].";
-    Err(forbidden(format!("A request from {own} may not register {address}"), hint))
+    Err(forbidden(
+        format!("A request from {own} may not register {address}"),
+        hint,
+    ))
 }
 
 fn forbidden(message: String, hint: &str) -> ApiError {
@@ -143,8 +195,11 @@ fn to_api_error(error: RegistrationError) -> ApiError {
     let message = format!("Cannot register the instance: {error}");
     match error {
         RegistrationError::Address(_) => forbidden(message, "Name another address of the instance."),
-        RegistrationError::Full(_) => {
-            ApiError::new(StatusCode::CONFLICT, "too_many_instances", message, "Register at another peer.")
-        }
+        RegistrationError::Full(_) => ApiError::new(
+            StatusCode::CONFLICT,
+            "too_many_instances",
+            message,
+            "Register at another peer.",
+        ),
     }
 }

@@ -31,26 +31,37 @@ fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeRes
         });
         page.write_metric(*metric, values)?;
     }
-    let with_calls = listeners.iter().filter(|of| of.counts.grpc_calls.iter().any(|calls| calls.load(Relaxed) > 0));
+    let with_calls = listeners
+        .iter()
+        .filter(|of| of.counts.grpc_calls.iter().any(|calls| calls.load(Relaxed) > 0));
     let calls = with_calls.flat_map(|of| {
         let by_code = of.counts.grpc_calls.iter().enumerate();
         by_code.filter_map(|(code, calls)| Some(([of.name.as_str(), GrpcStatus::name_of(code)?], calls.load(Relaxed))))
     });
     page.write_metric(metrics::LISTENER_GRPC_CALLS, calls)?;
-    let failures: Vec<_> =
-        listeners.iter().flat_map(|of| of.failures.all().map(move |(name, n)| (of, name, n))).collect();
+    let failures: Vec<_> = listeners
+        .iter()
+        .flat_map(|of| of.failures.all().map(move |(name, n)| (of, name, n)))
+        .collect();
     let timeouts = failures
         .iter()
         .filter_map(|(of, name, value)| Some(([of.name.as_str(), name.strip_prefix("timeouts_")?], *value)));
     page.write_metric(metrics::TIMEOUTS, timeouts)?;
     let other_failures = failures.iter().filter(|(_, name, _)| !name.starts_with("timeouts_"));
-    page.write_metric(metrics::FAILURES, other_failures.map(|(of, kind, value)| ([of.name.as_str(), *kind], *value)))
+    page.write_metric(
+        metrics::FAILURES,
+        other_failures.map(|(of, kind, value)| ([of.name.as_str(), *kind], *value)),
+    )
 }
 
 fn write_logs_and_traces(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let listeners = handles.listeners.now();
     let mut logs = BTreeMap::new();
-    for (to, counts) in listeners.iter().filter_map(|listener| listener.log.as_deref()).map(AccessLog::counts) {
+    for (to, counts) in listeners
+        .iter()
+        .filter_map(|listener| listener.log.as_deref())
+        .map(AccessLog::counts)
+    {
         // Listeners with the same destination share a writer.
         logs.insert(to.to_string(), Arc::clone(counts));
     }
@@ -63,8 +74,13 @@ fn write_logs_and_traces(handles: &Handles, page: &mut MetricsWriter<'_>) -> Enc
     page.write_metric(metrics::ACCESS_LOG_DROPPED, dropped)?;
     let spans = handles.traces.as_deref().map(Tracer::counts);
     page.write_single(metrics::TRACES_SPANS, spans.iter().map(|of| of.sent.load(Relaxed)))?;
-    let dropped = spans.iter().flat_map(|of| [("full", &of.dropped_full), ("refused", &of.dropped_refused)]);
-    page.write_metric(metrics::TRACES_DROPPED, dropped.map(|(why, spans)| ([why], spans.load(Relaxed))))
+    let dropped = spans
+        .iter()
+        .flat_map(|of| [("full", &of.dropped_full), ("refused", &of.dropped_refused)]);
+    page.write_metric(
+        metrics::TRACES_DROPPED,
+        dropped.map(|(why, spans)| ([why], spans.load(Relaxed))),
+    )
 }
 
 fn write_limits(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
@@ -72,7 +88,10 @@ fn write_limits(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult
     let refused = view.routes().entries().iter().flat_map(|entry| {
         let (then, limited) = (&entry.route.then, &entry.limited);
         let rate = then.rate_limit.as_ref().map(|_| ("rate", &limited.by_rate));
-        let connections = then.connection_limit.as_ref().map(|_| ("connections", &limited.by_connections));
+        let connections = then
+            .connection_limit
+            .as_ref()
+            .map(|_| ("connections", &limited.by_connections));
         let of = |(limit, refused): (_, &AtomicU64)| ([entry.route.name.as_str(), limit], refused.load(Relaxed));
         [rate, connections].into_iter().flatten().map(of)
     });

@@ -14,7 +14,12 @@ pub(crate) const BEGIN: Action = Action {
     subject: SubjectKind::Site,
     effect: "All peers respond to the hosts of this site with 503 and a page that says so, until the time is over.",
     fields: &[
-        ActionField { name: "for", label: "Duration", kind: FieldKind::Duration, if_empty: Some(DURATION_DEFAULT) },
+        ActionField {
+            name: "for",
+            label: "Duration",
+            kind: FieldKind::Duration,
+            if_empty: Some(DURATION_DEFAULT),
+        },
         ActionField {
             name: "allow",
             label: "Clients that may pass, such as 10.0.0.0/8, 203.0.113.7",
@@ -44,8 +49,16 @@ pub(crate) const END: Action = Action {
 async fn begin(input: &ActionInput) -> Result<ActionOutcome, PageError> {
     let text = input.text("allow").unwrap_or_default();
     let ranges = text.split([',', ' ']).filter(|range| !range.is_empty()).map(str::parse);
-    let allow = ranges.collect::<Result<_, _>>().map_err(|error| ApiError::bad_field("allow", error))?;
+    let allow = ranges
+        .collect::<Result<_, _>>()
+        .map_err(|error| ApiError::bad_field("allow", error))?;
     let duration = input.text("for").unwrap_or_else(|| DURATION_DEFAULT.to_owned());
-    let change = input.call(BeginMaintenance { host: input.subject(), duration, allow }).await?;
+    let change = input
+        .call(BeginMaintenance {
+            host: input.subject(),
+            duration,
+            allow,
+        })
+        .await?;
     Ok(ActionOutcome::done("the maintenance has begun.", change.warnings))
 }

@@ -22,7 +22,13 @@ pub(crate) struct MaintenanceArgs {
     #[arg(long = "for", value_name = "TIME", group = "change")]
     duration: Option<String>,
     /// Let these clients pass: an address or a range; may be repeated
-    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', requires = "duration", conflicts_with = "end")]
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        requires = "duration",
+        conflicts_with = "end"
+    )]
     allow: Vec<Cidr>,
     /// End the maintenance now
     #[arg(long, group = "change")]
@@ -36,13 +42,24 @@ const COLUMNS: [Column<MaintenanceResponse>; 5] = [
     ("~SINCE", |of| of.since.clone()),
     ("UNTIL", |of| of.until.clone()),
     ("BY", |of| of.by.clone()),
-    ("ALLOWED", |of| or_dash(Some(of.allow.join(", ")).filter(|text| !text.is_empty()))),
+    ("ALLOWED", |of| {
+        or_dash(Some(of.allow.join(", ")).filter(|text| !text.is_empty()))
+    }),
 ];
 
 /// Runs `evenkeel maintenance`.
 pub(crate) async fn maintenance(args: &MaintenanceArgs, color: bool) -> Result<(), CliError> {
-    let MaintenanceArgs { host, duration, allow, request, .. } = args.clone();
-    let describe = |MaintenanceChangeResponse { maintenance: of, warnings }| {
+    let MaintenanceArgs {
+        host,
+        duration,
+        allow,
+        request,
+        ..
+    } = args.clone();
+    let describe = |MaintenanceChangeResponse {
+                        maintenance: of,
+                        warnings,
+                    }| {
         let line = match (args.end, of.allow.join(", ")) {
             (true, _) => format!("The maintenance of {} has ended", of.host),
             (_, allowed) if allowed.is_empty() => format!("{} is in maintenance until {}", of.host, of.until),
@@ -51,11 +68,19 @@ pub(crate) async fn maintenance(args: &MaintenanceArgs, color: bool) -> Result<(
         format!("{line}\n{}", format_warnings(&warnings))
     };
     match (host, duration) {
-        (Some(host), Some(duration)) => request.show(&BeginMaintenance { host, duration, allow }, describe).await,
+        (Some(host), Some(duration)) => {
+            request
+                .show(&BeginMaintenance { host, duration, allow }, describe)
+                .await
+        }
         (Some(host), None) => request.show(&EndMaintenance { host }, describe).await,
         (None, _) => {
             let none = "No host is in maintenance";
-            request.show(&ListMaintenance {}, |list| format_list(&COLUMNS, &list.items, none, color)).await
+            request
+                .show(&ListMaintenance {}, |list| {
+                    format_list(&COLUMNS, &list.items, none, color)
+                })
+                .await
         }
     }
 }

@@ -46,9 +46,24 @@ pub(crate) struct MaintenanceResponse {
 }
 
 impl From<Maintenance> for MaintenanceResponse {
-    fn from(Maintenance { host, since_ms, until_ms, allow, by, .. }: Maintenance) -> Self {
+    fn from(
+        Maintenance {
+            host,
+            since_ms,
+            until_ms,
+            allow,
+            by,
+            ..
+        }: Maintenance,
+    ) -> Self {
         let allow = allow.iter().map(ToString::to_string).collect();
-        Self { host, since: rfc3339_from_ms(since_ms), until: rfc3339_from_ms(until_ms), allow, by }
+        Self {
+            host,
+            since: rfc3339_from_ms(since_ms),
+            until: rfc3339_from_ms(until_ms),
+            allow,
+            by,
+        }
     }
 }
 
@@ -65,8 +80,16 @@ pub(crate) struct MaintenanceChangeResponse {
 impl MaintenanceChangeResponse {
     fn new(period: Maintenance, delivery: &Delivery, mut warnings: Vec<String>) -> Result<Self, ApiError> {
         ApiError::unless_saved(&delivery.unsaved)?;
-        warnings.extend(delivery.unreached.iter().map(|peer| format!("Peer {peer} gets the change when it is back.")));
-        Ok(Self { maintenance: period.into(), warnings })
+        warnings.extend(
+            delivery
+                .unreached
+                .iter()
+                .map(|peer| format!("Peer {peer} gets the change when it is back.")),
+        );
+        Ok(Self {
+            maintenance: period.into(),
+            warnings,
+        })
     }
 }
 
@@ -78,7 +101,11 @@ impl Operation for ListMaintenance {
     type Response = ListResponse<MaintenanceResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        Ok(call.paginate(call.handles.maintenance.active(), |of| of.host.clone(), MaintenanceResponse::from))
+        Ok(call.paginate(
+            call.handles.maintenance.active(),
+            |of| of.host.clone(),
+            MaintenanceResponse::from,
+        ))
     }
 }
 
@@ -97,25 +124,43 @@ struct BeginMaintenance {
 }
 
 impl Operation for BeginMaintenance {
-    const ROUTE: ApiRoute =
-        ApiRoute::put("/api/v1/maintenance/{host}", Operator, "Let all peers respond to a host with 503 for some time");
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/v1/maintenance/{host}",
+        Operator,
+        "Let all peers respond to a host with 503 for some time",
+    );
     type Response = MaintenanceChangeResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (by, handles) = (call.author()?.as_str().to_owned(), &call.handles);
         let duration = parse_duration_field("duration", Some(&self.duration), Duration::from_secs(1)..=DURATION_MAX)?;
         if self.allow.len() > ALLOWED_MAX {
-            return Err(ApiError::bad_field("allow", format_args!("it has more than {ALLOWED_MAX} ranges")));
+            return Err(ApiError::bad_field(
+                "allow",
+                format_args!("it has more than {ALLOWED_MAX} ranges"),
+            ));
         }
         let (host, mut warnings) = resolve_host(handles, &self.host)?;
         let since_ms = sys::wall_now_ms();
         let until_ms = since_ms + duration.map_or(0, whole_ms);
         let hosts = hosts_of_site(&handles.catalog.applied().catalog, &host);
-        let period = Maintenance { host, hosts, since_ms, until_ms, allow: self.allow, by };
+        let period = Maintenance {
+            host,
+            hosts,
+            since_ms,
+            until_ms,
+            allow: self.allow,
+            by,
+        };
         let is_replaced = |earlier: &Maintenance| earlier.hosts.iter().all(|host| period.hosts.contains(host));
         let replaced = Vec::from_iter(handles.maintenance.active().into_iter().filter(is_replaced));
         let delivery = handles.maintenance.begin(&period).await.map_err(|error| {
-            ApiError::new(StatusCode::CONFLICT, "too_many_hosts", error.to_string(), "Use a route with then.answer.")
+            ApiError::new(
+                StatusCode::CONFLICT,
+                "too_many_hosts",
+                error.to_string(),
+                "Use a route with then.answer.",
+            )
         })?;
         for earlier in replaced {
             let refused = earlier.allow.iter().filter(|range| !period.allow.contains(range));
@@ -124,7 +169,12 @@ impl Operation for BeginMaintenance {
                 handles.maintenance.end(&earlier.host).await;
             }
         }
-        tracing::info!(by = period.by, host = period.host, duration = self.duration, "A maintenance has begun");
+        tracing::info!(
+            by = period.by,
+            host = period.host,
+            duration = self.duration,
+            "A maintenance has begun"
+        );
         let state = handles.state();
         let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
         let outdated = living.filter(|row| row.level.is_some_and(|level| level < CatalogLevel::V0_2));
@@ -142,32 +192,60 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
     };
     let host = canonical_host(catalog, text).ok_or_else(unknown)?;
     let has_host = |route: &&Route| {
-        route.when.hosts.iter().any(|pattern| matches_pattern(pattern.as_str().as_bytes(), host.as_bytes(), true))
+        route
+            .when
+            .hosts
+            .iter()
+            .any(|pattern| matches_pattern(pattern.as_str().as_bytes(), host.as_bytes(), true))
     };
     let of_host: Vec<&Route> = catalog.routes().iter().filter(has_host).collect();
     let is_own = |route: &&Route| route.site.as_ref().is_some_and(|site| site.as_str() == host);
-    if of_host.iter().copied().filter(is_own).any(|route| route.then.dashboard.is_some()) {
+    if of_host
+        .iter()
+        .copied()
+        .filter(is_own)
+        .any(|route| route.then.dashboard.is_some())
+    {
         let hint = "It stays available, so that you can end the maintenance of other sites.";
-        return Err(ApiError::new(StatusCode::CONFLICT, "dashboard_site", format!("{host} shows the dashboard"), hint));
+        return Err(ApiError::new(
+            StatusCode::CONFLICT,
+            "dashboard_site",
+            format!("{host} shows the dashboard"),
+            hint,
+        ));
     }
     // Without sites, a listener or a route for all hosts may serve any name.
-    match (of_host.is_empty(), catalog.routes().iter().any(|route| route.site.is_some())) {
+    match (
+        of_host.is_empty(),
+        catalog.routes().iter().any(|route| route.site.is_some()),
+    ) {
         (false, _) => Ok((host, Vec::new())),
         (true, true) if handles.listeners.now().iter().all(|listener| listener.pool.is_none()) => Err(unknown()),
-        (true, _) => Ok((host.clone(), vec![format!("No site or route names {host}. Check its spelling.")])),
+        (true, _) => Ok((
+            host.clone(),
+            vec![format!("No site or route names {host}. Check its spelling.")],
+        )),
     }
 }
 
 /// Returns the first host of the site that has this host, or else the host in lower case; `None`: it is no host.
 fn canonical_host(catalog: &Catalog, text: &str) -> Option<String> {
-    let host = site_with_host(catalog.routes(), text).cloned().or_else(|| text.parse().ok())?;
+    let host = site_with_host(catalog.routes(), text)
+        .cloned()
+        .or_else(|| text.parse().ok())?;
     Some(host.to_string())
 }
 
 /// Returns all hosts of the site with this first host, or else only this host.
 fn hosts_of_site(catalog: &Catalog, host: &str) -> Vec<String> {
-    let routes = catalog.routes().iter().filter(|route| route.site.as_ref().is_some_and(|site| site.as_str() == host));
-    let hosts = routes.flat_map(|route| &route.when.hosts).map(HostPattern::as_str).chain([host]);
+    let routes = catalog
+        .routes()
+        .iter()
+        .filter(|route| route.site.as_ref().is_some_and(|site| site.as_str() == host));
+    let hosts = routes
+        .flat_map(|route| &route.when.hosts)
+        .map(HostPattern::as_str)
+        .chain([host]);
     BTreeSet::from_iter(hosts).into_iter().map(str::to_owned).collect()
 }
 
@@ -185,15 +263,35 @@ impl Operation for EndMaintenance {
         let catalog = &handles.catalog.applied().catalog;
         let hosts = hosts_of_site(catalog, &canonical_host(catalog, &self.host).unwrap_or_default());
         let mut ended = None;
-        for period in handles.maintenance.active().into_iter().filter(|period| period.is_for_any(&hosts)) {
+        for period in handles
+            .maintenance
+            .active()
+            .into_iter()
+            .filter(|period| period.is_for_any(&hosts))
+        {
             ended = Some((handles.maintenance.end(&period.host).await, period));
         }
         let Some((delivery, period)) = ended else {
-            let message = format!("{:?} is not in maintenance", evenkeel_core::settings::shorten(&self.host));
+            let message = format!(
+                "{:?} is not in maintenance",
+                evenkeel_core::settings::shorten(&self.host)
+            );
             let hint = "`evenkeel maintenance` or GET /api/v1/maintenance lists the hosts that are.";
-            return Err(ApiError::new(StatusCode::NOT_FOUND, "not_in_maintenance", message, hint));
+            return Err(ApiError::new(
+                StatusCode::NOT_FOUND,
+                "not_in_maintenance",
+                message,
+                hint,
+            ));
         };
         tracing::info!(by = by.as_str(), host = period.host, "A maintenance was ended");
-        MaintenanceChangeResponse::new(Maintenance { until_ms: sys::wall_now_ms(), ..period }, &delivery, Vec::new())
+        MaintenanceChangeResponse::new(
+            Maintenance {
+                until_ms: sys::wall_now_ms(),
+                ..period
+            },
+            &delivery,
+            Vec::new(),
+        )
     }
 }

@@ -49,14 +49,21 @@ pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
         return request.print(&serde_json::json!({ "revoked": revoked, "peer": machine.id }), &text);
     }
 
-    let operation = CreateInvitation { duration: args.duration.clone() };
-    operation.validity().map_err(|_| CliError::new("--for must be a duration from 1s to 24h", "Write --for 15m."))?;
+    let operation = CreateInvitation {
+        duration: args.duration.clone(),
+    };
+    operation
+        .validity()
+        .map_err(|_| CliError::new("--for must be a duration from 1s to 24h", "Write --for 15m."))?;
 
     if args.new_cluster {
         machine = new_cluster::found(&args.machine, &machine).await?;
     }
     if machine.election.cluster_id.is_none() {
-        return Err(CliError::new("This peer has no catalog yet", machine.election.hint_without_leader()));
+        return Err(CliError::new(
+            "This peer has no catalog yet",
+            machine.election.hint_without_leader(),
+        ));
     }
 
     if machine.founds_alone || args.address.listen.is_some() || args.address.advertise.is_some() {
@@ -76,10 +83,12 @@ async fn open_cluster(args: &InviteArgs, machine: &MachineResponse) -> Result<()
     let AddressArgs { listen, advertise } = args.address;
     let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
     let own = advertise.or(listen.map(|listen| listen.ip()).filter(|ip| !ip.is_unspecified()));
-    let own = own.or_else(|| families.into_iter().find_map(sys::outgoing_address)).ok_or_else(|| {
-        let hint = "Add --advertise with the IP address at which the other machines reach this one.";
-        CliError::new("This machine has no default route that shows its address", hint)
-    })?;
+    let own = own
+        .or_else(|| families.into_iter().find_map(sys::outgoing_address))
+        .ok_or_else(|| {
+            let hint = "Add --advertise with the IP address at which the other machines reach this one.";
+            CliError::new("This machine has no default route that shows its address", hint)
+        })?;
     // With a `[cluster]`, the default is another one.
     file.set("catalog", "follow_file", machine.follow_file);
     args.address.write(&mut file, machine.has_cluster, own)?;
@@ -96,7 +105,13 @@ async fn open_cluster(args: &InviteArgs, machine: &MachineResponse) -> Result<()
     args.machine.restart(machine).await
 }
 
-fn invitation_text(InvitationResponse { invitation, address, valid_ms }: &InvitationResponse) -> String {
+fn invitation_text(
+    InvitationResponse {
+        invitation,
+        address,
+        valid_ms,
+    }: &InvitationResponse,
+) -> String {
     let (validity, ip, port) = (format_ms(*valid_ms), address.ip(), address.port());
     format!(
         "Run `sudo evenkeel join` on each other machine within {validity}, and paste:\n\n{invitation}\n\n\

@@ -32,8 +32,15 @@ const INPUT_BYTES_MAX: u64 = 16 * 1024;
 const JOINED_WITHIN: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The keys of `[cluster]` that belong to a previous cluster of the machine.
-const REPLACED_KEYS: [&str; 7] =
-    ["name", "election_timeout", "electors", "expect", "authority_file", "certificate_file", "certificate_key_file"];
+const REPLACED_KEYS: [&str; 7] = [
+    "name",
+    "election_timeout",
+    "electors",
+    "expect",
+    "authority_file",
+    "certificate_file",
+    "certificate_key_file",
+];
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -64,8 +71,14 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         check_that_nothing_is_lost(args, &machine)?;
     }
     let invitation = read_invitation(args.file.as_deref())?;
-    let (admission, round_trip) = invitation.present(&machine.id).await.map_err(|error| invitation_error(&error))?;
-    let (keys, details) = (Zeroizing::new(admission.keys), serde_json::from_value::<ClusterDetails>(admission.details));
+    let (admission, round_trip) = invitation
+        .present(&machine.id)
+        .await
+        .map_err(|error| invitation_error(&error))?;
+    let (keys, details) = (
+        Zeroizing::new(admission.keys),
+        serde_json::from_value::<ClusterDetails>(admission.details),
+    );
     let unusable = |why: String| CliError::new(format_args!("Cannot join this cluster: {why}"), "Nothing was changed.");
     let mut details = details.map_err(|error| unusable(error.to_string()))?;
     let mut warnings = describe_differences(&machine, &details);
@@ -77,7 +90,9 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         is_new.then(|| check_that_nothing_is_lost(args, &machine)).transpose()?;
         check_that_id_is_free(&machine, &details)?;
         let ring = KeyRing::parse(&keys).map_err(|error| unusable(error.to_string()))?;
-        TrustSource::Keys(ring).check(&details.name, &machine.id).map_err(|error| unusable(error.to_string()))?;
+        TrustSource::Keys(ring)
+            .check(&details.name, &machine.id)
+            .map_err(|error| unusable(error.to_string()))?;
         if details.preset != Preset::Wan && round_trip > LAN_ROUND_TRIP_MAX {
             details.preset = Preset::Wan;
             warnings.push(format!(
@@ -90,12 +105,16 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         write_settings(args, &mut file, &machine, &details)?;
         file.write_keys(&keys, args.machine.service_account(&machine)?)?;
         file.save()?;
-        args.machine.prepare_next_start(if is_new { NextStart::Discard } else { NextStart::Keep }).await?;
+        args.machine
+            .prepare_next_start(if is_new { NextStart::Discard } else { NextStart::Keep })
+            .await?;
         args.machine.restart(&machine).await?;
     }
     let joined = wait_until_joined(&args.machine, &details).await?;
     let json = json!({ "id": joined.id, "others": joined.others, "election": joined.election, "warnings": warnings });
-    args.machine.request.print(&json, &(joined_text(&joined) + &format_warnings(&warnings)))
+    args.machine
+        .request
+        .print(&json, &(joined_text(&joined) + &format_warnings(&warnings)))
 }
 
 fn is_member(machine: &MachineResponse, details: &ClusterDetails) -> bool {
@@ -106,7 +125,10 @@ fn check_that_nothing_is_lost(args: &JoinArgs, machine: &MachineResponse) -> Res
     let has_other_electors = machine.election.electors.iter().any(|elector| elector.id != machine.id);
     let is_alone = !has_other_electors && machine.others.is_empty();
     if machine.has_cluster && machine.election.cluster_id.is_some() && !is_alone {
-        return Err(CliError::new("This peer is in another cluster", "Run `sudo evenkeel leave` first."));
+        return Err(CliError::new(
+            "This peer is in another cluster",
+            "Run `sudo evenkeel leave` first.",
+        ));
     }
     if machine.has_data && !args.discard {
         return Err(CliError::new(
@@ -120,10 +142,16 @@ fn check_that_nothing_is_lost(args: &JoinArgs, machine: &MachineResponse) -> Res
 
 fn check_that_id_is_free(machine: &MachineResponse, details: &ClusterDetails) -> Result<(), CliError> {
     // An earlier run of this command may have got far enough for the others to know this peer.
-    let is_other = details.peers.get(&machine.id).is_some_and(|of| !machine.has_cluster && of.ip() != details.seen_at);
+    let is_other = details
+        .peers
+        .get(&machine.id)
+        .is_some_and(|of| !machine.has_cluster && of.ip() != details.seen_at);
     if details.inviter == machine.id || is_other {
         let hint = "Give this machine another host name, or set `id` in [peer]. Then restart the peer, and join again.";
-        return Err(CliError::new(format_args!("The cluster has a peer with the id {} already", machine.id), hint));
+        return Err(CliError::new(
+            format_args!("The cluster has a peer with the id {} already", machine.id),
+            hint,
+        ));
     }
     Ok(())
 }
@@ -134,7 +162,10 @@ fn read_invitation(file: Option<&Path>) -> Result<Invitation, CliError> {
     match file.filter(|path| *path != Path::new("-")) {
         Some(path) if path.to_string_lossy().parse::<Invitation>().is_ok() => {
             let message = "An invitation cannot be an argument, because all users of this machine can read those";
-            return Err(CliError::new(message, "Run `sudo evenkeel join` without it, and paste it at the prompt."));
+            return Err(CliError::new(
+                message,
+                "Run `sudo evenkeel join` without it, and paste it at the prompt.",
+            ));
         }
         Some(path) => File::open(path)
             .and_then(|file| file.take(INPUT_BYTES_MAX).read_to_end(&mut bytes))
@@ -146,7 +177,10 @@ fn read_invitation(file: Option<&Path>) -> Result<Invitation, CliError> {
         }
         None => input.read_to_end(&mut bytes)?,
     };
-    decode_text(&bytes).unwrap_or_default().parse().map_err(|error| invitation_error(&error))
+    decode_text(&bytes)
+        .unwrap_or_default()
+        .parse()
+        .map_err(|error| invitation_error(&error))
 }
 
 fn invitation_error(error: &InvitationError) -> CliError {
@@ -171,14 +205,24 @@ fn write_settings(
 ) -> Result<(), CliError> {
     // Otherwise this file would replace the catalog of the cluster.
     file.set("catalog", "follow_file", false);
-    args.region.iter().for_each(|region| file.set("peer", "region", region.as_str()));
+    args.region
+        .iter()
+        .for_each(|region| file.set("peer", "region", region.as_str()));
     let has_address = args.address.listen.is_some_and(|listen| !listen.ip().is_unspecified())
         || file.text("cluster", "advertise").is_some()
         || sys::outgoing_address(details.seen_at) == Some(details.seen_at);
     let advertise = args.address.advertise.or((!has_address).then_some(details.seen_at));
-    AddressArgs { advertise, ..args.address }.write(file, machine.has_cluster, details.seen_at)?;
+    AddressArgs {
+        advertise,
+        ..args.address
+    }
+    .write(file, machine.has_cluster, details.seen_at)?;
     REPLACED_KEYS.iter().for_each(|key| file.remove("cluster", key));
-    file.set("cluster", "seeds", Array::from_iter(details.seeds.iter().map(ToString::to_string)));
+    file.set(
+        "cluster",
+        "seeds",
+        Array::from_iter(details.seeds.iter().map(ToString::to_string)),
+    );
     file.set("cluster", "existing", true);
     if details.name.as_str() != "evenkeel" {
         file.set("cluster", "name", details.name.as_str());
@@ -186,7 +230,10 @@ fn write_settings(
     if details.preset != Preset::default() || file.text("cluster", "preset").is_some() {
         file.set("cluster", "preset", details.preset.name());
     }
-    details.election_timeout_ms.iter().for_each(|ms| file.set("cluster", "election_timeout", format!("{ms}ms")));
+    details
+        .election_timeout_ms
+        .iter()
+        .for_each(|ms| file.set("cluster", "election_timeout", format!("{ms}ms")));
     Ok(())
 }
 
@@ -194,10 +241,17 @@ fn write_settings(
 fn describe_differences(machine: &MachineResponse, details: &ClusterDetails) -> Vec<String> {
     let inviter = &details.inviter;
     let (own, theirs) = (&machine.listeners, &details.listeners);
-    let there = theirs.difference(own).map(|listener| format!("only {inviter} has the listener {listener}"));
-    let here = own.difference(theirs).map(|listener| format!("only this peer has the listener {listener}"));
+    let there = theirs
+        .difference(own)
+        .map(|listener| format!("only {inviter} has the listener {listener}"));
+    let here = own
+        .difference(theirs)
+        .map(|listener| format!("only this peer has the listener {listener}"));
     let cookie_key = format!("{inviter} has `cluster.cookie_key_file`; this peer needs the same file and key");
-    there.chain(here).chain(details.has_cookie_key_file.then_some(cookie_key)).collect()
+    there
+        .chain(here)
+        .chain(details.has_cookie_key_file.then_some(cookie_key))
+        .collect()
 }
 
 /// Waits until the peer has the catalog of the cluster, and until a third peer has made three electors.
@@ -206,7 +260,10 @@ async fn wait_until_joined(args: &MachineArgs, details: &ClusterDetails) -> Resu
     loop {
         let machine = args.read_state().await?;
         let is_member = is_member(&machine, details) && !machine.others.is_empty();
-        let others = machine.others.len().max(details.peers.keys().filter(|id| **id != machine.id).count() + 1);
+        let others = machine
+            .others
+            .len()
+            .max(details.peers.keys().filter(|id| **id != machine.id).count() + 1);
         let gets_electors = machine.adds_electors && others > 1 && machine.election.electors.len() < 3;
         let is_led = machine.election.committed_revision.is_some() && machine.election.leader.is_some();
         let is_settled = is_led && machine.others.len() == others && !gets_electors;
@@ -214,16 +271,33 @@ async fn wait_until_joined(args: &MachineArgs, details: &ClusterDetails) -> Resu
             return Ok(machine);
         }
         if began.elapsed() > JOINED_WITHIN {
-            let port = details.seeds.first().map_or(crate::config::CLUSTER_PORT, std::net::SocketAddr::port);
+            let port = details
+                .seeds
+                .first()
+                .map_or(crate::config::CLUSTER_PORT, std::net::SocketAddr::port);
             let hint = format!("It goes on trying. Open UDP port {port} in both directions, and see `evenkeel peers`.");
-            return Err(CliError::new("The peer has the key and the settings, but has not met its cluster", hint));
+            return Err(CliError::new(
+                "The peer has the key and the settings, but has not met its cluster",
+                hint,
+            ));
         }
         sleep(CHECK_INTERVAL).await;
     }
 }
 
-fn joined_text(MachineResponse { id, others, election, adds_electors, .. }: &MachineResponse) -> String {
-    let leader = election.leader.as_ref().map_or("not known; see `evenkeel leader`", |leader| leader.id.as_str());
+fn joined_text(
+    MachineResponse {
+        id,
+        others,
+        election,
+        adds_electors,
+        ..
+    }: &MachineResponse,
+) -> String {
+    let leader = election
+        .leader
+        .as_ref()
+        .map_or("not known; see `evenkeel leader`", |leader| leader.id.as_str());
     let electors = join_values(election.electors.iter().map(|elector| &elector.id));
     let outlook = match (election.electors.len(), others.len()) {
         (3.., _) => format!("The electors are {electors}, so any one machine may fail."),
@@ -231,5 +305,8 @@ fn joined_text(MachineResponse { id, others, election, adds_electors, .. }: &Mac
         _ if *adds_electors => "Not yet three electors: check that all peers reach each other.".to_owned(),
         _ => format!("Only {electors} can vote; for three electors, use `evenkeel electors add`."),
     };
-    format!("Joined as {id}. {} peers; the leader is {leader}. {outlook}\n", others.len() + 1)
+    format!(
+        "Joined as {id}. {} peers; the leader is {leader}. {outlook}\n",
+        others.len() + 1
+    )
 }

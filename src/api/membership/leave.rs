@@ -34,24 +34,43 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     let (machine, request) = (args.machine.read_state().await?, &args.machine.request);
     let id = &machine.id;
     if !machine.has_cluster {
-        return request.print(&json!({ "id": id, "changed": false }), &format!("{id} is in no cluster\n"));
+        return request.print(
+            &json!({ "id": id, "changed": false }),
+            &format!("{id} is in no cluster\n"),
+        );
     }
     let mut file = args.machine.read_settings(&machine)?;
     // It may have the last copy.
     let keeps_data = machine.others.is_empty();
-    let data = if keeps_data { "keeps its catalog and users" } else { "deletes its catalog and users" };
+    let data = if keeps_data {
+        "keeps its catalog and users"
+    } else {
+        "deletes its catalog and users"
+    };
     if !args.yes {
-        confirm(request, &format!("Take {id} out of its cluster? It then runs alone, and {data}."))?;
+        confirm(
+            request,
+            &format!("Take {id} out of its cluster? It then runs alone, and {data}."),
+        )?;
     }
     let warnings = match hand_over(&request.api, &machine).await {
         Ok(warnings) => warnings,
         Err(error) if args.force => vec![format!("{error}; check `evenkeel electors` in the cluster")],
-        Err(error) => return Err(CliError::new(error, "Correct that and run the command again, or add --force.")),
+        Err(error) => {
+            return Err(CliError::new(
+                error,
+                "Correct that and run the command again, or add --force.",
+            ));
+        }
     };
-    args.machine.prepare_next_start(if keeps_data { NextStart::Keep } else { NextStart::Delete }).await?;
+    args.machine
+        .prepare_next_start(if keeps_data { NextStart::Keep } else { NextStart::Delete })
+        .await?;
     // Alone, it would take the addresses of the cluster.
     file.comment_out("address");
-    let keys = ["cookie_key_file", "certificate_key_file"].iter().filter_map(|key| file.named_file(key));
+    let keys = ["cookie_key_file", "certificate_key_file"]
+        .iter()
+        .filter_map(|key| file.named_file(key));
     let keys: Vec<_> = keys.chain([file.key_path()]).filter(|path| path.exists()).collect();
     file.comment_out("cluster");
     // Without a `[cluster]`, the default is another one.
@@ -62,7 +81,10 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     }
     args.machine.restart(&machine).await?;
     let text = format!("{id} has left its cluster, and {data}. Other peers need it in `seeds` no more.\n");
-    request.print(&json!({ "id": id, "changed": true, "warnings": warnings }), &(text + &format_warnings(&warnings)))
+    request.print(
+        &json!({ "id": id, "changed": true, "warnings": warnings }),
+        &(text + &format_warnings(&warnings)),
+    )
 }
 
 /// Gives the other peers what only this one has. Returns warnings about the electors that are left.
@@ -70,10 +92,15 @@ async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec
     let electors = &machine.election.electors;
     if machine.others.is_empty() {
         let is_last = machine.dead.is_empty() && electors.iter().all(|elector| elector.id == machine.id);
-        return is_last.then(Vec::new).ok_or_else(|| CliError::new("No other peer of the cluster is running", ""));
+        return is_last
+            .then(Vec::new)
+            .ok_or_else(|| CliError::new("No other peer of the cluster is running", ""));
     }
     if machine.has_only_secrets {
-        return Err(CliError::new("No other running peer keeps the users and certificates", ""));
+        return Err(CliError::new(
+            "No other running peer keeps the users and certificates",
+            "",
+        ));
     }
     for address in &machine.held_addresses {
         move_and_wait(api, *address, None).await?;
@@ -81,10 +108,22 @@ async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec
     if electors.iter().all(|elector| elector.id != machine.id) {
         return Ok(Vec::new());
     }
-    if let Some(successor) = machine.others.iter().find(|id| electors.iter().all(|elector| elector.id != **id)) {
+    if let Some(successor) = machine
+        .others
+        .iter()
+        .find(|id| electors.iter().all(|elector| elector.id != **id))
+    {
         report_progress(format_args!("Giving the vote to {successor}"));
-        api.call(&AddElector { id: successor.to_string() }).await?;
+        api.call(&AddElector {
+            id: successor.to_string(),
+        })
+        .await?;
     }
-    let changed = api.call(&RemoveElector { peer: machine.id.to_string(), forget: false }).await?;
+    let changed = api
+        .call(&RemoveElector {
+            peer: machine.id.to_string(),
+            forget: false,
+        })
+        .await?;
     Ok(Vec::from_iter(changed.read()?.warning))
 }

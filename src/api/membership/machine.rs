@@ -19,7 +19,12 @@ use crate::peer::NextStart;
 #[derive(Clone, Debug, Args)]
 pub(super) struct MachineArgs {
     /// The settings file of the peer on this machine
-    #[arg(long, env = "EVENKEEL_CONFIG", value_name = "FILE", default_value = "/etc/evenkeel/evenkeel.toml")]
+    #[arg(
+        long,
+        env = "EVENKEEL_CONFIG",
+        value_name = "FILE",
+        default_value = "/etc/evenkeel/evenkeel.toml"
+    )]
     config: PathBuf,
     #[command(flatten)]
     pub(super) request: RequestArgs,
@@ -27,15 +32,27 @@ pub(super) struct MachineArgs {
 
 impl MachineArgs {
     pub(super) async fn read_state(&self) -> Result<MachineResponse, CliError> {
-        self.request.api.call_at_command_socket(&GetMachine {}).await?.read_verbatim()
+        self.request
+            .api
+            .call_at_command_socket(&GetMachine {})
+            .await?
+            .read_verbatim()
     }
 
     /// Reads the settings file. Its path does not come from the peer, which has fewer rights than this command.
     pub(super) fn read_settings(&self, machine: &MachineResponse) -> Result<SettingsFile, CliError> {
         let Some(used) = &machine.settings_file else {
-            return Err(CliError::new("The peer has no settings file", "Start it with `evenkeel run --config FILE`."));
+            return Err(CliError::new(
+                "The peer has no settings file",
+                "Start it with `evenkeel run --config FILE`.",
+            ));
         };
-        match self.config.canonicalize().ok().filter(|named| used.canonicalize().is_ok_and(|used| used == *named)) {
+        match self
+            .config
+            .canonicalize()
+            .ok()
+            .filter(|named| used.canonicalize().is_ok_and(|used| used == *named))
+        {
             Some(_) => SettingsFile::read(&std::path::absolute(&self.config)?),
             None => Err(CliError::new(
                 format_args!("The peer does not use {}", self.config.display()),
@@ -48,11 +65,17 @@ impl MachineArgs {
     pub(super) fn service_account(&self, machine: &MachineResponse) -> Result<Owner, CliError> {
         let target = self.request.api.load_address_and_credentials();
         let Ok(ApiAddress::Unix(socket)) = target.map(|target| &target.address) else {
-            return Err(CliError::new("Cannot find the user of the peer", "Run the command with sudo, without --api."));
+            return Err(CliError::new(
+                "Cannot find the user of the peer",
+                "Run the command with sudo, without --api.",
+            ));
         };
 
         let metadata = socket.metadata().map_err(|error| file_error("read", socket, &error))?;
-        Ok(Owner { user: metadata.uid(), group: machine.group })
+        Ok(Owner {
+            user: metadata.uid(),
+            group: machine.group,
+        })
     }
 
     pub(super) async fn prepare_next_start(&self, data: NextStart) -> Result<(), CliError> {
@@ -83,7 +106,11 @@ pub(super) struct AddressArgs {
 impl AddressArgs {
     /// Sets the keys for these options. `own` is an address of this machine, of the family that the cluster uses.
     pub(super) fn write(&self, file: &mut SettingsFile, has_cluster: bool, own: IpAddr) -> Result<(), CliError> {
-        let any: IpAddr = if own.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any: IpAddr = if own.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         let written = file.text("cluster", "listen").and_then(|text| text.parse().ok());
         let listen = self.listen.or(written).unwrap_or(SocketAddr::new(any, CLUSTER_PORT));
         // Otherwise the peer would fail only after it has given up its data.
@@ -94,7 +121,9 @@ impl AddressArgs {
             })?;
         }
         file.set("cluster", "listen", listen.to_string());
-        self.advertise.iter().for_each(|ip| file.set("cluster", "advertise", ip.to_string()));
+        self.advertise
+            .iter()
+            .for_each(|ip| file.set("cluster", "advertise", ip.to_string()));
         Ok(())
     }
 }

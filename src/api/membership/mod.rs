@@ -88,10 +88,15 @@ impl Operation for GetMachine {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (handles, state) = (&call.handles, call.handles.state());
-        let settings_file = call.api.settings.load().iter().find_map(|setting| match &setting.origin {
-            ValueOrigin::File { path, .. } => std::path::absolute(&**path).ok(),
-            _ => None,
-        });
+        let settings_file = call
+            .api
+            .settings
+            .load()
+            .iter()
+            .find_map(|setting| match &setting.origin {
+                ValueOrigin::File { path, .. } => std::path::absolute(&**path).ok(),
+                _ => None,
+            });
         let status = handles.settings.load_full();
         let cluster = status.as_ref().and_then(|status| status.settings.cluster.as_ref());
         let is_own = |seed: &Seed| handles.cluster.iter().any(|of| *seed == Seed::Address(of.advertise));
@@ -104,16 +109,27 @@ impl Operation for GetMachine {
             settings_file,
             group: rustix::process::getegid().as_raw(),
             follow_file: handles.catalog_file.is_followed,
-            drain_ms: status.as_ref().map_or(0, |status| whole_ms(status.settings.proxy.drain)),
+            drain_ms: status
+                .as_ref()
+                .map_or(0, |status| whole_ms(status.settings.proxy.drain)),
             listeners: describe_listeners(&handles.listeners.now()),
             has_cluster: handles.cluster.is_some(),
             founds_alone: cluster.is_none_or(|of| of.founders == Founders::Seeds && of.seeds.iter().all(is_own)),
             has_data: !state.applied.desired().is_empty() || has_secrets || !handles.limits.bans().is_empty(),
             has_only_secrets: has_secrets && keepers.iter().filter(is_ordinary).all(|peer| *peer == handles.id),
-            adds_electors: state.applied.managed().is_some_and(|managed| managed.target_electors.is_some()),
+            adds_electors: state
+                .applied
+                .managed()
+                .is_some_and(|managed| managed.target_electors.is_some()),
             others: living_peers(&state.peers).filter(is_ordinary).cloned().collect(),
             dead: handles.dead_peers().iter().filter(is_ordinary).cloned().collect(),
-            held_addresses: handles.addresses.list().into_iter().filter(|(_, held)| *held).map(|(ip, _)| ip).collect(),
+            held_addresses: handles
+                .addresses
+                .list()
+                .into_iter()
+                .filter(|(_, held)| *held)
+                .map(|(ip, _)| ip)
+                .collect(),
             election: LeaderResponse::from_handles(handles),
         })
     }
@@ -121,8 +137,18 @@ impl Operation for GetMachine {
 
 /// Describes listeners by what is usually the same on all machines.
 fn describe_listeners(listeners: &[BoundListener]) -> BTreeSet<String> {
-    let describe = |BoundListener { name, protocol, address, pool, .. }: &BoundListener| {
-        let pool = if pool.is_none() { String::new() } else { format!(", pool \"{pool}\"") };
+    let describe = |BoundListener {
+                        name,
+                        protocol,
+                        address,
+                        pool,
+                        ..
+                    }: &BoundListener| {
+        let pool = if pool.is_none() {
+            String::new()
+        } else {
+            format!(", pool \"{pool}\"")
+        };
         format!("\"{name}\" ({protocol}, port {}{pool})", address.port())
     };
     listeners.iter().map(describe).collect()
@@ -134,9 +160,12 @@ struct PrepareNextStart {
 }
 
 impl Operation for PrepareNextStart {
-    const ROUTE: ApiRoute =
-        ApiRoute::put("/api/v1/machine/next-start", Admin, "Say what happens to the data folder at the next start")
-            .with_access(CommandSocket);
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/v1/machine/next-start",
+        Admin,
+        "Say what happens to the data folder at the next start",
+    )
+    .with_access(CommandSocket);
     type Response = NextStart;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -191,17 +220,32 @@ impl Operation for CreateInvitation {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (handles, validity) = (&call.handles, self.validity()?);
-        let settings = handles.settings.load().as_ref().and_then(|status| status.settings.cluster.clone());
+        let settings = handles
+            .settings
+            .load()
+            .as_ref()
+            .and_then(|status| status.settings.cluster.clone());
         let has_key = |of: &ClusterSettings| of.trust != TrustSource::Keys(KeyRing::of_loopback(&of.name));
         let (Some(link), Some(settings)) = (quic_link(handles), settings.filter(has_key)) else {
-            return Err(refused("This peer has no cluster key", "Add `key_file` to [cluster] on all peers."));
+            return Err(refused(
+                "This peer has no cluster key",
+                "Add `key_file` to [cluster] on all peers.",
+            ));
         };
         let invitation = link.invite(validity, on_admission(handles, settings));
         let hint = "To add a machine without an invitation, see docs/manual/cluster-changes.md.";
         let invitation = invitation.map_err(|error| refused(format!("Cannot invite: {error}"), hint))?;
-        tracing::info!(by = call.author()?.as_str(), seconds = validity.as_secs(), "Opened an invitation");
+        tracing::info!(
+            by = call.author()?.as_str(),
+            seconds = validity.as_secs(),
+            "Opened an invitation"
+        );
         let address = invitation.address;
-        Ok(InvitationResponse { invitation: invitation.to_text(), address, valid_ms: whole_ms(validity) })
+        Ok(InvitationResponse {
+            invitation: invitation.to_text(),
+            address,
+            valid_ms: whole_ms(validity),
+        })
     }
 }
 
@@ -212,11 +256,25 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
     let (own, listeners) = (handles.id.clone(), handles.listeners.clone());
     let advertised = handles.cluster.as_ref().map(|cluster| cluster.advertise);
     Arc::new(move |member, address| {
-        let (happened, at_ms) = (EventKind::InvitationUsed { member: member.clone(), address }, sys::wall_now_ms());
+        let (happened, at_ms) = (
+            EventKind::InvitationUsed {
+                member: member.clone(),
+                address,
+            },
+            sys::wall_now_ms(),
+        );
         tracing::info!("{happened}");
-        events.push(Event { id: format!("invitation-{own}-{member}-{at_ms}"), at_ms, peer: own.clone(), happened });
+        events.push(Event {
+            id: format!("invitation-{own}-{member}-{at_ms}"),
+            at_ms,
+            peer: own.clone(),
+            happened,
+        });
         let state = cell.load();
-        let running = state.peers.iter().filter(|row| row.state != PeerState::Dead && !row.is_transient);
+        let running = state
+            .peers
+            .iter()
+            .filter(|row| row.state != PeerState::Dead && !row.is_transient);
         let is_elector = |id: &PeerId| state.election.electors.as_ref().is_some_and(|all| all.contains(id));
         let electors = running.clone().filter(|row| is_elector(&row.id) && row.id != *member);
         json!(ClusterDetails {

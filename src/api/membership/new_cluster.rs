@@ -53,5 +53,8 @@ pub(super) async fn wait_until_founded(args: &MachineArgs) -> Result<MachineResp
         sleep(CHECK_INTERVAL).await;
     }
 
-    Err(CliError::new("The peer has not created a cluster", "`evenkeel leader` shows what it waits for."))
+    Err(CliError::new(
+        "The peer has not created a cluster",
+        "`evenkeel leader` shows what it waits for.",
+    ))
 }

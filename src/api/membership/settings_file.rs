@@ -35,10 +35,17 @@ impl SettingsFile {
         let text = decode_text(&bytes).unwrap_or_default();
         // The error of the parser could quote a secret.
         let document = text.parse().ok().filter(|_| !text.is_empty()).ok_or_else(|| {
-            let hint = format!("Nothing was changed. `evenkeel check {}` shows the errors.", path.display());
+            let hint = format!(
+                "Nothing was changed. `evenkeel check {}` shows the errors.",
+                path.display()
+            );
             CliError::new(format_args!("{} is not valid", path.display()), hint)
         })?;
-        Ok(Self { path: path.to_owned(), document, has_windows_line_ends: text.contains("\r\n") })
+        Ok(Self {
+            path: path.to_owned(),
+            document,
+            has_windows_line_ends: text.contains("\r\n"),
+        })
     }
 
     /// Returns the value of a key, if it is a text.
@@ -54,7 +61,9 @@ impl SettingsFile {
             table.decor_mut().set_prefix(format!("{}\n", self.take_last_comments()));
             self.document.insert(section, Item::Table(table));
         }
-        let (Some(table), mut value) = (self.section(section), value.into()) else { return };
+        let (Some(table), mut value) = (self.section(section), value.into()) else {
+            return;
+        };
         match table.get_mut(key).and_then(Item::as_value_mut) {
             Some(old) => {
                 value.decor_mut().clone_from(old.decor());
@@ -70,9 +79,17 @@ impl SettingsFile {
 
     /// Turns a section, or a list of them, into comments at the end of the file.
     pub(super) fn comment_out(&mut self, section: &str) {
-        let Some(removed) = self.document.remove(section) else { return };
+        let Some(removed) = self.document.remove(section) else {
+            return;
+        };
         let text = DocumentMut::from(Table::from_iter([(section, removed)])).to_string();
-        let comment = |line: &str| if line.is_empty() || line.starts_with('#') { "" } else { "# " };
+        let comment = |line: &str| {
+            if line.is_empty() || line.starts_with('#') {
+                ""
+            } else {
+                "# "
+            }
+        };
         let lines = text.lines().flat_map(|line| [comment(line), line, "\n"]);
         let comments = lines.fold(self.take_last_comments(), |all, part| all + part);
         self.document.set_trailing(comments);
@@ -91,11 +108,23 @@ impl SettingsFile {
     /// Writes the file, with the owner and the mode that it has.
     pub(super) fn save(&self) -> Result<(), CliError> {
         let text = self.document.to_string().replace("\r\n", "\n");
-        let text = if self.has_windows_line_ends { text.replace('\n', "\r\n") } else { text };
+        let text = if self.has_windows_line_ends {
+            text.replace('\n', "\r\n")
+        } else {
+            text
+        };
         let write = || {
             let path = self.path.canonicalize()?;
             let old = path.metadata()?;
-            replace_file(&path, text.as_bytes(), old.mode(), Owner { user: old.uid(), group: old.gid() })
+            replace_file(
+                &path,
+                text.as_bytes(),
+                old.mode(),
+                Owner {
+                    user: old.uid(),
+                    group: old.gid(),
+                },
+            )
         };
         write().map_err(|error| file_error("write", &self.path, &error))
     }
@@ -107,7 +136,8 @@ impl SettingsFile {
 
     /// Returns the place of the key file.
     pub(super) fn key_path(&self) -> PathBuf {
-        self.named_file("key_file").unwrap_or_else(|| self.path.with_file_name(KEY_FILE))
+        self.named_file("key_file")
+            .unwrap_or_else(|| self.path.with_file_name(KEY_FILE))
     }
 
     /// Writes the key file for the user of the service, and names it in the settings. Other keys in it are saved
@@ -182,7 +212,10 @@ mod tests {
         };
         assert_eq!(changed(before, change), after);
         assert_eq!(changed(&after, change), after);
-        assert_eq!(changed(&format!("\u{feff}{}", before.replace('\n', "\r\n")), change), after.replace('\n', "\r\n"));
+        assert_eq!(
+            changed(&format!("\u{feff}{}", before.replace('\n', "\r\n")), change),
+            after.replace('\n', "\r\n")
+        );
     }
 
     #[test]

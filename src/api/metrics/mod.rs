@@ -67,6 +67,8 @@ impl Collector for MetricsCollector {
             listeners::write_metrics,
             dns::write_metrics,
         ];
-        subjects.into_iter().try_for_each(|write| write(state.problems.handles(), &mut page))
+        subjects
+            .into_iter()
+            .try_for_each(|write| write(state.problems.handles(), &mut page))
     }
 }

@@ -83,7 +83,12 @@ impl<'a> MetricsWriter<'a> {
         let mut family = self.0.encode_descriptor(stem, metric.help, unit.as_ref(), kind)?;
         for (values, value) in samples {
             let value = value.into_f64();
-            let labels: Vec<_> = metric.labels.iter().copied().zip(values.iter().map(AsRef::as_ref)).collect();
+            let labels: Vec<_> = metric
+                .labels
+                .iter()
+                .copied()
+                .zip(values.iter().map(AsRef::as_ref))
+                .collect();
             if labels.is_empty() {
                 encode_sample(&mut family, metric.kind, value)?;
             } else {
@@ -100,14 +105,21 @@ impl<'a> MetricsWriter<'a> {
         of_pools: impl IntoIterator<Item = (&'t str, &'t ResponseTimeHistogram)>,
     ) -> EncodeResult {
         let (stem, _) = metric.name_and_unit();
-        let mut family = self.0.encode_descriptor(stem, metric.help, Some(&Unit::Seconds), MetricType::Histogram)?;
+        let mut family = self
+            .0
+            .encode_descriptor(stem, metric.help, Some(&Unit::Seconds), MetricType::Histogram)?;
         for (pool, times) in of_pools {
-            let bounds = BOUNDS_MS.iter().map(|bound| f64::from(*bound) / 1_000.0).chain([f64::INFINITY]);
+            let bounds = BOUNDS_MS
+                .iter()
+                .map(|bound| f64::from(*bound) / 1_000.0)
+                .chain([f64::INFINITY]);
             let counts = times.counts();
             let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
             let labels = [(metric.labels[0], pool)];
             let (sum, all) = (times.sum().as_secs_f64(), counts.iter().sum());
-            family.encode_family(&labels)?.encode_histogram::<NoLabelSet>(sum, all, &buckets, None)?;
+            family
+                .encode_family(&labels)?
+                .encode_histogram::<NoLabelSet>(sum, all, &buckets, None)?;
         }
         Ok(())
     }

@@ -32,7 +32,11 @@ const DRAIN: Action = Action {
     }],
     route: &DrainNode::ROUTE,
     perform: |input| {
-        Box::pin(input.write(DrainNode { node: input.subject(), timeout: input.text("timeout"), deployment: false }))
+        Box::pin(input.write(DrainNode {
+            node: input.subject(),
+            timeout: input.text("timeout"),
+            deployment: false,
+        }))
     },
 };
 
@@ -71,7 +75,12 @@ const WEIGHT: Action = Action {
     title: "Change weight",
     subject: SubjectKind::Node,
     effect: "The node gets requests in proportion to its weight. This changes the catalog.",
-    fields: &[ActionField { name: "weight", label: "Weight", kind: FieldKind::Number(1, 1_000), if_empty: None }],
+    fields: &[ActionField {
+        name: "weight",
+        label: "Weight",
+        kind: FieldKind::Number(1, 1_000),
+        if_empty: None,
+    }],
     route: &PutNode::ROUTE,
     perform: |input| Box::pin(change_weight(input)),
 };
@@ -82,23 +91,43 @@ pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &No
     let candidates = [
         (DRAIN, can_change && admin == AdminState::Enabled),
         (UNDRAIN, can_change && matches!(admin, AdminState::Draining { .. })),
-        (CHECK, pool.pool.checks.iter().any(|check| check.kind != CheckKind::None)),
+        (
+            CHECK,
+            pool.pool.checks.iter().any(|check| check.kind != CheckKind::None),
+        ),
         (SPEED_TEST, true),
-        (WEIGHT, can_change && !page.dashboard.handles.catalog.applied().is_started(id)),
+        (
+            WEIGHT,
+            can_change && !page.dashboard.handles.catalog.applied().is_started(id),
+        ),
     ];
     page.action_buttons(&candidates, id.as_str())
 }
 
 async fn check(input: &ActionInput) -> Result<ActionOutcome, PageError> {
     record_test(input, "health check");
-    let checks = CheckNodes { node: Some(input.subject()), from: Some(EVERY.to_owned()), ..CheckNodes::default() };
+    let checks = CheckNodes {
+        node: Some(input.subject()),
+        from: Some(EVERY.to_owned()),
+        ..CheckNodes::default()
+    };
     Ok(describe_checks(&input.call(checks).await?))
 }
 
-fn describe_checks(CheckNodesResponse { items, missing_peers, .. }: &CheckNodesResponse) -> ActionOutcome {
+fn describe_checks(
+    CheckNodesResponse {
+        items, missing_peers, ..
+    }: &CheckNodesResponse,
+) -> ActionOutcome {
     let describe = |NodeCheckResponse { peer, row }: &NodeCheckResponse| {
-        let found = row.found.map_or_else(String::new, |found| format!("{}: ", Open::from(found)));
-        format!("Peer {peer}, check {}: {found}{}", replace_underscores(&row.check.to_string()), row.result)
+        let found = row
+            .found
+            .map_or_else(String::new, |found| format!("{}: ", Open::from(found)));
+        format!(
+            "Peer {peer}, check {}: {found}{}",
+            replace_underscores(&row.check.to_string()),
+            row.result
+        )
     };
     let message = match (items.is_empty(), missing_peers.is_empty()) {
         (true, true) => "no peer checks the node.",
@@ -114,8 +143,13 @@ fn describe_checks(CheckNodesResponse { items, missing_peers, .. }: &CheckNodesR
 
 async fn test_speed(input: &ActionInput) -> Result<ActionOutcome, PageError> {
     record_test(input, "speed test");
-    let body = SpeedTestTargets { nodes: vec![input.subject()], ..SpeedTestTargets::default() };
-    Ok(describe_speed_tests(&input.call(RunSpeedTests { follow: false, body }).await?))
+    let body = SpeedTestTargets {
+        nodes: vec![input.subject()],
+        ..SpeedTestTargets::default()
+    };
+    Ok(describe_speed_tests(
+        &input.call(RunSpeedTests { follow: false, body }).await?,
+    ))
 }
 
 fn describe_speed_tests(SpeedTestsResponse { results, not_done }: &SpeedTestsResponse) -> ActionOutcome {
@@ -129,18 +163,38 @@ fn describe_speed_tests(SpeedTestsResponse { results, not_done }: &SpeedTestsRes
             format_measurement(result.upload_mbps, "Mbit/s")
         ),
     });
-    let failed = not_done.iter().map(|of| format!("Measured by peer {}: failed, {}", of.test.peer, of.failure));
-    let message = if results.is_empty() { "no peer can test the node." } else { "the results:" };
-    ActionOutcome { is_done: !results.is_empty(), ..ActionOutcome::done(message, measured.chain(failed)) }
+    let failed = not_done
+        .iter()
+        .map(|of| format!("Measured by peer {}: failed, {}", of.test.peer, of.failure));
+    let message = if results.is_empty() {
+        "no peer can test the node."
+    } else {
+        "the results:"
+    };
+    ActionOutcome {
+        is_done: !results.is_empty(),
+        ..ActionOutcome::done(message, measured.chain(failed))
+    }
 }
 
 /// Records a test as an event, so that every peer shows it. The history of the catalog has the other actions.
 fn record_test(input: &ActionInput, test: &str) {
     // The page shows an error for an invalid id.
-    let (handles, Ok(node)) = (&input.dashboard.handles, input.subject().parse()) else { return };
-    let happened = EventKind::NodeTested { node, test: test.to_owned(), by: input.visitor.name() };
+    let (handles, Ok(node)) = (&input.dashboard.handles, input.subject().parse()) else {
+        return;
+    };
+    let happened = EventKind::NodeTested {
+        node,
+        test: test.to_owned(),
+        by: input.visitor.name(),
+    };
     let (id, peer) = (format!("test-{}", input.id), handles.id.clone());
-    handles.context().events.push(Event { id, at_ms: sys::wall_now_ms(), peer, happened });
+    handles.context().events.push(Event {
+        id,
+        at_ms: sys::wall_now_ms(),
+        peer,
+        happened,
+    });
 }
 
 /// Replaces the whole node, with its other settings as they are.
@@ -152,7 +206,11 @@ async fn change_weight(input: &ActionInput) -> Result<ActionOutcome, PageError> 
     };
     let etag = Etag::of(&body);
     body.insert("weight".to_owned(), weight.into());
-    let change = PutNode { node: input.subject(), pool: None, body };
+    let change = PutNode {
+        node: input.subject(),
+        pool: None,
+        body,
+    };
     Ok(input.dashboard.call(&input.visitor, change, Some(etag)).await?.into())
 }
 
@@ -169,7 +227,10 @@ mod tests {
         let drained = ActionOutcome::from(complete::<WriteReceipt>(
             &json!({ "revision": 7, "changed": true, "warnings": ["Pool web is empty."] }),
         ));
-        assert_eq!((drained.is_done, drained.message.as_str()), (true, "this is revision 7 of the catalog."));
+        assert_eq!(
+            (drained.is_done, drained.message.as_str()),
+            (true, "this is revision 7 of the catalog.")
+        );
         assert_eq!(drained.details, ["Pool web is empty."]);
         assert_eq!(
             ActionOutcome::from(complete::<WriteReceipt>(&json!({ "changed": false }))).message,
@@ -178,10 +239,20 @@ mod tests {
 
         let item = json!({ "peer": "ams-1", "check": "http", "found": "down", "result": "connect: refused" });
         let checked = describe_checks(&complete(&json!({ "items": [item], "missing_peers": ["fra-1"] })));
-        assert_eq!(checked.details, ["Peer ams-1, check http: down: connect: refused", "Peer fra-1 did not respond."]);
+        assert_eq!(
+            checked.details,
+            [
+                "Peer ams-1, check http: down: connect: refused",
+                "Peer fra-1 did not respond."
+            ]
+        );
         assert!(!describe_checks(&complete(&json!({ "items": [] }))).is_done);
         let unchecked = describe_checks(&complete(&json!({ "items": [], "missing_peers": ["fra-1"] })));
-        assert_eq!((unchecked.is_done, unchecked.details.len()), (false, 1), "no check was run");
+        assert_eq!(
+            (unchecked.is_done, unchecked.details.len()),
+            (false, 1),
+            "no check was run"
+        );
 
         let results = json!({
             "results": [{ "peer": "ams-1", "latency_ms": 1.5, "download_mbps": 900.0, "upload_mbps": null }],

@@ -7,7 +7,13 @@ use crate::api::operation::join_values;
 
 /// Runs `evenkeel rebalance`.
 pub(crate) async fn rebalance(args: &OperationArgs<Rebalance>) -> Result<(), CliError> {
-    let text = |_: &_, RebalanceResponse { rebalanced_connections: closed, missing_peers, skipped_pools, .. }| {
+    let text = |_: &_,
+                RebalanceResponse {
+                    rebalanced_connections: closed,
+                    missing_peers,
+                    skipped_pools,
+                    ..
+                }| {
         let missing = match join_values(missing_peers) {
             missing if missing.is_empty() => missing,
             missing => format!("; no response from {missing}"),
@@ -15,7 +21,10 @@ pub(crate) async fn rebalance(args: &OperationArgs<Rebalance>) -> Result<(), Cli
         let skipped = skipped_pools.iter().map(|SkippedPool { pool, reason }| {
             format!("Skipped pool {pool}: with {reason}, its clients would return to the same nodes\n")
         });
-        format!("Connections closed for rebalancing: {closed}{missing}\n{}", skipped.collect::<String>())
+        format!(
+            "Connections closed for rebalancing: {closed}{missing}\n{}",
+            skipped.collect::<String>()
+        )
     };
     args.show(text).await
 }
@@ -51,7 +60,10 @@ mod tests {
     fn a_list_without_endpoints_says_so() {
         let node = json!({ "id": "web-1", "address": "10.0.0.1:80", "latency_ms": 1.25 });
         let shown = endpoints_text(&complete(&json!({ "region": "eu", "items": [node] })), false);
-        assert!(shown.starts_with("Region of the client: eu\nADDRESS") && shown.contains("web-1"), "{shown}");
+        assert!(
+            shown.starts_with("Region of the client: eu\nADDRESS") && shown.contains("web-1"),
+            "{shown}"
+        );
         let empty = endpoints_text(&complete(&json!({ "region": "eu", "items": [] })), false);
         assert_eq!(empty, "Region of the client: eu\nNo healthy nodes\n");
     }

@@ -24,14 +24,26 @@ pub(crate) struct CheckNodeArgs {
 
 /// Runs `evenkeel check-node`. The exit code is 1 if a critical check fails, or if no peer responds.
 pub(crate) async fn check_node(args: &CheckNodeArgs, color: bool) -> Result<(), CliError> {
-    let checks = CheckNodes { node: Some(args.node.clone()), from: args.from.clone(), ..CheckNodes::default() };
+    let checks = CheckNodes {
+        node: Some(args.node.clone()),
+        from: args.from.clone(),
+        ..CheckNodes::default()
+    };
     let reply = args.request.api.call(&checks).await?;
     args.request.print_reply(&reply, |body| results_text(&body, color))?;
-    if has_failed(&reply.read()?) { Err(CliError::Reported(1)) } else { Ok(()) }
+    if has_failed(&reply.read()?) {
+        Err(CliError::Reported(1))
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns true if a critical check found the node down, or if no peer responded that could have checked it.
-fn has_failed(CheckNodesResponse { items, missing_peers, .. }: &CheckNodesResponse) -> bool {
+fn has_failed(
+    CheckNodesResponse {
+        items, missing_peers, ..
+    }: &CheckNodesResponse,
+) -> bool {
     let is_down = |check: &NodeCheckResponse| check.row.critical && check.row.found == Some(Health::Down);
     items.iter().any(is_down) || (items.is_empty() && !missing_peers.is_empty())
 }
@@ -71,10 +83,15 @@ mod tests {
                 200 in 1.8 ms",
             "resolve_ms": null, "connect_ms": 0.42, "tls_ms": null, "answer_ms": 1.38
         });
-        let text =
-            results_text(&complete(&json!({ "items": [row], "left_out": 2, "missing_peers": ["fra-1"] })), false);
+        let text = results_text(
+            &complete(&json!({ "items": [row], "left_out": 2, "missing_peers": ["fra-1"] })),
+            false,
+        );
         let cells: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
-        assert_eq!(cells[1].join(" "), "ams-1 http 10.0.0.1:80 up - 0.4 ms - 1.4 ms ok 200 in 1.8 ms");
+        assert_eq!(
+            cells[1].join(" "),
+            "ams-1 http 10.0.0.1:80 up - 0.4 ms - 1.4 ms ok 200 in 1.8 ms"
+        );
         assert!(
             text.contains("2 checks were skipped") && text.ends_with("Incomplete: no response from fra-1\n"),
             "{text}"
@@ -99,7 +116,13 @@ mod tests {
 
     #[test]
     fn one_skipped_check_is_singular() {
-        let text = results_text(&complete(&json!({ "items": [], "left_out": 1, "missing_peers": [] })), false);
-        assert!(text.ends_with("\n1 check was skipped: there were too many, or no time was left\n"), "{text}");
+        let text = results_text(
+            &complete(&json!({ "items": [], "left_out": 1, "missing_peers": [] })),
+            false,
+        );
+        assert!(
+            text.ends_with("\n1 check was skipped: there were too many, or no time was left\n"),
+            "{text}"
+        );
     }
 }

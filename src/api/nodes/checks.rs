@@ -56,11 +56,20 @@ impl Operation for CheckNodes {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let view = call.handles.view.load();
         let regions = group_by_region(&view, None);
-        let regions = regions.iter().filter(|(_, nodes)| !nodes.is_empty()).map(|(region, _)| *region);
+        let regions = regions
+            .iter()
+            .filter(|(_, nodes)| !nodes.is_empty())
+            .map(|(region, _)| *region);
         let filter = NodeFilter {
-            node: self.node.map(|id| find_node(&view, &id).map(|(_, node)| node.node.id.clone())).transpose()?,
+            node: self
+                .node
+                .map(|id| find_node(&view, &id).map(|(_, node)| node.node.id.clone()))
+                .transpose()?,
             pool: find_pool(&view, self.pool.as_deref())?,
-            region: self.region.map(|name| find_name("region", &name, regions)).transpose()?,
+            region: self
+                .region
+                .map(|name| find_name("region", &name, regions))
+                .transpose()?,
             observed: false,
         };
         let from = match self.from.as_deref() {
@@ -71,9 +80,17 @@ impl Operation for CheckNodes {
         let (found, missing_peers) = call.handles.check_now(filter, from).await;
         let left_out = found.iter().map(|(_, report)| report.left_out).sum();
         let rows = |(peer, report): (PeerId, evenkeel_control::health::ManualCheckReport)| {
-            report.items.into_iter().map(move |row| NodeCheckResponse { peer: peer.clone(), row })
+            report.items.into_iter().map(move |row| NodeCheckResponse {
+                peer: peer.clone(),
+                row,
+            })
         };
         let items = found.into_iter().flat_map(rows).collect();
-        Ok(CheckNodesResponse { items, left_out, as_of: now_rfc3339(), missing_peers })
+        Ok(CheckNodesResponse {
+            items,
+            left_out,
+            as_of: now_rfc3339(),
+            missing_peers,
+        })
     }
 }

@@ -10,9 +10,20 @@ use crate::api::pools::command::selected_pool;
 
 /// Runs `evenkeel nodes`.
 pub(crate) async fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> {
-    let nodes = args.request.api.call(&ListNodes { pool: args.pool.clone().map(NameText) }).await?;
-    let hints = if args.request.json { String::new() } else { refusal_hints(args).await };
-    args.request.print_reply(&nodes, |list| nodes_table(&list.items, color) + &hints)
+    let nodes = args
+        .request
+        .api
+        .call(&ListNodes {
+            pool: args.pool.clone().map(NameText),
+        })
+        .await?;
+    let hints = if args.request.json {
+        String::new()
+    } else {
+        refusal_hints(args).await
+    };
+    args.request
+        .print_reply(&nodes, |list| nodes_table(&list.items, color) + &hints)
 }
 
 /// Names the instances that are no nodes at the peer, with the reasons.
@@ -21,8 +32,14 @@ async fn refusal_hints(args: &PoolArgs) -> String {
     let mut instances = args.request.api.list_if_supported(&ListInstances {}).await;
     let pool = selected_pool(args).await;
     instances.retain(|instance| pool.is_none() || instance.pool.as_ref().map(PoolName::as_str) == pool.as_deref());
-    let describe = |InstanceResponse { id, source, refusal, .. }| {
-        Some(format!("  {id} at {} gets no requests from this peer: {}\n", or_dash(source.peer), refusal?))
+    let describe = |InstanceResponse {
+                        id, source, refusal, ..
+                    }| {
+        Some(format!(
+            "  {id} at {} gets no requests from this peer: {}\n",
+            or_dash(source.peer),
+            refusal?
+        ))
     };
     instances.into_iter().filter_map(describe).collect()
 }
@@ -46,7 +63,9 @@ const COLUMNS: [Column<NodeResponse>; 14] = [
     (">IN FLIGHT", |node| node.in_flight.to_string()),
     ("~>REQUESTS", |node| node.totals.requests.to_string()),
     (ROLE, format_role),
-    (SOURCE, |node| or_dash(Some(node.source.describe()).filter(|text| !text.is_empty()))),
+    (SOURCE, |node| {
+        or_dash(Some(node.source.describe()).filter(|text| !text.is_empty()))
+    }),
     (UNTIL, |node| or_dash(node.source.until.as_ref())),
 ];
 
@@ -59,7 +78,10 @@ const UNTIL: &str = "UNTIL";
 /// Formats the nodes, with hints for former primaries and nodes that are down below the table.
 fn nodes_table(nodes: &[NodeResponse], color: bool) -> String {
     let former = nodes.iter().filter(|node| node.former_primary).map(former_primary_hint);
-    let down = nodes.iter().find(|node| node.state.verdict == Verdict::Down).map(down_hint);
+    let down = nodes
+        .iter()
+        .find(|node| node.state.verdict == Verdict::Down)
+        .map(down_hint);
     let hints: String = former.chain(down).collect();
     let nodes = with_address_rows(nodes);
     let is_needed = |title: &str| match title {
@@ -91,7 +113,11 @@ fn with_address_rows(nodes: &[NodeResponse]) -> Vec<NodeResponse> {
     let with_addresses = |node: &NodeResponse| {
         let row = |of: NodeAddressResponse| NodeResponse {
             address: Open::from_name(of.address.to_string()),
-            state: NodeStateResponse { verdict: of.verdict, local: of.local, ..node.state.clone() },
+            state: NodeStateResponse {
+                verdict: of.verdict,
+                local: of.local,
+                ..node.state.clone()
+            },
             effective_weight: of.effective_weight,
             latency_ms: of.latency_ms,
             in_flight: of.in_flight,
@@ -110,7 +136,9 @@ fn with_address_rows(nodes: &[NodeResponse]) -> Vec<NodeResponse> {
 /// Formats the role of a database server: `primary, timeline 3`, `former primary, timeline 2` or `replica, timeline 3,
 /// 120 ms behind`.
 fn format_role(node: &NodeResponse) -> String {
-    let Some(role) = node.role.as_deref() else { return "-".to_owned() };
+    let Some(role) = node.role.as_deref() else {
+        return "-".to_owned();
+    };
     let timeline = or_dash(node.timeline);
     let behind = match (role, node.replication_lag_ms) {
         ("primary", _) | (_, Some(0)) => String::new(),
@@ -139,7 +167,10 @@ mod tests {
     #[test]
     fn the_table_of_nodes_shows_a_dash_for_unknown_values() {
         let shown = nodes_table(
-            &complete::<Vec<_>>(&json!([node("web-1", "up", &json!(1.25)), node("web-2", "unknown", &Value::Null)])),
+            &complete::<Vec<_>>(&json!([
+                node("web-1", "up", &json!(1.25)),
+                node("web-2", "unknown", &Value::Null)
+            ])),
             false,
         );
         let expected = "\
@@ -170,7 +201,10 @@ web-2  web   default  10.0.0.1:80  unknown  admitted     1.0   98.5        -    
         };
         web["address"] = json!("web.internal:80");
         web["per_address"] = json!([address("10.0.0.1:80", "up"), address("10.0.0.2:80", "down")]);
-        let shown = nodes_table(&complete::<Vec<_>>(&json!([web, node("db", "up", &Value::Null)])), false);
+        let shown = nodes_table(
+            &complete::<Vec<_>>(&json!([web, node("db", "up", &Value::Null)])),
+            false,
+        );
         let cells = |line: &str| line.split_whitespace().take(5).map(str::to_owned).collect::<Vec<_>>();
         let rows: Vec<Vec<String>> = shown.lines().skip(1).map(cells).collect();
         let expected = [
@@ -191,15 +225,29 @@ web-2  web   default  10.0.0.1:80  unknown  admitted     1.0   98.5        -    
         };
         let shown = nodes_table(
             &complete::<Vec<_>>(&json!([
-                database("pg-1", json!({"role": "primary", "timeline": 3, "replication_lag_ms": null})),
-                database("pg-2", json!({"role": "replica", "timeline": 3, "replication_lag_ms": 120})),
-                database("pg-3", json!({"role": "replica", "timeline": 3, "replication_lag_ms": null})),
+                database(
+                    "pg-1",
+                    json!({"role": "primary", "timeline": 3, "replication_lag_ms": null})
+                ),
+                database(
+                    "pg-2",
+                    json!({"role": "replica", "timeline": 3, "replication_lag_ms": 120})
+                ),
+                database(
+                    "pg-3",
+                    json!({"role": "replica", "timeline": 3, "replication_lag_ms": null})
+                ),
                 node("web-1", "up", &Value::Null),
-                database("pg-4", json!({"role": "primary", "former_primary": true, "timeline": 2})),
+                database(
+                    "pg-4",
+                    json!({"role": "primary", "former_primary": true, "timeline": 2})
+                ),
             ])),
             false,
         );
-        let (shown, hint) = shown.split_once("  pg-4  still acts as the primary").expect("a hint below the table");
+        let (shown, hint) = shown
+            .split_once("  pg-4  still acts as the primary")
+            .expect("a hint below the table");
         assert!(hint.contains("turn it into a replica"), "{hint}");
         let column = shown.find("ROLE").unwrap();
         let roles: Vec<&str> = shown.lines().map(|line| &line[column..]).collect();

@@ -123,16 +123,43 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     };
 
     let pool = &args.pool;
-    let Deployment { deployed, skipped, drained, .. } = &deployment;
+    let Deployment {
+        deployed,
+        skipped,
+        drained,
+        ..
+    } = &deployment;
     for node in drained {
         // If this fails too, the next deployment refuses to start, and says how to go on.
-        let _ = args.request.api.call(&DrainNode { node: node.to_string(), timeout: None, deployment: true }).await;
+        let _ = args
+            .request
+            .api
+            .call(&DrainNode {
+                node: node.to_string(),
+                timeout: None,
+                deployment: true,
+            })
+            .await;
     }
-    let skipped = if skipped.is_empty() { String::new() } else { format!("; skipped {}", join_values(skipped)) };
-    let text = format!("Deployed {} of pool {pool}{skipped}\n", format_count(deployed.len() as u64, "node", "nodes"));
+    let skipped = if skipped.is_empty() {
+        String::new()
+    } else {
+        format!("; skipped {}", join_values(skipped))
+    };
+    let text = format!(
+        "Deployed {} of pool {pool}{skipped}\n",
+        format_count(deployed.len() as u64, "node", "nodes")
+    );
     let mut json = json!(deployment);
     json["error"] = json!(result.as_ref().err().map(ToString::to_string));
-    args.request.print(&json, if result.is_ok() || !deployed.is_empty() { &text } else { "" })?;
+    args.request.print(
+        &json,
+        if result.is_ok() || !deployed.is_empty() {
+            &text
+        } else {
+            ""
+        },
+    )?;
     result.map_err(|error| match drained.first() {
         None => error,
         Some(node) => CliError::new(
@@ -148,11 +175,31 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
 
 impl DeployArgs {
     async fn deploy_all(&mut self, deployment: &mut Deployment) -> Result<(), CliError> {
-        let pool = self.request.api.call(&GetPool { pool: self.pool.clone() }).await?.read()?.shown;
+        let pool = self
+            .request
+            .api
+            .call(&GetPool {
+                pool: self.pool.clone(),
+            })
+            .await?
+            .read()?
+            .shown;
         self.pool = pool.name.to_string();
 
-        let mut nodes = self.request.api.call(&ListNodes { pool: Some(self.pool.clone().into()) }).await?.read()?.items;
-        self.nodes = self.nodes.iter().map(|text| self.find_node_id(text, &nodes)).collect::<Result<_, _>>()?;
+        let mut nodes = self
+            .request
+            .api
+            .call(&ListNodes {
+                pool: Some(self.pool.clone().into()),
+            })
+            .await?
+            .read()?
+            .items;
+        self.nodes = self
+            .nodes
+            .iter()
+            .map(|text| self.find_node_id(text, &nodes))
+            .collect::<Result<_, _>>()?;
         nodes.retain(|node| self.nodes.is_empty() || self.is_named(node));
 
         // A refusal in the middle would leave the pool with two versions.
@@ -185,7 +232,10 @@ impl DeployArgs {
             deployment.deployed.push(id.clone());
         }
         let none = || {
-            CliError::new(format_args!("Pool {} has no node to deploy", self.pool), "Name a drained one with --node.")
+            CliError::new(
+                format_args!("Pool {} has no node to deploy", self.pool),
+                "Name a drained one with --node.",
+            )
         };
         deployment.deployed.first().map(drop).ok_or_else(none)
     }
@@ -222,7 +272,11 @@ impl DeployArgs {
 
     /// Runs the health checks of a node at all peers that monitor it.
     async fn check_now(&self, id: &NodeId) -> Result<Vec<NodeCheckResponse>, CliError> {
-        let checks = CheckNodes { node: Some(id.to_string()), from: Some(EVERY.to_owned()), ..CheckNodes::default() };
+        let checks = CheckNodes {
+            node: Some(id.to_string()),
+            from: Some(EVERY.to_owned()),
+            ..CheckNodes::default()
+        };
         Ok(self.request.api.call(&checks).await?.read()?.items)
     }
 
@@ -236,7 +290,9 @@ impl DeployArgs {
     ) -> Result<Option<NodeResponse>, CliError> {
         let nodes = self.list_nodes().await?;
         let has_failed = self.find_failed_nodes(&nodes, deployment).await?.contains(id);
-        let node = nodes.iter().find(|node| node.id == *id && node.state.run == RunState::Running);
+        let node = nodes
+            .iter()
+            .find(|node| node.id == *id && node.state.run == RunState::Running);
         let Some(node) = node.filter(|node| is_enabled(node) || has_failed || self.is_named(node)) else {
             return Ok(None);
         };
@@ -248,11 +304,24 @@ impl DeployArgs {
         self.keep_last_nodes(&taken, &nodes)?;
         let (timeout, mut are_applied) = (Some(format!("{}ms", self.drain_timeout.as_millis())), true);
         for NodeResponse { id: taken, pool, .. } in &taken {
-            report(&if taken == id { "draining".to_owned() } else { format!("draining it in pool {pool} too") });
-            let drain = DrainNode { node: taken.to_string(), timeout: timeout.clone(), deployment: true };
+            report(&if taken == id {
+                "draining".to_owned()
+            } else {
+                format!("draining it in pool {pool} too")
+            });
+            let drain = DrainNode {
+                node: taken.to_string(),
+                timeout: timeout.clone(),
+                deployment: true,
+            };
             deployment.drained.push(taken.clone());
-            let written =
-                self.request.api.call(&drain).await.inspect_err(|_| drop(deployment.drained.pop()))?.read()?;
+            let written = self
+                .request
+                .api
+                .call(&drain)
+                .await
+                .inspect_err(|_| drop(deployment.drained.pop()))?
+                .read()?;
             are_applied &= written.applied;
             // Somebody else may have drained this node, or the other ones, at the same moment.
             if taken == id && !written.changed && !self.is_named(node) {
@@ -266,11 +335,22 @@ impl DeployArgs {
         for id in &deployment.drained {
             let (progress, _) = wait_until_drained(&self.request, id.as_str(), are_applied).await?;
             if progress.cut > 0 {
-                report(&format!("closed {} at the timeout", format_count(progress.cut, "connection", "connections")));
+                report(&format!(
+                    "closed {} at the timeout",
+                    format_count(progress.cut, "connection", "connections")
+                ));
             }
-            let silent = join_values(progress.missing_peers.iter().filter(|peer| !progress.dead_peers.contains(peer)));
+            let silent = join_values(
+                progress
+                    .missing_peers
+                    .iter()
+                    .filter(|peer| !progress.dead_peers.contains(peer)),
+            );
             if !silent.is_empty() {
-                return Err(CliError::new(format_args!("Node {id} may still get requests from {silent}"), ""));
+                return Err(CliError::new(
+                    format_args!("Node {id} may still get requests from {silent}"),
+                    "",
+                ));
             }
         }
         Ok(Some(node.clone()))
@@ -279,11 +359,25 @@ impl DeployArgs {
     /// Returns the nodes of the pool at which earlier deployments have failed, or an error if another one is running.
     async fn find_failed_nodes(&self, nodes: &[NodeResponse], own: &Deployment) -> Result<Vec<NodeId>, CliError> {
         let mut failed = Vec::new();
-        let drained = nodes.iter().filter(|of| of.pool.as_str() == self.pool && !is_enabled(of));
+        let drained = nodes
+            .iter()
+            .filter(|of| of.pool.as_str() == self.pool && !is_enabled(of));
         // The peer may still show the last drain of this deployment.
         for node in drained.filter(|of| !self.is_named(of) && !own.deployed.contains(&of.id)) {
-            let drain = self.request.api.call(&GetNode { node: node.id.to_string() }).await?.read()?.shown.drain;
-            match drain.filter(|drain| drain.by.starts_with(DEPLOYMENT_AUTHOR)).map(|drain| drain.timeout_ms) {
+            let drain = self
+                .request
+                .api
+                .call(&GetNode {
+                    node: node.id.to_string(),
+                })
+                .await?
+                .read()?
+                .shown
+                .drain;
+            match drain
+                .filter(|drain| drain.by.starts_with(DEPLOYMENT_AUTHOR))
+                .map(|drain| drain.timeout_ms)
+            {
                 Some(Some(_)) => return Err(self.other_deployment_error(&node.id)),
                 Some(None) => failed.push(node.id.clone()),
                 None => {}
@@ -308,7 +402,10 @@ impl DeployArgs {
             return Ok(());
         };
         let hint = "Repair or undrain another node, or add --force: then requests fail until this one is back.";
-        Err(CliError::new(format_args!("Node {id} is the last usable node of pool {pool}"), hint))
+        Err(CliError::new(
+            format_args!("Node {id} is the last usable node of pool {pool}"),
+            hint,
+        ))
     }
 
     async fn undrain(&self, deployment: &mut Deployment) -> Result<(), CliError> {
@@ -332,14 +429,20 @@ impl DeployArgs {
         };
         match status {
             Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(CliError::new(format_args!("The command has failed for node {}: {status}", node.id), "")),
+            Ok(status) => Err(CliError::new(
+                format_args!("The command has failed for node {}: {status}", node.id),
+                "",
+            )),
             Err(error) => {
                 // The node is as it was.
                 if is_enabled(node) {
                     self.undrain(deployment).await?;
                 }
                 let hint = "Write a program and its arguments after --, or sh -c 'COMMANDS'.";
-                Err(CliError::new(format_args!("Cannot run {}: {error}", self.command[0].display()), hint))
+                Err(CliError::new(
+                    format_args!("Cannot run {}: {error}", self.command[0].display()),
+                    hint,
+                ))
             }
         }
     }
@@ -357,7 +460,9 @@ impl DeployArgs {
                 deployment.warn_of_redirect(&results);
 
                 let nodes = self.list_nodes().await?;
-                let not_up = ids.iter().find(|id| !nodes.iter().any(|node| node.id == **id && is_healthy(node)));
+                let not_up = ids
+                    .iter()
+                    .find(|id| !nodes.iter().any(|node| node.id == **id && is_healthy(node)));
                 let not_up = not_up.map(|id| format!("the regular checks have not found {id} up yet"));
                 Ok(find_failure(&results).filter(|_| has_checks).or(not_up))
             };
@@ -367,7 +472,10 @@ impl DeployArgs {
                 None if good_rounds == GOOD_ROUNDS => return Ok(()),
                 Some(why) if sys::now() >= deadline => {
                     let waited = format_duration(self.check_timeout);
-                    return Err(CliError::new(format_args!("Node {id} is not healthy after {waited}: {why}"), ""));
+                    return Err(CliError::new(
+                        format_args!("Node {id} is not healthy after {waited}: {why}"),
+                        "",
+                    ));
                 }
                 _ => sleep(CHECK_INTERVAL).await,
             }
@@ -385,7 +493,11 @@ fn warn_about_checks(pool: &PoolResponse) -> bool {
             "warning: pool {} has {}, so a version that responds only with errors would reach all nodes. Add \
              health = {{ type = \"http\", path = \"/health\" }}.",
             pool.name,
-            if has_checks { "only a TCP check" } else { "no health check" },
+            if has_checks {
+                "only a TCP check"
+            } else {
+                "no health check"
+            },
         ));
     }
 
@@ -452,7 +564,11 @@ mod tests {
             let result = |(peer, found): &(&str, &str)| {
                 complete(&json!({ "peer": peer, "check": "http", "critical": true, "found": found, "result": found }))
             };
-            assert_eq!(find_failure(&Vec::from_iter(found.iter().map(result))).as_deref(), expected, "{found:?}");
+            assert_eq!(
+                find_failure(&Vec::from_iter(found.iter().map(result))).as_deref(),
+                expected,
+                "{found:?}"
+            );
         }
     }
 }

@@ -11,7 +11,11 @@ use crate::api::client::CliError;
 /// Returns the environment of the command for a node, or an error if a value is not safe.
 pub(super) fn variables(node: &NodeResponse) -> Result<[(&'static str, String); 5], CliError> {
     let (host, port) = match node.address.as_str().parse() {
-        Ok(NodeAddress { host: Host::Ip(ip), port, .. }) => (ip.to_string(), port),
+        Ok(NodeAddress {
+            host: Host::Ip(ip),
+            port,
+            ..
+        }) => (ip.to_string(), port),
         Ok(NodeAddress { host, port, .. }) => (host.to_string(), port),
         Err(_) => (node.address.to_string(), 0),
     };
@@ -25,7 +29,10 @@ pub(super) fn variables(node: &NodeResponse) -> Result<[(&'static str, String); 
 
     if let Some((name, value)) = variables.iter().find(|(_, value)| !is_plain_word(value)) {
         return Err(CliError::new(
-            format_args!("Cannot deploy node {}: {name} would be {value:?}, which a command may misread", node.id),
+            format_args!(
+                "Cannot deploy node {}: {name} would be {value:?}, which a command may misread",
+                node.id
+            ),
             "Use only letters, digits and . _ - : / in it, and no dash at its start. Or name the other nodes with \
              --node.",
         ));
@@ -48,7 +55,17 @@ mod tests {
         for value in ["10.0.1.7", "fd00::7", "app-2.internal", "unix:/run/my_app.sock"] {
             assert!(is_plain_word(value), "{value}");
         }
-        for value in ["", "-v", "unix:/a b", "unix:/a;b", "unix:/$a", "unix:/*", "unix:/a@b", "unix:/'", "a\u{a0}b"] {
+        for value in [
+            "",
+            "-v",
+            "unix:/a b",
+            "unix:/a;b",
+            "unix:/$a",
+            "unix:/*",
+            "unix:/a@b",
+            "unix:/'",
+            "a\u{a0}b",
+        ] {
             assert!(!is_plain_word(value), "{value}");
         }
     }

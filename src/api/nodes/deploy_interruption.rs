@@ -26,8 +26,16 @@ pub(super) struct Interruptions {
 
 impl Interruptions {
     pub(super) fn install() -> io::Result<Self> {
-        let hangup = if is_hangup_ignored() { None } else { Some(signal(SignalKind::hangup())?) };
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())?, hangup })
+        let hangup = if is_hangup_ignored() {
+            None
+        } else {
+            Some(signal(SignalKind::hangup())?)
+        };
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup,
+        })
     }
 
     /// Waits for one of the signals.
@@ -44,7 +52,10 @@ impl Interruptions {
 
 fn is_hangup_ignored() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or_default();
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))
+        .unwrap_or_default();
 
     // SIGHUP is signal 1, and has the lowest bit.
     u128::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1)
@@ -52,7 +63,9 @@ fn is_hangup_ignored() -> bool {
 
 /// Stops a command and the processes that it has started, after `deploy` has received the signal `cause`.
 pub(super) async fn stop_command(command: &Child, cause: Signal) {
-    let Some(first) = command.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) else { return };
+    let Some(first) = command.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) else {
+        return;
+    };
     let mut processes = vec![first];
 
     // The terminal has sent Ctrl-C to the command too, and a second signal would cut its cleanup short.
@@ -85,7 +98,9 @@ async fn wait_for_end(processes: &mut Vec<Pid>) {
 fn add_descendants(processes: &mut Vec<Pid>) {
     let Ok(entries) = fs::read_dir("/proc") else { return };
     let all = entries.filter_map(|entry| Pid::from_raw(entry.ok()?.file_name().to_str()?.parse().ok()?));
-    let parents: Vec<(Pid, Pid)> = all.filter_map(|process| Some((process, parent_of_running(process)?))).collect();
+    let parents: Vec<(Pid, Pid)> = all
+        .filter_map(|process| Some((process, parent_of_running(process)?)))
+        .collect();
 
     let mut visited = 0;
     while let Some(&current) = processes.get(visited) {

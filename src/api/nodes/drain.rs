@@ -51,9 +51,19 @@ impl Operation for DrainNode {
         if self.deployment {
             headers.by = Author::new(&format!("{DEPLOYMENT_AUTHOR}{})", headers.by.as_str()));
         }
-        let mut written = headers.write(&call.handles, CatalogChange::Drain { node: node.clone(), timeout_ms }).await?;
+        let mut written = headers
+            .write(
+                &call.handles,
+                CatalogChange::Drain {
+                    node: node.clone(),
+                    timeout_ms,
+                },
+            )
+            .await?;
         // This check follows the write, because other requests may drain other nodes of the pool at the same time.
-        written.warnings.extend(outage_warning(&call.handles.view.load(), &node));
+        written
+            .warnings
+            .extend(outage_warning(&call.handles.view.load(), &node));
         Ok(written)
     }
 }
@@ -74,13 +84,18 @@ pub(crate) struct UndrainNode {
 }
 
 impl Operation for UndrainNode {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/nodes/{node}/undrain", Operator, "Undrain a node: send requests to it again")
-            .idempotent();
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/nodes/{node}/undrain",
+        Operator,
+        "Undrain a node: send requests to it again",
+    )
+    .idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let change = CatalogChange::Undrain { node: parse_node_id(&call.handles, &self.node)? };
+        let change = CatalogChange::Undrain {
+            node: parse_node_id(&call.handles, &self.node)?,
+        };
         call.write(change).await
     }
 }
@@ -89,18 +104,28 @@ impl Operation for UndrainNode {
 /// node is not being drained.
 pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<DrainResponse> {
     let applied = handles.catalog.applied();
-    let CatalogSource::Committed { body, .. } = &applied.source else { return None };
+    let CatalogSource::Committed { body, .. } = &applied.source else {
+        return None;
+    };
     let managed = body.managed.nodes.get(id).filter(|node| node.is_draining())?;
     let cut_at = handles.view.load().node(id).and_then(|(_, node)| node.drain_deadline());
     let drains = handles.context().query_drain_states(id).await;
     let peers = |is_meant: fn(&PeerDrain) -> bool| -> Vec<PeerId> {
-        drains.iter().filter(|(_, drain)| is_meant(drain)).map(|(peer, _)| peer.clone()).collect()
+        drains
+            .iter()
+            .filter(|(_, drain)| is_meant(drain))
+            .map(|(peer, _)| peer.clone())
+            .collect()
     };
     let missing_peers = peers(|drain| drain.left().is_none());
     let reported = drains.iter().filter_map(|(peer, drain)| Some((peer, drain.left()?)));
     let by_peer: Vec<DrainAtPeer> = reported
         .filter(|(_, left)| *left != DrainProgress::default())
-        .map(|(peer, left)| DrainAtPeer { peer: peer.clone(), in_flight: left.in_flight.into(), cut: left.cut })
+        .map(|(peer, left)| DrainAtPeer {
+            peer: peer.clone(),
+            in_flight: left.in_flight.into(),
+            cut: left.cut,
+        })
         .collect();
     Some(DrainResponse {
         since: rfc3339_from_ms(managed.at_ms),
@@ -110,7 +135,11 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
         in_flight: by_peer.iter().map(|of| of.in_flight).sum(),
         cut: by_peer.iter().map(|of| of.cut).sum(),
         by_peer,
-        dead_peers: handles.dead_peers().into_iter().filter(|peer| missing_peers.contains(peer)).collect(),
+        dead_peers: handles
+            .dead_peers()
+            .into_iter()
+            .filter(|peer| missing_peers.contains(peer))
+            .collect(),
         missing_peers,
         unreachable_peers: peers(|drain| *drain == PeerDrain::NoResponse),
     })

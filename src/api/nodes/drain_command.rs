@@ -38,7 +38,13 @@ const DRAIN_MIN: Duration = Duration::from_secs(1);
 const APPLY_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `evenkeel drain`.
-pub(crate) async fn drain(DrainArgs { drain, no_wait, request }: &DrainArgs) -> Result<(), CliError> {
+pub(crate) async fn drain(
+    DrainArgs {
+        drain,
+        no_wait,
+        request,
+    }: &DrainArgs,
+) -> Result<(), CliError> {
     let (node, reply) = (&drain.node, request.api.call(drain).await?);
     if *no_wait {
         return request.print_reply(&reply, |written| drain_started_text(node, &written));
@@ -49,12 +55,18 @@ pub(crate) async fn drain(DrainArgs { drain, no_wait, request }: &DrainArgs) -> 
         report_progress(format_args!("warning: {warning}"));
     }
     let (progress, json) = wait_until_drained(request, node, written.applied).await?;
-    request.print(&json!({ "written": reply.json, "drain": json }), &drained_text(node, &progress))?;
+    request.print(
+        &json!({ "written": reply.json, "drain": json }),
+        &drained_text(node, &progress),
+    )?;
     if progress.missing_peers.is_empty() {
         return Ok(());
     }
     Err(CliError::new(
-        format_args!("Node {node} may still get requests from {}", join_values(&progress.missing_peers)),
+        format_args!(
+            "Node {node} may still get requests from {}",
+            join_values(&progress.missing_peers)
+        ),
         "Check `evenkeel peers`, and run the same command again when all peers respond.",
     ))
 }
@@ -110,7 +122,11 @@ fn missing_drain_error(is_applied: bool, waited: Duration) -> Option<CliError> {
 
 /// Returns true if `evenkeel drain` can stop waiting, after it has waited for the time `waited`.
 fn is_drain_finished(progress: &DrainResponse, waited: Duration) -> bool {
-    let wait = if peers_without_drain(progress).is_empty() { DRAIN_MIN } else { APPLY_MAX };
+    let wait = if peers_without_drain(progress).is_empty() {
+        DRAIN_MIN
+    } else {
+        APPLY_MAX
+    };
     progress.in_flight == 0 && waited >= wait
 }
 
@@ -170,7 +186,11 @@ fn progress_line(progress: &DrainResponse) -> String {
         .filter(|peer| peer.in_flight != 0)
         .map(|peer| format!("{} {}", peer.peer, peer.in_flight))
         .collect();
-    let shares = if by_peer.is_empty() { String::new() } else { format!(" ({})", by_peer.join(", ")) };
+    let shares = if by_peer.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", by_peer.join(", "))
+    };
     let deadline = match progress.cut_in_ms {
         None => ", no timeout".to_owned(),
         Some(ms) => format!(", timeout in {} s", ms.div_ceil(1_000)),
@@ -218,10 +238,16 @@ mod tests {
             (progress(0, [&["waw-1"], &["waw-1"], &["waw-1"]]), Some(DRAIN_MIN)),
             // The peer has just died, and no peer has detected it yet.
             (progress(0, [&["waw-1"], &["waw-1"], &[]]), Some(DRAIN_MIN)),
-            (progress(0, [&["fra-1", "waw-1"], &["waw-1"], &["waw-1"]]), Some(APPLY_MAX)),
+            (
+                progress(0, [&["fra-1", "waw-1"], &["waw-1"], &["waw-1"]]),
+                Some(APPLY_MAX),
+            ),
             (progress(1, [&["waw-1"], &["waw-1"], &["waw-1"]]), None),
             // Peers of earlier releases do not list unreachable peers.
-            (json!({ "in_flight": 0, "missing_peers": ["waw-1"], "dead_peers": ["waw-1"] }), Some(DRAIN_MIN)),
+            (
+                json!({ "in_flight": 0, "missing_peers": ["waw-1"], "dead_peers": ["waw-1"] }),
+                Some(DRAIN_MIN),
+            ),
             (json!({ "in_flight": 0, "missing_peers": ["waw-1"] }), Some(APPLY_MAX)),
         ] {
             let finished_after = [Duration::ZERO, DRAIN_MIN, APPLY_MAX]
@@ -235,7 +261,11 @@ mod tests {
     fn a_drain_that_the_contacted_peer_has_not_applied_yet_is_not_taken_for_a_canceled_one() {
         for (is_applied, waited, expected) in [
             (false, DRAIN_MIN, None),
-            (false, APPLY_MAX, Some("The contacted peer has not applied the drain yet")),
+            (
+                false,
+                APPLY_MAX,
+                Some("The contacted peer has not applied the drain yet"),
+            ),
             (true, Duration::ZERO, Some("The node is no longer draining")),
         ] {
             let text = missing_drain_error(is_applied, waited).map(|error| match error {

@@ -60,8 +60,10 @@ pub(crate) struct ListEndpoints {
 }
 
 impl Operation for ListEndpoints {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/endpoints", "List the best nodes for a client, those of its region first");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/endpoints",
+        "List the best nodes for a client, those of its region first",
+    );
     type Response = EndpointsResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -74,7 +76,12 @@ impl Operation for ListEndpoints {
         let home = from.and_then(|from| call.handles.explainer.region_of(from));
         let home = home.as_ref().unwrap_or(view.regions().own());
         // Regions that are not in the order come last.
-        let rank = |region: &RegionName| view.regions().order(home).position(|of| of == region).unwrap_or(usize::MAX);
+        let rank = |region: &RegionName| {
+            view.regions()
+                .order(home)
+                .position(|of| of == region)
+                .unwrap_or(usize::MAX)
+        };
         let mut found = Vec::new();
         for (region, nodes) in group_by_region(&view, pool.as_ref()) {
             // Backups are listed only if their pool currently uses them.
@@ -87,8 +94,10 @@ impl Operation for ListEndpoints {
                 .then_with(|| node_b.health_score().total_cmp(&node_a.health_score()))
                 .then_with(|| node_a.node.id.cmp(&node_b.node.id))
         });
-        let items = found.into_iter().take(self.limit.unwrap_or(LIMIT_DEFAULT)).map(|(_, region, pool, node)| {
-            EndpointResponse {
+        let items = found
+            .into_iter()
+            .take(self.limit.unwrap_or(LIMIT_DEFAULT))
+            .map(|(_, region, pool, node)| EndpointResponse {
                 id: node.node.id.clone(),
                 address: node.node.address.clone().into(),
                 region: region.clone(),
@@ -96,9 +105,14 @@ impl Operation for ListEndpoints {
                 health_score: node.health_score(),
                 latency_ms: node.latency.map(to_ms),
                 connections: node.live.in_flight_everywhere(),
-            }
-        });
+            });
         let (region, missing_peers) = (home.clone(), call.handles.dead_peers());
-        Ok(EndpointsResponse { from, region, items: items.collect(), as_of: now_rfc3339(), missing_peers })
+        Ok(EndpointsResponse {
+            from,
+            region,
+            items: items.collect(),
+            as_of: now_rfc3339(),
+            missing_peers,
+        })
     }
 }

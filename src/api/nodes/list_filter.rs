@@ -127,7 +127,10 @@ impl SortColumn {
 
     /// Returns the value of the column in URLs.
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(column, _)| *column == self).map_or("", |(_, name)| name)
+        Self::ALL
+            .iter()
+            .find(|(column, _)| *column == self)
+            .map_or("", |(_, name)| name)
     }
 
     /// Returns true if the most interesting values are the greatest ones, so that a list begins with them.
@@ -177,10 +180,19 @@ pub(crate) struct NodeFilter {
 impl NodeFilter {
     pub(crate) fn from_query(query: &PageQuery) -> Self {
         let text = |name: &str| query.get(name).map(str::to_owned);
-        let sort = SortColumn::ALL.into_iter().find(|(_, name)| query.get("sort") == Some(name));
-        let status = NodeStatus::ALL.into_iter().find(|status| query.get("state") == Some(status.name()));
+        let sort = SortColumn::ALL
+            .into_iter()
+            .find(|(_, name)| query.get("sort") == Some(name));
+        let status = NodeStatus::ALL
+            .into_iter()
+            .find(|status| query.get("state") == Some(status.name()));
         Self {
-            words: query.get("q").unwrap_or_default().split_whitespace().map(str::to_lowercase).collect(),
+            words: query
+                .get("q")
+                .unwrap_or_default()
+                .split_whitespace()
+                .map(str::to_lowercase)
+                .collect(),
             pool: text("pool"),
             region: text("region"),
             status,
@@ -222,14 +234,19 @@ impl NodeFilter {
             })
         });
         let count = rows.len();
-        let page = rows.into_iter().skip(self.page.saturating_mul(PAGE_SIZE)).take(PAGE_SIZE);
+        let page = rows
+            .into_iter()
+            .skip(self.page.saturating_mul(PAGE_SIZE))
+            .take(PAGE_SIZE);
         (page.collect(), count)
     }
 }
 
 /// Compares two names so that `web-9` comes before `web-10`.
 fn compare_names_naturally(a: &str, b: &str) -> Ordering {
-    split_trailing_number(a).cmp(&split_trailing_number(b)).then_with(|| a.cmp(b))
+    split_trailing_number(a)
+        .cmp(&split_trailing_number(b))
+        .then_with(|| a.cmp(b))
 }
 
 /// Splits a name into its text and the number at its end.
@@ -259,7 +276,11 @@ mod tests {
             connections: 0,
             latency_ms: None,
             cpu_percent: None,
-            traffic: per_second.map(|per_second| NodeTraffic { per_second, errors_percent: None, response_ms: None }),
+            traffic: per_second.map(|per_second| NodeTraffic {
+                per_second,
+                errors_percent: None,
+                response_ms: None,
+            }),
         }
     }
 
@@ -270,7 +291,12 @@ mod tests {
             row("web-11", NodeStatus::Down, Some(7.0)),
         ];
         let query = PageQuery::from_uri(&format!("/ui/nodes?{query}").parse().unwrap());
-        NodeFilter::from_query(&query).select_page(rows.into_iter()).0.into_iter().map(|row| row.id).collect()
+        NodeFilter::from_query(&query)
+            .select_page(rows.into_iter())
+            .0
+            .into_iter()
+            .map(|row| row.id)
+            .collect()
     }
 
     #[test]
@@ -308,8 +334,20 @@ mod tests {
     #[test]
     fn a_long_list_has_pages() {
         let ids: Vec<String> = (0..250).map(|id| format!("web-{id}")).collect();
-        let rows = || ids.iter().map(|id| NodeRow { id: id.as_str(), ..row("", NodeStatus::Up, None) });
-        let page = |page| NodeFilter { page, sort: SortColumn::Name, ..NodeFilter::default() }.select_page(rows());
+        let rows = || {
+            ids.iter().map(|id| NodeRow {
+                id: id.as_str(),
+                ..row("", NodeStatus::Up, None)
+            })
+        };
+        let page = |page| {
+            NodeFilter {
+                page,
+                sort: SortColumn::Name,
+                ..NodeFilter::default()
+            }
+            .select_page(rows())
+        };
         let (first, count) = page(0);
         assert_eq!((first.len(), first[99].id, count), (100, "web-99", 250));
         assert_eq!(page(2).0.len(), 50);

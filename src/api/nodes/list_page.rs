@@ -46,10 +46,30 @@ const COLUMNS: [NodeTableColumn; 9] = [
         |row| format_measurement(row.traffic.and_then(|of| of.response_ms), "ms"),
         true,
     ),
-    (SortColumn::Connections, "Connections", |row| format_measurement(Some(row.connections.into()), ""), true),
-    (SortColumn::Score, "Score", |row| format_measurement(Some(row.score), ""), true),
-    (SortColumn::Latency, "Latency", |row| format_measurement(row.latency_ms, "ms"), true),
-    (SortColumn::Cpu, "CPU", |row| format_measurement(row.cpu_percent, "%"), true),
+    (
+        SortColumn::Connections,
+        "Connections",
+        |row| format_measurement(Some(row.connections.into()), ""),
+        true,
+    ),
+    (
+        SortColumn::Score,
+        "Score",
+        |row| format_measurement(Some(row.score), ""),
+        true,
+    ),
+    (
+        SortColumn::Latency,
+        "Latency",
+        |row| format_measurement(row.latency_ms, "ms"),
+        true,
+    ),
+    (
+        SortColumn::Cpu,
+        "CPU",
+        |row| format_measurement(row.cpu_percent, "%"),
+        true,
+    ),
     (SortColumn::Weight, "Weight", |row| row.weight.to_string(), true),
     (SortColumn::Region, "Region", |row| row.region.to_owned(), true),
 ];
@@ -86,9 +106,14 @@ pub(crate) async fn show(page: PageContext) -> Response {
 impl Dashboard {
     /// Returns the recent traffic of the nodes of a pool or of all; `None` while it is read for the first time.
     pub(crate) async fn node_traffic_if_loaded(&self, pool: Option<&str>) -> Option<Arc<NodeTrafficList>> {
-        let only = HistoryFilter { pool: pool.and_then(|pool| pool.parse().ok()), ..HistoryFilter::default() };
+        let only = HistoryFilter {
+            pool: pool.and_then(|pool| pool.parse().ok()),
+            ..HistoryFilter::default()
+        };
         let load = |_| load_node_traffic(self.handles.clone(), only, sys::wall_now_ms());
-        self.node_traffic.get(pool.unwrap_or_default(), (MAX_AGE, Self::PATIENCE), load).await
+        self.node_traffic
+            .get(pool.unwrap_or_default(), (MAX_AGE, Self::PATIENCE), load)
+            .await
     }
 }
 
@@ -97,9 +122,14 @@ impl PageContext {
     pub(crate) async fn node_table(&self, filter: &NodeFilter) -> Markup {
         let Self { dashboard, query, .. } = self;
         let path = self.path();
-        let traffic = dashboard.node_traffic_if_loaded(filter.pool.as_deref()).await.unwrap_or_default();
+        let traffic = dashboard
+            .node_traffic_if_loaded(filter.pool.as_deref())
+            .await
+            .unwrap_or_default();
         let view = dashboard.handles.view.load();
-        let nodes = view.pools().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
+        let nodes = view
+            .pools()
+            .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
         let rows = nodes.map(|(pool, node)| NodeRow {
             id: node.node.id.as_str(),
             pool: pool.pool.name.as_str(),
@@ -121,7 +151,10 @@ impl PageContext {
         });
         let (page, count) = filter.select_page(rows);
         let unknown = filter.unknown_status.as_ref();
-        let problem = unknown.map(|state| FilterProblem { name: "state", text: format!("Unknown state {state:?}.") });
+        let problem = unknown.map(|state| FilterProblem {
+            name: "state",
+            text: format!("Unknown state {state:?}."),
+        });
         html! {
             (filter_form(filter, query, path))
             p role="status" { (format_count(count, "node")) }
@@ -163,10 +196,21 @@ fn filter_form(filter: &NodeFilter, query: &PageQuery, path: &str) -> Markup {
 /// Returns the link in the head of a column, which sorts by it, and the current order for `aria-sort`.
 fn sort_link(column: SortColumn, filter: &NodeFilter, query: &PageQuery, path: &str) -> (String, Option<&'static str>) {
     let is_sorted = filter.sort == column;
-    let order = if is_sorted && !filter.is_reversed { "reversed" } else { "" };
+    let order = if is_sorted && !filter.is_reversed {
+        "reversed"
+    } else {
+        ""
+    };
     let link = query.link(path, &[("sort", column.name()), ("order", order), ("page", "")]);
-    let is_ascending = matches!(column, SortColumn::State | SortColumn::Name | SortColumn::Region | SortColumn::Score);
-    let direction = if is_ascending == filter.is_reversed { "descending" } else { "ascending" };
+    let is_ascending = matches!(
+        column,
+        SortColumn::State | SortColumn::Name | SortColumn::Region | SortColumn::Score
+    );
+    let direction = if is_ascending == filter.is_reversed {
+        "descending"
+    } else {
+        "ascending"
+    };
     (link, is_sorted.then_some(direction))
 }
 
@@ -178,7 +222,11 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
     // The page of a pool has its name at the top, and the CPU usage of most nodes is not known.
     let has_pool = filter.pool.is_none();
     let has_cpu = rows.iter().any(|row| row.cpu_percent.is_some());
-    let columns = || COLUMNS.into_iter().filter(|(column, ..)| has_cpu || *column != SortColumn::Cpu);
+    let columns = || {
+        COLUMNS
+            .into_iter()
+            .filter(|(column, ..)| has_cpu || *column != SortColumn::Cpu)
+    };
     html! {
         div.table {
             table aria-label="Nodes" {
@@ -222,7 +270,11 @@ fn page_links(page: usize, count: usize, query: &PageQuery, path: &str) -> Marku
     // The list may have become shorter while this page was open.
     let is_after_end = count > 0 && page >= pages;
     let link = |page: usize| {
-        let number = if page == 0 { String::new() } else { (page + 1).to_string() };
+        let number = if page == 0 {
+            String::new()
+        } else {
+            (page + 1).to_string()
+        };
         query.link(path, &[("page", &number)])
     };
     html! {

@@ -82,7 +82,9 @@ impl Operation for ListNodes {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (view, sources) = (call.handles.view.load(), NodeSources::new(&call.handles));
         let name = find_pool(&view, self.pool.as_deref())?;
-        let pools = view.pools().filter(|pool| name.as_ref().is_none_or(|name| pool.pool.name == *name));
+        let pools = view
+            .pools()
+            .filter(|pool| name.as_ref().is_none_or(|name| pool.pool.name == *name));
         let nodes = pools.flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
         let show = |(pool, node): PoolNode<'_>| NodeResponse::from_view(pool, node, &call.handles, &sources);
         Ok(call.paginate(nodes, |(_, node)| node.node.id.to_string(), show))
@@ -99,7 +101,11 @@ impl Operation for ListPoolNodes {
     type Response = ListResponse<NodeResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        ListNodes { pool: Some(NameText(self.pool)) }.run(call).await
+        ListNodes {
+            pool: Some(NameText(self.pool)),
+        }
+        .run(call)
+        .await
     }
 }
 
@@ -121,7 +127,10 @@ impl Operation for GetNode {
             node: NodeResponse::from_view(pool, node, &call.handles, &NodeSources::new(&call.handles)),
             drain,
         };
-        let name = ResourceName { kind: ResourceKind::Node, id: node_id.to_string() };
+        let name = ResourceName {
+            kind: ResourceKind::Node,
+            id: node_id.to_string(),
+        };
         Ok(ResourceResponse::new(call, applied.as_deref(), &name, shown))
     }
 }
@@ -276,7 +285,11 @@ impl TrafficTotals {
         let read = |count: &AtomicU64| count.load(Relaxed);
         Self {
             requests: read(&counts.requests),
-            answers: CLASSES.map(str::to_owned).into_iter().zip(counts.answers.iter().map(read)).collect(),
+            answers: CLASSES
+                .map(str::to_owned)
+                .into_iter()
+                .zip(counts.answers.iter().map(read))
+                .collect(),
             connections: read(&counts.connections),
             connect_failures: read(&counts.connect_failures),
             exchange_failures: read(&counts.exchange_failures),
@@ -298,7 +311,11 @@ impl NodeResponse {
             pool: pool.pool.name.clone(),
             region: node.region.as_ref().unwrap_or(&handles.region).clone(),
             address: node.address.clone().into(),
-            addresses: if node.has_placeholder_address() { Vec::new() } else { view.addresses.to_vec() },
+            addresses: if node.has_placeholder_address() {
+                Vec::new()
+            } else {
+                view.addresses.to_vec()
+            },
             private: match node.scope {
                 NodeScope::Cluster => false,
                 NodeScope::Region => node.region.is_some(),
@@ -337,7 +354,11 @@ impl NodeResponse {
             }),
             cpu_percent: view.usage.cpu_percent.map(round_to_thousandths),
             memory_mb: view.usage.memory_mb.map(round_to_thousandths),
-            labels: node.labels.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect(),
+            labels: node
+                .labels
+                .iter()
+                .map(|(name, text)| (name.to_string(), text.to_string()))
+                .collect(),
             totals: TrafficTotals::from_counts(&live.counts),
             per_address: addresses.filter_map(NodeAddressResponse::from_view).collect(),
         }

@@ -13,8 +13,10 @@ pub(super) struct ListObservations {
 }
 
 impl Operation for ListObservations {
-    const ROUTE: ApiRoute =
-        ApiRoute::list("/api/v1/nodes/{node}/observations", "List what each peer reports about a node");
+    const ROUTE: ApiRoute = ApiRoute::list(
+        "/api/v1/nodes/{node}/observations",
+        "List what each peer reports about a node",
+    );
     type Response = ListResponse<ObservationResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -25,8 +25,13 @@ use crate::api::overview::groups::pool_link;
 use crate::api::speed_tests::page::speed_test_table;
 
 /// The columns of the table of health checks.
-const CHECK_COLUMNS: [Column; 5] =
-    [("Peer", None), ("Result", None), ("Counts", None), ("Latency", Some("number")), ("Active", Some("number"))];
+const CHECK_COLUMNS: [Column; 5] = [
+    ("Peer", None),
+    ("Result", None),
+    ("Counts", None),
+    ("Latency", Some("number")),
+    ("Active", Some("number")),
+];
 
 /// `GET /ui/nodes/{node}?range=&until=`: a node.
 pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Response, PageError> {
@@ -34,7 +39,10 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
     let view = dashboard.handles.view.load();
     let (pool, node) = find_node(&view, &id)?;
     let range = page.range();
-    let only = HistoryFilter { node: Some(node.node.id.clone()), ..HistoryFilter::default() };
+    let only = HistoryFilter {
+        node: Some(node.node.id.clone()),
+        ..HistoryFilter::default()
+    };
     let (traffic, events, tests, drain) = tokio::join!(
         dashboard.traffic_if_loaded(only.clone(), range),
         dashboard.events_if_loaded(only, range),
@@ -166,9 +174,18 @@ fn check_table(observations: &[PeerObservation], node: &NodeView) -> Markup {
 
 fn score_table(node: &NodeView) -> Markup {
     let factors = score_factors(node.latency, node.usage, node.live.in_flight_everywhere());
-    let name = |factor: &ScoreFactor| if factor.name == "cpu" { "CPU".to_owned() } else { capitalized(factor.name) };
-    let points =
-        |factor: &ScoreFactor| factor.points.map_or("not known".to_owned(), |of| format_measurement(Some(of), ""));
+    let name = |factor: &ScoreFactor| {
+        if factor.name == "cpu" {
+            "CPU".to_owned()
+        } else {
+            capitalized(factor.name)
+        }
+    };
+    let points = |factor: &ScoreFactor| {
+        factor
+            .points
+            .map_or("not known".to_owned(), |of| format_measurement(Some(of), ""))
+    };
     html! {
         section aria-labelledby="score" {
             h2 #score {
@@ -206,9 +223,16 @@ mod tests {
             let (_, node) = view.node(&id.parse().unwrap()).unwrap();
             outage_notice(node, since_ms, 60_000).into_string()
         };
-        assert_eq!(notice("web-1", Some(0)), "", "it is up again, and the beginning is not forgotten yet");
+        assert_eq!(
+            notice("web-1", Some(0)),
+            "",
+            "it is up again, and the beginning is not forgotten yet"
+        );
         assert!(notice("web-2", Some(0)).contains("! It has not been usable for 1 min ("));
         let new = notice("web-2", None);
-        assert!(new.contains("! It is not usable. The last check: <strong>ok 200 in 1.5 ms</strong>."), "{new}");
+        assert!(
+            new.contains("! It is not usable. The last check: <strong>ok 200 in 1.5 ms</strong>."),
+            "{new}"
+        );
     }
 }

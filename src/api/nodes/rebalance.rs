@@ -48,17 +48,34 @@ impl Operation for Rebalance {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let view = call.handles.view.load();
         let pool = find_pool(&view, self.pool.as_deref())?;
-        let region = find_name("region", &self.region, group_by_region(&view, pool.as_ref()).into_keys())?;
-        let scope = RebalanceScope { region: region.clone(), pool };
-        let in_region = view.pools().filter(|pool| pool.nodes.iter().any(|node| *view.region_of(&node.node) == region));
+        let region = find_name(
+            "region",
+            &self.region,
+            group_by_region(&view, pool.as_ref()).into_keys(),
+        )?;
+        let scope = RebalanceScope {
+            region: region.clone(),
+            pool,
+        };
+        let in_region = view
+            .pools()
+            .filter(|pool| pool.nodes.iter().any(|node| *view.region_of(&node.node) == region));
         let skipped_pools = in_region
             .filter(|pool| scope.includes(&pool.pool))
             .filter_map(|pool| {
-                Some(SkippedPool { pool: pool.pool.name.clone(), reason: scope.skip_reason(&pool.pool)?.to_owned() })
+                Some(SkippedPool {
+                    pool: pool.pool.name.clone(),
+                    reason: scope.skip_reason(&pool.pool)?.to_owned(),
+                })
             })
             .collect();
         drop(view);
         let (rebalanced_connections, missing_peers) = call.handles.context().rebalance(&scope).await;
-        Ok(RebalanceResponse { country: region, rebalanced_connections, missing_peers, skipped_pools })
+        Ok(RebalanceResponse {
+            country: region,
+            rebalanced_connections,
+            missing_peers,
+            skipped_pools,
+        })
     }
 }

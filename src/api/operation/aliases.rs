@@ -18,7 +18,10 @@ const CANDIDATES_MAX: usize = 20;
 /// never selects another site.
 pub(crate) fn site_with_host<'r>(routes: impl IntoIterator<Item = &'r Route>, text: &str) -> Option<&'r HostPattern> {
     let host = parse_typed_host(text).ok()?;
-    routes.into_iter().filter(|route| route.when.hosts.contains(&host)).find_map(|route| route.site.as_ref())
+    routes
+        .into_iter()
+        .filter(|route| route.when.hosts.contains(&host))
+        .find_map(|route| route.site.as_ref())
 }
 
 /// Returns the pool of a site, `www.example.com`, or of one of its paths, `www.example.com/api`. `None`: the text is
@@ -31,11 +34,17 @@ pub(super) fn pool_of_site(view: &View, text: &str) -> Result<Option<PoolName>, 
     let place = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
     let (host, path) = place.split_at(place.find('/').unwrap_or(place.len()));
     let routes = || view.routes().entries().iter().map(|entry| &entry.route);
-    let Some(site) = site_with_host(routes(), host) else { return Ok(None) };
+    let Some(site) = site_with_host(routes(), host) else {
+        return Ok(None);
+    };
 
     let mut pools = BTreeSet::new();
     for route in routes().filter(|route| route.site.as_ref() == Some(site)) {
-        let Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), .. })) = &route.then.end else {
+        let Some(FinalAction::Forward(Forward {
+            to: ForwardTarget::Pool(pool),
+            ..
+        })) = &route.then.end
+        else {
             continue;
         };
         if route.when.paths.first().map_or("", PathPattern::as_str) == path {
@@ -55,7 +64,10 @@ pub(super) fn pool_of_site(view: &View, text: &str) -> Result<Option<PoolName>, 
     } else {
         format!("Name one of its pools: {}.", names.join(", "))
     };
-    let message = format!("Site {site} has no pool for {:?}", if path.is_empty() { "/" } else { path });
+    let message = format!(
+        "Site {site} has no pool for {:?}",
+        if path.is_empty() { "/" } else { path }
+    );
     Err(ApiError::new(StatusCode::NOT_FOUND, "unknown_pool", message, hint))
 }
 
@@ -71,12 +83,23 @@ pub(super) fn node_with_address(view: &View, text: &str) -> Result<Option<NodeId
     }
 
     let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|view| &view.node);
-    let found: Vec<_> = nodes.filter(|node| is_same_address(text, &node.address)).take(CANDIDATES_MAX).collect();
+    let found: Vec<_> = nodes
+        .filter(|node| is_same_address(text, &node.address))
+        .take(CANDIDATES_MAX)
+        .collect();
     if found.len() <= 1 {
         return Ok(found.first().map(|node| node.id.clone()));
     }
 
-    let names: Vec<_> = found.iter().map(|node| format!("{} (region {})", node.id, view.region_of(node))).collect();
+    let names: Vec<_> = found
+        .iter()
+        .map(|node| format!("{} (region {})", node.id, view.region_of(node)))
+        .collect();
     let hint = format!("Name one of them: {}.", names.join(", "));
-    Err(ApiError::new(StatusCode::NOT_FOUND, "unknown_node", format!("Several nodes have the address {text}"), hint))
+    Err(ApiError::new(
+        StatusCode::NOT_FOUND,
+        "unknown_node",
+        format!("Several nodes have the address {text}"),
+        hint,
+    ))
 }

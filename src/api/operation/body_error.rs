@@ -11,10 +11,14 @@ pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[
     for segment in path {
         parent = schema;
         (value, schema) = match segment {
-            Segment::Map { key } => {
-                (value.and_then(|value| value.get(key)), schema.and_then(|it| field_schemas(it)?.get(key)))
-            }
-            Segment::Seq { index } => (value.and_then(|value| value.get(index)), schema.and_then(|it| it.get("items"))),
+            Segment::Map { key } => (
+                value.and_then(|value| value.get(key)),
+                schema.and_then(|it| field_schemas(it)?.get(key)),
+            ),
+            Segment::Seq { index } => (
+                value.and_then(|value| value.get(index)),
+                schema.and_then(|it| it.get("items")),
+            ),
             Segment::Enum { .. } | Segment::Unknown => (None, None),
         };
     }
@@ -24,8 +28,14 @@ pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[
     });
     let quoted_name = reason.split('`').nth(1).unwrap_or_default();
     if reason.starts_with("missing field") {
-        let place = if path.is_empty() { String::new() } else { format!(" in \"{path}\"") };
-        let expected = schema.and_then(|schema| field_schemas(schema)?.get(quoted_name)).and_then(describe_type);
+        let place = if path.is_empty() {
+            String::new()
+        } else {
+            format!(" in \"{path}\"")
+        };
+        let expected = schema
+            .and_then(|schema| field_schemas(schema)?.get(quoted_name))
+            .and_then(describe_type);
         let expected = expected.map_or_else(String::new, |expected| format!(" It must be {expected}."));
         return format!("The field \"{quoted_name}\" is missing{place}.{expected}");
     }
@@ -33,7 +43,9 @@ pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[
         return describe_unknown_field(quoted_name, &path, parent);
     }
     let found = value.map_or_else(String::new, |value| format!(" {}", shorten(&value.to_string())));
-    let is_of_type = ["invalid type", "invalid value", "unknown variant"].iter().any(|start| reason.starts_with(start));
+    let is_of_type = ["invalid type", "invalid value", "unknown variant"]
+        .iter()
+        .any(|start| reason.starts_with(start));
     match schema.and_then(describe_type).filter(|_| is_of_type) {
         Some(expected) => {
             let description = schema.and_then(|schema| schema["description"].as_str());
@@ -46,8 +58,12 @@ pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[
 
 /// Describes a field that the object with the schema `parent` does not have. `path` leads to it from the body.
 pub(crate) fn describe_unknown_field(name: &str, path: &str, parent: Option<&Value>) -> String {
-    let names: Vec<&str> =
-        parent.and_then(field_schemas).into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+    let names: Vec<&str> = parent
+        .and_then(field_schemas)
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| name.as_str())
+        .collect();
     let advice = match find_nearest(name, names.iter().copied()) {
         Some(meant) => format!("Did you mean \"{meant}\"?"),
         None => format!("The fields are: {}.", names.join(", ")),
@@ -58,7 +74,9 @@ pub(crate) fn describe_unknown_field(name: &str, path: &str, parent: Option<&Val
 /// Returns the schemas of the fields of an object. If the object is optional, it is one of two alternatives.
 fn field_schemas(schema: &Value) -> Option<&Map<String, Value>> {
     let alternatives = schema["anyOf"].as_array().into_iter().flatten();
-    std::iter::once(schema).chain(alternatives).find_map(|schema| schema["properties"].as_object())
+    std::iter::once(schema)
+        .chain(alternatives)
+        .find_map(|schema| schema["properties"].as_object())
 }
 
 /// Returns the type of a field in words, such as `a whole number`.
@@ -66,7 +84,11 @@ fn describe_type(schema: &Value) -> Option<String> {
     if let Some(alternatives) = schema["anyOf"].as_array() {
         return alternatives.iter().find_map(describe_type);
     }
-    let constants = schema["oneOf"].as_array().into_iter().flatten().map(|choice| &choice["const"]);
+    let constants = schema["oneOf"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|choice| &choice["const"]);
     let words = schema["enum"].as_array().into_iter().flatten().chain(constants);
     let words: Vec<String> = words.filter(|word| word.is_string()).map(Value::to_string).collect();
     if !words.is_empty() {
@@ -74,7 +96,9 @@ fn describe_type(schema: &Value) -> Option<String> {
     }
     let kind = &schema["type"];
     // The type of an optional field is a list that also has `null`.
-    let kind = kind.as_str().or_else(|| kind.as_array()?.iter().find_map(Value::as_str))?;
+    let kind = kind
+        .as_str()
+        .or_else(|| kind.as_array()?.iter().find_map(Value::as_str))?;
     let name = match kind {
         "string" => "a string",
         "integer" => "a whole number",
@@ -138,12 +162,30 @@ mod tests {
         let percent = "It must be a whole number. Percentage of the traffic, 1 to 100.";
         let fields = "The fields are: id, percent, mode, nodes, action.";
         for (body, expected) in [
-            (json!({}), "The field \"id\" is missing. It must be a string.".to_owned()),
-            (json!({"id": 5}), "Invalid value 5 for \"id\". It must be a string.".to_owned()),
-            (json!({"id": "a", "percent": "5"}), format!("Invalid value \"5\" for \"percent\". {percent}")),
-            (json!({"id": "a", "percent": 300}), format!("Invalid value 300 for \"percent\". {percent}")),
-            (json!({"id": "a", "percnt": 5}), "Unknown field \"percnt\". Did you mean \"percent\"?".to_owned()),
-            (json!({"id": "a", "color": 5}), format!("Unknown field \"color\". {fields}")),
+            (
+                json!({}),
+                "The field \"id\" is missing. It must be a string.".to_owned(),
+            ),
+            (
+                json!({"id": 5}),
+                "Invalid value 5 for \"id\". It must be a string.".to_owned(),
+            ),
+            (
+                json!({"id": "a", "percent": "5"}),
+                format!("Invalid value \"5\" for \"percent\". {percent}"),
+            ),
+            (
+                json!({"id": "a", "percent": 300}),
+                format!("Invalid value 300 for \"percent\". {percent}"),
+            ),
+            (
+                json!({"id": "a", "percnt": 5}),
+                "Unknown field \"percnt\". Did you mean \"percent\"?".to_owned(),
+            ),
+            (
+                json!({"id": "a", "color": 5}),
+                format!("Unknown field \"color\". {fields}"),
+            ),
             (
                 json!({"id": "a", "nodes": "web-1"}),
                 "Invalid value \"web-1\" for \"nodes\". It must be a list of strings.".to_owned(),
@@ -169,8 +211,14 @@ mod tests {
             assert_eq!(message, expected, "{body}");
         }
         for (body, start) in [
-            (json!({"id": "A"}), "Invalid value \"A\" for \"id\": 'A' is not allowed in a name"),
-            (json!({"id": "a", "mode": "fast"}), "Invalid value \"fast\" for \"mode\". It must be \""),
+            (
+                json!({"id": "A"}),
+                "Invalid value \"A\" for \"id\": 'A' is not allowed in a name",
+            ),
+            (
+                json!({"id": "a", "mode": "fast"}),
+                "Invalid value \"fast\" for \"mode\". It must be \"",
+            ),
         ] {
             let (_, message, _) = read(&body).unwrap_err().into_status_message_and_hint();
             assert!(message.starts_with(start), "{message}");

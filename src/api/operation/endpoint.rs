@@ -60,7 +60,8 @@ impl Endpoint {
     }
 
     pub(crate) fn layout(&self) -> &InputLayout {
-        self.layout.get_or_init(|| InputLayout::new(&self.route, self.input_schema))
+        self.layout
+            .get_or_init(|| InputLayout::new(&self.route, self.input_schema))
     }
 
     /// Responds to a request that is authorized, and whose body has arrived.
@@ -71,10 +72,20 @@ impl Endpoint {
         request: Request,
     ) -> Result<Response, ApiError> {
         let ((head, body), layout) = (request.into_parts(), self.layout());
-        let body = if layout.body.is_some() { to_bytes(body, usize::MAX).await.ok() } else { None };
-        let (caller, client) = (head.extensions.get().cloned(), ApiClient::from_extensions(&head.extensions));
+        let body = if layout.body.is_some() {
+            to_bytes(body, usize::MAX).await.ok()
+        } else {
+            None
+        };
+        let (caller, client) = (
+            head.extensions.get().cloned(),
+            ApiClient::from_extensions(&head.extensions),
+        );
         let status = StatusCode::from_u16(self.route.statuses[0]).unwrap_or_default();
-        let call = Call { status, ..Call::new(api, caller, client, head.headers) };
+        let call = Call {
+            status,
+            ..Call::new(api, caller, client, head.headers)
+        };
         // If a write has several errors, that of its headers comes first.
         let of_headers = call.write_headers().err().filter(|_| !head.method.is_safe());
         let responding = async {

@@ -42,7 +42,14 @@ impl ApiError {
         message: impl Into<String>,
         hint: impl Into<String>,
     ) -> Self {
-        Self { status, code, message: message.into(), hint: hint.into(), more: None, retry_after_s: None }
+        Self {
+            status,
+            code,
+            message: message.into(),
+            hint: hint.into(),
+            more: None,
+            retry_after_s: None,
+        }
     }
 
     /// Creates an error for something that is temporarily unavailable. The client may retry after a second.
@@ -55,8 +62,14 @@ impl ApiError {
         if unsaved.is_empty() {
             return Ok(());
         }
-        let disks: Vec<String> = unsaved.iter().map(|(peer, error)| format!("{peer} ({error})")).collect();
-        let message = format!("The change is in effect, but not saved on the disk of {}", disks.join(", "));
+        let disks: Vec<String> = unsaved
+            .iter()
+            .map(|(peer, error)| format!("{peer} ({error})"))
+            .collect();
+        let message = format!(
+            "The change is in effect, but not saved on the disk of {}",
+            disks.join(", ")
+        );
         let hint =
             "Free some space there, or correct the permissions. Until it is saved, restarts may undo the change.";
         let code = ServerErrorCode::NotSaved;
@@ -134,7 +147,12 @@ impl ApiError {
 
     /// Creates the error of an invalid request header.
     pub(crate) fn bad_header(field: &str, message: impl std::fmt::Display, hint: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad_field", format!("Invalid header {field}: {message}"), hint)
+        Self::new(
+            StatusCode::BAD_REQUEST,
+            "bad_field",
+            format!("Invalid header {field}: {message}"),
+            hint,
+        )
     }
 
     /// Creates the error of a request without valid credentials. `has_credentials`: the request had a password or a
@@ -156,7 +174,12 @@ impl ApiError {
     /// Creates the error of a user whose role does not allow the request.
     pub(crate) fn forbidden(user: &str, role: UserRole, needed: UserRole) -> Self {
         let message = format!("User \"{user}\" has the role {role}; this request requires {needed}.");
-        Self::new(StatusCode::FORBIDDEN, "forbidden", message, "Nothing was changed. Log in as another user.")
+        Self::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            message,
+            "Nothing was changed. Log in as another user.",
+        )
     }
 
     /// Creates the error of a client with more than `max_per_minute` failed logins per minute; `counted` names what was
@@ -189,7 +212,12 @@ impl ApiError {
             [] => "The cluster has not committed a catalog yet.".to_owned(),
             revisions => format!("Available revisions: {}.", revisions.join(", ")),
         };
-        Self::new(StatusCode::NOT_FOUND, "unknown_revision", format!("Revision {named:?} is not in the history"), hint)
+        Self::new(
+            StatusCode::NOT_FOUND,
+            "unknown_revision",
+            format!("Revision {named:?} is not in the history"),
+            hint,
+        )
     }
 
     /// Creates the error of a revision whose content is not stored on any reachable peer.
@@ -208,7 +236,12 @@ impl ApiError {
             Some(near) => format!("Did you mean {near}?"),
             None => "/api/openapi.json lists all paths.".to_owned(),
         };
-        Self::new(StatusCode::NOT_FOUND, "no_path", format!("Path {path} does not exist"), hint)
+        Self::new(
+            StatusCode::NOT_FOUND,
+            "no_path",
+            format!("Path {path} does not exist"),
+            hint,
+        )
     }
 
     /// Creates the error of an unknown resource. `kind` is its kind, such as `pool`, `node` or `peer`.
@@ -240,7 +273,12 @@ impl ApiError {
             }
             _ => &format!("`evenkeel api /api/v1/{kind}s` lists all {kind}s."),
         };
-        Self::new(StatusCode::NOT_FOUND, code, format!("Unknown {kind} {:?}", shorten(name)), hint)
+        Self::new(
+            StatusCode::NOT_FOUND,
+            code,
+            format!("Unknown {kind} {:?}", shorten(name)),
+            hint,
+        )
     }
 
     /// Creates the error of a query parameter that this path does not have.
@@ -250,7 +288,12 @@ impl ApiError {
             (None, []) => "Query parameters of this path: none".to_owned(),
             (None, parameters) => format!("Query parameters of this path: {}", parameters.join(", ")),
         };
-        Self::new(StatusCode::BAD_REQUEST, "unknown_query", format!("Unknown query parameter {name:?}"), hint)
+        Self::new(
+            StatusCode::BAD_REQUEST,
+            "unknown_query",
+            format!("Unknown query parameter {name:?}"),
+            hint,
+        )
     }
 
     /// Creates the error of a query, or a value in it, that is invalid.
@@ -280,8 +323,12 @@ impl ApiError {
 
     /// Creates the error of a method that the path does not support. `allow` is the value of the `Allow` header.
     fn method_not_allowed(method: &Method, path: &str, allow: Option<&str>) -> Self {
-        let allowed: Vec<&str> =
-            allow.unwrap_or_default().split(',').map(str::trim).filter(|of| !of.is_empty()).collect();
+        let allowed: Vec<&str> = allow
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim)
+            .filter(|of| !of.is_empty())
+            .collect();
         let hint = match allowed.split_last() {
             None => "This path supports no method.".to_owned(),
             Some((only, [])) => format!("Use {only}."),
@@ -325,28 +372,45 @@ impl ApiError {
                 "Internal error of the peer",
                 "See the log of the peer.",
             ),
-            status => {
-                Self::new(status, "bad_request", "Invalid request", "Check the method, the path and the headers.")
-            }
+            status => Self::new(
+                status,
+                "bad_request",
+                "Invalid request",
+                "Check the method, the path and the headers.",
+            ),
         }
     }
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let Self { status, code, message, hint, more, retry_after_s } = self;
+        let Self {
+            status,
+            code,
+            message,
+            hint,
+            more,
+            retry_after_s,
+        } = self;
         let mut error = json!({ "code": code, "message": message, "hint": hint });
         if let Some((key, value)) = more.map(|more| *more) {
             error[key] = value;
         }
         let mut response = (status, Json(json!({ "error": error }))).into_response();
         if status == StatusCode::UNAUTHORIZED {
-            for scheme in [r#"Basic realm="evenkeel", charset="UTF-8""#, r#"Bearer realm="evenkeel""#] {
-                response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(scheme));
+            for scheme in [
+                r#"Basic realm="evenkeel", charset="UTF-8""#,
+                r#"Bearer realm="evenkeel""#,
+            ] {
+                response
+                    .headers_mut()
+                    .append(header::WWW_AUTHENTICATE, HeaderValue::from_static(scheme));
             }
         }
         if let Some(seconds) = retry_after_s {
-            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(u16::from(seconds)));
+            response
+                .headers_mut()
+                .insert(header::RETRY_AFTER, HeaderValue::from(u16::from(seconds)));
         }
         response
     }

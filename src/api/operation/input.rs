@@ -52,13 +52,24 @@ pub(crate) struct InputLayout {
 impl InputLayout {
     /// Creates the layout of an operation with this route and schema. Its schemas refer to no others.
     pub(crate) fn new(route: &ApiRoute, schema: SchemaBuilder) -> Self {
-        let settings = SchemaSettings::draft2020_12().for_deserialize().with(|of| of.inline_subschemas = true);
+        let settings = SchemaSettings::draft2020_12()
+            .for_deserialize()
+            .with(|of| of.inline_subschemas = true);
         Self::from_schema(route, schema(&mut settings.into_generator()).to_value())
     }
 
     pub(crate) fn from_schema(route: &ApiRoute, mut schema: Value) -> Self {
-        let mut fields = schema["properties"].as_object().cloned().unwrap_or_default().into_iter();
-        let path = route.path.contains('{').then(|| fields.next()).flatten().map(|(name, _)| name);
+        let mut fields = schema["properties"]
+            .as_object()
+            .cloned()
+            .unwrap_or_default()
+            .into_iter();
+        let path = route
+            .path
+            .contains('{')
+            .then(|| fields.next())
+            .flatten()
+            .map(|(name, _)| name);
         let may_have_body = [Method::POST, Method::PUT].contains(&route.method);
         let (body, mut query): (JsonObject, JsonObject) =
             fields.partition(|(name, _)| may_have_body && !route.query.contains(&name.as_str()));
@@ -74,18 +85,36 @@ impl InputLayout {
         let mut required = schema["required"].as_array().cloned().unwrap_or_default();
         required.retain(|name| name.as_str().is_some_and(|name| body.contains_key(name)));
         let (needs_body, mut whole) = (!required.is_empty(), body.get(BODY).cloned());
-        whole.iter_mut().filter_map(Value::as_object_mut).for_each(|whole| drop(whole.shift_remove("default")));
+        whole
+            .iter_mut()
+            .filter_map(Value::as_object_mut)
+            .for_each(|whole| drop(whole.shift_remove("default")));
         let (is_whole_body, has_body) = (whole.is_some(), !body.is_empty());
         (schema["properties"], schema["required"]) = (body.into(), required.into());
         let body = whole.or(has_body.then_some(schema));
-        Self { path, query, body, is_whole_body, needs_body, is_paged: route.is_paged }
+        Self {
+            path,
+            query,
+            body,
+            is_whole_body,
+            needs_body,
+            is_paged: route.is_paged,
+        }
     }
 
     /// Returns the fields in a request as one JSON object, and the requested page.
     pub(crate) fn read(&self, path: Option<String>, uri: &Uri, body: &Bytes) -> Result<(Value, PageRequest), ApiError> {
         let mut fields = self.read_query(uri)?;
-        let page = if self.is_paged { PageRequest::take_from(&mut fields) } else { PageRequest::default() };
-        if let Some(schema) = self.body.as_ref().filter(|_| !body.is_empty() || self.is_whole_body && self.needs_body) {
+        let page = if self.is_paged {
+            PageRequest::take_from(&mut fields)
+        } else {
+            PageRequest::default()
+        };
+        if let Some(schema) = self
+            .body
+            .as_ref()
+            .filter(|_| !body.is_empty() || self.is_whole_body && self.needs_body)
+        {
             let object = parse_object(body)?;
             if self.is_whole_body {
                 fields.insert(BODY.to_owned(), object.into());
@@ -93,7 +122,9 @@ impl InputLayout {
                 return Err(ApiError::bad_body(describe_unknown_field(name, name, Some(schema))));
             } else {
                 fields.extend(
-                    object.into_iter().filter(|(name, value)| !value.is_null() || !self.query.contains_key(name)),
+                    object
+                        .into_iter()
+                        .filter(|(name, value)| !value.is_null() || !self.query.contains_key(name)),
                 );
             }
         }
@@ -109,7 +140,10 @@ impl InputLayout {
         let mut fields = JsonObject::new();
         for (name, text) in pairs {
             let Some(schema) = self.query.get(&name) else {
-                return Err(ApiError::unknown_parameter(&name, &Vec::from_iter(self.query.keys().map(String::as_str))));
+                return Err(ApiError::unknown_parameter(
+                    &name,
+                    &Vec::from_iter(self.query.keys().map(String::as_str)),
+                ));
             };
             if text.is_empty() {
                 let message = format!("Query parameter \"{name}\" has no value");
@@ -136,14 +170,20 @@ impl InputLayout {
     }
 
     fn is_in_body(&self, name: &str) -> bool {
-        !self.is_whole_body && self.body.as_ref().is_some_and(|body| body["properties"].get(name).is_some())
+        !self.is_whole_body
+            && self
+                .body
+                .as_ref()
+                .is_some_and(|body| body["properties"].get(name).is_some())
     }
 
     fn describe_error(&self, fields: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
         let (path, reason) = (Vec::from_iter(error.path()), error.inner().to_string());
         // The message about a missing field has its name.
-        let name =
-            path.first().map_or_else(|| reason.split('`').nth(1).unwrap_or_default().into(), ToString::to_string);
+        let name = path.first().map_or_else(
+            || reason.split('`').nth(1).unwrap_or_default().into(),
+            ToString::to_string,
+        );
         if let Some(schema) = self.query.get(&name).filter(|_| !self.is_in_body(&name)) {
             let hint = schema["description"].as_str().unwrap_or(&reason);
             return match fields[&name].as_str() {
@@ -151,8 +191,17 @@ impl InputLayout {
                 None => ApiError::bad_query(format!("Query parameter \"{name}\" is missing"), hint),
             };
         }
-        let (body, path) = if self.is_whole_body { (&fields[BODY], path.get(1..)) } else { (fields, path.get(..)) };
-        ApiError::bad_body(describe_body_error(body, self.body.as_ref(), path.unwrap_or_default(), &reason))
+        let (body, path) = if self.is_whole_body {
+            (&fields[BODY], path.get(1..))
+        } else {
+            (fields, path.get(..))
+        };
+        ApiError::bad_body(describe_body_error(
+            body,
+            self.body.as_ref(),
+            path.unwrap_or_default(),
+            &reason,
+        ))
     }
 
     /// Returns the target and the body of the request for an operation.
@@ -181,7 +230,11 @@ impl InputLayout {
         }
         // It ends in `?` or `&`.
         target.pop();
-        let body = if self.is_whole_body { fields.shift_remove(BODY) } else { Some(fields.into()) };
+        let body = if self.is_whole_body {
+            fields.shift_remove(BODY)
+        } else {
+            Some(fields.into())
+        };
         (target, body.filter(|_| self.body.is_some()))
     }
 }
@@ -189,8 +242,10 @@ impl InputLayout {
 /// Removes from the schema of a field what does not apply in a query: `null`, and the size of a number in Rust.
 fn simplify_parameter(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else { return };
-    let alternatives =
-        schema.get("anyOf").and_then(Value::as_array).filter(|all| all.last() == Some(&json!({ "type": "null" })));
+    let alternatives = schema
+        .get("anyOf")
+        .and_then(Value::as_array)
+        .filter(|all| all.last() == Some(&json!({ "type": "null" })));
     if let Some(Value::Object(not_null)) = alternatives.map(|all| all[0].clone()) {
         schema.shift_remove("anyOf");
         schema.extend(not_null);
@@ -206,11 +261,19 @@ fn simplify_parameter(schema: &mut Value) {
 fn convert_parameter(name: &str, text: String, schema: &Value) -> Result<Value, ApiError> {
     let invalid = |hint: String| ApiError::bad_parameter(name, &text, hint);
     match schema["type"].as_str() {
-        Some("boolean") => text.parse().map(Value::Bool).map_err(|_| invalid("Use true or false.".to_owned())),
+        Some("boolean") => text
+            .parse()
+            .map(Value::Bool)
+            .map_err(|_| invalid("Use true or false.".to_owned())),
         Some("integer") => {
-            let (min, max) = (schema["minimum"].as_u64().unwrap_or(0), schema["maximum"].as_u64().unwrap_or(u64::MAX));
+            let (min, max) = (
+                schema["minimum"].as_u64().unwrap_or(0),
+                schema["maximum"].as_u64().unwrap_or(u64::MAX),
+            );
             let number = text.parse::<u64>().ok().filter(|number| (min..=max).contains(number));
-            number.map(Value::from).ok_or_else(|| invalid(format!("Use {min} to {max}.")))
+            number
+                .map(Value::from)
+                .ok_or_else(|| invalid(format!("Use {min} to {max}.")))
         }
         Some("array") => Ok(json!([text])),
         _ => Ok(text.into()),
@@ -219,14 +282,18 @@ fn convert_parameter(name: &str, text: String, schema: &Value) -> Result<Value, 
 
 /// Parses the value of a query parameter as a name or id. The item with this name may have been deleted.
 pub(crate) fn parse_name<T: FromStr<Err: Display>>(name: &str, text: Option<&str>) -> Result<Option<T>, ApiError> {
-    let parse = |text: &str| text.parse().map_err(|error| ApiError::bad_parameter(name, text, format!("{error}")));
+    let parse = |text: &str| {
+        text.parse()
+            .map_err(|error| ApiError::bad_parameter(name, text, format!("{error}")))
+    };
     text.map(parse).transpose()
 }
 
 /// Parses the value of a query parameter as the IP address of a client.
 pub(crate) fn parse_client_ip(name: &str, text: Option<&str>) -> Result<Option<IpAddr>, ApiError> {
     let hint = "Use an IP address without a port, such as 203.0.113.7.";
-    text.map(|text| text.parse().map_err(|_| ApiError::bad_parameter(name, text, hint))).transpose()
+    text.map(|text| text.parse().map_err(|_| ApiError::bad_parameter(name, text, hint)))
+        .transpose()
 }
 
 /// Parses the value of a field in a request body as a duration in the range `within`.
@@ -244,7 +311,10 @@ pub(crate) fn parse_duration_field(
 pub(crate) fn check_reason(reason: Option<String>) -> Result<String, ApiError> {
     let reason = reason.unwrap_or_default();
     if reason.len() > REASON_BYTES_MAX || reason.chars().any(char::is_control) {
-        return Err(ApiError::bad_field("reason", format!("use a single line of at most {REASON_BYTES_MAX} bytes")));
+        return Err(ApiError::bad_field(
+            "reason",
+            format!("use a single line of at most {REASON_BYTES_MAX} bytes"),
+        ));
     }
     Ok(reason)
 }

@@ -26,15 +26,28 @@ impl PageRequest {
             "Return the items after this one. Use the value of `next` from the previous page.",
         );
         [
-            ("limit".into(), json!({ "description": limit, "type": "integer", "minimum": 1, "maximum": LIMIT_MAX })),
-            ("after".into(), json!({ "description": after, "type": "string", "minLength": 1 })),
+            (
+                "limit".into(),
+                json!({ "description": limit, "type": "integer", "minimum": 1, "maximum": LIMIT_MAX }),
+            ),
+            (
+                "after".into(),
+                json!({ "description": after, "type": "string", "minLength": 1 }),
+            ),
         ]
     }
 
     /// Removes these parameters from the others.
     pub(crate) fn take_from(parameters: &mut JsonObject) -> Self {
-        let limit = parameters.remove("limit").and_then(|limit| limit.as_u64()?.try_into().ok());
-        Self { limit, after: parameters.remove("after").and_then(|after| after.as_str().map(str::to_owned)) }
+        let limit = parameters
+            .remove("limit")
+            .and_then(|limit| limit.as_u64()?.try_into().ok());
+        Self {
+            limit,
+            after: parameters
+                .remove("after")
+                .and_then(|after| after.as_str().map(str::to_owned)),
+        }
     }
 
     /// Returns the maximum number of items on the page.
@@ -52,11 +65,16 @@ impl PageRequest {
         missing_peers: Vec<PeerId>,
     ) -> ListResponse<S> {
         let keyed = all.into_iter().map(|item| (key(&item), item));
-        let mut rest: Vec<_> = keyed.filter(|(key, _)| self.after.as_ref().is_none_or(|after| key > after)).collect();
+        let mut rest: Vec<_> = keyed
+            .filter(|(key, _)| self.after.as_ref().is_none_or(|after| key > after))
+            .collect();
         rest.sort_by(|(a, _), (b, _)| a.cmp(b));
         let next = (rest.len() > self.limit()).then(|| rest[self.limit() - 1].0.clone());
         ListResponse::new(
-            rest.into_iter().take(self.limit()).map(|(_, item)| show(item)).collect(),
+            rest.into_iter()
+                .take(self.limit())
+                .map(|(_, item)| show(item))
+                .collect(),
             next,
             missing_peers,
         )
@@ -76,6 +94,11 @@ pub(crate) struct ListResponse<S> {
 
 impl<S> ListResponse<S> {
     pub(crate) fn new(items: Vec<S>, next: Option<String>, missing_peers: Vec<PeerId>) -> Self {
-        Self { items, next, as_of: now_rfc3339(), missing_peers }
+        Self {
+            items,
+            next,
+            as_of: now_rfc3339(),
+            missing_peers,
+        }
     }
 }

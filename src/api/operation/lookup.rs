@@ -14,7 +14,12 @@ use crate::peer::Handles;
 
 /// Returns the error for a node that does not exist.
 pub(crate) fn unknown_node(view: &View, id: &str) -> ApiError {
-    ApiError::unknown("node", id, view.pools().flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str())))
+    ApiError::unknown(
+        "node",
+        id,
+        view.pools()
+            .flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str())),
+    )
 }
 
 /// Parses the id of a node that this peer may not know yet, or not any more. Takes the address of a known node too.
@@ -47,8 +52,12 @@ pub(crate) fn parse_pool_filter(handles: &Handles, text: Option<&str>) -> Result
 
 /// Returns the node with this id or address, with its pool.
 pub(crate) fn find_node<'v>(view: &'v View, id: &str) -> Result<(&'v PoolView, &'v NodeView), ApiError> {
-    let found = node_with_address(view, id)?.or_else(|| id.parse().ok()).and_then(|id| view.node(&id));
-    found.map(|(pool, node)| (&**pool, &**node)).ok_or_else(|| unknown_node(view, id))
+    let found = node_with_address(view, id)?
+        .or_else(|| id.parse().ok())
+        .and_then(|id| view.node(&id));
+    found
+        .map(|(pool, node)| (&**pool, &**node))
+        .ok_or_else(|| unknown_node(view, id))
 }
 
 /// Returns the one of `names` that is written as `text`. `kind` is what they name, such as `pool`.
@@ -58,13 +67,17 @@ pub(crate) fn find_name<'n, T: Clone + Display + 'n>(
     names: impl IntoIterator<Item = &'n T>,
 ) -> Result<T, ApiError> {
     let names: Vec<(String, &T)> = names.into_iter().map(|name| (name.to_string(), name)).collect();
-    let found = names.iter().find(|(name, _)| name == text).map(|(_, name)| T::clone(name));
+    let found = names
+        .iter()
+        .find(|(name, _)| name == text)
+        .map(|(_, name)| T::clone(name));
     found.ok_or_else(|| ApiError::unknown(kind, text, names.iter().map(|(name, _)| name.as_str())))
 }
 
 /// Returns the name of a pool in the view; `None` without a name.
 pub(crate) fn find_pool(view: &View, name: Option<&str>) -> Result<Option<PoolName>, ApiError> {
-    name.map(|name| find_pool_view(view, name).map(|found| found.pool.name.clone())).transpose()
+    name.map(|name| find_pool_view(view, name).map(|found| found.pool.name.clone()))
+        .transpose()
 }
 
 /// Returns the pool with this name, or that of the site with this host.
@@ -77,13 +90,21 @@ pub(crate) fn find_pool_view<'v>(view: &'v View, text: &str) -> Result<&'v Arc<P
 
 /// Returns the name of a pool in the catalog, which the view may not have yet.
 pub(crate) fn find_catalog_pool(handles: &Handles, name: &str) -> Result<PoolName, ApiError> {
-    let found = find_name("pool", name, handles.catalog.applied().catalog.pools().iter().map(|pool| &pool.name));
+    let found = find_name(
+        "pool",
+        name,
+        handles.catalog.applied().catalog.pools().iter().map(|pool| &pool.name),
+    );
     found.or_else(|unknown| pool_of_site(&handles.view.load(), name)?.ok_or(unknown))
 }
 
 /// Returns the id of this peer, or of one that it knows.
 pub(crate) fn find_peer(handles: &Handles, id: &str) -> Result<PeerId, ApiError> {
-    find_name("peer", id, handles.state().peers.iter().map(|peer| &peer.id).chain([&handles.id]))
+    find_name(
+        "peer",
+        id,
+        handles.state().peers.iter().map(|peer| &peer.id).chain([&handles.id]),
+    )
 }
 
 /// Nodes with their pools, by region. Contains only one pool if a request names one.
@@ -108,5 +129,10 @@ pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> No
 
 /// Returns the regions that the settings for scaling a pool name.
 pub(crate) fn scaled_regions(pool: &PoolView) -> impl Iterator<Item = &RegionName> {
-    pool.pool.scaling.as_ref().and_then(|scaling| scaling.regions.as_ref()).into_iter().flatten()
+    pool.pool
+        .scaling
+        .as_ref()
+        .and_then(|scaling| scaling.regions.as_ref())
+        .into_iter()
+        .flatten()
 }

@@ -201,9 +201,22 @@ pub(crate) type SettingsCell = Arc<ArcSwap<Vec<Setting>>>;
 
 impl ApiState {
     pub(crate) fn new(problems: Problems, settings: SettingsCell, restarts: RestartCell) -> Self {
-        let (uptime, now) = (sys::now().saturating_duration_since(problems.handles().started), sys::wall_now());
-        let (started, streams) = (now.checked_sub(uptime).unwrap_or(now), Arc::new(Semaphore::new(API_STREAMS_MAX)));
-        Self { started, settings, events: EventBroadcaster::default(), streams, problems, restarts }
+        let (uptime, now) = (
+            sys::now().saturating_duration_since(problems.handles().started),
+            sys::wall_now(),
+        );
+        let (started, streams) = (
+            now.checked_sub(uptime).unwrap_or(now),
+            Arc::new(Semaphore::new(API_STREAMS_MAX)),
+        );
+        Self {
+            started,
+            settings,
+            events: EventBroadcaster::default(),
+            streams,
+            problems,
+            restarts,
+        }
     }
 }
 
@@ -223,7 +236,16 @@ pub(crate) struct Call {
 impl Call {
     pub(crate) fn new(api: ApiState, caller: Option<Caller>, client: ApiClient, headers: HeaderMap) -> Self {
         let (handles, page) = (api.problems.handles().clone(), PageRequest::default());
-        Self { handles, api, caller, client, headers, page, status: StatusCode::OK, response_headers: HeaderMap::new() }
+        Self {
+            handles,
+            api,
+            caller,
+            client,
+            headers,
+            page,
+            status: StatusCode::OK,
+            response_headers: HeaderMap::new(),
+        }
     }
 
     /// Returns true if the caller may see the passwords in the catalog.
@@ -253,7 +275,9 @@ impl Call {
 
     /// Returns the author of a change that supports neither conditions nor an idempotency key.
     pub(crate) fn author(&self) -> Result<Author, ApiError> {
-        self.write_headers()?.reject_conditions_and_key()?.into_unconditional_author()
+        self.write_headers()?
+            .reject_conditions_and_key()?
+            .into_unconditional_author()
     }
 
     /// Sets the `ETag` header of the response.

@@ -32,7 +32,10 @@ pub(crate) fn streaming_response(
     parts: mpsc::Receiver<Bytes>,
     write: impl Future<Output = ()> + Send + 'static,
 ) -> Response {
-    let body = Body::new(StreamingBody { parts, _writing: JoinSet::from_iter([write]) });
+    let body = Body::new(StreamingBody {
+        parts,
+        _writing: JoinSet::from_iter([write]),
+    });
     ([(header::CONTENT_TYPE, kind)], body).into_response()
 }
 
@@ -41,6 +44,8 @@ impl hyper::body::Body for StreamingBody {
     type Error = Infallible;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.parts.poll_recv(cx).map(|part| part.map(|part| Ok(Frame::data(part))))
+        self.parts
+            .poll_recv(cx)
+            .map(|part| part.map(|part| Ok(Frame::data(part))))
     }
 }

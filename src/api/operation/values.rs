@@ -30,7 +30,10 @@ pub(crate) fn now_rfc3339() -> String {
 /// Formats a time in milliseconds since 1970.
 pub(crate) fn rfc3339_from_ms(ms: u64) -> String {
     let since = jiff::SignedDuration::from_millis(i64::try_from(ms.min(MS_MAX)).unwrap_or_default());
-    format!("{:.3}Z", jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(since))
+    format!(
+        "{:.3}Z",
+        jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(since)
+    )
 }
 
 /// Returns a duration in whole milliseconds.
@@ -52,7 +55,9 @@ pub(crate) fn parse_time(text: &str, now_ms: u64) -> Result<u64, String> {
             .ok_or_else(|| "it is after the year 9999".to_owned());
     }
     // The plus sign of an offset is decoded as a space in a query.
-    let read = text.parse::<jiff::Timestamp>().or_else(|_| text.replace(' ', "+").parse::<jiff::Timestamp>());
+    let read = text
+        .parse::<jiff::Timestamp>()
+        .or_else(|_| text.replace(' ', "+").parse::<jiff::Timestamp>());
     let at = read.map_err(|_| "it is not a time".to_owned())?;
     u64::try_from(at.as_millisecond()).map_err(|_| "it is before 1970".to_owned())
 }
@@ -68,7 +73,11 @@ pub(crate) fn round_to_thousandths(number: f64) -> f64 {
 
 /// Joins values with commas.
 pub(crate) fn join_values(values: impl IntoIterator<Item: Display>) -> String {
-    values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", ")
+    values
+        .into_iter()
+        .map(|value| value.to_string())
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The name of a value of the enum `T`, or of a value that only a later version knows.

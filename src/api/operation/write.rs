@@ -63,9 +63,11 @@ impl WriteHeaders {
                 (None, _) => Ok(None),
                 (Some(_), Some(_)) => Err(ApiError::bad_header(name, "it is repeated", "Send it once.")),
                 (Some(Ok(text)), None) => Ok(Some(text)),
-                (Some(Err(_)), None) => {
-                    Err(ApiError::bad_header(name, "it is not plain text", "Use printable ASCII characters."))
-                }
+                (Some(Err(_)), None) => Err(ApiError::bad_header(
+                    name,
+                    "it is not plain text",
+                    "Use printable ASCII characters.",
+                )),
             }
         };
         // `evenkeel` leaves out letters that a header cannot have, which may be the whole name.
@@ -81,12 +83,17 @@ impl WriteHeaders {
         let is_keyed = key.is_some();
         let id = match key {
             None => IdempotencyId::random(&mut Rng::new()),
-            Some(id) => id.parse().map_err(|error: evenkeel_cluster::election::IdempotencyIdError| {
-                ApiError::bad_header(IDEMPOTENCY_KEY, error.to_string(), "Use a UUID, for example.")
-            })?,
+            Some(id) => id
+                .parse()
+                .map_err(|error: evenkeel_cluster::election::IdempotencyIdError| {
+                    ApiError::bad_header(IDEMPOTENCY_KEY, error.to_string(), "Use a UUID, for example.")
+                })?,
         };
         let none_match = text(header::IF_NONE_MATCH.as_str())?;
-        let (if_match, mode) = match (text(header::IF_MATCH.as_str())?.map(str::trim), none_match.map(str::trim)) {
+        let (if_match, mode) = match (
+            text(header::IF_MATCH.as_str())?.map(str::trim),
+            none_match.map(str::trim),
+        ) {
             (None, None) => (None, PutMode::Put),
             (None, Some("*")) => (None, PutMode::Create),
             (Some("*"), None) => (None, PutMode::Replace),
@@ -110,7 +117,11 @@ impl WriteHeaders {
                 (Some(etag), PutMode::Replace)
             }
             (None, Some(_)) => {
-                return Err(ApiError::bad_header("if-none-match", "only * is supported", "Use *, or omit the header."));
+                return Err(ApiError::bad_header(
+                    "if-none-match",
+                    "only * is supported",
+                    "Use *, or omit the header.",
+                ));
             }
             (Some(_), Some(_)) => {
                 return Err(ApiError::bad_header(
@@ -120,7 +131,14 @@ impl WriteHeaders {
                 ));
             }
         };
-        Ok(Self { by, id, is_keyed, if_match, sees_secrets: Caller::can_see_secrets(caller), mode })
+        Ok(Self {
+            by,
+            id,
+            is_keyed,
+            if_match,
+            sees_secrets: Caller::can_see_secrets(caller),
+            mode,
+        })
     }
 
     /// Checks the headers of a change to a part of the catalog. It supports no conditions, because the part has no
@@ -153,7 +171,14 @@ impl WriteHeaders {
     pub(crate) fn with_if_match(&self, if_match: Etag) -> Self {
         let id = IdempotencyId::random(&mut Rng::new());
         let (by, if_match) = (self.by.clone(), Some(if_match));
-        Self { by, id, is_keyed: false, if_match, sees_secrets: self.sees_secrets, mode: PutMode::Replace }
+        Self {
+            by,
+            id,
+            is_keyed: false,
+            if_match,
+            sees_secrets: self.sees_secrets,
+            mode: PutMode::Replace,
+        }
     }
 
     /// Returns the author of a write, or an error if the request has conditions, which it does not support.
@@ -163,7 +188,9 @@ impl WriteHeaders {
 
     /// Sends a change of the catalog to the leader, and returns the result.
     pub(crate) async fn write(self, handles: &Handles, change: CatalogChange) -> Result<WriteReceipt, ApiError> {
-        self.write_with_log_revision(handles, change).await.map(|(_, written)| written)
+        self.write_with_log_revision(handles, change)
+            .await
+            .map(|(_, written)| written)
     }
 
     /// Sends a change like [`WriteHeaders::write`], and also returns the revision in the log of the election. The
@@ -173,7 +200,14 @@ impl WriteHeaders {
         handles: &Handles,
         change: CatalogChange,
     ) -> Result<(u64, WriteReceipt), ApiError> {
-        let Self { by, id, if_match, sees_secrets, mode, .. } = self;
+        let Self {
+            by,
+            id,
+            if_match,
+            sees_secrets,
+            mode,
+            ..
+        } = self;
         let is_of_file = change.is_of_desired();
         if mode == PutMode::Create && !matches!(change, CatalogChange::Put { .. }) {
             return Err(ApiError::bad_header(
@@ -187,38 +221,49 @@ impl WriteHeaders {
         let hides_etag = !sees_secrets && change.resource().is_none();
         let applied = handles.catalog.applied();
         let if_match = required_etag(if_match, sees_secrets, &change, &applied).map_err(write_error)?;
-        let write = CatalogWrite { change, if_match, id, by, via: handles.id.clone(), at_ms: sys::wall_now_ms() };
-        let mut written = handles.catalog_file.write_after_file(write).await.map_err(|why| match (why, mode) {
-            (CatalogWriteError::Changed { .. }, _) if hides_etag => {
-                let etag = visible_etag(&handles.catalog.applied()).to_string();
-                write_error(CatalogWriteError::Changed { etag })
-            }
-            (CatalogWriteError::Conflict { message }, _) if is_of_regions => {
-                ApiError::new(StatusCode::CONFLICT, "refused", message, SHIFTS_HINT)
-            }
-            (CatalogWriteError::NotFound { message }, _) if is_of_regions => {
-                ApiError::new(StatusCode::NOT_FOUND, "not_found", message, SHIFTS_HINT)
-            }
-            (CatalogWriteError::NotFound { message }, _) if is_of_silences => ApiError::new(
-                StatusCode::NOT_FOUND,
-                "unknown_silence",
-                message,
-                "`evenkeel alerts silences` or GET /api/v1/alerts/silences lists all silences.",
-            ),
-            (CatalogWriteError::Conflict { message }, _) if is_of_silences => ApiError::new(
-                StatusCode::CONFLICT,
-                "refused",
-                message,
-                "End a silence that is no longer needed; `evenkeel alerts silences` lists them.",
-            ),
-            (CatalogWriteError::Conflict { message }, PutMode::Create) => ApiError::new(
-                StatusCode::PRECONDITION_FAILED,
-                "exists",
-                message,
-                "To replace it, omit If-None-Match. Otherwise choose another name.",
-            ),
-            (why, _) => write_error(why),
-        })?;
+        let write = CatalogWrite {
+            change,
+            if_match,
+            id,
+            by,
+            via: handles.id.clone(),
+            at_ms: sys::wall_now_ms(),
+        };
+        let mut written = handles
+            .catalog_file
+            .write_after_file(write)
+            .await
+            .map_err(|why| match (why, mode) {
+                (CatalogWriteError::Changed { .. }, _) if hides_etag => {
+                    let etag = visible_etag(&handles.catalog.applied()).to_string();
+                    write_error(CatalogWriteError::Changed { etag })
+                }
+                (CatalogWriteError::Conflict { message }, _) if is_of_regions => {
+                    ApiError::new(StatusCode::CONFLICT, "refused", message, SHIFTS_HINT)
+                }
+                (CatalogWriteError::NotFound { message }, _) if is_of_regions => {
+                    ApiError::new(StatusCode::NOT_FOUND, "not_found", message, SHIFTS_HINT)
+                }
+                (CatalogWriteError::NotFound { message }, _) if is_of_silences => ApiError::new(
+                    StatusCode::NOT_FOUND,
+                    "unknown_silence",
+                    message,
+                    "`evenkeel alerts silences` or GET /api/v1/alerts/silences lists all silences.",
+                ),
+                (CatalogWriteError::Conflict { message }, _) if is_of_silences => ApiError::new(
+                    StatusCode::CONFLICT,
+                    "refused",
+                    message,
+                    "End a silence that is no longer needed; `evenkeel alerts silences` lists them.",
+                ),
+                (CatalogWriteError::Conflict { message }, PutMode::Create) => ApiError::new(
+                    StatusCode::PRECONDITION_FAILED,
+                    "exists",
+                    message,
+                    "To replace it, omit If-None-Match. Otherwise choose another name.",
+                ),
+                (why, _) => write_error(why),
+            })?;
         let (view, applied) = wait_for_current_view(handles).await;
         let revision = written.revision;
         written.revision = match written.change_number.take() {
@@ -230,11 +275,22 @@ impl WriteHeaders {
             written.etag = applied.as_deref().filter(|_| written.etag.is_some()).map(visible_etag);
         }
         // The leader does not know the listeners and the settings file of this peer.
-        written.warnings.extend(handles.listeners_without_pool(&view).iter().map(describe_missing_pool));
+        written
+            .warnings
+            .extend(handles.listeners_without_pool(&view).iter().map(describe_missing_pool));
         let listeners = handles.listeners.now();
-        written.warnings.extend(listeners.iter().filter_map(|listener| describe_missing_role_check(listener, &view)));
+        written.warnings.extend(
+            listeners
+                .iter()
+                .filter_map(|listener| describe_missing_role_check(listener, &view)),
+        );
         if let Some(applied) = applied.filter(|_| is_of_file) {
-            written.warnings.extend(handles.catalog_warnings(&applied.catalog).iter().map(ToString::to_string));
+            written.warnings.extend(
+                handles
+                    .catalog_warnings(&applied.catalog)
+                    .iter()
+                    .map(ToString::to_string),
+            );
         }
         if handles.catalog_file.is_followed && is_of_file && written.changed {
             written.warnings.push(FOLLOWS_FILE.to_owned());
@@ -246,7 +302,9 @@ impl WriteHeaders {
 /// Returns the revision number that users see for a write, or the latest one if the write changed nothing. Leaders of
 /// earlier releases do not send it.
 fn revision_shown_to_users(written: &WriteReceipt, applied: &AppliedCatalog) -> u64 {
-    let Some(revision) = Revision::new(written.revision) else { return written.revision };
+    let Some(revision) = Revision::new(written.revision) else {
+        return written.revision;
+    };
     // This peer may not have applied the change yet.
     let is_next = written.changed && applied.revision() < Some(revision);
     match applied.recorded_change_number().filter(|_| is_next) {
@@ -284,9 +342,12 @@ pub(crate) fn write_error(refused: CatalogWriteError) -> ApiError {
             message,
             "Correct the name, or create the missing resource with POST. GET /api/v1/catalog lists all resources.",
         ),
-        CatalogWriteError::Conflict { message } => {
-            ApiError::new(StatusCode::CONFLICT, "exists", message, "Use PUT to change it, or choose another name.")
-        }
+        CatalogWriteError::Conflict { message } => ApiError::new(
+            StatusCode::CONFLICT,
+            "exists",
+            message,
+            "Use PUT to change it, or choose another name.",
+        ),
         CatalogWriteError::Missing { message } => ApiError::new(
             StatusCode::PRECONDITION_FAILED,
             "missing",
@@ -299,7 +360,14 @@ pub(crate) fn write_error(refused: CatalogWriteError) -> ApiError {
             message,
             "GET it again, check what has changed, and send the request with the new ETag.",
         )
-        .with_detail("etag", if etag.is_empty() { Value::Null } else { Value::String(etag) }),
+        .with_detail(
+            "etag",
+            if etag.is_empty() {
+                Value::Null
+            } else {
+                Value::String(etag)
+            },
+        ),
         CatalogWriteError::Invalid { faults } => {
             let count = faults.len();
             let message = format!(
@@ -347,7 +415,10 @@ pub(crate) fn parse_object(body: &Bytes) -> Result<JsonObject, ApiError> {
 }
 
 fn too_large(message: String) -> ApiError {
-    let hint = format!("Nothing was changed. The limit for a catalog is {} MiB.", VALUE_BODY_BYTES_MAX >> 20);
+    let hint = format!(
+        "Nothing was changed. The limit for a catalog is {} MiB.",
+        VALUE_BODY_BYTES_MAX >> 20
+    );
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "catalog_too_large", message, hint)
 }
 
@@ -375,7 +446,11 @@ impl WriteHeaders {
                 CatalogSource::File { desired } => Etag::of(desired),
                 CatalogSource::Committed { etag, .. } => *etag,
             };
-            match whole.with_if_match(etag).write(handles, CatalogChange::Apply { desired }).await {
+            match whole
+                .with_if_match(etag)
+                .write(handles, CatalogChange::Apply { desired })
+                .await
+            {
                 Err(error) if error.is_catalog_changed() => {
                     while Arc::ptr_eq(&applied, &handles.catalog.applied()) && sys::now() < until {
                         sleep(CHECK_INTERVAL).await;
@@ -400,7 +475,8 @@ impl WriteHeaders {
 /// nodes, which are stored in their pools.
 pub(crate) fn resource_list_mut(desired: &mut JsonObject, kind: ResourceKind) -> Result<&mut Vec<Value>, ApiError> {
     let list = desired.entry(kind.key()).or_insert_with(|| Value::Array(Vec::new()));
-    list.as_array_mut().ok_or_else(|| ApiError::bad_body(format!("`{}` in the catalog is not a list", kind.key())))
+    list.as_array_mut()
+        .ok_or_else(|| ApiError::bad_body(format!("`{}` in the catalog is not a list", kind.key())))
 }
 
 /// Returns the resource with this kind and id in `desired`, the desired state of the catalog.
@@ -409,8 +485,12 @@ pub(crate) fn find_resource_mut<'d>(
     kind: ResourceKind,
     id: &str,
 ) -> Result<&'d mut JsonObject, ApiError> {
-    let of_it = resource_list_mut(desired, kind)?.iter_mut().filter_map(Value::as_object_mut);
-    let found = of_it.into_iter().find(|resource| resource.get(kind.id_key()).and_then(Value::as_str) == Some(id));
+    let of_it = resource_list_mut(desired, kind)?
+        .iter_mut()
+        .filter_map(Value::as_object_mut);
+    let found = of_it
+        .into_iter()
+        .find(|resource| resource.get(kind.id_key()).and_then(Value::as_str) == Some(id));
     // The caller has already found it, so this fails only if it was deleted meanwhile.
     found.ok_or_else(|| ApiError::unknown(kind.key(), id, std::iter::empty()))
 }

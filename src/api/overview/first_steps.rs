@@ -14,9 +14,21 @@ const SITE: &str = "[[site]]\nhost = \"shop.example.com\"\nnodes = [\"10.0.1.10:
 /// than send a fixed text. If a later change removes all nodes, that is a problem, and not a beginning.
 pub(crate) fn is_empty(handles: &Handles) -> bool {
     let view = handles.view.load();
-    handles.context().state.load().applied.last_change_number().is_none_or(|number| number.get() <= 1)
-        && view.pools().all(|pool| pool.nodes.is_empty() && pool.pool.scaling.is_none())
-        && view.routes().entries().iter().all(|entry| matches!(entry.route.then.end, Some(FinalAction::Answer(_))))
+    handles
+        .context()
+        .state
+        .load()
+        .applied
+        .last_change_number()
+        .is_none_or(|number| number.get() <= 1)
+        && view
+            .pools()
+            .all(|pool| pool.nodes.is_empty() && pool.pool.scaling.is_none())
+        && view
+            .routes()
+            .entries()
+            .iter()
+            .all(|entry| matches!(entry.route.then.end, Some(FinalAction::Answer(_))))
 }
 
 /// Shows what to write for the listeners of this peer.
@@ -25,7 +37,11 @@ pub(crate) fn first_steps(handles: &Handles) -> Markup {
     let pools = listeners.iter().filter(|listener| !listener.pool.is_none());
     let pools: BTreeSet<&str> = pools.map(|listener| listener.pool.as_str()).collect();
     let pool = |name: &str| format!("[[pool]]\nname = \"{name}\"\nnodes = [\"10.0.1.10:8000\", \"10.0.1.11:8000\"]\n");
-    let lines = if pools.is_empty() { SITE.to_owned() } else { Vec::from_iter(pools.into_iter().map(pool)).join("\n") };
+    let lines = if pools.is_empty() {
+        SITE.to_owned()
+    } else {
+        Vec::from_iter(pools.into_iter().map(pool)).join("\n")
+    };
     html! {
         h1 { "Add your servers" }
         p { "Evenkeel is running, but has no servers to send requests to." }

@@ -67,10 +67,21 @@ pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTraff
         row.total += 1;
         row.usable += usize::from(node.is_usable());
         row.in_flight += node.live.in_flight_everywhere();
-        row.traffic = row.traffic.into_iter().chain(traffic.get(&node.node.id).copied()).reduce(NodeTraffic::plus);
+        row.traffic = row
+            .traffic
+            .into_iter()
+            .chain(traffic.get(&node.node.id).copied())
+            .reduce(NodeTraffic::plus);
     }
-    for (code, state) in [(ProblemCode::RegionFull, "full"), (ProblemCode::RegionShifted, "shifted")] {
-        for region in problems.iter().filter(|problem| problem.code == code).flat_map(|problem| &problem.region) {
+    for (code, state) in [
+        (ProblemCode::RegionFull, "full"),
+        (ProblemCode::RegionShifted, "shifted"),
+    ] {
+        for region in problems
+            .iter()
+            .filter(|problem| problem.code == code)
+            .flat_map(|problem| &problem.region)
+        {
             rows.entry(region.to_string()).or_default().state.push(state.to_owned());
         }
     }

@@ -33,22 +33,48 @@ struct Flow {
 impl Flow {
     fn rate_text(&self) -> String {
         let rounded = (self.per_second * 10.0).round() / 10.0;
-        format_measurement(Some(if self.per_second < 1.0 { self.per_second } else { rounded }), "/s")
+        format_measurement(
+            Some(if self.per_second < 1.0 {
+                self.per_second
+            } else {
+                rounded
+            }),
+            "/s",
+        )
     }
 }
 
 /// Draws the cluster. `regions` are those that have nodes.
 pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: Option<&LiveTraffic>) -> Markup {
-    let of_peers = list.peers.iter().filter_map(|peer| peer.region.as_ref()).map(RegionName::as_str);
-    let names: BTreeSet<&str> = of_peers.chain(regions.iter().map(|region| region.name.as_str())).collect();
-    let (left_out, names) =
-        (names.len().saturating_sub(REGIONS_MAX), Vec::from_iter(names.into_iter().take(REGIONS_MAX)));
+    let of_peers = list
+        .peers
+        .iter()
+        .filter_map(|peer| peer.region.as_ref())
+        .map(RegionName::as_str);
+    let names: BTreeSet<&str> = of_peers
+        .chain(regions.iter().map(|region| region.name.as_str()))
+        .collect();
+    let (left_out, names) = (
+        names.len().saturating_sub(REGIONS_MAX),
+        Vec::from_iter(names.into_iter().take(REGIONS_MAX)),
+    );
     let place = |region: &RegionName| names.iter().position(|name| *name == region.as_str());
-    let flows = traffic.iter().flat_map(|traffic| &traffic.flows).filter(|(_, rate)| **rate > 0.0);
-    let flows =
-        flows.filter_map(|((from, to), rate)| Some(Flow { from: place(from)?, to: place(to)?, per_second: *rate }));
+    let flows = traffic
+        .iter()
+        .flat_map(|traffic| &traffic.flows)
+        .filter(|(_, rate)| **rate > 0.0);
+    let flows = flows.filter_map(|((from, to), rate)| {
+        Some(Flow {
+            from: place(from)?,
+            to: place(to)?,
+            per_second: *rate,
+        })
+    });
     let flows: Vec<Flow> = flows.collect();
-    let unheld = traffic.iter().flat_map(|traffic| &traffic.addresses).filter(|of| of.holder.is_none());
+    let unheld = traffic
+        .iter()
+        .flat_map(|traffic| &traffic.addresses)
+        .filter(|of| of.holder.is_none());
     html! {
         section.map.row[names.len() <= ROW_MAX] aria-labelledby="cluster" data-pending[traffic.is_none()] {
             h2 #cluster { "Cluster" }
@@ -93,10 +119,16 @@ fn region_head(name: &str, nodes: Option<&NodeGroup>) -> Markup {
 fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) -> Markup {
     let addresses = |peer: &PeerResponse| {
         let all = traffic.iter().flat_map(|traffic| &traffic.addresses);
-        Vec::from_iter(all.filter(|of| of.holder.is_some() && of.holder == peer.id).map(|of| of.address))
+        Vec::from_iter(
+            all.filter(|of| of.holder.is_some() && of.holder == peer.id)
+                .map(|of| of.address),
+        )
     };
-    let mut peers =
-        Vec::from_iter(list.peers.iter().filter(|of| of.region.as_ref().is_some_and(|of| of.as_str() == region)));
+    let mut peers = Vec::from_iter(
+        list.peers
+            .iter()
+            .filter(|of| of.region.as_ref().is_some_and(|of| of.as_str() == region)),
+    );
     let is_plain =
         |peer: &PeerResponse| peer.state == PeerState::Alive && !list.is_leader(peer) && addresses(peer).is_empty();
     peers.sort_by_key(|peer| (is_plain(peer), peer.page_key().len(), &peer.id));
@@ -141,7 +173,11 @@ fn arrows(flows: &[Flow], cards: usize, is_above: bool) -> Markup {
     let is_drawn = |flow: &&Flow| cards <= ROW_MAX && flow.from != flow.to && (flow.from < flow.to) == is_above;
     let drawn = Vec::from_iter(flows.iter().filter(is_drawn));
     let height_of = |flow: &Flow| ARROW_HEIGHT + (flow.from.abs_diff(flow.to) - 1) * ARROW_STEP;
-    let height = drawn.iter().map(|flow| height_of(flow) + LABEL_HEIGHT).max().unwrap_or_default();
+    let height = drawn
+        .iter()
+        .map(|flow| height_of(flow) + LABEL_HEIGHT)
+        .max()
+        .unwrap_or_default();
     html! {
         svg.arrows width="100%" height=(height) aria-hidden="true" {
             @for flow in drawn {
@@ -175,8 +211,14 @@ mod tests {
     fn an_arrow_ends_at_the_card_whose_nodes_get_the_requests() {
         let flows = [(0, 0, 9.0), (0, 1, 5.0), (1, 0, 2.0)].map(|(from, to, per_second)| Flow { from, to, per_second });
         let [above, below] = [true, false].map(|is_above| arrows(&flows, 2, is_above).into_string());
-        assert!(above.contains("<svg x=\"60.0%\" y=\"42\">") && above.contains(">5\u{a0}/s<"), "{above}");
-        assert!(below.contains("<svg x=\"40.0%\" y=\"0\">") && below.contains(">2\u{a0}/s<"), "{below}");
+        assert!(
+            above.contains("<svg x=\"60.0%\" y=\"42\">") && above.contains(">5\u{a0}/s<"),
+            "{above}"
+        );
+        assert!(
+            below.contains("<svg x=\"40.0%\" y=\"0\">") && below.contains(">2\u{a0}/s<"),
+            "{below}"
+        );
         assert_eq!((above.matches("<text").count(), below.matches("<text").count()), (1, 1));
         assert!(!arrows(&flows, ROW_MAX + 1, true).into_string().contains("<text"));
     }

@@ -38,8 +38,12 @@ pub(crate) async fn show(page: PageContext) -> Response {
     );
     if is_empty(&dashboard.handles) {
         // The first steps solve the problems of missing pools and nodes.
-        problems
-            .retain(|of| !matches!(of.code, ProblemCode::ListenerWithoutPool | ProblemCode::PoolWithoutUsableNodes));
+        problems.retain(|of| {
+            !matches!(
+                of.code,
+                ProblemCode::ListenerWithoutPool | ProblemCode::PoolWithoutUsableNodes
+            )
+        });
         let content = html! {
             (first_steps(&dashboard.handles))
             (problem_list(&problem_cards(&problems), *now_ms))
@@ -55,7 +59,10 @@ pub(crate) async fn show(page: PageContext) -> Response {
     );
     let (cards, traffic) = (problem_cards(&problems), traffic.unwrap_or_default());
     let (sites, regions) = (all_sites(&dashboard.handles), region_rows(&view, &problems, &traffic));
-    let peers = PeerList { peers: &peers, leader: &leader };
+    let peers = PeerList {
+        peers: &peers,
+        leader: &leader,
+    };
     let content = html! {
         h1.hidden { "Overview" }
         (banner(ShownHealth::from_problems(&problems), &cards))
@@ -121,21 +128,49 @@ mod tests {
     #[test]
     fn the_first_line_promises_nothing_about_traffic_that_may_fail() {
         use Severity::{Critical, Notice, Warning};
-        let problem = |severity: &Severity| Problem { severity: *severity, ..Problem::new(ProblemCode::Alert, "", "") };
+        let problem = |severity: &Severity| Problem {
+            severity: *severity,
+            ..Problem::new(ProblemCode::Alert, "", "")
+        };
         for (status, severities, expected) in [
             (HealthStatus::Healthy, &[][..], "All nodes and peers are up."),
             (HealthStatus::Healthy, &[Notice], "Nothing needs to be repaired."),
-            (HealthStatus::Healthy, &[Warning], "Traffic is served, but 1 problem needs attention."),
-            (HealthStatus::Degraded, &[Warning, Notice], "Traffic is served, but 1 problem needs attention."),
-            (HealthStatus::Degraded, &[Critical, Notice], "1 critical problem needs attention."),
-            (HealthStatus::Degraded, &[Critical, Warning], "2 problems need attention, 1 of them critical."),
+            (
+                HealthStatus::Healthy,
+                &[Warning],
+                "Traffic is served, but 1 problem needs attention.",
+            ),
+            (
+                HealthStatus::Degraded,
+                &[Warning, Notice],
+                "Traffic is served, but 1 problem needs attention.",
+            ),
+            (
+                HealthStatus::Degraded,
+                &[Critical, Notice],
+                "1 critical problem needs attention.",
+            ),
+            (
+                HealthStatus::Degraded,
+                &[Critical, Warning],
+                "2 problems need attention, 1 of them critical.",
+            ),
             (HealthStatus::Unhealthy, &[Critical], "Requests may fail. See below."),
         ] {
             let problems: Vec<Problem> = severities.iter().map(problem).collect();
-            let shown =
-                banner(ShownHealth { status, ..ShownHealth::from_problems(&problems) }, &problem_cards(&problems))
-                    .into_string();
-            assert_eq!(shown.contains("Healthy"), severities.iter().all(|of| *of == Notice), "{shown}");
+            let shown = banner(
+                ShownHealth {
+                    status,
+                    ..ShownHealth::from_problems(&problems)
+                },
+                &problem_cards(&problems),
+            )
+            .into_string();
+            assert_eq!(
+                shown.contains("Healthy"),
+                severities.iter().all(|of| *of == Notice),
+                "{shown}"
+            );
             assert!(shown.ends_with(&format!("</strong> {expected}</p>")), "{shown}");
         }
     }

@@ -86,8 +86,9 @@ impl ClusterResponse {
         let view = handles.view.load();
         let peers = PeerCounts::from_handles(handles);
         let nodes = view.pools().flat_map(|pool| &pool.nodes);
-        let mut disagreements: Vec<VoteDisagreement> =
-            nodes.filter_map(|node| VoteDisagreement::from_votes(&view, &node.node.id)).collect();
+        let mut disagreements: Vec<VoteDisagreement> = nodes
+            .filter_map(|node| VoteDisagreement::from_votes(&view, &node.node.id))
+            .collect();
         let disagreements_unlisted = disagreements.len().saturating_sub(DISAGREEMENTS_MAX);
         disagreements.truncate(DISAGREEMENTS_MAX);
         let cluster = handles.cluster.as_ref();
@@ -137,7 +138,9 @@ impl VoteDisagreement {
     fn from_votes(view: &View, node: &NodeId) -> Option<Self> {
         let opinions = view.opinions(node)?;
         let peers_with = |vote: Health| -> Vec<PeerId> {
-            let those = opinions.iter().filter(|opinion| opinion.fresh && opinion.heard.vote == Some(vote));
+            let those = opinions
+                .iter()
+                .filter(|opinion| opinion.fresh && opinion.heard.vote == Some(vote));
             those.map(|opinion| opinion.peer.clone()).collect()
         };
         let disagreement = Self {

@@ -16,7 +16,9 @@ const COLUMNS: [Column<PeerResponse>; 8] = [
     ("STATE", format_state),
     ("ADDRESS", |peer| or_dash(peer.addresses.first())),
     ("~API", |peer| or_dash(peer.api.as_ref())),
-    ("~>ROUND TRIP", |peer| format_number(peer.link.as_ref().and_then(|link| link.rtt_ms), " ms")),
+    ("~>ROUND TRIP", |peer| {
+        format_number(peer.link.as_ref().and_then(|link| link.rtt_ms), " ms")
+    }),
     (">LAST SEEN", |peer| match peer.this {
         true => "this peer".to_owned(),
         false => or_dash(peer.last_heard_ms.map(format_ms)),
@@ -35,23 +37,34 @@ fn path_lines(peer: &PeerResponse) -> impl Iterator<Item = String> {
     peer.paths.iter().map(|path| {
         let (id, count) = (or_dash(peer.id.as_ref()), path.connections as u64);
         let way = if path.direction == "out" { "through" } else { "for" };
-        let (connections, rtt) = (format_count(count, "connection", "connections"), format_number(path.rtt_ms, " ms"));
+        let (connections, rtt) = (
+            format_count(count, "connection", "connections"),
+            format_number(path.rtt_ms, " ms"),
+        );
         format!("  Traffic {way} {id}: {connections}, round trip {rtt}\n")
     })
 }
 
 /// Formats the state of a peer, such as `alive, leaving`.
 fn format_state(peer: &PeerResponse) -> String {
-    let notes = [("transient", peer.transient), ("leaving", peer.leaving), ("doubtful", peer.doubtful)]
-        .into_iter()
-        .filter(|(_, is_so)| *is_so);
+    let notes = [
+        ("transient", peer.transient),
+        ("leaving", peer.leaving),
+        ("doubtful", peer.doubtful),
+    ]
+    .into_iter()
+    .filter(|(_, is_so)| *is_so);
     notes.fold(peer.state.to_string(), |state, (note, _)| format!("{state}, {note}"))
 }
 
 /// Formats the reason why a connection between two peers was refused, and what to do.
 fn refusal_text(peer: &PeerResponse) -> Option<String> {
     let refused = peer.refused.as_ref()?;
-    let by = if refused.by == "this" { "refused by this peer" } else { "has refused this peer" };
+    let by = if refused.by == "this" {
+        "refused by this peer"
+    } else {
+        "has refused this peer"
+    };
     Some(format!(
         "  {}  {by}, {}: {}\n    {}\n",
         or_dash(peer.addresses.first()),

@@ -28,8 +28,11 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     for (metric, read) in of_links {
         page.write_single(metric, counts.clone().map(read))?;
     }
-    let channels =
-        counts.flat_map(|counts| Channel::ALL.into_iter().map(|channel| (channel.name(), counts.of(channel))));
+    let channels = counts.flat_map(|counts| {
+        Channel::ALL
+            .into_iter()
+            .map(|channel| (channel.name(), counts.of(channel)))
+    });
     let of_channels: [MetricReader<ChannelCounts, u64>; 4] = [
         (metrics::LINK_SENT, |counts| counts.sent),
         (metrics::LINK_SENT_BYTES, |counts| counts.bytes_sent),
@@ -40,8 +43,19 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
         page.write_metric(metric, channels.clone().map(|(name, counts)| ([name], read(counts))))?;
     }
     let dropped = channels.flat_map(|(name, counts)| {
-        let ChannelCounts { dropped, late, oversized, untaken, .. } = *counts;
-        let why = [("unsent", dropped), ("late", late), ("oversized", oversized), ("untaken", untaken)];
+        let ChannelCounts {
+            dropped,
+            late,
+            oversized,
+            untaken,
+            ..
+        } = *counts;
+        let why = [
+            ("unsent", dropped),
+            ("late", late),
+            ("oversized", oversized),
+            ("untaken", untaken),
+        ];
         why.map(|(why, messages)| ([name, why], messages))
     });
     page.write_metric(metrics::LINK_DROPPED, dropped)?;
@@ -59,7 +73,9 @@ fn write_paths(paths: &[PathStatus], page: &mut MetricsWriter<'_>) -> EncodeResu
     of_paths.into_iter().try_for_each(|(metric, read)| {
         // During a restart, a peer has two paths.
         let mut sums: BTreeMap<[&str; 2], u64> = BTreeMap::new();
-        paths.iter().for_each(|path| *sums.entry([path.peer.as_str(), path.direction()]).or_default() += read(path));
+        paths
+            .iter()
+            .for_each(|path| *sums.entry([path.peer.as_str(), path.direction()]).or_default() += read(path));
         page.write_metric(metric, sums)
     })
 }
@@ -79,10 +95,16 @@ fn write_gossip(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult
     for (metric, read) in of_gossip {
         page.write_single(metric, counted.iter().map(read))?;
     }
-    let unreadable =
-        counted.iter().flat_map(|counted| [(["message"], counted.unreadable), (["value"], counted.values_unreadable)]);
+    let unreadable = counted.iter().flat_map(|counted| {
+        [
+            (["message"], counted.unreadable),
+            (["value"], counted.values_unreadable),
+        ]
+    });
     page.write_metric(metrics::GOSSIP_UNREADABLE, unreadable)?;
-    let refused = counted.iter().flat_map(|counted| [(["message"], counted.refused), (["part"], counted.left_out)]);
+    let refused = counted
+        .iter()
+        .flat_map(|counted| [(["message"], counted.refused), (["part"], counted.left_out)]);
     page.write_metric(metrics::GOSSIP_REFUSED, refused)?;
     let dropped = handles.cluster.as_ref().map(|_| handles.view.load().dropped_reports());
     page.write_single(metrics::HEARD_DROPPED, dropped)

@@ -122,9 +122,20 @@ pub(crate) struct PathResponse {
 
 impl PathResponse {
     fn from_status(path: &PathStatus) -> Self {
-        let PathStatus { streams: connections, bytes_sent, bytes_received, .. } = *path;
+        let PathStatus {
+            streams: connections,
+            bytes_sent,
+            bytes_received,
+            ..
+        } = *path;
         let rtt_ms = to_ms(path.round_trip);
-        Self { direction: path.direction().to_owned(), connections, rtt_ms, bytes_sent, bytes_received }
+        Self {
+            direction: path.direction().to_owned(),
+            connections,
+            rtt_ms,
+            bytes_sent,
+            bytes_received,
+        }
     }
 }
 
@@ -153,8 +164,16 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     for row in handles.state().peers.iter() {
         let link = links.peers.iter().find(|link| link.id == row.id);
         let catalog_version = row.catalog.map(|revision| applied.change_number_at(revision));
-        let paths = paths.iter().filter(|path| path.peer == row.id).map(PathResponse::from_status).collect();
-        peers.push(PeerResponse { catalog_version, paths, ..known_peer(row, link, doubtful(&row.id), now) });
+        let paths = paths
+            .iter()
+            .filter(|path| path.peer == row.id)
+            .map(PathResponse::from_status)
+            .collect();
+        peers.push(PeerResponse {
+            catalog_version,
+            paths,
+            ..known_peer(row, link, doubtful(&row.id), now)
+        });
     }
     peers.extend(links.refusals.iter().map(|refusal| refused_peer(refusal, now)));
     peers
@@ -163,9 +182,14 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
 /// Returns the URL of a peer's API, with the address of the peer instead of `0.0.0.0` or `[::]`, on which the API
 /// listens but to which nothing can connect.
 fn reachable_api(api: &str, peer: SocketAddr) -> String {
-    let listen = api.split_once("://").and_then(|(scheme, listen)| Some((scheme, listen.parse::<SocketAddr>().ok()?)));
+    let listen = api
+        .split_once("://")
+        .and_then(|(scheme, listen)| Some((scheme, listen.parse::<SocketAddr>().ok()?)));
     match listen.filter(|(_, listen)| listen.ip().is_unspecified()) {
-        Some((scheme, listen)) => format!("{scheme}://{}", SocketAddr::new(peer.ip().to_canonical(), listen.port())),
+        Some((scheme, listen)) => format!(
+            "{scheme}://{}",
+            SocketAddr::new(peer.ip().to_canonical(), listen.port())
+        ),
         None => api.to_owned(),
     }
 }
@@ -219,7 +243,12 @@ fn known_peer(row: &PeerRow, link: Option<&PeerLink>, doubtful: bool, now: Insta
 fn refused_peer(refusal: &SeenRefusal, now: Instant) -> PeerResponse {
     PeerResponse {
         // Both sides may have refused the other one for the same reason.
-        key: format!("{} {}{}", refusal.address, refusal.reason, if refusal.by_other { " by other" } else { "" }),
+        key: format!(
+            "{} {}{}",
+            refusal.address,
+            refusal.reason,
+            if refusal.by_other { " by other" } else { "" }
+        ),
         id: None,
         region: None,
         state: PeerState::Refused.into(),
@@ -274,7 +303,11 @@ mod tests {
             ("[2001:db8::2]:7940", "https://[::]:8443", "https://[2001:db8::2]:8443"),
             ("[::ffff:10.0.0.3]:7940", "http://[::]:8080", "http://10.0.0.3:8080"),
             ("10.0.0.2:7940", "http://127.0.0.1:8080", "http://127.0.0.1:8080"),
-            ("10.0.0.2:7940", "unix:/run/evenkeel/api.sock", "unix:/run/evenkeel/api.sock"),
+            (
+                "10.0.0.2:7940",
+                "unix:/run/evenkeel/api.sock",
+                "unix:/run/evenkeel/api.sock",
+            ),
         ] {
             assert_eq!(reachable_api(api, peer.parse().unwrap()), expected, "{api} of {peer}");
         }

@@ -16,8 +16,13 @@ use crate::api::events::page::event_section;
 use crate::api::operation::join_values;
 
 /// The columns of the table on the overview.
-const COLUMNS: [Column; 5] =
-    [("Peer", None), ("State", None), ("Role", None), ("Region", None), ("Round trip", Some("number wide"))];
+const COLUMNS: [Column; 5] = [
+    ("Peer", None),
+    ("State", None),
+    ("Role", None),
+    ("Region", None),
+    ("Round trip", Some("number wide")),
+];
 
 /// The peers, and who leads them.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +38,10 @@ impl PeerList<'_> {
     }
 
     fn is_elector(&self, peer: &PeerResponse) -> bool {
-        self.leader.electors.iter().any(|elector| Some(&elector.id) == peer.id.as_ref())
+        self.leader
+            .electors
+            .iter()
+            .any(|elector| Some(&elector.id) == peer.id.as_ref())
     }
 }
 
@@ -48,11 +56,16 @@ impl PeerResponse {
 
     /// Returns the name for readers: the id, or the address if the id is unknown.
     fn name(&self) -> String {
-        self.id.as_ref().map_or_else(|| format!("unknown ({})", self.machine_address()), ToString::to_string)
+        self.id
+            .as_ref()
+            .map_or_else(|| format!("unknown ({})", self.machine_address()), ToString::to_string)
     }
 
     fn machine_address(&self) -> String {
-        self.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default()
+        self.addresses
+            .first()
+            .map(|address| address.ip().to_string())
+            .unwrap_or_default()
     }
 
     /// Returns the class, the symbol and the word for the state of the peer.
@@ -111,8 +124,13 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let dashboard = &page.dashboard;
     let leader = LeaderResponse::from_handles(&dashboard.handles);
     let peers = all_peers(&dashboard.handles);
-    let list = PeerList { peers: &peers, leader: &leader };
-    let events = dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()).await;
+    let list = PeerList {
+        peers: &peers,
+        leader: &leader,
+    };
+    let events = dashboard
+        .events_if_loaded(HistoryFilter::default(), TimeRange::default())
+        .await;
     let content = html! {
         h1 { "Peers" }
         @match &leader.leader {
@@ -196,7 +214,15 @@ mod tests {
         let peer = |state: &str| complete(&json!({ "id": "fra-1", "state": state, "last_heard_ms": 5 }));
         let leader = complete(&json!({}));
         for (state, expected, is_silent) in [("suspect", "?</span> suspect", false), ("dead", "</span> dead", true)] {
-            let text = peer_section(&PeerList { peers: &[], leader: &leader }, &peer(state), 0).into_string();
+            let text = peer_section(
+                &PeerList {
+                    peers: &[],
+                    leader: &leader,
+                },
+                &peer(state),
+                0,
+            )
+            .into_string();
             assert!(text.contains(expected), "{text}");
             assert_eq!(text.contains("has not heard from it"), is_silent, "{text}");
         }
@@ -211,18 +237,27 @@ mod tests {
             rejected_peer("[2001:db8::9]:5000", "wrong_key", "this"),
         ];
         let leader = complete(&json!({}));
-        let list = PeerList { peers: &peers, leader: &leader };
+        let list = PeerList {
+            peers: &peers,
+            leader: &leader,
+        };
         let table = peer_table(&list).into_string();
         let keys: BTreeSet<String> = peers.iter().map(PeerResponse::page_key).collect();
         assert_eq!(keys.len(), peers.len(), "{keys:?}");
         for peer in &peers {
             let key = peer.page_key();
             let section = peer_section(&list, peer, 0).into_string();
-            assert!(section.contains(&format!("id=\"peer-{key}\" data-key=\"{key}\"")), "{section}");
+            assert!(
+                section.contains(&format!("id=\"peer-{key}\" data-key=\"{key}\"")),
+                "{section}"
+            );
             assert!(table.contains(&format!("data-key=\"{key}\"")), "{table}");
             assert!(table.contains(&format!("href=\"/ui/peers#peer-{key}\"")), "{table}");
         }
         let later = rejected_peer("10.0.0.9:5001", "wrong_key", "this");
-        assert_eq!((later.page_key(), later.name().as_str()), (peers[0].page_key(), "unknown (10.0.0.9)"));
+        assert_eq!(
+            (later.page_key(), later.name().as_str()),
+            (peers[0].page_key(), "unknown (10.0.0.9)")
+        );
     }
 }

@@ -18,7 +18,11 @@ pub(crate) async fn selected_pool(args: &PoolArgs) -> Option<String> {
     let text = args.pool.clone()?;
     let reply = args.request.api.call(&GetPool { pool: text.clone() }).await;
 
-    Some(reply.and_then(|reply| reply.read()).map_or(text, |pool| pool.shown.name.to_string()))
+    Some(
+        reply
+            .and_then(|reply| reply.read())
+            .map_or(text, |pool| pool.shown.name.to_string()),
+    )
 }
 
 const COLUMNS: [Column<PoolResponse>; 11] = [
@@ -54,7 +58,10 @@ pub(crate) fn require_pool(pools: &[PoolResponse], name: &str) -> Result<(), Cli
                 format!("`evenkeel pools` lists all {many} pools, starting with {first}")
             }
         };
-        return Err(CliError::new(format_args!("Pool {name:?} does not exist on this peer"), hint));
+        return Err(CliError::new(
+            format_args!("Pool {name:?} does not exist on this peer"),
+            hint,
+        ));
     }
     Ok(())
 }
@@ -76,12 +83,16 @@ mod tests {
         };
         assert_eq!(
             (message.as_str(), hint.as_str()),
-            ("Pool \"nope\" does not exist on this peer", "Pools of this peer: api, web")
+            (
+                "Pool \"nope\" does not exist on this peer",
+                "Pools of this peer: api, web"
+            )
         );
         require_pool(&pools, "web").unwrap();
 
-        let many: Vec<PoolResponse> =
-            complete(&Value::Array((0..30).map(|n| json!({"name": format!("p{n}")})).collect()));
+        let many: Vec<PoolResponse> = complete(&Value::Array(
+            (0..30).map(|n| json!({"name": format!("p{n}")})).collect(),
+        ));
         let Err(CliError::Failed { hint, .. }) = require_pool(&many, "nope") else {
             panic!("an unknown pool was accepted")
         };

@@ -27,12 +27,20 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     )?;
     let of_pools: [MetricReader<PoolView, u64>; 7] = [
         (metrics::POOL_IN_FLIGHT, |pool| pool.live.in_flight().into()),
-        (metrics::POOL_WAITING, |pool| (pool.live.queue.len() + pool.live.writers.len()) as u64),
+        (metrics::POOL_WAITING, |pool| {
+            (pool.live.queue.len() + pool.live.writers.len()) as u64
+        }),
         (metrics::POOL_TURNED_AWAY, |pool| pool.live.turned_away.load(Relaxed)),
         (metrics::POOL_RETRIES, |pool| pool.live.retries.load(Relaxed)),
-        (metrics::POOL_RETRIES_REFUSED, |pool| pool.live.retries_refused.load(Relaxed)),
-        (metrics::POOL_SESSIONS_KEPT, |pool| pool.live.sessions_kept.load(Relaxed)),
-        (metrics::POOL_SESSIONS_MOVED, |pool| pool.live.sessions_moved.load(Relaxed)),
+        (metrics::POOL_RETRIES_REFUSED, |pool| {
+            pool.live.retries_refused.load(Relaxed)
+        }),
+        (metrics::POOL_SESSIONS_KEPT, |pool| {
+            pool.live.sessions_kept.load(Relaxed)
+        }),
+        (metrics::POOL_SESSIONS_MOVED, |pool| {
+            pool.live.sessions_moved.load(Relaxed)
+        }),
     ];
     for (metric, read) in of_pools {
         page.write_metric(metric, pools.iter().map(|pool| ([pool.pool.name.as_str()], read(pool))))?;

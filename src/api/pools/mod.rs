@@ -54,7 +54,10 @@ impl Operation for GetPool {
         let (view, applied) = wait_for_current_view(&call.handles).await;
         let pool = find_pool_view(&view, &self.pool)?;
         let (name, shown) = (
-            ResourceName { kind: ResourceKind::Pool, id: pool.pool.name.to_string() },
+            ResourceName {
+                kind: ResourceKind::Pool,
+                id: pool.pool.name.to_string(),
+            },
             PoolResponse::from_view(pool, &call.handles),
         );
         Ok(ResourceResponse::new(call, applied.as_deref(), &name, shown))
@@ -90,8 +93,16 @@ impl PoolResponse {
             name: pool.pool.name.clone(),
             strategy: pool.pool.strategy.into(),
             check: pool.pool.checks.first().kind.name().to_owned(),
-            checks: pool.pool.checks.iter().map(|check| check.kind.name().to_owned()).collect(),
-            listeners: listeners.filter(|of| of.pool == pool.pool.name).map(|of| of.name.clone()).collect(),
+            checks: pool
+                .pool
+                .checks
+                .iter()
+                .map(|check| check.kind.name().to_owned())
+                .collect(),
+            listeners: listeners
+                .filter(|of| of.pool == pool.pool.name)
+                .map(|of| of.name.clone())
+                .collect(),
             primary: pool.primary().map(|node| node.node.id.clone()),
             nodes: VerdictCounts::from_nodes(&pool.nodes),
             in_flight: pool.live.in_flight(),

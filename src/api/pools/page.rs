@@ -24,8 +24,14 @@ pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Re
     let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
     let pool = find_pool_view(&view, &name)?;
-    let only = HistoryFilter { pool: Some(pool.pool.name.clone()), ..HistoryFilter::default() };
-    let filter = NodeFilter { pool: Some(name.clone()), ..NodeFilter::from_query(query) };
+    let only = HistoryFilter {
+        pool: Some(pool.pool.name.clone()),
+        ..HistoryFilter::default()
+    };
+    let filter = NodeFilter {
+        pool: Some(name.clone()),
+        ..NodeFilter::from_query(query)
+    };
     let content = html! {
         h1 { "Pool " (name) }
         (pool_facts(pool, &dashboard.handles))
@@ -37,9 +43,16 @@ pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Re
 
 fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
     let listeners = handles.listeners.now();
-    let listeners: Vec<&str> =
-        listeners.iter().filter(|of| of.pool == pool.pool.name).map(|of| of.name.as_str()).collect();
-    let listeners = if listeners.is_empty() { "none".to_owned() } else { listeners.join(", ") };
+    let listeners: Vec<&str> = listeners
+        .iter()
+        .filter(|of| of.pool == pool.pool.name)
+        .map(|of| of.name.as_str())
+        .collect();
+    let listeners = if listeners.is_empty() {
+        "none".to_owned()
+    } else {
+        listeners.join(", ")
+    };
     let checks: Vec<&str> = pool.pool.checks.iter().map(|check| check.kind.name()).collect();
     html! {
         dl.facts {
@@ -60,22 +73,38 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
 pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
-    let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| view.region_of(&node.node));
+    let nodes = || {
+        view.pools()
+            .flat_map(|pool| &pool.nodes)
+            .map(|node| view.region_of(&node.node))
+    };
     let written = || view.regions().get(&name.parse().ok()?);
     let applied = dashboard.handles.catalog.applied();
-    let shift = applied.managed().and_then(|managed| managed.shifts.get(&name.parse::<RegionName>().ok()?));
+    let shift = applied
+        .managed()
+        .and_then(|managed| managed.shifts.get(&name.parse::<RegionName>().ok()?));
     let found = nodes().find(|region| region.as_str() == name).cloned();
     let found = found.or_else(|| written().map(|region| region.name.clone()));
     // A shift lasts longer than the last node of its region.
     let Some(region) = found.or_else(|| shift.and(name.parse().ok())) else {
         return Err(ApiError::unknown("region", &name, nodes().map(RegionName::as_str)).into());
     };
-    let load = view.region_loads(sys::now()).remove(&region).filter(|load| load.capacity.is_finite());
+    let load = view
+        .region_loads(sys::now())
+        .remove(&region)
+        .filter(|load| load.capacity.is_finite());
     let others = OtherRegionsStatus::from_view(&view, &region);
-    let only = HistoryFilter { region: Some(region), ..HistoryFilter::default() };
-    let filter = NodeFilter { region: Some(name.clone()), ..NodeFilter::from_query(query) };
-    let preferred: Vec<&str> =
-        written().map(|region| region.prefer.iter().map(RegionName::as_str).collect()).unwrap_or_default();
+    let only = HistoryFilter {
+        region: Some(region),
+        ..HistoryFilter::default()
+    };
+    let filter = NodeFilter {
+        region: Some(name.clone()),
+        ..NodeFilter::from_query(query)
+    };
+    let preferred: Vec<&str> = written()
+        .map(|region| region.prefer.iter().map(RegionName::as_str).collect())
+        .unwrap_or_default();
     let content = html! {
         h1 { "Region " (name) }
         @if let Some(shift) = shift { (shift_notice(shift, others)) }
@@ -180,7 +209,16 @@ mod tests {
     fn a_notice_names_other_regions_only_if_they_can_help() {
         let notice = |demand: f64, capacity: f64, others: OtherRegionsStatus| {
             let excess = if demand > capacity { 0.5 } else { 0.0 };
-            load_notice(&RegionLoad { excess, accepts_guests: false, demand, capacity }, others).into_string()
+            load_notice(
+                &RegionLoad {
+                    excess,
+                    accepts_guests: false,
+                    demand,
+                    capacity,
+                },
+                others,
+            )
+            .into_string()
         };
         for (demand, capacity, others, expected) in [
             (
@@ -189,10 +227,30 @@ mod tests {
                 OtherRegionsStatus::Usable,
                 "no usable node. Its requests go to other regions that can serve them.",
             ),
-            (5.0, 0.0, OtherRegionsStatus::Missing, "no usable node, and no other region can serve its requests."),
-            (20.0, 10.0, OtherRegionsStatus::Usable, "go to other regions, or are rejected if those are full too."),
-            (20.0, 10.0, OtherRegionsStatus::Missing, "requests/s. The others are rejected."),
-            (9.5, 10.0, OtherRegionsStatus::Usable, "is nearly full, and takes no requests of other regions."),
+            (
+                5.0,
+                0.0,
+                OtherRegionsStatus::Missing,
+                "no usable node, and no other region can serve its requests.",
+            ),
+            (
+                20.0,
+                10.0,
+                OtherRegionsStatus::Usable,
+                "go to other regions, or are rejected if those are full too.",
+            ),
+            (
+                20.0,
+                10.0,
+                OtherRegionsStatus::Missing,
+                "requests/s. The others are rejected.",
+            ),
+            (
+                9.5,
+                10.0,
+                OtherRegionsStatus::Usable,
+                "is nearly full, and takes no requests of other regions.",
+            ),
             (9.5, 10.0, OtherRegionsStatus::Missing, "is nearly full."),
         ] {
             let notice = notice(demand, capacity, others);
@@ -207,6 +265,10 @@ mod tests {
         let find = |region: &str| OtherRegionsStatus::from_view(&view, &region.parse().unwrap());
         assert_eq!(find("eu-west"), OtherRegionsStatus::Down);
         assert_eq!(find("default"), OtherRegionsStatus::Usable);
-        assert_eq!(find("us-east"), OtherRegionsStatus::Usable, "it has no nodes of its own");
+        assert_eq!(
+            find("us-east"),
+            OtherRegionsStatus::Usable,
+            "it has no nodes of its own"
+        );
     }
 }

@@ -17,11 +17,23 @@ const HISTORY_PAGES_MAX: usize = 16;
 /// Returns the time since which each node is down; none if the history does not tell.
 pub(crate) async fn down_times(handles: &Handles) -> HashMap<NodeId, u64> {
     let now_ms = sys::wall_now_ms();
-    let only = HistoryFilter { kind: Some("verdict_changed".to_owned()), ..HistoryFilter::default() };
+    let only = HistoryFilter {
+        kind: Some("verdict_changed".to_owned()),
+        ..HistoryFilter::default()
+    };
     let (what, limit) = (HistoryKind::Events, HISTORY_ITEMS_MAX);
     let from_ms = now_ms.saturating_sub(HISTORY_MS);
-    let query = HistoryQuery { what, from_ms, until_ms: now_ms, after: None, limit, only };
-    read_down_times(query, |query| handles.timeline(query)).await.unwrap_or_default()
+    let query = HistoryQuery {
+        what,
+        from_ms,
+        until_ms: now_ms,
+        after: None,
+        limit,
+        only,
+    };
+    read_down_times(query, |query| handles.timeline(query))
+        .await
+        .unwrap_or_default()
 }
 
 /// Returns the time since which each node is down, from the pages of the history that the function `page_of` returns.
@@ -101,13 +113,28 @@ mod tests {
 
     #[tokio::test]
     async fn a_history_that_is_too_long_does_not_say_since_when_a_node_is_down() {
-        for (pages, expected) in [(2, Some(HashMap::from([("web-1".parse().unwrap(), 1)]))), (u64::MAX, None)] {
+        for (pages, expected) in [
+            (2, Some(HashMap::from([("web-1".parse().unwrap(), 1)]))),
+            (u64::MAX, None),
+        ] {
             let page_of = |query: HistoryQuery| {
                 let at_ms = query.after.map_or(1, |after| after.at_ms + 1);
                 let happened = EventKind::VerdictChanged(change_to(Verdict::Down));
-                let event = Event { id: at_ms.to_string(), at_ms, peer: "ams-1".parse().unwrap(), happened };
-                let items = vec![TimelineEvent { event, by: Vec::new(), also: Vec::new() }];
-                let next = (at_ms < pages).then(|| TimelinePosition { at_ms, name: String::new() });
+                let event = Event {
+                    id: at_ms.to_string(),
+                    at_ms,
+                    peer: "ams-1".parse().unwrap(),
+                    happened,
+                };
+                let items = vec![TimelineEvent {
+                    event,
+                    by: Vec::new(),
+                    also: Vec::new(),
+                }];
+                let next = (at_ms < pages).then(|| TimelinePosition {
+                    at_ms,
+                    name: String::new(),
+                });
                 ready((HistoryPage { items, next }, Vec::new()))
             };
             let query = HistoryQuery {

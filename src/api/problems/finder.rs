@@ -31,7 +31,10 @@ pub(crate) struct Problems {
 
 impl Problems {
     pub(crate) fn new(handles: Handles) -> Self {
-        Self { handles, times: Arc::default() }
+        Self {
+            handles,
+            times: Arc::default(),
+        }
     }
 
     pub(crate) fn handles(&self) -> &Handles {
@@ -68,7 +71,10 @@ impl Problems {
     async fn note_start_times(&self) {
         let mut history_at = Some(sys::now() + HISTORY_AFTER);
         loop {
-            let is_any_down = self.current().iter().any(|problem| problem.code == ProblemCode::NodesMissing);
+            let is_any_down = self
+                .current()
+                .iter()
+                .any(|problem| problem.code == ProblemCode::NodesMissing);
             if history_at.take_if(|at| *at <= sys::now()).is_some() && is_any_down {
                 let started_ms = Now::read().ms_at(self.handles.started);
                 let outages = earlier_outages::down_times(&self.handles).await.into_iter();
@@ -94,7 +100,10 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
         // If the whole pool is down, that alone is the reason for the health status.
         let is_reason = is_serving(pool);
         let of_nodes = problems::node_problems(&view, pool, managed, now).into_iter();
-        found.extend(of_nodes.map(|problem| Problem { health: problem.health.filter(|_| is_reason), ..problem }));
+        found.extend(of_nodes.map(|problem| Problem {
+            health: problem.health.filter(|_| is_reason),
+            ..problem
+        }));
         found.extend(problems::pool_full(pool));
     }
     found.extend(own::listener_problems(handles, &view, now));
@@ -125,9 +134,11 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
         // This peer knows these conditions itself, and sees their end before the alert does.
         let is_known_here = match subject.condition {
             AlertCondition::NodeDown | AlertCondition::NoLeader | AlertCondition::CertificateLate => true,
-            AlertCondition::PoolDown => {
-                subject.pool.iter().filter_map(|pool| view.pool(pool)).all(|pool| is_serving(pool))
-            }
+            AlertCondition::PoolDown => subject
+                .pool
+                .iter()
+                .filter_map(|pool| view.pool(pool))
+                .all(|pool| is_serving(pool)),
             _ => false,
         };
         if !alert.mark_reported(&mut found) && !is_known_here {

@@ -33,8 +33,10 @@ pub(crate) struct ListProblems {
 }
 
 impl Operation for ListProblems {
-    const ROUTE: ApiRoute =
-        ApiRoute::list("/api/v1/problems", "List everything that is wrong, the most important first");
+    const ROUTE: ApiRoute = ApiRoute::list(
+        "/api/v1/problems",
+        "List everything that is wrong, the most important first",
+    );
     type Response = ListResponse<ProblemResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -101,7 +103,15 @@ impl ProblemResponse {
 }
 
 /// Formats a problem as an indented line. Peers of earlier releases report no advice, and seldom the beginning.
-pub(crate) fn format_problem(ProblemResponse { message, advice, since, .. }: &ProblemResponse) -> String {
-    let since = if since.is_empty() { String::new() } else { format!(" This began at {since}.") };
+pub(crate) fn format_problem(
+    ProblemResponse {
+        message, advice, since, ..
+    }: &ProblemResponse,
+) -> String {
+    let since = if since.is_empty() {
+        String::new()
+    } else {
+        format!(" This began at {since}.")
+    };
     format!("  {}{since}\n", format!("{message} {advice}").trim_end())
 }

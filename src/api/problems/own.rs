@@ -15,12 +15,16 @@ use crate::peer::{BoundListener, Handles, NotReadyError};
 /// Describes a peer that is starting or shutting down.
 pub(crate) fn not_ready(handles: &Handles) -> Option<Problem> {
     let (code, message, advice) = match handles.ready().err()? {
-        NotReadyError::Starting => {
-            (ProblemCode::Starting, "Not all nodes have been checked yet.", "Wait a few seconds.")
-        }
-        NotReadyError::Draining => {
-            (ProblemCode::Draining, "The peer is shutting down and accepts no new traffic.", "Use another peer.")
-        }
+        NotReadyError::Starting => (
+            ProblemCode::Starting,
+            "Not all nodes have been checked yet.",
+            "Wait a few seconds.",
+        ),
+        NotReadyError::Draining => (
+            ProblemCode::Draining,
+            "The peer is shutting down and accepts no new traffic.",
+            "Use another peer.",
+        ),
         // The component is a problem of its own.
         NotReadyError::PartGivenUp => return None,
     };
@@ -29,18 +33,28 @@ pub(crate) fn not_ready(handles: &Handles) -> Option<Problem> {
 
 /// Describes a component that has failed; `None` if it has not.
 pub(crate) fn failed_child(child: &ChildStatus) -> Option<Problem> {
-    let (name, reason) = (child.name.clone(), child.last_failure.as_deref().unwrap_or("no reason is known"));
+    let (name, reason) = (
+        child.name.clone(),
+        child.last_failure.as_deref().unwrap_or("no reason is known"),
+    );
     let problem = match child.state {
         ChildState::GivenUp => {
             let message =
                 format!("Component {name} failed too often and is stopped until the peer restarts: {reason}.");
-            let problem =
-                Problem::new(ProblemCode::ChildGivenUp, message, "Restart the peer. Its log has the details.");
+            let problem = Problem::new(
+                ProblemCode::ChildGivenUp,
+                message,
+                "Restart the peer. Its log has the details.",
+            );
             unhealthy_if(child.critical, problem)
         }
         ChildState::Restarting => {
             let message = format!("Component {name} failed and is restarting: {reason}.");
-            Problem::new(ProblemCode::ChildRestarting, message, "The log of the peer has the details.")
+            Problem::new(
+                ProblemCode::ChildRestarting,
+                message,
+                "The log of the peer has the details.",
+            )
         }
         ChildState::Starting | ChildState::Running | ChildState::Stopped => return None,
     };
@@ -48,7 +62,14 @@ pub(crate) fn failed_child(child: &ChildStatus) -> Option<Problem> {
 }
 
 fn unhealthy_if(is_unhealthy: bool, problem: Problem) -> Problem {
-    Problem { health: if is_unhealthy { Some(HealthStatus::Unhealthy) } else { problem.health }, ..problem }
+    Problem {
+        health: if is_unhealthy {
+            Some(HealthStatus::Unhealthy)
+        } else {
+            problem.health
+        },
+        ..problem
+    }
 }
 
 /// Returns whether a pool has a usable node, or a request would start one.
@@ -60,7 +81,10 @@ pub(crate) fn is_serving(pool: &PoolView) -> bool {
 pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedState) -> Vec<Problem> {
     let mut empty: Vec<_> = view.pools().filter(|pool| !is_serving(pool)).collect();
     empty.sort_by_key(|pool| &pool.pool.name);
-    let serves_any = !empty.is_empty() && view.pools().any(|pool| is_serving(pool) && is_in_use(pool, handles, view));
+    let serves_any = !empty.is_empty()
+        && view
+            .pools()
+            .any(|pool| is_serving(pool) && is_in_use(pool, handles, view));
     let outages = empty.into_iter().filter_map(|pool| {
         let is_in_use = is_in_use(pool, handles, view);
         let is_needed = is_in_use || !pool.nodes.is_empty();
@@ -79,10 +103,14 @@ fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
     };
     let is_named = |then: &Actions| {
         then.pools().any(|named| named == name)
-            || then.node().is_some_and(|id| pool.nodes.iter().any(|node| node.node.id == *id))
+            || then
+                .node()
+                .is_some_and(|id| pool.nodes.iter().any(|node| node.node.id == *id))
     };
     listeners.is_empty()
-        || listeners.iter().any(|listener| listener.pool == *name && !is_covered(listener))
+        || listeners
+            .iter()
+            .any(|listener| listener.pool == *name && !is_covered(listener))
         || routes.entries().iter().any(|entry| is_named(&entry.route.then))
         || handles.dns.as_ref().is_some_and(|dns| dns.uses_pool(name))
 }
@@ -90,13 +118,23 @@ fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
 /// Describes the listeners that cannot serve their clients, and the pools that this peer cannot connect to.
 pub(crate) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec<Problem> {
     let (listeners, without_pool) = (handles.listeners.now(), handles.listeners_without_pool(view));
-    let of_listener = |listener: &BoundListener, problem| Problem { name: listener.name.to_string(), ..problem };
+    let of_listener = |listener: &BoundListener, problem| Problem {
+        name: listener.name.to_string(),
+        ..problem
+    };
     let mut found = Vec::new();
     for listener in &without_pool {
         let advice = "Add a [[pool]] with this name to catalog.toml and run `evenkeel apply catalog.toml`, or change \
             the listener.";
-        let problem = Problem::new(ProblemCode::ListenerWithoutPool, describe_missing_pool(listener), advice);
-        found.push(of_listener(listener, unhealthy_if(without_pool.len() == listeners.len(), problem)));
+        let problem = Problem::new(
+            ProblemCode::ListenerWithoutPool,
+            describe_missing_pool(listener),
+            advice,
+        );
+        found.push(of_listener(
+            listener,
+            unhealthy_if(without_pool.len() == listeners.len(), problem),
+        ));
     }
     for listener in listeners.iter() {
         let ip = listener.address.ip().to_canonical();
@@ -106,21 +144,38 @@ pub(crate) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec
                 listener.name
             );
             let advice = "Correct `listen`, or add the address to the machine or as [[address]].";
-            found.push(of_listener(listener, Problem::new(ProblemCode::ListenerWithoutAddress, message, advice)));
+            found.push(of_listener(
+                listener,
+                Problem::new(ProblemCode::ListenerWithoutAddress, message, advice),
+            ));
         }
     }
     let mut written = BTreeSet::new();
-    for listener in listeners.iter().filter(|listener| listener.role == Some(ListenerRole::Writer)) {
+    for listener in listeners
+        .iter()
+        .filter(|listener| listener.role == Some(ListenerRole::Writer))
+    {
         if let Some(message) = describe_missing_role_check(listener, view) {
-            let problem =
-                Problem::new(ProblemCode::WriterWithoutPrimary, message, "Add this health check to the pool.");
+            let problem = Problem::new(
+                ProblemCode::WriterWithoutPrimary,
+                message,
+                "Add this health check to the pool.",
+            );
             found.push(of_listener(listener, problem.in_pool(&listener.pool)));
         } else {
             written.insert(&listener.pool);
         }
     }
-    for pool in written.into_iter().filter_map(|pool| view.pool(pool)).filter(|pool| pool.primary().is_none()) {
-        let rivals: Vec<String> = pool.rival_primaries().iter().map(|node| node.node.id.to_string()).collect();
+    for pool in written
+        .into_iter()
+        .filter_map(|pool| view.pool(pool))
+        .filter(|pool| pool.primary().is_none())
+    {
+        let rivals: Vec<String> = pool
+            .rival_primaries()
+            .iter()
+            .map(|node| node.node.id.to_string())
+            .collect();
         found.push(match rivals[..] {
             [] => problems::no_primary(pool, now),
             _ => problems::rival_primaries(&pool.pool.name, rivals),
@@ -149,7 +204,9 @@ pub(crate) fn describe_missing_pool(listener: &BoundListener) -> String {
 /// Describes a listener that forwards to the primary of a pool without a PostgreSQL health check, so that the primary
 /// is never known; `None` if the listener is not affected.
 pub(crate) fn describe_missing_role_check(listener: &BoundListener, view: &View) -> Option<String> {
-    let pool = view.pool(&listener.pool).filter(|_| listener.role == Some(ListenerRole::Writer))?;
+    let pool = view
+        .pool(&listener.pool)
+        .filter(|_| listener.role == Some(ListenerRole::Writer))?;
     let (name, of) = (&listener.name, &listener.pool);
     pool.pool.checks.postgres().is_none().then(|| {
         format!(

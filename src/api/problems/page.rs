@@ -21,7 +21,9 @@ pub(crate) fn problem_cards(problems: &[Problem]) -> Vec<ProblemCard<'_>> {
             continue;
         }
         let included = cards.extract_if(.., |card| problem.includes(card.problem));
-        let details = included.flat_map(|card| [vec![card.problem], card.details].concat()).collect();
+        let details = included
+            .flat_map(|card| [vec![card.problem], card.details].concat())
+            .collect();
         cards.push(ProblemCard { problem, details });
     }
     cards
@@ -82,13 +84,16 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
     let page = |path: &str, title: &str| (path.to_owned(), title.to_owned());
     let named =
         |path: &str, kind: &str, name: &str| (format!("{path}{}", percent_encode(name)), format!("{kind} {name}"));
-    let is_about_nodes =
-        matches!(problem.code, ProblemCode::NodesMissing | ProblemCode::NodesFull | ProblemCode::NodesDraining);
+    let is_about_nodes = matches!(
+        problem.code,
+        ProblemCode::NodesMissing | ProblemCode::NodesFull | ProblemCode::NodesDraining
+    );
     match (problem.code, &problem.of[..], &problem.pool, &problem.region) {
         (_, [node], ..) if is_about_nodes => named("/ui/nodes/", "Node", node),
-        (ProblemCode::NodesMissing, _, Some(pool), Some(region)) => {
-            page(&link("/ui/nodes", &[("pool", pool.as_str()), ("region", region.as_str())]), "These nodes")
-        }
+        (ProblemCode::NodesMissing, _, Some(pool), Some(region)) => page(
+            &link("/ui/nodes", &[("pool", pool.as_str()), ("region", region.as_str())]),
+            "These nodes",
+        ),
         (ProblemCode::PeersMissing, [peer], ..) => named("/ui/peers#peer-", "Peer", peer),
         (ProblemCode::CertificateLate | ProblemCode::CertificateExpired, ..) => {
             page("/ui/certificates", "Certificates")
@@ -112,13 +117,30 @@ mod tests {
     fn problems_with_one_cause_are_one_card() {
         use ProblemCode::*;
         for (problems, expected) in [
-            (&[(PoolWithoutUsableNodes, "web"), (NodesMissing, "web"), (NodesMissing, "api")][..], &[1, 0][..]),
-            (&[(WriterWithoutPrimary, "db"), (NodesMissing, "db"), (PoolWithoutUsableNodes, "db")], &[2]),
+            (
+                &[
+                    (PoolWithoutUsableNodes, "web"),
+                    (NodesMissing, "web"),
+                    (NodesMissing, "api"),
+                ][..],
+                &[1, 0][..],
+            ),
+            (
+                &[
+                    (WriterWithoutPrimary, "db"),
+                    (NodesMissing, "db"),
+                    (PoolWithoutUsableNodes, "db"),
+                ],
+                &[2],
+            ),
             (&[(NobodyLeads, ""), (PeersMissing, ""), (DiskFailing, "")], &[1, 0]),
             (&[(NodesFull, "web"), (PoolFull, "web")], &[1]),
             (&[(NodesMissing, "web"), (NodesDraining, "web")], &[0, 0]),
         ] {
-            let problem = |&(code, pool): &(_, &str)| Problem { pool: pool.parse().ok(), ..Problem::new(code, "", "") };
+            let problem = |&(code, pool): &(_, &str)| Problem {
+                pool: pool.parse().ok(),
+                ..Problem::new(code, "", "")
+            };
             let problems: Vec<Problem> = problems.iter().map(problem).collect();
             let details: Vec<usize> = problem_cards(&problems).iter().map(|card| card.details.len()).collect();
             assert_eq!(details, expected, "{problems:?}");
@@ -128,7 +150,13 @@ mod tests {
     #[test]
     fn each_problem_has_a_key_and_a_link_to_its_cause() {
         for (code, [pool, region], of, key, path) in [
-            (ProblemCode::NodesMissing, ["web", "eu"], &["a"][..], "nodes_missing:web:eu", "/ui/nodes/a"),
+            (
+                ProblemCode::NodesMissing,
+                ["web", "eu"],
+                &["a"][..],
+                "nodes_missing:web:eu",
+                "/ui/nodes/a",
+            ),
             (
                 ProblemCode::NodesMissing,
                 ["web", "eu"],
@@ -136,17 +164,54 @@ mod tests {
                 "nodes_missing:web:eu",
                 "/ui/nodes?pool=web&region=eu",
             ),
-            (ProblemCode::NodesDraining, ["web", ""], &["a", "b"], "nodes_draining:web", "/ui/pools/web"),
-            (ProblemCode::NodesExcluded, ["web", ""], &["a at 10.0.0.1:80"], "nodes_excluded:web", "/ui/pools/web"),
-            (ProblemCode::RegionFull, ["", "eu"], &[], "region_full:eu", "/ui/regions/eu"),
-            (ProblemCode::PeersMissing, ["", ""], &["fra-1"], "peers_missing", "/ui/peers#peer-fra-1"),
-            (ProblemCode::PeersMissing, ["", ""], &["fra-1", "waw-1"], "peers_missing", "/ui/peers"),
+            (
+                ProblemCode::NodesDraining,
+                ["web", ""],
+                &["a", "b"],
+                "nodes_draining:web",
+                "/ui/pools/web",
+            ),
+            (
+                ProblemCode::NodesExcluded,
+                ["web", ""],
+                &["a at 10.0.0.1:80"],
+                "nodes_excluded:web",
+                "/ui/pools/web",
+            ),
+            (
+                ProblemCode::RegionFull,
+                ["", "eu"],
+                &[],
+                "region_full:eu",
+                "/ui/regions/eu",
+            ),
+            (
+                ProblemCode::PeersMissing,
+                ["", ""],
+                &["fra-1"],
+                "peers_missing",
+                "/ui/peers#peer-fra-1",
+            ),
+            (
+                ProblemCode::PeersMissing,
+                ["", ""],
+                &["fra-1", "waw-1"],
+                "peers_missing",
+                "/ui/peers",
+            ),
             (ProblemCode::NobodyLeads, ["", ""], &[], "nobody_leads", "/ui/peers"),
         ] {
             let of = of.iter().map(ToString::to_string).collect();
-            let problem =
-                Problem { pool: pool.parse().ok(), region: region.parse().ok(), of, ..Problem::new(code, "", "") };
-            assert_eq!((problem.key().as_str(), page_about_cause(&problem).0.as_str()), (key, path));
+            let problem = Problem {
+                pool: pool.parse().ok(),
+                region: region.parse().ok(),
+                of,
+                ..Problem::new(code, "", "")
+            };
+            assert_eq!(
+                (problem.key().as_str(), page_about_cause(&problem).0.as_str()),
+                (key, path)
+            );
         }
     }
 }

@@ -19,9 +19,17 @@ pub(crate) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
     let applied = handles.catalog.applied();
     // Pools without nodes are problems of their own, if clients need them.
     let of_catalog = applied.warnings.iter().filter(|warning| !is_about_empty_pool(warning));
-    let mut found: Vec<Problem> =
-        of_catalog.chain(&handles.catalog_warnings(&applied.catalog)).map(describe_warning).collect();
-    found.extend(handles.settings.load().iter().flat_map(|status| status.problems.clone()));
+    let mut found: Vec<Problem> = of_catalog
+        .chain(&handles.catalog_warnings(&applied.catalog))
+        .map(describe_warning)
+        .collect();
+    found.extend(
+        handles
+            .settings
+            .load()
+            .iter()
+            .flat_map(|status| status.problems.clone()),
+    );
     found.extend(logins_without_users(handles, view));
     found.extend(missing_passwords(handles));
     found.extend(unreadable_secrets(handles).into_iter().chain(unsaved_secrets(handles)));
@@ -31,35 +39,63 @@ pub(crate) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
 fn describe_warning(Warning { key, message, .. }: &Warning) -> Problem {
     // One key can have several warnings.
     let name = format!("{key} {:x}", xxhash_rust::xxh3::xxh3_64(message.as_bytes()));
-    let place = if key.is_empty() { String::new() } else { format!(", {key}") };
-    Problem { name, ..Problem::new(ProblemCode::CatalogWarning, format!("In the catalog{place}: {message}."), "") }
+    let place = if key.is_empty() {
+        String::new()
+    } else {
+        format!(", {key}")
+    };
+    Problem {
+        name,
+        ..Problem::new(
+            ProblemCode::CatalogWarning,
+            format!("In the catalog{place}: {message}."),
+            "",
+        )
+    }
 }
 
 /// Describes the logins with passwords that admit none of the users who have one.
 fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
-    let Some(status) = handles.settings.load_full() else { return Vec::new() };
+    let Some(status) = handles.settings.load_full() else {
+        return Vec::new();
+    };
     let listeners = &status.settings.proxy.listeners;
     let users_of = |kind| LazyCell::new(move || handles.users.list(kind).unwrap_or_default());
     let (of_sites, of_proxies) = (users_of(UserKind::Site), users_of(UserKind::Proxy));
     let admits_none = |patterns: &[TextPattern], users: &[(String, u64)]| {
-        let admits =
-            |name: &str| patterns.iter().any(|of| matches_pattern(of.as_str().as_bytes(), name.as_bytes(), true));
+        let admits = |name: &str| {
+            patterns
+                .iter()
+                .any(|of| matches_pattern(of.as_str().as_bytes(), name.as_bytes(), true))
+        };
         !users.iter().any(|(name, _)| admits(name))
     };
-    let has_http = listeners.iter().any(|listener| matches!(listener.protocol, Protocol::Http(_)));
+    let has_http = listeners
+        .iter()
+        .any(|listener| matches!(listener.protocol, Protocol::Http(_)));
     let routes = view.routes().entries().iter().filter(|_| has_http).filter_map(|entry| {
-        let login = entry.route.then.login.as_ref().filter(|login| login.oidc.is_none() && login.jwt.is_none())?;
+        let login = entry
+            .route
+            .then
+            .login
+            .as_ref()
+            .filter(|login| login.oidc.is_none() && login.jwt.is_none())?;
         admits_none(&login.users, &of_sites).then(|| (format!("route {}", entry.route.name), ""))
     });
     let proxies = listeners.iter().filter_map(|listener| {
-        let Protocol::Proxy(proxy) = &listener.protocol else { return None };
+        let Protocol::Proxy(proxy) = &listener.protocol else {
+            return None;
+        };
         let is_closed = !proxy.users.is_empty() && admits_none(&proxy.users, &of_proxies);
         is_closed.then(|| (format!("listener {}", listener.name), " --proxy"))
     });
     let describe = |(name, flag)| {
         let message = format!("Nobody can log in at {name}, because none of its `users` has a password.");
         let advice = format!("Run `evenkeel users set NAME{flag}`.");
-        Problem { name, ..Problem::new(ProblemCode::LoginWithoutUsers, message, advice) }
+        Problem {
+            name,
+            ..Problem::new(ProblemCode::LoginWithoutUsers, message, advice)
+        }
     };
     routes.chain(proxies).map(describe).collect()
 }
@@ -67,7 +103,9 @@ fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
 /// Describes the passwords of which this peer has only heard from a witness. It does not know the names of their users.
 fn missing_passwords(handles: &Handles) -> Option<Problem> {
     let origins = handles.users.missing_passwords();
-    let changes = origins.iter().map(|origin| format!("{} at {}", origin.peer, rfc3339_from_ms(origin.at_ms)));
+    let changes = origins
+        .iter()
+        .map(|origin| format!("{} at {}", origin.peer, rfc3339_from_ms(origin.at_ms)));
     let changes = join_names(changes, origins.len());
     let message = format!("Some users are refused, because this peer lacks the passwords that were set on {changes}.");
     let advice = "Start a peer that has them. If there is none, set them again with `evenkeel users set`.";
@@ -76,7 +114,10 @@ fn missing_passwords(handles: &Handles) -> Option<Problem> {
 
 /// Describes the changes that this peer cannot save, unless the election has found its disk failing too.
 fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
-    let error = handles.secrets.disk_error().filter(|_| handles.disk_error().is_none())?;
+    let error = handles
+        .secrets
+        .disk_error()
+        .filter(|_| handles.disk_error().is_none())?;
     let message = format!("This peer cannot save changes of users and certificates on its disk: {error}.");
     Some(Problem::new(
         ProblemCode::DiskFailing,

@@ -6,7 +6,8 @@ use crate::api::client::{CliError, Column, OperationArgs, format_table, missing_
 
 /// Runs `evenkeel report`.
 pub(crate) async fn report(args: &OperationArgs<GetReport>) -> Result<(), CliError> {
-    args.show(|_, body| body.report.to_string() + &missing_peers_text(&body.missing_peers)).await
+    args.show(|_, body| body.report.to_string() + &missing_peers_text(&body.missing_peers))
+        .await
 }
 
 const COLUMNS: [Column<ForecastPointResponse>; 4] = [
@@ -24,7 +25,9 @@ pub(crate) async fn forecast(args: &OperationArgs<GetForecast>, color: bool) -> 
 fn forecast_text(body: &ForecastResponse, color: bool) -> String {
     let describe = |name: &str, forecast: &MetricForecast| match forecast {
         MetricForecast::Unknown { reason } => format!("No forecast for {name}: {reason}\n\n"),
-        MetricForecast::Known(ForecastDetails { level_percent, points, .. }) => {
+        MetricForecast::Known(ForecastDetails {
+            level_percent, points, ..
+        }) => {
             let table = format_table(&COLUMNS, points, color);
             format!("Forecast for {name}, {level_percent}% prediction interval\n{table}\n")
         }
@@ -50,8 +53,14 @@ mod tests {
             "missing_peers": ["waw-1"],
         });
         let text = forecast_text(&complete(&body), false);
-        assert!(text.contains("41.5") && text.contains("90% prediction interval"), "{text}");
-        assert!(text.contains("No forecast for requests per second: it needs 12"), "{text}");
+        assert!(
+            text.contains("41.5") && text.contains("90% prediction interval"),
+            "{text}"
+        );
+        assert!(
+            text.contains("No forecast for requests per second: it needs 12"),
+            "{text}"
+        );
         assert!(text.ends_with("Incomplete: no response from waw-1\n"), "{text}");
     }
 }

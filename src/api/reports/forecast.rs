@@ -32,7 +32,10 @@ pub(crate) struct GetForecast {
     /// The region.
     region: String,
     /// Number of hours to forecast, 1 to 24; default: 1.
-    #[cfg_attr(feature = "cli", arg(long, default_value = "1", help = "Number of hours to forecast, 1 to 24"))]
+    #[cfg_attr(
+        feature = "cli",
+        arg(long, default_value = "1", help = "Number of hours to forecast, 1 to 24")
+    )]
     #[schemars(range(min = 1, max = 24))]
     hours: Option<u16>,
 }
@@ -43,18 +46,31 @@ impl Operation for GetForecast {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let hours = self.hours.map_or(1, u64::from);
-        let region = find_name("region", &self.region, group_by_region(&call.handles.view.load(), None).into_keys())?;
+        let region = find_name(
+            "region",
+            &self.region,
+            group_by_region(&call.handles.view.load(), None).into_keys(),
+        )?;
         let now_ms = sys::wall_now_ms();
         // Two weeks of hourly samples show the daily pattern; a day of five-minute samples shows the current trend.
         let of_region = |hours: u64, resolution| HistoryQuery {
-            only: HistoryFilter { region: Some(region.clone()), ..HistoryFilter::default() },
-            ..query_with_largest_page(HistoryKind::Regions(resolution), now_ms.saturating_sub(hours * HOUR_MS), now_ms)
+            only: HistoryFilter {
+                region: Some(region.clone()),
+                ..HistoryFilter::default()
+            },
+            ..query_with_largest_page(
+                HistoryKind::Regions(resolution),
+                now_ms.saturating_sub(hours * HOUR_MS),
+                now_ms,
+            )
         };
         let (days, missing_peers) = region_samples(&call.handles, of_region(14 * 24, Resolution::Hour)).await;
         let (today, _) = region_samples(&call.handles, of_region(24, Resolution::FiveMinutes)).await;
         let view = call.handles.view.load();
-        let others_keep_one =
-            view.members().ordinary().any(|of| of != view.members().own() && !missing_peers.contains(&of.id));
+        let others_keep_one = view
+            .members()
+            .ordinary()
+            .any(|of| of != view.members().own() && !missing_peers.contains(&of.id));
         let has_history = call.handles.history.counts().is_some() || others_keep_one;
         let found = spawn_blocking(move || {
             let of = |metric| forecast_metric(&days, &today, has_history, metric, hours, now_ms);
@@ -62,7 +78,15 @@ impl Operation for GetForecast {
         });
         let (connections, requests_per_second) = found.await.map_err(report_error)?;
         let (country, generated_at) = (region.clone(), now_rfc3339());
-        Ok(ForecastResponse { region, country, hours, generated_at, connections, requests_per_second, missing_peers })
+        Ok(ForecastResponse {
+            region,
+            country,
+            hours,
+            generated_at,
+            connections,
+            requests_per_second,
+            missing_peers,
+        })
     }
 }
 
@@ -86,16 +110,25 @@ fn forecast_metric(
         let steps = usize::try_from(steps).unwrap_or(usize::MAX).min(1_000);
         Some(forecast(&series, steps))
     };
-    let daily = of(days, HOUR_MS).and_then(Result::ok).filter(|forecast| forecast.is_daily);
+    let daily = of(days, HOUR_MS)
+        .and_then(Result::ok)
+        .filter(|forecast| forecast.is_daily);
     let found = daily.map(Ok).or_else(|| of(today, FIVE_MINUTES_MS));
     if found.is_none() && !has_history {
         let reason = "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file.";
-        return MetricForecast::Unknown { reason: reason.to_owned() };
+        return MetricForecast::Unknown {
+            reason: reason.to_owned(),
+        };
     }
-    let no_samples = Err(ForecastError::TooFewValues { values: 0, step_ms: FIVE_MINUTES_MS });
+    let no_samples = Err(ForecastError::TooFewValues {
+        values: 0,
+        step_ms: FIVE_MINUTES_MS,
+    });
     match found.unwrap_or(no_samples) {
         Ok(forecast) => MetricForecast::Known(ForecastDetails::from_forecast(&forecast, now_ms)),
-        Err(error) => MetricForecast::Unknown { reason: error.to_string() },
+        Err(error) => MetricForecast::Unknown {
+            reason: error.to_string(),
+        },
     }
 }
 
@@ -161,8 +194,14 @@ mod tests {
     #[test]
     fn a_forecast_without_samples_says_what_it_needs() {
         for (is_kept, expected) in [
-            (true, "it needs 12 consecutive samples of 5 minutes each, and has 0 so far. Try again in 60 minutes."),
-            (false, "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file."),
+            (
+                true,
+                "it needs 12 consecutive samples of 5 minutes each, and has 0 so far. Try again in 60 minutes.",
+            ),
+            (
+                false,
+                "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file.",
+            ),
         ] {
             let found = forecast_metric(&[], &[], is_kept, SeriesMetric::Connections, 3, HOUR_MS);
             assert_eq!(serde_json::to_value(found).unwrap(), json!({ "reason": expected }));

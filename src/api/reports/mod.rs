@@ -34,20 +34,29 @@ const PAGES_MAX: usize = 64;
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct GetReport {
     /// Number of hours to look back, 1 to 744; default: 24.
-    #[cfg_attr(feature = "cli", arg(long, default_value = "24", help = "Number of hours to look back, 1 to 744"))]
+    #[cfg_attr(
+        feature = "cli",
+        arg(long, default_value = "24", help = "Number of hours to look back, 1 to 744")
+    )]
     #[schemars(range(min = 1, max = 744))]
     hours: Option<u16>,
 }
 
 impl Operation for GetReport {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/report", "Get a summary of recent traffic and errors, with recommendations");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/report",
+        "Get a summary of recent traffic and errors, with recommendations",
+    );
     type Response = ReportResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (report, missing_peers) = build_report(&call.handles, self.hours).await?;
         let generated_at = now_rfc3339();
-        Ok(ReportResponse { generated_at, report, missing_peers })
+        Ok(ReportResponse {
+            generated_at,
+            report,
+            missing_peers,
+        })
     }
 }
 
@@ -58,18 +67,27 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
     let mut lacking = nodes_lacking_values(samples);
     // The report omits nodes that no longer exist.
     lacking.retain(|node| handles.view.load().node(node).is_some());
-    for (resolution, step_s) in [(Resolution::Hour, 3_600), (Resolution::FiveMinutes, 300), (Resolution::Measured, 0)] {
+    for (resolution, step_s) in [
+        (Resolution::Hour, 3_600),
+        (Resolution::FiveMinutes, 300),
+        (Resolution::Measured, 0),
+    ] {
         let of_lacking = |sample: &&NodeSample| lacking.contains(&sample.node) && sample.latency_ms.is_some();
         let usable: Vec<&NodeSample> = samples.iter().chain(&finer).filter(of_lacking).collect();
         // Only the period in which these nodes were measured is read.
         let begin = usable.iter().map(|sample| sample.at_ms).min();
-        let end = usable.iter().map(|sample| sample.at_ms + u64::from(sample.interval_s) * 1_000).max();
+        let end = usable
+            .iter()
+            .map(|sample| sample.at_ms + u64::from(sample.interval_s) * 1_000)
+            .max();
         let (Some(begin), Some(end)) = (begin, end) else { break };
         if usable.iter().all(|sample| sample.interval_s <= step_s) {
             continue;
         }
-        let only =
-            HistoryFilter { node: lacking.first().filter(|_| lacking.len() == 1).cloned(), ..HistoryFilter::default() };
+        let only = HistoryFilter {
+            node: lacking.first().filter(|_| lacking.len() == 1).cloned(),
+            ..HistoryFilter::default()
+        };
         let query = HistoryQuery {
             only,
             ..query_with_largest_page(HistoryKind::Samples(resolution), begin, end.min(until_ms))
@@ -94,7 +112,12 @@ pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Resul
         past_speed_tests(handles, from_ms, until_ms),
     );
     let finer = fetch_samples_for_short_trends(handles, &samples, until_ms).await;
-    let missing = missing.into_iter().chain(without).collect::<BTreeSet<_>>().into_iter().collect();
+    let missing = missing
+        .into_iter()
+        .chain(without)
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect();
     // Recent tests are in memory, and older ones on disk. A trend needs more than the latest test.
     let existing: HashSet<String> = speed_tests.iter().map(|found| found.id.clone()).collect();
     speed_tests.extend(past.into_iter().filter(|found| !existing.contains(&found.id)));
@@ -108,7 +131,11 @@ pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Resul
             node: node.node.id.clone(),
             pool: pool.pool.name.clone(),
             region: view.region_of(&node.node).clone(),
-            weight: if node.node.backup { 0.0 } else { f64::from(node.node.weight.get()) },
+            weight: if node.node.backup {
+                0.0
+            } else {
+                f64::from(node.node.weight.get())
+            },
             connections: node.live.in_flight_everywhere(),
         })
         .collect();
@@ -162,7 +189,11 @@ async fn fetch_report_samples(handles: &Handles, from_ms: u64, until_ms: u64) ->
             return (all, missing.into_iter().collect());
         }
     };
-    samples(handles, query_with_largest_page(HistoryKind::Samples(resolution), from_ms, until_ms)).await
+    samples(
+        handles,
+        query_with_largest_page(HistoryKind::Samples(resolution), from_ms, until_ms),
+    )
+    .await
 }
 
 /// Returns all speed tests in a period.
@@ -197,8 +228,14 @@ where
 
 /// Returns the failover plans that ended in a period.
 async fn ended_plans(handles: &Handles, from_ms: u64, until_ms: u64) -> (Vec<Event>, Vec<PeerId>) {
-    let only = HistoryFilter { kind: Some("plan_ended".to_owned()), ..HistoryFilter::default() };
-    let query = HistoryQuery { only, ..query_with_largest_page(HistoryKind::Events, from_ms, until_ms) };
+    let only = HistoryFilter {
+        kind: Some("plan_ended".to_owned()),
+        ..HistoryFilter::default()
+    };
+    let query = HistoryQuery {
+        only,
+        ..query_with_largest_page(HistoryKind::Events, from_ms, until_ms)
+    };
     let (page, missing) = handles.timeline(query).await;
     (page.items.into_iter().map(|entry| entry.event).collect(), missing)
 }

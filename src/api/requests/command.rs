@@ -38,25 +38,33 @@ pub(crate) async fn requests(RequestsArgs { follow, list }: &RequestsArgs) -> Re
     if *follow {
         return print_new_requests(&list.request, &list.operation).await;
     }
-    list.show(|filter, ListResponse { items, missing_peers, .. }| {
-        let text = match (&filter.id, items.is_empty()) {
-            (_, false) => items.iter().rev().map(request_text).collect::<Vec<_>>().join("\n"),
-            (None, true) if filter.site.is_some() || filter.client.is_some() || filter.status.is_some() => {
-                "No failed or slow request matches. Check the filter, or leave it out to see all of them.\n".into()
-            }
-            (None, true) => "No failed or slow request is known\n".to_owned(),
-            (Some(_), true) => {
-                "No request has this id. Newer ones have replaced it, or its peer has restarted.\n".into()
-            }
-        };
-        text + &missing_peers_text(&missing_peers)
-    })
+    list.show(
+        |filter,
+         ListResponse {
+             items, missing_peers, ..
+         }| {
+            let text = match (&filter.id, items.is_empty()) {
+                (_, false) => items.iter().rev().map(request_text).collect::<Vec<_>>().join("\n"),
+                (None, true) if filter.site.is_some() || filter.client.is_some() || filter.status.is_some() => {
+                    "No failed or slow request matches. Check the filter, or leave it out to see all of them.\n".into()
+                }
+                (None, true) => "No failed or slow request is known\n".to_owned(),
+                (Some(_), true) => {
+                    "No request has this id. Newer ones have replaced it, or its peer has restarted.\n".into()
+                }
+            };
+            text + &missing_peers_text(&missing_peers)
+        },
+    )
     .await
 }
 
 /// Prints the latest requests, and then each new one. With `--json`, each is one line.
 async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result<(), CliError> {
-    let all = ListRequests { count: Some(REQUESTS_MAX), ..latest.clone() };
+    let all = ListRequests {
+        count: Some(REQUESTS_MAX),
+        ..latest.clone()
+    };
     let (earlier, mut reply) = (args.api.call(&all).await?, args.api.call(latest).await?);
     let key = |item: &Value| (item["at_ms"].as_u64(), item["id"].to_string());
     let items = |reply: &Reply<_>| reply.json["items"].as_array().cloned().unwrap_or_default();
@@ -66,7 +74,9 @@ async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result
     }
     let mut warning = None;
     let mut warn = |now: Option<String>| {
-        now.iter().filter(|_| now != warning).for_each(|text| report_progress(format_args!("warning: {text}")));
+        now.iter()
+            .filter(|_| now != warning)
+            .for_each(|text| report_progress(format_args!("warning: {text}")));
         warning = now;
     };
     loop {
@@ -90,10 +100,26 @@ async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result
 
 /// Formats a request: one line that names it, its cause, and a line for each attempt.
 fn request_text(listed: &RequestResponse) -> String {
-    let FailedRequest { id, client, method, host, path, status, duration_ms, attempts, .. } = &listed.request;
+    let FailedRequest {
+        id,
+        client,
+        method,
+        host,
+        path,
+        status,
+        duration_ms,
+        attempts,
+        ..
+    } = &listed.request;
     let (at, peer, status) = (&listed.at, &listed.peer, or_dash(*status));
-    let target = if method.is_empty() { "(unreadable)".to_owned() } else { format!("{method} {host}{path}") };
+    let target = if method.is_empty() {
+        "(unreadable)".to_owned()
+    } else {
+        format!("{method} {host}{path}")
+    };
     let head = format!("{at}  {status}  {target}  {duration_ms:.0} ms  client {client}  peer {peer}  id {id}\n");
-    let lines = [listed.describe_cause()].into_iter().chain(attempts.iter().map(describe_attempt));
+    let lines = [listed.describe_cause()]
+        .into_iter()
+        .chain(attempts.iter().map(describe_attempt));
     lines.fold(head, |text, line| format!("{text}  {line}\n"))
 }

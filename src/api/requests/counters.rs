@@ -37,7 +37,10 @@ impl Operation for ListCounters {
 pub(crate) async fn read_counters(handles: &Handles, selection: CounterSelection) -> ListResponse<PeerCounters> {
     let (found, missing) = handles.request_counters(selection).await;
     ListResponse::new(
-        found.into_iter().map(|(peer, counters)| PeerCounters { peer, counters }).collect(),
+        found
+            .into_iter()
+            .map(|(peer, counters)| PeerCounters { peer, counters })
+            .collect(),
         None,
         missing,
     )
@@ -51,8 +54,12 @@ pub(crate) fn rates<K: Ord>(
 ) -> BTreeMap<K, f64> {
     let mut rates = BTreeMap::new();
     for PeerCounters { peer, counters: now } in later {
-        let before = earlier.iter().find(|of| of.peer == *peer && of.counters.uptime_s < now.uptime_s);
-        let Some(PeerCounters { counters: before, .. }) = before else { continue };
+        let before = earlier
+            .iter()
+            .find(|of| of.peer == *peer && of.counters.uptime_s < now.uptime_s);
+        let Some(PeerCounters { counters: before, .. }) = before else {
+            continue;
+        };
         let counts_before = select(before);
         for (key, count) in select(now) {
             let new = count.saturating_sub(counts_before.get(&key).copied().unwrap_or_default());
@@ -78,7 +85,12 @@ mod tests {
             peers.iter().map(of).collect()
         };
         let earlier = reading(&[("a", 10.0, 100), ("b", 50.0, 0), ("restarted", 900.0, 5)]);
-        let later = reading(&[("a", 12.0, 120), ("b", 54.0, 20), ("restarted", 1.0, 70), ("new", 9.0, 1_000)]);
+        let later = reading(&[
+            ("a", 12.0, 120),
+            ("b", 54.0, 20),
+            ("restarted", 1.0, 70),
+            ("new", 9.0, 1_000),
+        ]);
         assert_eq!(rates([&earlier, &later], |of| of.sites.clone())["shop"], 15.0);
     }
 }

@@ -40,7 +40,13 @@ pub(crate) struct RequestResponse {
 impl RequestResponse {
     /// Says why the request is listed, which route has handled it, and how much time it has spent at no node.
     fn describe_cause(&self) -> String {
-        let FailedRequest { cause, route, duration_ms, attempts, .. } = &self.request;
+        let FailedRequest {
+            cause,
+            route,
+            duration_ms,
+            attempts,
+            ..
+        } = &self.request;
         let at_nodes: f64 = attempts.iter().map(|of| of.connect_ms + of.send_ms + of.wait_ms).sum();
         let route = route.iter().map(|route| format!("route {route}"));
         let here = describe_time("in queues, logins and pauses", duration_ms - at_nodes);
@@ -49,10 +55,28 @@ impl RequestResponse {
 }
 
 /// Says what has happened at a node, and how long each step has taken.
-fn describe_attempt(NodeAttempt { pool, node, result, connect_ms, send_ms, wait_ms }: &NodeAttempt) -> String {
-    let place = node.as_ref().map_or_else(|| format!("pool {pool}"), |node| format!("node {node}"));
-    let times = [("to connect", connect_ms), ("to send", send_ms), ("waiting for it", wait_ms)];
-    with_details(&format!("{place}: {result}"), times.iter().filter_map(|(step, ms)| describe_time(step, **ms)))
+fn describe_attempt(
+    NodeAttempt {
+        pool,
+        node,
+        result,
+        connect_ms,
+        send_ms,
+        wait_ms,
+    }: &NodeAttempt,
+) -> String {
+    let place = node
+        .as_ref()
+        .map_or_else(|| format!("pool {pool}"), |node| format!("node {node}"));
+    let times = [
+        ("to connect", connect_ms),
+        ("to send", send_ms),
+        ("waiting for it", wait_ms),
+    ];
+    with_details(
+        &format!("{place}: {result}"),
+        times.iter().filter_map(|(step, ms)| describe_time(step, **ms)),
+    )
 }
 
 fn describe_time(step: &str, ms: f64) -> Option<String> {
@@ -61,7 +85,11 @@ fn describe_time(step: &str, ms: f64) -> Option<String> {
 
 fn with_details(text: &str, details: impl Iterator<Item = String>) -> String {
     let details = join_values(details);
-    if details.is_empty() { text.to_owned() } else { format!("{text} ({details})") }
+    if details.is_empty() {
+        text.to_owned()
+    } else {
+        format!("{text} ({details})")
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
@@ -89,8 +117,11 @@ pub(crate) struct ListRequests {
 }
 
 impl Operation for ListRequests {
-    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/requests", "List the latest failed and slow requests, newest first")
-        .with_access(RequiredAccess::Role(Operator));
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/requests",
+        "List the latest failed and slow requests, newest first",
+    )
+    .with_access(RequiredAccess::Role(Operator));
     type Response = ListResponse<RequestResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -105,7 +136,10 @@ impl Operation for ListRequests {
             id: self.id.map(|id| id.trim().to_ascii_lowercase()),
             site: self.site.map(site_or_host),
             client: self.client,
-            statuses: self.status.map(|text| parse_statuses(&text).ok_or_else(|| invalid(&text))).transpose()?,
+            statuses: self
+                .status
+                .map(|text| parse_statuses(&text).ok_or_else(|| invalid(&text)))
+                .transpose()?,
             count: self.count.unwrap_or(COUNT_DEFAULT).into(),
         };
         let (found, missing) = call.handles.failed_requests(&filter).await;
@@ -117,14 +151,19 @@ impl Operation for ListRequests {
             };
             requests.into_iter().map(describe)
         });
-        Ok(ListResponse::new(select_latest(listed.collect(), filter.count, |of| &of.request), None, missing))
+        Ok(ListResponse::new(
+            select_latest(listed.collect(), filter.count, |of| &of.request),
+            None,
+            missing,
+        ))
     }
 }
 
 /// Returns the lowest and the highest status that `502` or `5xx` stands for.
 fn parse_statuses(text: &str) -> Option<(u16, u16)> {
     let [low, high] = ["00", "99"].map(|digits| text.to_ascii_lowercase().replace("xx", digits).parse().ok());
-    low.zip(high).filter(|(low, high)| text.len() == 3 && *low >= 100 && *high <= 599)
+    low.zip(high)
+        .filter(|(low, high)| text.len() == 3 && *low >= 100 && *high <= 599)
 }
 
 #[cfg(test)]

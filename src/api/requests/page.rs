@@ -21,14 +21,23 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
     page.visitor.caller.require(ListRequests::ROUTE.access)?;
     let text = |name: &str| page.query.get(name).map(str::to_owned);
-    let filter =
-        ListRequests { id: text("id"), site: text("site"), client: None, status: text("status"), count: Some(ROWS) };
+    let filter = ListRequests {
+        id: text("id"),
+        site: text("site"),
+        client: None,
+        status: text("status"),
+        count: Some(ROWS),
+    };
     let table = match page.query.get("client").map(str::parse).transpose() {
         Ok(client) => request_table(&page, ListRequests { client, ..filter }).await,
         Err(_) => html! { p.warning { "! The client is no address or range, such as 203.0.113.0/24." } },
     };
-    let fields =
-        [("site", "Site", "shop.example.com"), ("status", "Status", "5xx"), ("client", "Client", ""), ("id", "Id", "")];
+    let fields = [
+        ("site", "Site", "shop.example.com"),
+        ("status", "Status", "5xx"),
+        ("client", "Client", ""),
+        ("id", "Id", ""),
+    ];
     let content = html! {
         h1 { "Failed and slow requests" }
         form.filter action="/ui/requests" data-filter {
@@ -47,10 +56,17 @@ pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
 pub(crate) async fn request_table(page: &PageContext, filter: ListRequests) -> Markup {
     let (dashboard, visitor, key) = (page.dashboard.clone(), page.visitor.clone(), format!("{filter:?}"));
     let load = |_| async move { dashboard.call(&visitor, filter, None).await };
-    let Some(list) = page.dashboard.requests.get(&key, (MAX_AGE, Dashboard::PATIENCE), load).await else {
+    let Some(list) = page
+        .dashboard
+        .requests
+        .get(&key, (MAX_AGE, Dashboard::PATIENCE), load)
+        .await
+    else {
         return pending_notice("requests");
     };
-    let ListResponse { items, missing_peers, .. } = match &*list {
+    let ListResponse {
+        items, missing_peers, ..
+    } = match &*list {
         Ok(list) => list,
         Err(error) => return html! { p.warning { "! " (error.message) ". " (error.hint) } },
     };
@@ -78,7 +94,18 @@ pub(crate) async fn request_table(page: &PageContext, filter: ListRequests) -> M
 }
 
 fn request_row(listed: &RequestResponse) -> Markup {
-    let FailedRequest { id, at_ms, client, method, host, path, status, duration_ms, attempts, .. } = &listed.request;
+    let FailedRequest {
+        id,
+        at_ms,
+        client,
+        method,
+        host,
+        path,
+        status,
+        duration_ms,
+        attempts,
+        ..
+    } = &listed.request;
     let class = match status {
         Some(500..) => "unhealthy",
         Some(400..) | None => "degraded",

@@ -25,7 +25,9 @@ const START_INTERVAL: Duration = Duration::from_millis(250);
 /// Runs `evenkeel restart`.
 pub(crate) async fn restart(OperationArgs { operation, request }: &OperationArgs<Restart>) -> Result<(), CliError> {
     let reply = request_restart(&request.api, operation).await?;
-    let begun @ RestartResponse { process, new_process, .. } = &reply.read()?;
+    let begun @ RestartResponse {
+        process, new_process, ..
+    } = &reply.read()?;
     report_progress(format_args!(
         "Process {new_process} has checked its settings, and takes the place of process {process}"
     ));
@@ -87,7 +89,11 @@ async fn wait_restarted(api: &ApiConnection, begun: &RestartResponse) -> Result<
                 }
             } else if let Err(error @ ApiCallError::Rejected(..)) = response {
                 return Err(error.into_cli_error(api, GetRestart::ROUTE.path));
-            } else if let Some(result) = response.ok().flatten().and_then(|status| restart_result(begun, &status)) {
+            } else if let Some(result) = response
+                .ok()
+                .flatten()
+                .and_then(|status| restart_result(begun, &status))
+            {
                 return result;
             }
             sleep(START_INTERVAL).await;
@@ -164,7 +170,9 @@ mod tests {
         assert_eq!(result(7, true, None), None);
         assert_eq!(result(8, true, None), None);
         assert_eq!(result(8, false, None), Some(Ok(())));
-        let Some(Err(error)) = result(7, false, Some("the port is in use")) else { panic!("the restart has failed") };
+        let Some(Err(error)) = result(7, false, Some("the port is in use")) else {
+            panic!("the restart has failed")
+        };
         assert!(error.contains("the old process goes on: the port is in use"), "{error}");
     }
 
@@ -172,14 +180,22 @@ mod tests {
     fn an_api_has_moved_when_the_old_process_has_closed_its_address() {
         let moves = complete(&json!({ "process": 7, "new_process": 8, "new_api": "http://127.0.0.1:9090" }));
         let response = |body: Value| Ok(serde_json::from_value(body).ok());
-        let refused =
-            || Err(ApiCallError::NoResponse(ApiRequestError::Connect(io::ErrorKind::ConnectionRefused.into())));
+        let refused = || {
+            Err(ApiCallError::NoResponse(ApiRequestError::Connect(
+                io::ErrorKind::ConnectionRefused.into(),
+            )))
+        };
         for (response, has_moved) in [
             (response(json!({ "process": 7, "restarting": true })), false),
             (Err(ApiCallError::NoResponse(ApiRequestError::Timeout)), false),
             (refused(), true),
             (response(json!({ "items": [] })), true),
-            (Err(ApiCallError::NoResponse(ApiRequestError::NotJson(StatusCode::NOT_FOUND))), true),
+            (
+                Err(ApiCallError::NoResponse(ApiRequestError::NotJson(
+                    StatusCode::NOT_FOUND,
+                ))),
+                true,
+            ),
         ] {
             assert_eq!(moved_api(&moves, &response).is_some(), has_moved);
         }

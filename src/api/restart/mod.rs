@@ -66,9 +66,20 @@ impl Operation for Restart {
         let (reply, answer) = oneshot::channel();
         let is_free = !control.status.borrow().restarting;
         let is_sent = is_free && control.requests.try_send(RestartRequest { force, reply }).is_ok();
-        let answer = if is_sent { answer.await.unwrap_or(Err(RestartError::Busy)) } else { Err(RestartError::Busy) };
-        let NewProcess { id: new_process, new_api } = answer.map_err(|error| restart_error(&error))?;
-        Ok(RestartResponse { process, new_process, new_api })
+        let answer = if is_sent {
+            answer.await.unwrap_or(Err(RestartError::Busy))
+        } else {
+            Err(RestartError::Busy)
+        };
+        let NewProcess {
+            id: new_process,
+            new_api,
+        } = answer.map_err(|error| restart_error(&error))?;
+        Ok(RestartResponse {
+            process,
+            new_process,
+            new_api,
+        })
     }
 }
 
@@ -79,19 +90,26 @@ fn restart_control(state: &ApiState) -> Result<&RestartControl, ApiError> {
 
 fn restart_error(error: &RestartError) -> ApiError {
     let (code, hint) = match error {
-        RestartError::OtherPeers(_) => {
-            ("peer_restarting", "Wait until it is ready, or use ?force=true to restart this peer at the same time.")
-        }
+        RestartError::OtherPeers(_) => (
+            "peer_restarting",
+            "Wait until it is ready, or use ?force=true to restart this peer at the same time.",
+        ),
         RestartError::Busy => ("restarting", "GET /api/v1/restart shows when it is done."),
-        RestartError::Unsupported(_) => {
-            ("restart_unsupported", "Restart the container, the service or the program in which the peer runs.")
-        }
+        RestartError::Unsupported(_) => (
+            "restart_unsupported",
+            "Restart the container, the service or the program in which the peer runs.",
+        ),
         RestartError::Failed(_) => (
             "restart_failed",
             "The old process goes on. Correct the error, and try again; see also the log of the peer.",
         ),
     };
-    ApiError::new(StatusCode::CONFLICT, code, format!("Cannot restart this peer: {error}"), hint)
+    ApiError::new(
+        StatusCode::CONFLICT,
+        code,
+        format!("Cannot restart this peer: {error}"),
+        hint,
+    )
 }
 
 #[cfg(test)]
@@ -111,9 +129,15 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     async fn send(restarts: &RestartCell, method: &str, path: &str) -> (u16, Value) {
-        let request = Request::builder().method(method).uri(path).header(header::HOST, "localhost");
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, "localhost");
         let router = create_router(
-            ApiState { restarts: Arc::clone(restarts), ..api_state(handles()) },
+            ApiState {
+                restarts: Arc::clone(restarts),
+                ..api_state(handles())
+            },
             gate(UserList::default()),
         );
         let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
@@ -126,20 +150,43 @@ mod tests {
     async fn a_peer_inside_another_program_rejects_restarts() {
         for method in ["GET", "POST"] {
             let (status, body) = send(&RestartCell::default(), method, "/api/v1/restart").await;
-            assert_eq!((status, &body["error"]["code"]), (409, &json!("restart_unsupported")), "{body}");
+            assert_eq!(
+                (status, &body["error"]["code"]),
+                (409, &json!("restart_unsupported")),
+                "{body}"
+            );
         }
     }
 
     #[tokio::test]
     async fn a_restart_returns_the_new_process_or_the_reason_why_there_is_none() {
-        let status = RestartStatus { process: 7, restarting: false, error: None };
+        let status = RestartStatus {
+            process: 7,
+            restarting: false,
+            error: None,
+        };
         let (requests, mut received) = mpsc::channel(1);
         let restarts = RestartCell::default();
-        restarts.set(RestartControl { requests, status: watch::channel(status).1 }).unwrap();
+        restarts
+            .set(RestartControl {
+                requests,
+                status: watch::channel(status).1,
+            })
+            .unwrap();
         let other_peer = RestartError::OtherPeers(vec!["fra-1".parse().unwrap()]);
         for (path, force, answer, expected) in [
-            ("/api/v1/restart", false, Err(other_peer), (409, json!("peer_restarting"))),
-            ("/api/v1/restart?force=true", true, Ok(NewProcess { id: 8, new_api: None }), (202, Value::Null)),
+            (
+                "/api/v1/restart",
+                false,
+                Err(other_peer),
+                (409, json!("peer_restarting")),
+            ),
+            (
+                "/api/v1/restart?force=true",
+                true,
+                Ok(NewProcess { id: 8, new_api: None }),
+                (202, Value::Null),
+            ),
         ] {
             let responding = async {
                 let request: RestartRequest = received.recv().await.unwrap();

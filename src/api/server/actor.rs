@@ -80,7 +80,12 @@ impl Actor for ApiActor {
             // Fails if the actor has ended, which is then what stopped the loop.
             let _ = myself.send_message(AcceptLoopEnded);
         });
-        Ok(ApiTask { stop, accept_loop, _background: background, watcher })
+        Ok(ApiTask {
+            stop,
+            accept_loop,
+            _background: background,
+            watcher,
+        })
     }
 
     async fn handle(

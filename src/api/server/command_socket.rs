@@ -27,7 +27,11 @@ impl CommandSocket {
         let _ = fs::remove_file(&new);
         let listener = StdUnixListener::bind(&new)?;
         let inode = fs::symlink_metadata(&new)?.ino();
-        let mut socket = Self { listener, path: new, inode };
+        let mut socket = Self {
+            listener,
+            path: new,
+            inode,
+        };
         socket.listener.set_nonblocking(true)?;
         fs::set_permissions(&socket.path, Permissions::from_mode(0o600))?;
         fs::rename(&socket.path, &path)?;

@@ -42,8 +42,9 @@ pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
             let Ok(response) = responding.await;
             let (head, body) = response.into_parts();
             // Without a response, the worker sends 503. It no longer waits if its client has disconnected.
-            let _ =
-                to_bytes(body, PAGE_BYTES_MAX).await.map(|body| reply.send(Response::from_parts(head, body)).is_ok());
+            let _ = to_bytes(body, PAGE_BYTES_MAX)
+                .await
+                .map(|body| reply.send(Response::from_parts(head, body)).is_ok());
         });
     }
 }

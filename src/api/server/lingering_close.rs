@@ -62,7 +62,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
         }
         // The timer comes first: a client that sends without a pause uses up the budget of the task, and then the timer
         // could not fire.
-        if this.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready()) {
+        if this
+            .timer
+            .as_mut()
+            .is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
+        {
             return Poll::Ready(Ok(()));
         }
         let mut bytes = [0; READ_BYTES];
@@ -116,7 +120,10 @@ mod tests {
         });
         server.shutdown().await.unwrap();
         let took = sys::now() - started;
-        assert!((LINGER_TIMEOUT..LINGER_TIMEOUT + Duration::from_secs(1)).contains(&took), "{took:?}");
+        assert!(
+            (LINGER_TIMEOUT..LINGER_TIMEOUT + Duration::from_secs(1)).contains(&took),
+            "{took:?}"
+        );
         drop(server);
         upload.await.unwrap();
 

@@ -137,13 +137,20 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
                 }
             };
             sys::exclude_api_socket(path);
-            let path = SocketPath { path: Arc::clone(path), is_shared };
+            let path = SocketPath {
+                path: Arc::clone(path),
+                is_shared,
+            };
             listener.set_nonblocking(true)?;
             fs::set_permissions(&path.path, Permissions::from_mode(SOCKET_MODE))?;
             (ApiSocket::Unix(listener, path), settings.listen().clone())
         }
     };
-    Ok(BoundApi { socket: Arc::new(socket), listen, ..BoundApi::without_socket(settings) })
+    Ok(BoundApi {
+        socket: Arc::new(socket),
+        listen,
+        ..BoundApi::without_socket(settings)
+    })
 }
 
 /// Removes the socket that a killed process left behind. Keeps a socket on which a process still listens, and files of
@@ -159,8 +166,18 @@ fn remove_stale_socket(path: &Path) -> io::Result<()> {
 impl BoundApi {
     pub(crate) fn without_socket(settings: &ApiSettings) -> Self {
         let (shown_settings, restarts, commands) = Default::default();
-        let (listen, settings) = (settings.listen().clone(), Arc::new(ArcSwap::from_pointee(settings.clone())));
-        Self { socket: Arc::new(ApiSocket::None), listen, settings, shown_settings, restarts, commands }
+        let (listen, settings) = (
+            settings.listen().clone(),
+            Arc::new(ArcSwap::from_pointee(settings.clone())),
+        );
+        Self {
+            socket: Arc::new(ApiSocket::None),
+            listen,
+            settings,
+            shown_settings,
+            restarts,
+            commands,
+        }
     }
 
     /// Returns false if the API is off.
@@ -267,7 +284,11 @@ impl BoundApi {
             ApiSocket::None => return Err(io::Error::other("the API is off")),
         };
         let commands = self.commands.get().map(CommandSocket::to_listener).transpose()?;
-        Ok(ApiListener { accepting, commands, settings })
+        Ok(ApiListener {
+            accepting,
+            commands,
+            settings,
+        })
     }
 }
 
@@ -280,7 +301,9 @@ pub(crate) struct ApiListener {
 
 impl ApiListener {
     async fn accept(&self) -> io::Result<AcceptedStream> {
-        let Some(commands) = &self.commands else { return self.accepting.accept().await };
+        let Some(commands) = &self.commands else {
+            return self.accepting.accept().await;
+        };
         tokio::select! {
             accepted = self.accepting.accept() => accepted,
             accepted = accept_command(commands) => Ok(AcceptedStream::Unix(accepted?, ApiClient::Owner)),
@@ -314,10 +337,14 @@ impl AcceptedStream {
 impl AsyncSocket {
     async fn accept(&self) -> io::Result<AcceptedStream> {
         match self {
-            Self::Ip(listener) => listener.accept().await.map(|(stream, from)| AcceptedStream::Ip(stream, from)),
-            Self::Unix(listener) => {
-                listener.accept().await.map(|(stream, _)| AcceptedStream::Unix(stream, ApiClient::Unix))
-            }
+            Self::Ip(listener) => listener
+                .accept()
+                .await
+                .map(|(stream, from)| AcceptedStream::Ip(stream, from)),
+            Self::Unix(listener) => listener
+                .accept()
+                .await
+                .map(|(stream, _)| AcceptedStream::Unix(stream, ApiClient::Unix)),
         }
     }
 }

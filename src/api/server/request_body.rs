@@ -24,13 +24,18 @@ pub(crate) async fn read_body(request: Request, next: Next) -> Result<Response, 
         return Ok(next.run(request).await);
     }
     let (parts, body) = request.into_parts();
-    let bytes = timeout(BODY_TIMEOUT, read_all(body)).await.map_err(|_| StatusCode::REQUEST_TIMEOUT)??;
+    let bytes = timeout(BODY_TIMEOUT, read_all(body))
+        .await
+        .map_err(|_| StatusCode::REQUEST_TIMEOUT)??;
     Ok(next.run(Request::from_parts(parts, Body::from(bytes))).await)
 }
 
 async fn read_all(mut body: Body) -> Result<Vec<u8>, StatusCode> {
     let mut bytes = Vec::new();
-    while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| StatusCode::REQUEST_TIMEOUT)? {
+    while let Some(frame) = timeout(SILENCE_MAX, body.frame())
+        .await
+        .map_err(|_| StatusCode::REQUEST_TIMEOUT)?
+    {
         let frame = frame.map_err(|error| error_status(&error))?;
         // Trailers are ignored.
         if let Ok(data) = frame.into_data() {
@@ -89,22 +94,47 @@ mod tests {
         for (name, body, status) in [
             ("none", Body::empty(), StatusCode::OK),
             ("a slow one", slow_body(5, pause, true), StatusCode::OK),
-            ("one that stops", slow_body(3, Duration::ZERO, false), StatusCode::REQUEST_TIMEOUT),
-            ("one that never ends", slow_body(1_000, pause, true), StatusCode::REQUEST_TIMEOUT),
-            ("a long one", Body::new(Limited::new(slow_body(5, pause, true), 4)), StatusCode::PAYLOAD_TOO_LARGE),
+            (
+                "one that stops",
+                slow_body(3, Duration::ZERO, false),
+                StatusCode::REQUEST_TIMEOUT,
+            ),
+            (
+                "one that never ends",
+                slow_body(1_000, pause, true),
+                StatusCode::REQUEST_TIMEOUT,
+            ),
+            (
+                "a long one",
+                Body::new(Limited::new(slow_body(5, pause, true), 4)),
+                StatusCode::PAYLOAD_TOO_LARGE,
+            ),
         ] {
             let request = Request::post("/").body(body).unwrap();
-            assert_eq!(router.clone().oneshot(request).await.unwrap().status(), status, "{name}");
+            assert_eq!(
+                router.clone().oneshot(request).await.unwrap().status(),
+                status,
+                "{name}"
+            );
         }
     }
 
     #[tokio::test]
     async fn a_byte_order_mark_is_removed_from_the_body() {
-        let router: Router =
-            Router::new().route("/", post(|body: Bytes| async move { body })).layer(from_fn(read_body));
+        let router: Router = Router::new()
+            .route("/", post(|body: Bytes| async move { body }))
+            .layer(from_fn(read_body));
         for sent in ["{}", "\u{feff}{}"] {
-            let response = router.clone().oneshot(Request::post("/").body(Body::from(sent)).unwrap()).await.unwrap();
-            assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "{}", "{sent:?}");
+            let response = router
+                .clone()
+                .oneshot(Request::post("/").body(Body::from(sent)).unwrap())
+                .await
+                .unwrap();
+            assert_eq!(
+                response.into_body().collect().await.unwrap().to_bytes(),
+                "{}",
+                "{sent:?}"
+            );
         }
     }
 }

@@ -36,10 +36,19 @@ pub(crate) fn create_router(api: ApiState, gate: Authenticator) -> Router {
 /// Creates the router for a program that serves the API itself. Its clients are known by their [`ConnectInfo`].
 pub(crate) fn router_for_program(handles: &Handles, bound: &BoundApi) -> Router {
     let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&handles.limits.limiter));
-    let api = ApiState::new(Problems::new(handles.clone()), bound.shown_settings(), bound.restart_cell());
+    let api = ApiState::new(
+        Problems::new(handles.clone()),
+        bound.shown_settings(),
+        bound.restart_cell(),
+    );
     create_router(api, gate).layer(map_request(async |mut request: Request| {
-        let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|from| from.ip());
-        request.extensions_mut().insert(ApiClient::Ip(from.unwrap_or(Ipv4Addr::UNSPECIFIED.into())));
+        let from = request
+            .extensions()
+            .get::<ConnectInfo<SocketAddr>>()
+            .map(|from| from.ip());
+        request
+            .extensions_mut()
+            .insert(ApiClient::Ip(from.unwrap_or(Ipv4Addr::UNSPECIFIED.into())));
         request
     }))
 }
@@ -53,12 +62,18 @@ fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, api: ApiState, gate: Authen
         pages::pages(),
         dashboard::Dashboard::new(api.clone(), gate.clone(), &pages::ACTIONS),
     );
-    let public = endpoints().into_iter().filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket);
-    let (public, of_owner) = (route_requests(public, pages.clone(), &api, &gate), Arc::new(OnceLock::new()));
+    let public = endpoints()
+        .into_iter()
+        .filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket);
+    let (public, of_owner) = (
+        route_requests(public, pages.clone(), &api, &gate),
+        Arc::new(OnceLock::new()),
+    );
     let choose = move |request: Request| match ApiClient::from_extensions(request.extensions()) {
-        ApiClient::Owner => {
-            of_owner.get_or_init(|| route_requests(endpoints(), pages, &api, &gate)).clone().oneshot(request)
-        }
+        ApiClient::Owner => of_owner
+            .get_or_init(|| route_requests(endpoints(), pages, &api, &gate))
+            .clone()
+            .oneshot(request),
         _ => public.oneshot(request),
     };
     // The `Allow` header is added only when a response leaves the inner router.
@@ -72,17 +87,33 @@ fn route_requests(
     gate: &Authenticator,
 ) -> Router {
     let in_time = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
-    let operations = endpoints.into_iter().map(Arc::new).fold(Router::new(), |router, endpoint| {
-        let (ApiRoute { method, path, access, .. }, api) = (endpoint.route.clone(), api.clone());
-        let method = MethodFilter::try_from(method).expect("operations have the usual methods");
-        let handler = on(method, move |path, request| async move { endpoint.serve(api, path, request).await })
+    let operations = endpoints
+        .into_iter()
+        .map(Arc::new)
+        .fold(Router::new(), |router, endpoint| {
+            let (
+                ApiRoute {
+                    method, path, access, ..
+                },
+                api,
+            ) = (endpoint.route.clone(), api.clone());
+            let method = MethodFilter::try_from(method).expect("operations have the usual methods");
+            let handler = on(method, move |path, request| async move {
+                endpoint.serve(api, path, request).await
+            })
             // The body is read only after authentication, and only for methods that the path supports.
             .route_layer(ServiceBuilder::new().layer(from_fn(read_body)).layer(in_time));
-        router.route(path, handler.layer(from_fn_with_state((gate.clone(), access), authorize)))
-    });
+            router.route(
+                path,
+                handler.layer(from_fn_with_state((gate.clone(), access), authorize)),
+            )
+        });
     let no_path = any(path_not_found)
         // Clients that may not read anything do not learn which paths exist.
-        .layer(from_fn_with_state((gate.clone(), RequiredAccess::Role(UserRole::Viewer)), authorize));
+        .layer(from_fn_with_state(
+            (gate.clone(), RequiredAccess::Role(UserRole::Viewer)),
+            authorize,
+        ));
     #[cfg(feature = "dashboard")]
     let no_path = no_path.layer(from_fn(dashboard::redirect_browser_to_dashboard));
     operations
@@ -116,11 +147,17 @@ pub(super) async fn finish_response(request: Request, next: Next) -> Response {
     for (name, value) in [
         (header::CACHE_CONTROL, "no-store"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::CONTENT_SECURITY_POLICY, "default-src 'none'; frame-ancestors 'none'"),
+        (
+            header::CONTENT_SECURITY_POLICY,
+            "default-src 'none'; frame-ancestors 'none'",
+        ),
         (header::REFERRER_POLICY, "no-referrer"),
     ] {
         // Pages have policies of their own.
-        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+        response
+            .headers_mut()
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
     }
     response
 }
@@ -154,22 +191,51 @@ mod tests {
     #[tokio::test]
     async fn an_operation_for_the_command_socket_does_not_exist_elsewhere() {
         let send = async |router: Router, method: &str, client: ApiClient| {
-            let request = Request::builder().method(method).uri("/api/v1/key").header(header::HOST, "localhost");
-            let response = router.oneshot(request.extension(client).body(Body::empty()).unwrap()).await.unwrap();
+            let request = Request::builder()
+                .method(method)
+                .uri("/api/v1/key")
+                .header(header::HOST, "localhost");
+            let response = router
+                .oneshot(request.extension(client).body(Body::empty()).unwrap())
+                .await
+                .unwrap();
             let allow = response.headers().get(header::ALLOW).cloned();
-            (response.status(), allow, response.into_body().collect().await.unwrap().to_bytes())
+            (
+                response.status(),
+                allow,
+                response.into_body().collect().await.unwrap().to_bytes(),
+            )
         };
         let gate = gate(UserList::default());
         let dashboard = dashboard::Dashboard::new(api_state(handles()), gate.clone(), &pages::ACTIONS);
         let with_key = route_by_socket(|| vec![Endpoint::of::<ShowKey>()], dashboard.api.clone(), gate.clone());
         let caller = gate.authenticate(&Default::default(), ApiClient::LOCAL).await.unwrap();
-        let visitor = Visitor { caller, client: ApiClient::LOCAL, token: "".into(), login: LoginKind::Header };
-        assert_eq!(dashboard.call(&visitor, ShowKey {}, None).await.unwrap_err().status, StatusCode::NOT_FOUND);
-        assert_eq!(send(with_key.clone(), "GET", ApiClient::Owner).await, (StatusCode::OK, None, "\"secret\"".into()));
-        for (method, client) in [("GET", ApiClient::LOCAL), ("GET", ApiClient::Unix), ("POST", ApiClient::LOCAL)] {
+        let visitor = Visitor {
+            caller,
+            client: ApiClient::LOCAL,
+            token: "".into(),
+            login: LoginKind::Header,
+        };
+        assert_eq!(
+            dashboard.call(&visitor, ShowKey {}, None).await.unwrap_err().status,
+            StatusCode::NOT_FOUND
+        );
+        assert_eq!(
+            send(with_key.clone(), "GET", ApiClient::Owner).await,
+            (StatusCode::OK, None, "\"secret\"".into())
+        );
+        for (method, client) in [
+            ("GET", ApiClient::LOCAL),
+            ("GET", ApiClient::Unix),
+            ("POST", ApiClient::LOCAL),
+        ] {
             let unknown_path = send(router(handles(), gate.clone()), method, client).await;
             assert_eq!(unknown_path.0, StatusCode::NOT_FOUND);
-            assert_eq!(send(with_key.clone(), method, client).await, unknown_path, "{method} from {client}");
+            assert_eq!(
+                send(with_key.clone(), method, client).await,
+                unknown_path,
+                "{method} from {client}"
+            );
         }
     }
 }

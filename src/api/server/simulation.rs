@@ -23,19 +23,33 @@ pub struct SimulatedApi(Router);
 impl SimulatedApi {
     /// Creates the API of a peer.
     pub fn new(handles: &Handles, settings: ApiSettings) -> Self {
-        let gate = Authenticator::new(Arc::new(ArcSwap::from_pointee(settings)), Arc::clone(&handles.limits.limiter));
+        let gate = Authenticator::new(
+            Arc::new(ArcSwap::from_pointee(settings)),
+            Arc::clone(&handles.limits.limiter),
+        );
         let problems = Problems::new(handles.clone());
-        Self(create_router(ApiState::new(problems, Default::default(), Default::default()), gate))
+        Self(create_router(
+            ApiState::new(problems, Default::default(), Default::default()),
+            gate,
+        ))
     }
 
     /// Sends a request, and returns the status and the body of its response. A `body` of `null` is left out.
     pub fn call(&self, method: &str, path: &str, body: &Value) -> impl Future<Output = (u16, Value)> + Send + use<> {
-        let request = Request::builder().method(method).uri(path).header(header::HOST, "localhost");
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, "localhost");
         let request = match body {
             Value::Null => request.body(Body::empty()),
-            body => request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body.to_string())),
+            body => request
+                .header(header::CONTENT_TYPE, "application/json")
+                .body(Body::from(body.to_string())),
         };
-        let responding = self.0.clone().oneshot(request.expect("a simulation sends valid requests"));
+        let responding = self
+            .0
+            .clone()
+            .oneshot(request.expect("a simulation sends valid requests"));
         async {
             let Ok(response) = responding.await;
             let (head, body) = response.into_parts();

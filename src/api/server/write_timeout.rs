@@ -19,7 +19,11 @@ pub(crate) struct WriteTimeoutStream<S> {
 
 impl<S> WriteTimeoutStream<S> {
     pub(crate) fn new(stream: S, limit: Duration) -> Self {
-        Self { stream, limit, idle_timer: None }
+        Self {
+            stream,
+            limit,
+            idle_timer: None,
+        }
     }
 
     /// Returns the result of a write, or an error if it has been pending for longer than the limit.
@@ -30,7 +34,10 @@ impl<S> WriteTimeoutStream<S> {
         }
         let timer = self.idle_timer.get_or_insert_with(|| Box::pin(sleep(self.limit)));
         ready!(timer.as_mut().poll(cx));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read the response")))
+        Poll::Ready(Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "the client does not read the response",
+        )))
     }
 }
 

@@ -8,16 +8,28 @@ const COLUMNS: [Column<SiteResponse>; 7] = [
     ("SITE", |site| site.name.clone()),
     ("SERVES", |site| join_values(&site.serves)),
     ("USABLE NODES", |site| {
-        or_dash(site.pools.first().map(|_| format!("{} of {}", site.nodes.usable, site.nodes.total)))
+        or_dash(
+            site.pools
+                .first()
+                .map(|_| format!("{} of {}", site.nodes.usable, site.nodes.total)),
+        )
     }),
-    ("CERTIFICATE", |site| or_dash(site.certificate.as_ref().map(|of| &of.state))),
+    ("CERTIFICATE", |site| {
+        or_dash(site.certificate.as_ref().map(|of| &of.state))
+    }),
     ("LOGIN", |site| or_dash(site.login.then_some("yes"))),
-    ("MAINTENANCE UNTIL", |site| or_dash(site.maintenance.as_ref().map(|of| &of.until))),
-    ("~POOLS", |site| or_dash(site.pools.first().map(|_| join_values(&site.pools)))),
+    ("MAINTENANCE UNTIL", |site| {
+        or_dash(site.maintenance.as_ref().map(|of| &of.until))
+    }),
+    ("~POOLS", |site| {
+        or_dash(site.pools.first().map(|_| join_values(&site.pools)))
+    }),
 ];
 
 /// Runs `evenkeel sites`.
 pub(crate) async fn sites(request: &RequestArgs, color: bool) -> Result<(), CliError> {
     let none = "The catalog has no [[site]]. Add one with `evenkeel apply FILE`; `evenkeel pools` lists the pools.";
-    request.show(&ListSites {}, |list| format_list(&COLUMNS, &list.items, none, color)).await
+    request
+        .show(&ListSites {}, |list| format_list(&COLUMNS, &list.items, none, color))
+        .await
 }

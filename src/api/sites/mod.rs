@@ -44,21 +44,30 @@ pub(crate) struct SiteResponse {
 impl SiteResponse {
     /// Describes a site by its routes, without certificate and maintenance.
     fn from_routes(name: &HostPattern, routes: &[&Route], view: &View) -> Self {
-        let serves = routes.iter().filter_map(|route| match (&route.then.end, &route.then.dashboard) {
-            (Some(FinalAction::Forward(_)), _) => Some("nodes"),
-            (Some(FinalAction::Files(_)), _) => Some("files"),
-            // The redirect to HTTPS is no destination.
-            (Some(FinalAction::Redirect(_)), _) if route.priority > 0 => Some("redirect"),
-            (_, dashboard) => dashboard.as_ref().map(|_| "dashboard"),
-        });
+        let serves = routes
+            .iter()
+            .filter_map(|route| match (&route.then.end, &route.then.dashboard) {
+                (Some(FinalAction::Forward(_)), _) => Some("nodes"),
+                (Some(FinalAction::Files(_)), _) => Some("files"),
+                // The redirect to HTTPS is no destination.
+                (Some(FinalAction::Redirect(_)), _) if route.priority > 0 => Some("redirect"),
+                (_, dashboard) => dashboard.as_ref().map(|_| "dashboard"),
+            });
         let pools = routes.iter().filter_map(|route| match &route.then.end {
-            Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), .. })) => Some(pool.clone()),
+            Some(FinalAction::Forward(Forward {
+                to: ForwardTarget::Pool(pool),
+                ..
+            })) => Some(pool.clone()),
             _ => None,
         });
         let pools: BTreeSet<PoolName> = pools.collect();
         Self {
             name: name.to_string(),
-            hosts: routes.iter().flat_map(|route| &route.when.hosts).map(ToString::to_string).collect(),
+            hosts: routes
+                .iter()
+                .flat_map(|route| &route.when.hosts)
+                .map(ToString::to_string)
+                .collect(),
             serves: serves.map(str::to_owned).collect(),
             nodes: VerdictCounts::from_nodes(pools.iter().filter_map(|pool| view.pool(pool)).flat_map(|of| &of.nodes)),
             pools,
@@ -71,19 +80,36 @@ impl SiteResponse {
 
 /// Returns all sites, sorted by name.
 pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
-    let (view, certificates, periods) = (handles.view.load(), all_certificates(handles), handles.maintenance.active());
+    let (view, certificates, periods) = (
+        handles.view.load(),
+        all_certificates(handles),
+        handles.maintenance.active(),
+    );
     let mut by_site: BTreeMap<&HostPattern, Vec<&Route>> = BTreeMap::new();
     for route in view.routes().entries().iter().map(|entry| &entry.route) {
-        route.site.iter().for_each(|site| by_site.entry(site).or_default().push(route));
+        route
+            .site
+            .iter()
+            .for_each(|site| by_site.entry(site).or_default().push(route));
     }
-    let by_name: BTreeMap<&str, &CertificateResponse> =
-        certificates.iter().rev().flat_map(|of| of.names.iter().map(move |name| (name.as_str(), of))).collect();
+    let by_name: BTreeMap<&str, &CertificateResponse> = certificates
+        .iter()
+        .rev()
+        .flat_map(|of| of.names.iter().map(move |name| (name.as_str(), of)))
+        .collect();
     let describe = |(name, routes): (&HostPattern, Vec<&Route>)| {
         let wildcard = || by_name.get(format!("*.{}", name.as_str().split_once('.')?.1).as_str());
         let site = SiteResponse::from_routes(name, &routes, &view);
         SiteResponse {
-            certificate: by_name.get(name.as_str()).or_else(wildcard).map(|of| CertificateResponse::clone(of)),
-            maintenance: periods.iter().find(|period| period.is_for_any(&site.hosts)).cloned().map(Into::into),
+            certificate: by_name
+                .get(name.as_str())
+                .or_else(wildcard)
+                .map(|of| CertificateResponse::clone(of)),
+            maintenance: periods
+                .iter()
+                .find(|period| period.is_for_any(&site.hosts))
+                .cloned()
+                .map(Into::into),
             ..site
         }
     };
@@ -94,7 +120,10 @@ pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
 struct ListSites {}
 
 impl Operation for ListSites {
-    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/sites", "List sites with their nodes, certificate and maintenance");
+    const ROUTE: ApiRoute = ApiRoute::list(
+        "/api/v1/sites",
+        "List sites with their nodes, certificate and maintenance",
+    );
     type Response = ListResponse<SiteResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -67,7 +67,10 @@ pub(crate) fn site_table(mut sites: Vec<SiteResponse>, traffic: Option<&LiveTraf
 /// Formats the requests of a site per second, and the share of errors.
 fn format_traffic(site: &SiteResponse, traffic: Option<&LiveTraffic>) -> (String, String) {
     let of_site = traffic.map(|traffic| traffic.of_site(&site.name));
-    (format_measurement(of_site.map(|of| of.0), "/s"), format_measurement(of_site.and_then(|of| of.1), "%"))
+    (
+        format_measurement(of_site.map(|of| of.0), "/s"),
+        format_measurement(of_site.and_then(|of| of.1), "%"),
+    )
 }
 
 fn destination(site: &SiteResponse) -> Markup {
@@ -78,7 +81,9 @@ fn destination(site: &SiteResponse) -> Markup {
 }
 
 fn certificate(site: &SiteResponse) -> Markup {
-    let Some(certificate) = &site.certificate else { return html! { span.quiet { "none" } } };
+    let Some(certificate) = &site.certificate else {
+        return html! { span.quiet { "none" } };
+    };
     let expires = certificate.expires.as_ref().and_then(|time| time.split_once('T'));
     html! {
         (state_mark(&certificate.state))
@@ -91,18 +96,37 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
     let (dashboard, range) = (&page.dashboard, page.range());
     let sites = all_sites(&dashboard.handles);
     let site = sites.iter().find(|site| site.name == name);
-    let of_host = || dashboard.handles.maintenance.active().into_iter().find(|period| period.host == name);
+    let of_host = || {
+        dashboard
+            .handles
+            .maintenance
+            .active()
+            .into_iter()
+            .find(|period| period.host == name)
+    };
     let period = site.map_or_else(|| of_host().map(Into::into), |site| site.maintenance.clone());
     if site.is_none() && period.is_none() {
         return Err(ApiError::unknown("site", &name, sites.iter().map(|site| site.name.as_str())).into());
     }
-    let filter = ListRequests { site: Some(name.clone()), count: Some(REQUESTS_SHOWN), ..ListRequests::default() };
-    let requests =
-        async { if page.visitor.may(&ListRequests::ROUTE) { Some(request_table(&page, filter).await) } else { None } };
+    let filter = ListRequests {
+        site: Some(name.clone()),
+        count: Some(REQUESTS_SHOWN),
+        ..ListRequests::default()
+    };
+    let requests = async {
+        if page.visitor.may(&ListRequests::ROUTE) {
+            Some(request_table(&page, filter).await)
+        } else {
+            None
+        }
+    };
     let (traffic, requests) = tokio::join!(dashboard.live_traffic_if_loaded(), requests);
     let mut plots = Vec::new();
     for pool in site.iter().flat_map(|site| &site.pools).take(PLOTTED_POOLS_MAX) {
-        let only = HistoryFilter { pool: Some(pool.clone()), ..HistoryFilter::default() };
+        let only = HistoryFilter {
+            pool: Some(pool.clone()),
+            ..HistoryFilter::default()
+        };
         let history = dashboard.traffic_if_loaded(only, range).await;
         plots.push((pool, traffic_plots(history.as_deref(), &range.bounds(page.now_ms))));
     }

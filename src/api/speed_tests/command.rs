@@ -56,14 +56,19 @@ pub(crate) async fn speed_test(command: &SpeedTestCommand, color: bool) -> Resul
 }
 
 async fn run(
-    OperationArgs { operation: targets, request }: &OperationArgs<SpeedTestTargets>,
+    OperationArgs {
+        operation: targets,
+        request,
+    }: &OperationArgs<SpeedTestTargets>,
     color: bool,
 ) -> Result<(), CliError> {
     let (mut bars, mut all, mut is_complete) = (ProgressBars::new(request), SpeedTestsResponse::default(), false);
     let (mut results, mut not_done) = (Vec::new(), Vec::new());
     let on_line = |line: &str| {
         // A line is incomplete if the connection breaks.
-        let Ok(mut reply) = serde_json::from_str(line).map(Reply::<SpeedTestLine>::new) else { return Ok(()) };
+        let Ok(mut reply) = serde_json::from_str(line).map(Reply::<SpeedTestLine>::new) else {
+            return Ok(());
+        };
         let line = reply.read()?;
         reply.json.as_object_mut().map(|json| json.remove("event"));
         all.add(&line);
@@ -76,8 +81,16 @@ async fn run(
         }
         Ok(())
     };
-    let ended =
-        request.api.follow(&ApiRequest::of(&RunSpeedTests { follow: true, body: targets.clone() }), on_line).await;
+    let ended = request
+        .api
+        .follow(
+            &ApiRequest::of(&RunSpeedTests {
+                follow: true,
+                body: targets.clone(),
+            }),
+            on_line,
+        )
+        .await;
     bars.clear();
     ended?.map_err(|error| error.into_cli_error(&request.api, RunSpeedTests::ROUTE.path))?;
     let mut text = match (results.is_empty(), is_complete && not_done.is_empty()) {
@@ -86,7 +99,11 @@ async fn run(
         (true, true) => "Nothing to test: there are no nodes\n".to_owned(),
         (true, false) => String::new(),
     };
-    text.extend(all.not_done.iter().map(|of| format!("{} was not tested: {}\n", subject_text(&of.test), of.failure)));
+    text.extend(
+        all.not_done
+            .iter()
+            .map(|of| format!("{} was not tested: {}\n", subject_text(&of.test), of.failure)),
+    );
     request.print(&json!({ "items": results, "not_done": not_done }), &text)?;
     if !is_complete {
         return Err(CliError::new(
@@ -94,7 +111,11 @@ async fn run(
             "Run the command again, or use another peer with --api.",
         ));
     }
-    if not_done.is_empty() { Ok(()) } else { Err(CliError::Reported(1)) }
+    if not_done.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::Reported(1))
+    }
 }
 
 /// Returns the name of the node or the link that a speed test measures.
@@ -112,17 +133,30 @@ struct ProgressBars {
 impl ProgressBars {
     fn new(request: &RequestArgs) -> Self {
         let is_seen = !request.json && io::stderr().is_terminal() && io::stdout().is_terminal();
-        let target = if is_seen { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-        Self { all: MultiProgress::with_draw_target(target), bars: BTreeMap::new() }
+        let target = if is_seen {
+            ProgressDrawTarget::stderr()
+        } else {
+            ProgressDrawTarget::hidden()
+        };
+        Self {
+            all: MultiProgress::with_draw_target(target),
+            bars: BTreeMap::new(),
+        }
     }
 
     fn update(&mut self, line: &SpeedTestLine) {
         let (test, behind, stage, bytes, of_bytes) = match line {
-            SpeedTestLine::Progress { test, behind, stage, bytes, of_bytes } => {
-                (test, behind, stage, *bytes, *of_bytes)
-            }
+            SpeedTestLine::Progress {
+                test,
+                behind,
+                stage,
+                bytes,
+                of_bytes,
+            } => (test, behind, stage, *bytes, *of_bytes),
             SpeedTestLine::Result(result) => {
-                let SpeedTestSummary { peer, node, to_peer, .. } = SpeedTestSummary::clone(result);
+                let SpeedTestSummary {
+                    peer, node, to_peer, ..
+                } = SpeedTestSummary::clone(result);
                 return self.remove(&TestSides { peer, node, to_peer });
             }
             SpeedTestLine::NotDone(skipped) => return self.remove(&skipped.test),
@@ -138,7 +172,11 @@ impl ProgressBars {
             bar.enable_steady_tick(REDRAW_INTERVAL);
             bar
         });
-        bar.set_message(behind.as_ref().map_or_else(|| stage.to_string(), |peer| format!("waiting for {peer}")));
+        bar.set_message(
+            behind
+                .as_ref()
+                .map_or_else(|| stage.to_string(), |peer| format!("waiting for {peer}")),
+        );
         bar.set_length(of_bytes);
         bar.set_position(bytes);
     }
@@ -157,7 +195,12 @@ impl ProgressBars {
 
 pub(crate) const RESULT_COLUMNS: [Column<SpeedTestSummary>; 10] = [
     ("TIME", |result| result.at.to_string()),
-    ("TARGET", |result| result.node.as_ref().map_or_else(|| or_dash(result.to_peer.as_ref()), ToString::to_string)),
+    ("TARGET", |result| {
+        result
+            .node
+            .as_ref()
+            .map_or_else(|| or_dash(result.to_peer.as_ref()), ToString::to_string)
+    }),
     ("REGION", |result| result.region.to_string()),
     ("FROM", |result| result.peer.to_string()),
     ("VIA", |result| result.way.to_string()),

@@ -24,7 +24,13 @@ use super::operation::{
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    endpoints_of![ListSpeedTests, run::RunSpeedTests, GetSpeedMatrix, ListNodeSpeedTests, ListPastSpeedTests]
+    endpoints_of![
+        ListSpeedTests,
+        run::RunSpeedTests,
+        GetSpeedMatrix,
+        ListNodeSpeedTests,
+        ListPastSpeedTests
+    ]
 }
 
 /// Default period of a list of a node's speed tests, if the request has no `hours`: a day.
@@ -67,7 +73,9 @@ impl Operation for ListSpeedTests {
                 && (in_pool.is_none() || pool == in_pool.as_ref())
                 && region.as_ref().is_none_or(|region| found.region == *region)
         };
-        let latest = select_latest_results(found, &call.handles.view.load()).into_iter().filter(fits);
+        let latest = select_latest_results(found, &call.handles.view.load())
+            .into_iter()
+            .filter(fits);
         Ok(call.page.select(latest, sort_key, SpeedTestSummary::from, missing))
     }
 }
@@ -85,7 +93,9 @@ impl Operation for ListPastSpeedTests {
     type Response = ListResponse<SpeedTestSummary>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let query = self.scope.to_query(call, HistoryKind::SpeedTests, HOURS_DEFAULT * HOUR_MS)?;
+        let query = self
+            .scope
+            .to_query(call, HistoryKind::SpeedTests, HOURS_DEFAULT * HOUR_MS)?;
         let (page, missing) = call.handles.past_speed_tests(query).await;
         Ok(page_response(page, SpeedTestSummary::from, missing))
     }
@@ -97,7 +107,10 @@ pub(crate) struct ListNodeSpeedTests {
     /// The node.
     pub(crate) node: String,
     /// Number of hours to look back; default: 24.
-    #[cfg_attr(feature = "cli", arg(long, default_value = "24", help = "Number of hours to look back"))]
+    #[cfg_attr(
+        feature = "cli",
+        arg(long, default_value = "24", help = "Number of hours to look back")
+    )]
     #[schemars(range(min = 1, max = 8784))]
     pub(crate) hours: Option<u32>,
 }
@@ -150,8 +163,10 @@ struct RegionSpeed {
 struct GetSpeedMatrix {}
 
 impl Operation for GetSpeedMatrix {
-    const ROUTE: ApiRoute =
-        ApiRoute::get("/api/v1/speed-tests/matrix", "Get the round-trip times and speeds between regions");
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/speed-tests/matrix",
+        "Get the round-trip times and speeds between regions",
+    );
     type Response = SpeedMatrix;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -165,7 +180,11 @@ impl Operation for GetSpeedMatrix {
             ways: link.ways,
             at: rfc3339_from_ms(link.at_ms),
         });
-        Ok(SpeedMatrix { items: items.collect(), as_of: now_rfc3339(), missing_peers })
+        Ok(SpeedMatrix {
+            items: items.collect(),
+            as_of: now_rfc3339(),
+            missing_peers,
+        })
     }
 }
 
@@ -212,8 +231,16 @@ impl From<SpeedTestResult> for SpeedTestSummary {
             SpeedTestSubject::Peer(peer) => (None, None, None, Some(peer)),
         };
         let endpoint = |EndpointResult { endpoint, found }| match found {
-            LatencyResult::LatencyMs(ms) => EndpointLatencyResponse { endpoint, latency_ms: Some(ms), failure: None },
-            LatencyResult::Failed(why) => EndpointLatencyResponse { endpoint, latency_ms: None, failure: Some(why) },
+            LatencyResult::LatencyMs(ms) => EndpointLatencyResponse {
+                endpoint,
+                latency_ms: Some(ms),
+                failure: None,
+            },
+            LatencyResult::Failed(why) => EndpointLatencyResponse {
+                endpoint,
+                latency_ms: None,
+                failure: Some(why),
+            },
         };
         Self {
             id: found.id,

@@ -28,7 +28,9 @@ impl Dashboard {
     pub(crate) async fn speed_tests_if_loaded(&self, node: &NodeId) -> Option<Arc<Vec<SpeedTestResult>>> {
         let (handles, id) = (self.handles.clone(), node.clone());
         let load = |_| async move { handles.speed_tests.all_results(Some(id)).await.0 };
-        self.speed_tests.get(node.as_str(), (SPEED_TESTS_AGE, Self::PATIENCE), load).await
+        self.speed_tests
+            .get(node.as_str(), (SPEED_TESTS_AGE, Self::PATIENCE), load)
+            .await
     }
 }
 

@@ -100,14 +100,26 @@ impl SpeedTestTargets {
             Some("every") => PeerSelection::Every,
             Some(id) => PeerSelection::Peer(find_name("peer", id, view.members().iter().map(|member| &member.id))?),
         };
-        let all = || view.pools().flat_map(|pool| &pool.nodes).map(|node| node.node.id.clone()).collect::<Vec<_>>();
-        let named = self.nodes.iter().map(|id| find_node(&view, id).map(|(_, node)| node.node.id.clone()));
+        let all = || {
+            view.pools()
+                .flat_map(|pool| &pool.nodes)
+                .map(|node| node.node.id.clone())
+                .collect::<Vec<_>>()
+        };
+        let named = self
+            .nodes
+            .iter()
+            .map(|id| find_node(&view, id).map(|(_, node)| node.node.id.clone()));
         let named: Vec<NodeId> = named.collect::<Result<_, _>>()?;
         let job = match (self.all, self.nodes.is_empty(), self.peers) {
             (true, true, false) => SpeedTestJob::of_nodes(&view, &all(), &by, self.size),
             (false, false, false) => SpeedTestJob::of_nodes(&view, &named, &by, self.size),
             (false, true, true) => SpeedTestJob::of_peers(&view, self.size),
-            _ => return Err(ApiError::bad_body("Set exactly one of \"nodes\", \"all\" and \"peers\".")),
+            _ => {
+                return Err(ApiError::bad_body(
+                    "Set exactly one of \"nodes\", \"all\" and \"peers\".",
+                ));
+            }
         };
         let Some(place) = handles.speed_tests.place() else {
             return Err(ApiError::unavailable(
@@ -144,7 +156,11 @@ async fn run_job(handles: &Handles, job: SpeedTestJob, lines: Option<mpsc::Sende
         }
     };
     tokio::join!(handles.speed_tests.run(job, sender), reading);
-    send(SpeedTestLine::End { tests, not_done: all.not_done.len() }).await;
+    send(SpeedTestLine::End {
+        tests,
+        not_done: all.not_done.len(),
+    })
+    .await;
     all
 }
 
@@ -207,17 +223,35 @@ pub(super) enum SpeedTestLine {
 impl From<SpeedTestEvent> for SpeedTestLine {
     fn from(event: SpeedTestEvent) -> Self {
         let sides = |peer, subject| match subject {
-            TestTarget::Node(node) => TestSides { peer, node: Some(node), to_peer: None },
-            TestTarget::Peer(other) => TestSides { peer, node: None, to_peer: Some(other) },
+            TestTarget::Node(node) => TestSides {
+                peer,
+                node: Some(node),
+                to_peer: None,
+            },
+            TestTarget::Peer(other) => TestSides {
+                peer,
+                node: None,
+                to_peer: Some(other),
+            },
         };
         match event {
-            SpeedTestEvent::Goes { peer, subject, progress: SpeedTestProgress { stage, bytes, of_bytes }, behind } => {
-                Self::Progress { test: sides(peer, subject), behind, stage: stage.into(), bytes, of_bytes }
-            }
+            SpeedTestEvent::Goes {
+                peer,
+                subject,
+                progress: SpeedTestProgress { stage, bytes, of_bytes },
+                behind,
+            } => Self::Progress {
+                test: sides(peer, subject),
+                behind,
+                stage: stage.into(),
+                bytes,
+                of_bytes,
+            },
             SpeedTestEvent::Over(result) => Self::Result(Box::new((*result).into())),
-            SpeedTestEvent::NotDone { peer, subject, why } => {
-                Self::NotDone(SkippedTest { test: sides(peer, subject), failure: why })
-            }
+            SpeedTestEvent::NotDone { peer, subject, why } => Self::NotDone(SkippedTest {
+                test: sides(peer, subject),
+                failure: why,
+            }),
         }
     }
 }

@@ -93,7 +93,10 @@ pub(crate) fn in_cluster() -> Handles {
         link: Arc::new(FixedLink(links)),
         gossip: Arc::<gossip::GossipCounters>::default(),
     };
-    let handles = Handles { cluster: Some(cluster), ..handles() };
+    let handles = Handles {
+        cluster: Some(cluster),
+        ..handles()
+    };
     handles.context().state.update(|state| state.peers = peers);
     handles
 }
@@ -151,9 +154,15 @@ async fn peers_have_the_expected_json() {
         "next": null, "as_of": "now", "missing_peers": ["waw-1"]
     });
     assert_eq!(peers, expected);
-    assert_eq!(json_of(&in_cluster(), "/api/v1/peers/fra-1").await.1["link"]["state"], "up");
+    assert_eq!(
+        json_of(&in_cluster(), "/api/v1/peers/fra-1").await.1["link"]["state"],
+        "up"
+    );
     let (status, unknown) = json_of(&in_cluster(), "/api/v1/peers/fra-2").await;
-    assert_eq!((status, &unknown["error"]["code"]), (StatusCode::NOT_FOUND, &json!("unknown_peer")));
+    assert_eq!(
+        (status, &unknown["error"]["code"]),
+        (StatusCode::NOT_FOUND, &json!("unknown_peer"))
+    );
     assert_eq!(unknown["error"]["hint"], "Did you mean fra-1?");
 }
 
@@ -163,7 +172,10 @@ async fn no_page_leaves_out_a_refusal_by_the_other_side() {
     let cluster = handles.cluster.as_mut().unwrap();
     let mut links = cluster.link.known();
     let own_refusal = links.refusals[0];
-    links.refusals.push(SeenRefusal { by_other: true, ..own_refusal });
+    links.refusals.push(SeenRefusal {
+        by_other: true,
+        ..own_refusal
+    });
     cluster.link = Arc::new(FixedLink(links));
     let (_, first) = json_of(&handles, "/api/v1/peers?limit=1").await;
     let after = evenkeel_core::http_client::percent_encode(first["next"].as_str().unwrap());
@@ -178,7 +190,10 @@ async fn a_peer_without_a_cluster_lists_only_itself() {
     assert_eq!(peers, ["ams-1"]);
     let (_, cluster) = json_of(&handles(), "/api/v1/cluster").await;
     assert_eq!((&cluster["name"], &cluster["gossip"]), (&Value::Null, &Value::Null));
-    assert_eq!(cluster["peers"], json!({"total": 1, "alive": 1, "suspect": 0, "dead": 0, "refused": 0}));
+    assert_eq!(
+        cluster["peers"],
+        json!({"total": 1, "alive": 1, "suspect": 0, "dead": 0, "refused": 0})
+    );
 }
 
 #[tokio::test]
@@ -204,13 +219,27 @@ async fn the_cluster_has_the_expected_json() {
 /// the node before. `own_vote`: `None` if only `fra-1` checks the node.
 fn view_after_votes(own_vote: Option<Health>, other_vote: Health) -> Arc<View> {
     let pools = || vec![pool("web", vec![node("web-1", 8_001)])];
-    let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
-    let other_member = Member { id: "fra-1".parse().unwrap(), region: RegionName::default() };
+    let own = Member {
+        id: "ams-1".parse().unwrap(),
+        region: RegionName::default(),
+    };
+    let other_member = Member {
+        id: "fra-1".parse().unwrap(),
+        region: RegionName::default(),
+    };
     let fra: PeerId = "fra-1".parse().unwrap();
     let now = sys::now();
-    let first = view::first_view(&Catalog::new(pools()).unwrap(), Arc::new(Members::new(own, [other_member])), now);
+    let first = view::first_view(
+        &Catalog::new(pools()).unwrap(),
+        Arc::new(Members::new(own, [other_member])),
+        now,
+    );
     let key = first.node(&"web-1".parse().unwrap()).unwrap().1.key;
-    let observation = Observation { vote: own_vote, reached_before: true, ..Observation::default() };
+    let observation = Observation {
+        vote: own_vote,
+        reached_before: true,
+        ..Observation::default()
+    };
     let report = evenkeel_core::model::NodeHealthReport {
         vote: Some(other_vote),
         reached_before: true,
@@ -221,7 +250,11 @@ fn view_after_votes(own_vote: Option<Health>, other_vote: Health) -> Arc<View> {
     for event in [
         Event::Observed { node: key, observation },
         Event::OwnSwept { at: now },
-        Event::Heard { observer: fra.clone(), page: 0, nodes: vec![(key, report)] },
+        Event::Heard {
+            observer: fra.clone(),
+            page: 0,
+            nodes: vec![(key, report)],
+        },
         Event::Swept { observer: fra, at: now },
     ] {
         changes.add(&first, event);
@@ -238,17 +271,25 @@ async fn disagreements_about_a_node_list_the_verdict_of_each_peer() {
     assert_eq!(cluster["disagreements"], expected);
     let (_, seen) = json_of(&handles, "/api/v1/nodes/web-1/observations").await;
     assert_eq!(seen["items"][1]["observer"], "fra-1");
-    assert_eq!((&seen["items"][1]["ejected"], &seen["items"][1]["last_result"]), (&json!(true), &Value::Null));
+    assert_eq!(
+        (&seen["items"][1]["ejected"], &seen["items"][1]["last_result"]),
+        (&json!(true), &Value::Null)
+    );
 }
 
 #[tokio::test]
 async fn checks_accept_the_regions_that_the_api_lists() {
     let handles = handles();
-    let member = |id: &str, region: &str| Member { id: id.parse().unwrap(), region: region.parse().unwrap() };
+    let member = |id: &str, region: &str| Member {
+        id: id.parse().unwrap(),
+        region: region.parse().unwrap(),
+    };
     // The node has no region of its own, so it is in the region of the first peer.
     let members = Members::new(member("ams-1", "eu"), [member("a-1", "us-east")]);
     let catalog = Catalog::new(vec![pool("web", vec![node("web-1", 8_001)])]).unwrap();
-    handles.view.store(Arc::new(view::first_view(&catalog, Arc::new(members), sys::now())));
+    handles
+        .view
+        .store(Arc::new(view::first_view(&catalog, Arc::new(members), sys::now())));
     let (_, list) = json_of(&handles, "/api/v1/lb/regions").await;
     assert_eq!(list["regions"][0]["region"], "us-east");
     // With the correct name, the peer would connect to the node.
@@ -264,7 +305,10 @@ async fn a_node_that_fails_the_checks_of_this_peer_is_ejected_locally() {
     let handles = handles();
     handles.view.store(view_of(
         vec![pool("web", vec![node("web-1", 8_001), node("web-2", 8_002)])],
-        vec![observed(&node("web-1", 8_001), Health::Down), observed(&node("web-2", 8_002), Health::Up)],
+        vec![
+            observed(&node("web-1", 8_001), Health::Down),
+            observed(&node("web-2", 8_002), Health::Up),
+        ],
     ));
     for (node, local) in [("web-1", "ejected"), ("web-2", "admitted")] {
         let (_, body) = json_of(&handles, &format!("/api/v1/nodes/{node}")).await;
@@ -277,7 +321,10 @@ async fn a_dead_peer_makes_the_health_degraded() {
     let (_, report) = json_of(&in_cluster(), "/api/health/detailed").await;
     let reason = json!({"code": "peers_missing", "message": "Peer waw-1 has stopped or is unreachable."});
     assert!(report["reasons"].as_array().unwrap().contains(&reason), "{report}");
-    assert_eq!(report["checks"]["peers"], json!({"status": "degraded", "error": reason["message"]}));
+    assert_eq!(
+        report["checks"]["peers"],
+        json!({"status": "degraded", "error": reason["message"]})
+    );
     assert_eq!(report["checks"]["leader"]["status"], "degraded");
 }
 
@@ -292,10 +339,15 @@ async fn a_node_that_responds_to_no_request_makes_the_health_degraded() {
     let (status, health) = json_of(&handles, "/api/health").await;
     let message = "Node api-1 of pool api does not respond to requests.";
     assert_eq!((status, &health["status"]), (StatusCode::OK, &json!("degraded")));
-    assert_eq!(health["reasons"], json!([{"code": "nodes_not_responding", "message": message}]));
+    assert_eq!(
+        health["reasons"],
+        json!([{"code": "nodes_not_responding", "message": message}])
+    );
     let (_, problems) = json_of(&handles, "/api/v1/problems?pool=api").await;
     let since: jiff::Timestamp = problems["items"][0]["since"].as_str().unwrap().parse().unwrap();
-    let passed = jiff::Timestamp::try_from(sys::wall_now()).unwrap().duration_since(since);
+    let passed = jiff::Timestamp::try_from(sys::wall_now())
+        .unwrap()
+        .duration_since(since);
     assert!((5..60).contains(&passed.as_secs()), "{health}");
     live.clear_suspicion();
     let (_, health) = json_of(&handles, "/api/health").await;
@@ -310,7 +362,10 @@ async fn a_node_that_is_excluded_makes_the_health_degraded() {
     let (status, health) = json_of(&handles, "/api/health").await;
     let message = "Node api-1 of pool api fails requests and is excluded.";
     assert_eq!((status, &health["status"]), (StatusCode::OK, &json!("degraded")));
-    assert_eq!(health["reasons"], json!([{"code": "nodes_excluded", "message": message}]));
+    assert_eq!(
+        health["reasons"],
+        json!([{"code": "nodes_excluded", "message": message}])
+    );
     // If the node responds to no request at all, there is only one reason.
     live.confirm_silence(sys::now());
     let (_, health) = json_of(&handles, "/api/health").await;
@@ -329,7 +384,11 @@ async fn a_node_that_only_this_peer_cannot_reach_makes_the_health_degraded() {
     for (own_vote, is_lost) in [(Health::Down, true), (Health::Up, false)] {
         handles.view.store(view_after_votes(Some(own_vote), Health::Up));
         let (_, health) = json_of(&handles, "/api/health").await;
-        assert_eq!(health["reasons"].as_array().unwrap().contains(&reason), is_lost, "{health}");
+        assert_eq!(
+            health["reasons"].as_array().unwrap().contains(&reason),
+            is_lost,
+            "{health}"
+        );
         assert!(!is_lost || health["status"] == "degraded", "{health}");
     }
     // If only other peers check the node, failed connections show that, but not while the node may be restarting.
@@ -340,7 +399,11 @@ async fn a_node_that_only_this_peer_cannot_reach_makes_the_health_degraded() {
         let responded_at = sys::now().checked_sub(Duration::from_secs(seconds)).unwrap();
         live.note_response(responded_at, responded_at);
         let (_, health) = json_of(&handles, "/api/health").await;
-        assert_eq!(health["reasons"].as_array().unwrap().contains(&reason), is_lost, "{health}");
+        assert_eq!(
+            health["reasons"].as_array().unwrap().contains(&reason),
+            is_lost,
+            "{health}"
+        );
     }
 }
 
@@ -351,12 +414,25 @@ async fn a_former_primary_is_marked_and_makes_the_health_degraded() {
     let mut web = pool("web", nodes.to_vec());
     web.checks = Check::of(CheckKind::Postgres(PostgresCheck::default())).into();
     let primary = |node: &Node, timeline| {
-        let Event::Observed { node, observation } = observed(node, Health::Up) else { unreachable!() };
-        let replication = Some(ReplicationState { role: PostgresRole::Primary, timeline });
-        Event::Observed { node, observation: Observation { replication, ..observation } }
+        let Event::Observed { node, observation } = observed(node, Health::Up) else {
+            unreachable!()
+        };
+        let replication = Some(ReplicationState {
+            role: PostgresRole::Primary,
+            timeline,
+        });
+        Event::Observed {
+            node,
+            observation: Observation {
+                replication,
+                ..observation
+            },
+        }
     };
     let handles = healthy_handles();
-    handles.view.store(view_of(vec![web], vec![primary(&nodes[0], 2), primary(&nodes[1], 3)]));
+    handles
+        .view
+        .store(view_of(vec![web], vec![primary(&nodes[0], 2), primary(&nodes[1], 3)]));
     let (_, list) = json_of(&handles, "/api/v1/nodes").await;
     let former = [0, 1].map(|at| &list["items"][at]["former_primary"]);
     assert_eq!(former, [&json!(true), &json!(false)], "{list}");
@@ -374,31 +450,54 @@ async fn a_peer_without_a_leader_is_degraded_and_ready() {
         let (status, health) = json_of(&handles, path).await;
         let reasons = health["reasons"].as_array().unwrap();
         let reason = reasons.iter().find(|reason| reason["code"] == "nobody_leads").unwrap();
-        assert!(reason["message"].as_str().unwrap().contains("traffic is not affected"), "{reason}");
-        assert_eq!((status, &health["status"], &health["ready"]), (StatusCode::OK, &json!("degraded"), &json!(true)));
+        assert!(
+            reason["message"].as_str().unwrap().contains("traffic is not affected"),
+            "{reason}"
+        );
+        assert_eq!(
+            (status, &health["status"], &health["ready"]),
+            (StatusCode::OK, &json!("degraded"), &json!(true))
+        );
     }
     let (_, report) = json_of(&handles, "/api/health/detailed").await;
-    assert_eq!((&report["leader"]["leader"], &report["catalog"]["revision"]), (&Value::Null, &Value::Null));
+    assert_eq!(
+        (&report["leader"]["leader"], &report["catalog"]["revision"]),
+        (&Value::Null, &Value::Null)
+    );
     let page = body(ask(&handles, get("/metrics")).await).await;
-    for line in ["evenkeel_election_leader_known 0.0", "evenkeel_electors 0.0", "evenkeel_catalog_revision 0.0"] {
+    for line in [
+        "evenkeel_election_leader_known 0.0",
+        "evenkeel_electors 0.0",
+        "evenkeel_catalog_revision 0.0",
+    ] {
         assert!(page.lines().any(|shown| shown == line), "{line}: {page}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_region_without_an_alternative_cannot_be_shifted() {
-    let post = |path: String| Request::post(path).header(header::HOST, "localhost").body(Body::empty()).unwrap();
+    let post = |path: String| {
+        Request::post(path)
+            .header(header::HOST, "localhost")
+            .body(Body::empty())
+            .unwrap()
+    };
     let alone = handles();
     set_catalog(
         &alone,
-        catalog::CatalogSource::File { desired: Arc::default() },
+        catalog::CatalogSource::File {
+            desired: Arc::default(),
+        },
         Catalog::new(vec![pool("web", vec![node("web-1", 8_001)])]).unwrap(),
     );
     for action in ["shift", "drill"] {
         let response = ask(&alone, post(format!("/api/v1/regions/default/{action}"))).await;
         assert_eq!(response.status(), StatusCode::CONFLICT, "{action}");
         let error = body(response).await;
-        assert!(error.contains("no pool has nodes both there and in another region"), "{error}");
+        assert!(
+            error.contains("no pool has nodes both there and in another region"),
+            "{error}"
+        );
         // With nodes in two regions, the request reaches the leader, which is missing here.
         let response = ask(&handles(), post(format!("/api/v1/regions/default/{action}"))).await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE, "{action}");
@@ -417,8 +516,10 @@ async fn a_started_node_belongs_to_the_peer_that_has_moved_it() {
             "at_ms": 1,
         } },
     });
-    let committed =
-        catalog::CatalogBody { managed: serde_json::from_value(managed).unwrap(), ..catalog::CatalogBody::default() };
+    let committed = catalog::CatalogBody {
+        managed: serde_json::from_value(managed).unwrap(),
+        ..catalog::CatalogBody::default()
+    };
     let source = catalog::CatalogSource::Committed {
         revision: Revision::new(42).unwrap(),
         etag: catalog::Etag::of(&committed.desired),
@@ -429,7 +530,10 @@ async fn a_started_node_belongs_to_the_peer_that_has_moved_it() {
 
     let (_, status) = json_of(&handles, "/api/v1/failover").await;
     let started = &status["started"][0];
-    assert_eq!((&started["address"], &started["peer"]), (&json!("10.0.0.1:8002"), &json!("ams-1")));
+    assert_eq!(
+        (&started["address"], &started["peer"]),
+        (&json!("10.0.0.1:8002"), &json!("ams-1"))
+    );
     // Its peer is alive, so the node has to be stopped.
     let request = Request::delete("/api/v1/nodes/web-i39").header(header::HOST, "localhost");
     let response = ask(&handles, request.body(Body::empty()).unwrap()).await;

@@ -24,7 +24,10 @@ pub(crate) fn dns_handle(context: &PeerContext) -> DnsHandle {
     readiness.set_ready();
     let sources = DnsSources {
         settings: watch::channel(Arc::new(settings)).1,
-        context: PeerContext { readiness, ..context.clone() },
+        context: PeerContext {
+            readiness,
+            ..context.clone()
+        },
         distances: watch::channel(Arc::default()).1,
     };
     DnsServer::new(DnsSockets::bind(&[]).unwrap(), sources, GeoCell::default()).handle()
@@ -52,24 +55,53 @@ async fn each_address_of_a_host_name_is_explained() {
     let mut handles = handles();
     let view = handles.view.load();
     let (_, web) = view.node(&"web-1".parse().unwrap()).unwrap();
-    let instance = |last: u8| Instance { addresses: vec![([10, 0, 0, last], 8_001).into()], rank: None };
+    let instance = |last: u8| Instance {
+        addresses: vec![([10, 0, 0, last], 8_001).into()],
+        rank: None,
+    };
     let mut changes = ViewChanges::default();
-    changes.add(&view, Event::Instances { node: web.key, instances: vec![instance(1), instance(2)] });
+    changes.add(
+        &view,
+        Event::Instances {
+            node: web.key,
+            instances: vec![instance(1), instance(2)],
+        },
+    );
     let resolved = view.with_changes(changes, sys::now());
-    let observation = Observation { vote: Some(Health::Down), ..Observation::default() };
+    let observation = Observation {
+        vote: Some(Health::Down),
+        ..Observation::default()
+    };
     let mut changes = ViewChanges::default();
     let second = instance(2).key(&web.node.id, &web.node.address);
-    changes.add(&resolved, Event::Observed { node: second, observation });
+    changes.add(
+        &resolved,
+        Event::Observed {
+            node: second,
+            observation,
+        },
+    );
     handles.view.store(Arc::new(resolved.with_changes(changes, sys::now())));
     handles.dns = Some(dns_handle(handles.context()));
 
     let (_, explanation) = json_of(&handles, "/api/v1/explain/dns?name=nodes.example").await;
     assert_eq!(explanation["addresses"], json!(["10.0.0.1"]), "{explanation}");
-    let candidates = explanation["candidates"].as_array().unwrap().iter().filter(|of| of["id"] == "web-1");
-    let seen: Vec<Value> =
-        candidates.map(|of| json!([of["addresses"], of["rank"], of["picked"], of["excluded"]])).collect();
+    let candidates = explanation["candidates"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|of| of["id"] == "web-1");
+    let seen: Vec<Value> = candidates
+        .map(|of| json!([of["addresses"], of["rank"], of["picked"], of["excluded"]]))
+        .collect();
     let down = json!([{"reason": "down", "by": ["ams-1"]}]);
-    assert_eq!(seen, [json!([["10.0.0.1"], "usable", true, []]), json!([["10.0.0.2"], "last_resort", false, down])]);
+    assert_eq!(
+        seen,
+        [
+            json!([["10.0.0.1"], "usable", true, []]),
+            json!([["10.0.0.2"], "last_resort", false, down])
+        ]
+    );
 }
 
 #[tokio::test]
@@ -87,5 +119,8 @@ async fn a_name_that_is_not_listed_is_an_error() {
     }
     handles.dns = None;
     let (status, error) = json_of(&handles, "/api/v1/explain/dns?name=edge.example").await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::NOT_FOUND, &json!("no_dns")));
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::NOT_FOUND, &json!("no_dns"))
+    );
 }

@@ -5,8 +5,17 @@ use super::*;
 /// Adds a route `api` with a rate limit.
 fn add_limited_route(handles: &Handles) {
     let view = handles.view.load();
-    let rate = RateLimit::new(LimitKeySource::Route, "1/s".parse().unwrap(), std::num::NonZeroU32::MIN, 429).unwrap();
-    let then = Actions { rate_limit: Some(rate), ..Actions::default() };
+    let rate = RateLimit::new(
+        LimitKeySource::Route,
+        "1/s".parse().unwrap(),
+        std::num::NonZeroU32::MIN,
+        429,
+    )
+    .unwrap();
+    let then = Actions {
+        rate_limit: Some(rate),
+        ..Actions::default()
+    };
     let route = Route {
         name: "api".parse().unwrap(),
         site: None,
@@ -16,7 +25,12 @@ fn add_limited_route(handles: &Handles) {
         then,
     };
     let pools = view.pools().map(|pool| Pool::clone(&pool.pool)).collect();
-    let catalog = Catalog::of(CatalogParts { pools, routes: vec![route], ..CatalogParts::default() }).unwrap();
+    let catalog = Catalog::of(CatalogParts {
+        pools,
+        routes: vec![route],
+        ..CatalogParts::default()
+    })
+    .unwrap();
     let mut changes = ViewChanges::default();
     changes.add(&view, Event::Catalog(Arc::new(catalog)));
     handles.view.store(Arc::new(view.with_changes(changes, sys::now())));
@@ -26,8 +40,12 @@ fn add_limited_route(handles: &Handles) {
 async fn a_scrape_has_every_metric_exactly_once() {
     let mut handles = in_cluster();
     let address = "192.0.2.10/24".parse().unwrap();
-    let floating =
-        evenkeel_control::addresses::FloatingAddress { address, interface: None, prefer: false, command: None };
+    let floating = evenkeel_control::addresses::FloatingAddress {
+        address,
+        interface: None,
+        prefer: false,
+        command: None,
+    };
     let own = handles.context().own.id.clone();
     handles.addresses = evenkeel_control::addresses::AddressHandle::new(own, &[floating], Default::default());
     let front = &handles.listeners.now()[0];
@@ -41,7 +59,10 @@ async fn a_scrape_has_every_metric_exactly_once() {
     node.live.note_response_time(Duration::from_millis(2));
     let until = std::time::SystemTime::UNIX_EPOCH + Duration::from_secs(7);
     let period = evenkeel_core::tls::ValidityPeriod::new(std::time::SystemTime::UNIX_EPOCH, until);
-    handles.alerts.certificates.set(vec![evenkeel_core::tls::CertificateUse::without_names("API", period)]);
+    handles
+        .alerts
+        .certificates
+        .set(vec![evenkeel_core::tls::CertificateUse::without_names("API", period)]);
     add_limited_route(&handles);
     let desired = json!({ "acme": {}, "certificate": [{ "names": ["shop.example"] }] });
     let ordering = catalog::schema::read_catalog(desired.as_object().unwrap(), catalog::schema::UnknownKeys::Refused);
@@ -49,27 +70,45 @@ async fn a_scrape_has_every_metric_exactly_once() {
         .context()
         .state
         .update(|state| Arc::make_mut(&mut state.applied).catalog = ordering.unwrap().catalog.into());
-    handles.view.load().routes().entries()[0].limited.by_rate.store(6, Relaxed);
+    handles.view.load().routes().entries()[0]
+        .limited
+        .by_rate
+        .store(6, Relaxed);
     let response = ask(&handles, get("/metrics")).await;
-    assert!(response.headers()[header::CONTENT_TYPE].to_str().unwrap().starts_with("application/openmetrics-text"));
+    assert!(
+        response.headers()[header::CONTENT_TYPE]
+            .to_str()
+            .unwrap()
+            .starts_with("application/openmetrics-text")
+    );
     let page = body(response).await;
     assert!(page.ends_with("# EOF\n"));
 
     let samples = page.lines().filter(|line| !line.starts_with('#'));
-    let mut expected: Vec<_> = evenkeel_core::telemetry::metrics::ALL.iter().map(|metric| metric.name).collect();
+    let mut expected: Vec<_> = evenkeel_core::telemetry::metrics::ALL
+        .iter()
+        .map(|metric| metric.name)
+        .collect();
     // Those of paths need another process. The tests of private regions have them.
     expected.retain(|name| !name.starts_with("evenkeel_path"));
-    let named = samples.map(|line| line.split(['{', ' ']).next().unwrap()).map(|sample| {
-        // The samples of a histogram have three suffixes.
-        let base_name = ["_bucket", "_sum", "_count"].iter().find_map(|part| sample.strip_suffix(part));
-        base_name.filter(|name| expected.contains(name)).unwrap_or(sample)
-    });
+    let named = samples
+        .map(|line| line.split(['{', ' ']).next().unwrap())
+        .map(|sample| {
+            // The samples of a histogram have three suffixes.
+            let base_name = ["_bucket", "_sum", "_count"]
+                .iter()
+                .find_map(|part| sample.strip_suffix(part));
+            base_name.filter(|name| expected.contains(name)).unwrap_or(sample)
+        });
     let mut shown: Vec<_> = named.collect();
     shown.dedup();
     let (mut sorted, mut sorted_expected) = (shown.clone(), expected);
     sorted.sort_unstable();
     sorted_expected.sort_unstable();
-    assert_eq!(sorted, sorted_expected, "each metric once, with all of its samples together");
+    assert_eq!(
+        sorted, sorted_expected,
+        "each metric once, with all of its samples together"
+    );
 
     for line in [
         "evenkeel_requests_limited_total{route=\"api\",limit=\"rate\"} 6.0",
@@ -117,7 +156,13 @@ async fn a_scrape_has_every_metric_exactly_once() {
 
 #[test]
 fn every_count_of_a_listener_has_a_metric() {
-    let counted: Vec<_> = evenkeel_proxy::ListenerCounts::default().all().map(|(name, _)| name).collect();
-    let shown: Vec<_> = evenkeel_core::telemetry::metrics::OF_LISTENER.iter().map(|(name, _)| *name).collect();
+    let counted: Vec<_> = evenkeel_proxy::ListenerCounts::default()
+        .all()
+        .map(|(name, _)| name)
+        .collect();
+    let shown: Vec<_> = evenkeel_core::telemetry::metrics::OF_LISTENER
+        .iter()
+        .map(|(name, _)| *name)
+        .collect();
     assert_eq!(counted, shown);
 }

@@ -55,7 +55,10 @@ mod metrics;
 mod serving;
 
 fn node(id: &str, port: u16) -> Node {
-    Node::new(id.parse::<NodeId>().unwrap(), std::net::SocketAddr::from(([10, 0, 0, 1], port)).into())
+    Node::new(
+        id.parse::<NodeId>().unwrap(),
+        std::net::SocketAddr::from(([10, 0, 0, 1], port)).into(),
+    )
 }
 
 fn pool(name: &str, nodes: Vec<Node>) -> Pool {
@@ -73,16 +76,25 @@ fn observed(node: &Node, vote: Health) -> Event {
         checks_total: 7,
         checks_failed: 3,
         streak: 4,
-        replication: Some(ReplicationState { role: PostgresRole::Replica { lag_ms: Some(1_500) }, timeline: 3 }),
+        replication: Some(ReplicationState {
+            role: PostgresRole::Replica { lag_ms: Some(1_500) },
+            timeline: 3,
+        }),
         ..Observation::default()
     };
-    Event::Observed { node: NodeKey::of(&node.id, &node.address), observation }
+    Event::Observed {
+        node: NodeKey::of(&node.id, &node.address),
+        observation,
+    }
 }
 
 /// Returns the view of `pools` after `events`.
 fn view_of(pools: Vec<Pool>, events: Vec<Event>) -> Arc<View> {
     let now = sys::now();
-    let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+    let own = Member {
+        id: "ams-1".parse().unwrap(),
+        region: RegionName::default(),
+    };
     let view = view::first_view(&Catalog::new(pools).unwrap(), Arc::new(Members::alone(own)), now);
     let mut changes = ViewChanges::default();
     for event in events {
@@ -101,7 +113,9 @@ pub(crate) fn handles() -> Handles {
     let pools = vec![web, pool("api", vec![node("api-1", 9_001)])];
     set_catalog(
         &handles,
-        catalog::CatalogSource::File { desired: Arc::default() },
+        catalog::CatalogSource::File {
+            desired: Arc::default(),
+        },
         Catalog::new(pools.clone()).unwrap(),
     );
     let view = view_of(
@@ -112,7 +126,11 @@ pub(crate) fn handles() -> Handles {
             observed(&node("api-1", 9_001), Health::Up),
         ],
     );
-    let counts = |id: &str| view.node(&id.parse().unwrap()).map(|(_, node)| Arc::clone(&node.live)).unwrap();
+    let counts = |id: &str| {
+        view.node(&id.parse().unwrap())
+            .map(|(_, node)| Arc::clone(&node.live))
+            .unwrap()
+    };
     let first = counts("web-1");
     first.counts.requests.store(12, Relaxed);
     first.counts.answers[1].store(11, Relaxed);
@@ -129,7 +147,9 @@ fn healthy_handles() -> Handles {
     let handles = handles();
     let (web, api) = (node("web-1", 8_001), node("api-1", 9_001));
     let votes = [&web, &api].map(|node| observed(node, Health::Up)).into();
-    handles.view.store(view_of(vec![pool("web", vec![web]), pool("api", vec![api])], votes));
+    handles
+        .view
+        .store(view_of(vec![pool("web", vec![web]), pool("api", vec![api])], votes));
     handles
 }
 
@@ -149,7 +169,14 @@ fn tracer() -> Option<Arc<Tracer>> {
         sample: SamplingRate::ALL,
         follow: traces::SamplingAuthority::default(),
     };
-    Tracer::open(settings, &Member { id: "ams-1".parse().unwrap(), region: RegionName::default() }).ok()
+    Tracer::open(
+        settings,
+        &Member {
+            id: "ams-1".parse().unwrap(),
+            region: RegionName::default(),
+        },
+    )
+    .ok()
 }
 
 /// Opens an access log that writes to `/dev/null`.
@@ -165,11 +192,19 @@ fn access_log() -> Arc<AccessLog> {
 
 fn empty_handles() -> Handles {
     let view = ViewCell::new(Arc::unwrap_or_clone(view_of(Vec::new(), Vec::new())));
-    let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
-    let context = PeerContext { view: view.clone(), ..PeerContext::new(own, catalog::AppliedCatalog::default()).0 };
+    let own = Member {
+        id: "ams-1".parse().unwrap(),
+        region: RegionName::default(),
+    };
+    let context = PeerContext {
+        view: view.clone(),
+        ..PeerContext::new(own, catalog::AppliedCatalog::default()).0
+    };
     let dns = explain_dns::dns_handle(&context);
     let (idle, _) = idle_handles(&context, tempfile::tempdir().unwrap().path());
-    idle.alerts.own.send_replace(Arc::new([("no_leader".to_owned(), no_leader_alert())].into()));
+    idle.alerts
+        .own
+        .send_replace(Arc::new([("no_leader".to_owned(), no_leader_alert())].into()));
     let disk = Some((HistorySettings::default(), idle.data_folder.path().join("history")));
     Handles {
         traces: tracer(),
@@ -194,8 +229,15 @@ fn empty_handles() -> Handles {
 
 /// Replaces the catalog that a peer applies.
 fn set_catalog(handles: &Handles, source: catalog::CatalogSource, catalog: Catalog) {
-    let applied = catalog::AppliedCatalog { source, catalog: Arc::new(catalog), ..Default::default() };
-    handles.context().state.update(|state| state.applied = Arc::new(applied));
+    let applied = catalog::AppliedCatalog {
+        source,
+        catalog: Arc::new(catalog),
+        ..Default::default()
+    };
+    handles
+        .context()
+        .state
+        .update(|state| state.applied = Arc::new(applied));
 }
 
 /// Returns the alert of a peer whose cluster has no leader.
@@ -218,11 +260,17 @@ fn child(name: &str, state: ChildState) -> ChildStatus {
 }
 
 async fn ask(handles: &Handles, request: Request<Body>) -> Response {
-    router(handles.clone(), gate(UserList::default())).oneshot(request).await.unwrap()
+    router(handles.clone(), gate(UserList::default()))
+        .oneshot(request)
+        .await
+        .unwrap()
 }
 
 fn get(path: &str) -> Request<Body> {
-    Request::get(path).header(header::HOST, "localhost:8080").body(Body::empty()).unwrap()
+    Request::get(path)
+        .header(header::HOST, "localhost:8080")
+        .body(Body::empty())
+        .unwrap()
 }
 
 async fn body(response: Response) -> String {
@@ -242,8 +290,16 @@ async fn json_of(handles: &Handles, path: &str) -> (StatusCode, Value) {
             *time = json!("now");
         }
     }
-    for reason in value.get_mut("reasons").and_then(Value::as_array_mut).into_iter().flatten() {
-        assert!(reason["since"].as_str().is_some_and(|text| text.ends_with('Z')), "{reason}");
+    for reason in value
+        .get_mut("reasons")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
+        assert!(
+            reason["since"].as_str().is_some_and(|text| text.ends_with('Z')),
+            "{reason}"
+        );
         *reason = json!({ "code": reason["code"], "message": reason["message"] });
     }
     (status, value)
@@ -252,7 +308,11 @@ async fn json_of(handles: &Handles, path: &str) -> (StatusCode, Value) {
 async fn ids(handles: &Handles, path: &str) -> (Vec<String>, Value) {
     let (status, list) = json_of(handles, path).await;
     assert_eq!(status, StatusCode::OK, "{path}: {list}");
-    let ids = list["items"].as_array().unwrap().iter().map(|item| item["id"].as_str().unwrap().to_owned());
+    let ids = list["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|item| item["id"].as_str().unwrap().to_owned());
     (ids.collect(), list["next"].clone())
 }
 
@@ -279,19 +339,37 @@ async fn a_node_has_the_expected_json() {
     });
     assert_eq!(node, expected);
     let (_, down) = json_of(&handles(), "/api/v1/nodes/web-2").await;
-    assert_eq!(down["state"], json!({"admin": "enabled", "run": "running", "verdict": "down", "local": "ejected"}));
-    assert_eq!((&down["health_score"], &down["band"]), (&json!(50.0), &json!("critical")));
-    assert_eq!(down["region"], "default", "a node without a region is in the region of the peer");
+    assert_eq!(
+        down["state"],
+        json!({"admin": "enabled", "run": "running", "verdict": "down", "local": "ejected"})
+    );
+    assert_eq!(
+        (&down["health_score"], &down["band"]),
+        (&json!(50.0), &json!("critical"))
+    );
+    assert_eq!(
+        down["region"], "default",
+        "a node without a region is in the region of the peer"
+    );
 }
 
 #[tokio::test]
 async fn failed_connections_count_as_requests_and_as_errors() {
     let handles = handles();
     let view = handles.view.load();
-    view.node(&"web-1".parse().unwrap()).unwrap().1.live.counts.connect_failures.store(5, Relaxed);
+    view.node(&"web-1".parse().unwrap())
+        .unwrap()
+        .1
+        .live
+        .counts
+        .connect_failures
+        .store(5, Relaxed);
     let (_, metrics) = json_of(&handles, "/api/metrics/current").await;
     let node = &metrics["nodes"]["web-1"];
-    assert_eq!((&node["requests_total"], &node["errors_total"]), (&json!(17), &json!(6)));
+    assert_eq!(
+        (&node["requests_total"], &node["errors_total"]),
+        (&json!(17), &json!(6))
+    );
 }
 
 #[tokio::test]
@@ -301,7 +379,9 @@ async fn the_best_node_is_a_backup_only_if_there_is_no_other() {
     backup.backup = true;
     for (vote, expected) in [(Health::Up, "web-1"), (Health::Down, "web-2")] {
         let votes = vec![observed(&first, vote), observed(&backup, Health::Up)];
-        handles.view.store(view_of(vec![pool("web", vec![first.clone(), backup.clone()])], votes));
+        handles
+            .view
+            .store(view_of(vec![pool("web", vec![first.clone(), backup.clone()])], votes));
         let (_, best) = json_of(&handles, "/api/load-balancer/best-node/default").await;
         assert_eq!(best["selected_node"]["id"], expected, "{best}");
     }
@@ -310,14 +390,31 @@ async fn the_best_node_is_a_backup_only_if_there_is_no_other() {
 #[tokio::test]
 async fn a_scaled_country_is_known_before_its_first_node_has_started() {
     let handles = handles();
-    let scaling = Scaling { regions: Some(vec!["us".parse().unwrap()]), ..Scaling::new("exits".parse().unwrap()) };
-    let exits = Pool { scaling: Some(scaling), ..pool("exits", Vec::new()) };
-    handles.view.store(view_of(vec![exits, pool("web", vec![node("web-1", 8_001)])], Vec::new()));
+    let scaling = Scaling {
+        regions: Some(vec!["us".parse().unwrap()]),
+        ..Scaling::new("exits".parse().unwrap())
+    };
+    let exits = Pool {
+        scaling: Some(scaling),
+        ..pool("exits", Vec::new())
+    };
+    handles.view.store(view_of(
+        vec![exits, pool("web", vec![node("web-1", 8_001)])],
+        Vec::new(),
+    ));
     let (_, stats) = json_of(&handles, "/api/load-balancer/stats").await;
     assert_eq!(stats["countries"]["us"]["node_count"], 0, "{stats}");
     let (status, error) = json_of(&handles, "/api/load-balancer/best-node/us").await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::NOT_FOUND, &json!("no_healthy_node")));
-    assert!(error["error"]["hint"].as_str().is_some_and(|hint| hint.contains("scale-up/us ")), "{error}");
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::NOT_FOUND, &json!("no_healthy_node"))
+    );
+    assert!(
+        error["error"]["hint"]
+            .as_str()
+            .is_some_and(|hint| hint.contains("scale-up/us ")),
+        "{error}"
+    );
     let (_, regions) = json_of(&handles, "/api/v1/lb/regions").await;
     assert_eq!(regions["regions"].as_array().map(Vec::len), Some(1), "{regions}");
 }
@@ -346,7 +443,10 @@ async fn pools_and_observations_have_the_expected_json() {
         "role": "replica", "timeline": 3, "replication_lag_ms": 1500,
         "in_flight": 0, "fresh": true, "doubtful": false, "near": true, "last_result": "ok 200 in 1.5 ms", "checks_total": 7, "streak": 4
     });
-    assert_eq!(seen, json!({"items": [observation], "next": null, "as_of": "now", "missing_peers": []}));
+    assert_eq!(
+        seen,
+        json!({"items": [observation], "next": null, "as_of": "now", "missing_peers": []})
+    );
     let (_, unseen) = json_of(&handles(), "/api/v1/nodes/web-3/observations").await;
     assert_eq!(unseen["items"][0]["vote"], Value::Null);
     assert_eq!(unseen["items"][0]["latency_ms"], Value::Null);
@@ -355,8 +455,14 @@ async fn pools_and_observations_have_the_expected_json() {
 #[tokio::test]
 async fn lists_are_sorted_filtered_and_paginated() {
     let handles = handles();
-    assert_eq!(ids(&handles, "/api/v1/nodes").await.0, ["api-1", "web-1", "web-2", "web-3"]);
-    assert_eq!(ids(&handles, "/api/v1/nodes?pool=web").await.0, ["web-1", "web-2", "web-3"]);
+    assert_eq!(
+        ids(&handles, "/api/v1/nodes").await.0,
+        ["api-1", "web-1", "web-2", "web-3"]
+    );
+    assert_eq!(
+        ids(&handles, "/api/v1/nodes?pool=web").await.0,
+        ["web-1", "web-2", "web-3"]
+    );
     let (page, next) = ids(&handles, "/api/v1/nodes?limit=3").await;
     assert_eq!((page.len(), next), (3, json!("web-2")));
     let (page, next) = ids(&handles, "/api/v1/nodes?limit=3&after=web-2").await;
@@ -387,27 +493,90 @@ async fn invalid_requests_get_an_error_code_and_a_hint() {
         ),
         ("/api/v1/nodes?pool=wep", 404, "unknown_pool", "Did you mean web?"),
         ("/api/v1/nodes?pol=web", 400, "unknown_query", "Did you mean pool?"),
-        ("/api/v1/nodes?color=red", 400, "unknown_query", "Query parameters of this path: pool, limit, after"),
-        ("/metrics?x", 400, "unknown_query", "Query parameters of this path: none"),
-        ("/health?x=1", 400, "unknown_query", "Query parameters of this path: none"),
+        (
+            "/api/v1/nodes?color=red",
+            400,
+            "unknown_query",
+            "Query parameters of this path: pool, limit, after",
+        ),
+        (
+            "/metrics?x",
+            400,
+            "unknown_query",
+            "Query parameters of this path: none",
+        ),
+        (
+            "/health?x=1",
+            400,
+            "unknown_query",
+            "Query parameters of this path: none",
+        ),
         ("/api/v1/nodes?limit=0", 400, "bad_query", "Use 1 to 1000"),
         ("/api/v1/nodes?limit=1001", 400, "bad_query", "Use 1 to 1000"),
         ("/api/v1/nodes?limit=ten", 400, "bad_query", "Use 1 to 1000"),
         ("/api/v1/nodes?limit=1&limit=2", 400, "bad_query", "Send it once"),
-        ("/api/v1/history/events?since=yesterday", 400, "bad_query", "Use a time such as 2026-11-21T03:00:00Z"),
-        ("/api/v1/history/events?since=-1h&until=-2h", 400, "bad_query", "Use an earlier start (since)"),
-        ("/api/v1/history/events?kind=death", 400, "bad_query", "Use one of plan_begun"),
-        ("/api/v1/history/events?after=x", 400, "bad_query", "Use the value of `next`"),
-        ("/api/v1/history/samples?node=Web%201", 400, "bad_query", "'W' is not allowed in a name"),
-        ("/api/v1/history/samples?resolution=1s", 400, "bad_query", "Use one of measured, 5m, 1h, all"),
-        ("/api/v1/history/samples?peer=ams-2", 404, "unknown_peer", "Did you mean ams-1?"),
-        ("/api/v1/lb/health/history?resolution=all", 400, "bad_query", "Use measured, 5m or 1h"),
-        ("/api/v1/nodes/%ff", 400, "bad_request", "Check the method, the path and the headers"),
+        (
+            "/api/v1/history/events?since=yesterday",
+            400,
+            "bad_query",
+            "Use a time such as 2026-11-21T03:00:00Z",
+        ),
+        (
+            "/api/v1/history/events?since=-1h&until=-2h",
+            400,
+            "bad_query",
+            "Use an earlier start (since)",
+        ),
+        (
+            "/api/v1/history/events?kind=death",
+            400,
+            "bad_query",
+            "Use one of plan_begun",
+        ),
+        (
+            "/api/v1/history/events?after=x",
+            400,
+            "bad_query",
+            "Use the value of `next`",
+        ),
+        (
+            "/api/v1/history/samples?node=Web%201",
+            400,
+            "bad_query",
+            "'W' is not allowed in a name",
+        ),
+        (
+            "/api/v1/history/samples?resolution=1s",
+            400,
+            "bad_query",
+            "Use one of measured, 5m, 1h, all",
+        ),
+        (
+            "/api/v1/history/samples?peer=ams-2",
+            404,
+            "unknown_peer",
+            "Did you mean ams-1?",
+        ),
+        (
+            "/api/v1/lb/health/history?resolution=all",
+            400,
+            "bad_query",
+            "Use measured, 5m or 1h",
+        ),
+        (
+            "/api/v1/nodes/%ff",
+            400,
+            "bad_request",
+            "Check the method, the path and the headers",
+        ),
     ] {
         let (actual, error) = json_of(&handles, path).await;
         assert_eq!(actual.as_u16(), status, "{path}: {error}");
         assert_eq!(error["error"]["code"], code, "{path}");
-        assert!(error["error"]["hint"].as_str().unwrap().starts_with(hint), "{path}: {error}");
+        assert!(
+            error["error"]["hint"].as_str().unwrap().starts_with(hint),
+            "{path}: {error}"
+        );
         assert!(!error["error"]["message"].as_str().unwrap().is_empty());
     }
 }
@@ -415,7 +584,10 @@ async fn invalid_requests_get_an_error_code_and_a_hint() {
 #[tokio::test]
 async fn errors_of_the_router_have_the_same_format() {
     let handles = handles();
-    let request = Request::post("/api/v1/peers").header(header::HOST, "localhost").body(Body::empty()).unwrap();
+    let request = Request::post("/api/v1/peers")
+        .header(header::HOST, "localhost")
+        .body(Body::empty())
+        .unwrap();
     let response = ask(&handles, request).await;
     assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
     assert_eq!(response.headers()[header::ALLOW], "GET,HEAD");
@@ -437,12 +609,23 @@ async fn errors_of_the_router_have_the_same_format() {
 #[tokio::test]
 async fn requests_for_another_host_are_rejected() {
     let handles = handles();
-    for (host, status) in [("evil.example", 403), ("evil.example:8080", 403), ("127.0.0.1:8080", 200), ("[::1]", 200)] {
-        let request = Request::get("/health").header(header::HOST, host).body(Body::empty()).unwrap();
+    for (host, status) in [
+        ("evil.example", 403),
+        ("evil.example:8080", 403),
+        ("127.0.0.1:8080", 200),
+        ("[::1]", 200),
+    ] {
+        let request = Request::get("/health")
+            .header(header::HOST, host)
+            .body(Body::empty())
+            .unwrap();
         assert_eq!(ask(&handles, request).await.status().as_u16(), status, "{host}");
     }
     let absolute = Request::get("http://evil.example/health").header(header::HOST, "localhost");
-    assert_eq!(ask(&handles, absolute.body(Body::empty()).unwrap()).await.status(), StatusCode::FORBIDDEN);
+    assert_eq!(
+        ask(&handles, absolute.body(Body::empty()).unwrap()).await.status(),
+        StatusCode::FORBIDDEN
+    );
     let without_host = ask(&handles, Request::get("/health").body(Body::empty()).unwrap()).await;
     assert_eq!(without_host.status(), StatusCode::BAD_REQUEST);
     assert!(body(without_host).await.contains("\"no_host\""));
@@ -466,31 +649,54 @@ pub(crate) fn api_state(handles: Handles) -> ApiState {
 pub(crate) fn complete<T: DeserializeOwned + JsonSchema>(fields: &Value) -> T {
     fn fill(value: &mut Value, schema: &Value) {
         // Of the forms that an optional value can have, the first one is not `null`.
-        let schema = if schema["anyOf"][1]["type"] == "null" { &schema["anyOf"][0] } else { schema };
+        let schema = if schema["anyOf"][1]["type"] == "null" {
+            &schema["anyOf"][0]
+        } else {
+            schema
+        };
         match value {
             Value::Array(items) => items.iter_mut().for_each(|item| fill(item, &schema["items"])),
             Value::Object(fields) if schema["anyOf"].is_null() || !schema["properties"].is_null() => {
-                for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-                    fields.entry(name).or_insert_with(|| simplest(&schema["properties"][name]));
+                for name in schema["required"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(Value::as_str)
+                {
+                    fields
+                        .entry(name)
+                        .or_insert_with(|| simplest(&schema["properties"][name]));
                 }
-                fields.iter_mut().for_each(|(name, field)| fill(field, &schema["properties"][name]));
+                fields
+                    .iter_mut()
+                    .for_each(|(name, field)| fill(field, &schema["properties"][name]));
             }
             _ => {}
         }
     }
     fn simplest(schema: &Value) -> Value {
-        let named =
-            [&schema["enum"][0], &schema["oneOf"][0]["const"], &schema["oneOf"][0]["enum"][0], &schema["examples"][0]];
-        named.into_iter().find(|value| !value.is_null()).cloned().unwrap_or_else(|| match schema["type"].as_str() {
-            Some("string") if schema["format"] == "ip" => json!("192.0.2.1"),
-            Some("string") => json!("x"),
-            Some("integer" | "number") => json!(0),
-            Some("boolean") => json!(false),
-            Some("array") => json!([]),
-            _ => json!({}),
-        })
+        let named = [
+            &schema["enum"][0],
+            &schema["oneOf"][0]["const"],
+            &schema["oneOf"][0]["enum"][0],
+            &schema["examples"][0],
+        ];
+        named
+            .into_iter()
+            .find(|value| !value.is_null())
+            .cloned()
+            .unwrap_or_else(|| match schema["type"].as_str() {
+                Some("string") if schema["format"] == "ip" => json!("192.0.2.1"),
+                Some("string") => json!("x"),
+                Some("integer" | "number") => json!(0),
+                Some("boolean") => json!(false),
+                Some("array") => json!([]),
+                _ => json!({}),
+            })
     }
-    let settings = SchemaSettings::draft2020_12().for_deserialize().with(|of| of.inline_subschemas = true);
+    let settings = SchemaSettings::draft2020_12()
+        .for_deserialize()
+        .with(|of| of.inline_subschemas = true);
     let mut value = fields.clone();
     fill(&mut value, T::json_schema(&mut settings.into_generator()).as_value());
     serde_path_to_error::deserialize(&value).unwrap_or_else(|error| panic!("{error} in {value}"))

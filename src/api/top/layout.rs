@@ -56,30 +56,99 @@ struct NodeColumn {
 }
 
 const COLUMNS: [NodeColumn; 12] = [
-    NodeColumn { head: "NODE", width: 20, from: 0, text: |node, _| node.id.to_string() },
-    NodeColumn { head: "POOL", width: 16, from: 110, text: |node, _| node.pool.to_string() },
-    NodeColumn { head: "REGION", width: 12, from: 100, text: |node, _| node.region.to_string() },
-    NodeColumn { head: "ADDRESS", width: 24, from: 140, text: |node, _| node.address.to_string() },
-    NodeColumn { head: "SERVER", width: 16, from: 170, text: |node, _| or_dash(node.server.as_ref()) },
-    NodeColumn { head: "STATE", width: 10, from: 0, text: |node, _| node_state(node) },
-    NodeColumn { head: "SCORE", width: 6, from: 0, text: |node, _| format_number(node.health_score, "") },
-    NodeColumn { head: "CONN", width: 6, from: 0, text: |node, _| node.connections.to_string() },
-    NodeColumn { head: "REQ/S", width: 9, from: 0, text: |_, rate| format_number(rate, "") },
-    NodeColumn { head: "LATENCY", width: 10, from: 0, text: |node, _| format_number(node.latency_ms, " ms") },
-    NodeColumn { head: "CPU", width: 7, from: 80, text: |node, _| format_number(node.cpu_percent, "%") },
-    NodeColumn { head: "MEMORY", width: 10, from: 120, text: |node, _| format_number(node.memory_mb, " MB") },
+    NodeColumn {
+        head: "NODE",
+        width: 20,
+        from: 0,
+        text: |node, _| node.id.to_string(),
+    },
+    NodeColumn {
+        head: "POOL",
+        width: 16,
+        from: 110,
+        text: |node, _| node.pool.to_string(),
+    },
+    NodeColumn {
+        head: "REGION",
+        width: 12,
+        from: 100,
+        text: |node, _| node.region.to_string(),
+    },
+    NodeColumn {
+        head: "ADDRESS",
+        width: 24,
+        from: 140,
+        text: |node, _| node.address.to_string(),
+    },
+    NodeColumn {
+        head: "SERVER",
+        width: 16,
+        from: 170,
+        text: |node, _| or_dash(node.server.as_ref()),
+    },
+    NodeColumn {
+        head: "STATE",
+        width: 10,
+        from: 0,
+        text: |node, _| node_state(node),
+    },
+    NodeColumn {
+        head: "SCORE",
+        width: 6,
+        from: 0,
+        text: |node, _| format_number(node.health_score, ""),
+    },
+    NodeColumn {
+        head: "CONN",
+        width: 6,
+        from: 0,
+        text: |node, _| node.connections.to_string(),
+    },
+    NodeColumn {
+        head: "REQ/S",
+        width: 9,
+        from: 0,
+        text: |_, rate| format_number(rate, ""),
+    },
+    NodeColumn {
+        head: "LATENCY",
+        width: 10,
+        from: 0,
+        text: |node, _| format_number(node.latency_ms, " ms"),
+    },
+    NodeColumn {
+        head: "CPU",
+        width: 7,
+        from: 80,
+        text: |node, _| format_number(node.cpu_percent, "%"),
+    },
+    NodeColumn {
+        head: "MEMORY",
+        width: 10,
+        from: 120,
+        text: |node, _| format_number(node.memory_mb, " MB"),
+    },
 ];
 
 /// Returns the most important part of a node's state.
 fn node_state(node: &NodeResponse) -> String {
-    let NodeStateResponse { admin, run, verdict, local } = &node.state;
+    let NodeStateResponse {
+        admin,
+        run,
+        verdict,
+        local,
+    } = &node.state;
     let parts = [
         (admin.as_str(), "enabled"),
         (run.as_str(), "running"),
         (verdict.as_str(), "up"),
         (local.as_str(), "admitted"),
     ];
-    parts.iter().find(|(word, usual)| word != usual).map_or("up", |(word, _)| word).to_owned()
+    parts
+        .iter()
+        .find(|(word, usual)| word != usual)
+        .map_or("up", |(word, _)| word)
+        .to_owned()
 }
 
 /// The screen of `evenkeel top`, with its data and settings.
@@ -95,7 +164,14 @@ pub(crate) struct Screen {
 
 impl Screen {
     pub(crate) fn new(seen: ClusterSnapshot, color: bool) -> Self {
-        Self { seen, rates: BTreeMap::new(), failure: None, sort: SortOrder::Connections, first: 0, color }
+        Self {
+            seen,
+            rates: BTreeMap::new(),
+            failure: None,
+            sort: SortOrder::Connections,
+            first: 0,
+            color,
+        }
     }
 
     /// Updates the data on the screen, or shows the error if the request for data failed.
@@ -117,7 +193,10 @@ impl Screen {
     }
 
     pub(crate) fn scroll(&mut self, by: isize) {
-        self.first = self.first.saturating_add_signed(by).min(self.seen.nodes.len().saturating_sub(1));
+        self.first = self
+            .first
+            .saturating_add_signed(by)
+            .min(self.seen.nodes.len().saturating_sub(1));
     }
 
     pub(crate) fn draw(&self, frame: &mut Frame<'_>) {
@@ -128,8 +207,14 @@ impl Screen {
                 .areas(frame.area());
         frame.render_widget(Paragraph::new(head), above);
         self.draw_nodes(frame, nodes);
-        let key_help = format!("q quit   s sort by {}   \u{2191}\u{2193} scroll", self.sort.next().name());
-        frame.render_widget(Paragraph::new(key_help).style(Style::new().add_modifier(Modifier::DIM)), keys);
+        let key_help = format!(
+            "q quit   s sort by {}   \u{2191}\u{2193} scroll",
+            self.sort.next().name()
+        );
+        frame.render_widget(
+            Paragraph::new(key_help).style(Style::new().add_modifier(Modifier::DIM)),
+            keys,
+        );
     }
 
     /// Colors a state by its meaning.
@@ -140,17 +225,31 @@ impl Screen {
             "-" => Color::Reset,
             _ => Color::Yellow,
         };
-        if self.color { Span::styled(word, Style::new().fg(color)) } else { Span::raw(word) }
+        if self.color {
+            Span::styled(word, Style::new().fg(color))
+        } else {
+            Span::raw(word)
+        }
     }
 
     fn header_lines(&self) -> Vec<Line<'static>> {
-        let ClusterSnapshot { cluster, leader, alerts, .. } = &self.seen;
+        let ClusterSnapshot {
+            cluster,
+            leader,
+            alerts,
+            ..
+        } = &self.seen;
         let (peers, nodes) = (&cluster.peers, &cluster.nodes);
         let name = cluster.name.as_ref().map_or("no cluster", ClusterName::as_str);
-        let leader_text =
-            leader.leader.as_ref().map_or_else(|| "no leader".to_owned(), |of| format!("leader {}", of.id));
+        let leader_text = leader
+            .leader
+            .as_ref()
+            .map_or_else(|| "no leader".to_owned(), |of| format!("leader {}", of.id));
         let mut lines = vec![
-            Line::from(format!("{name}   connected to {}   {leader_text}, term {}", cluster.peer, leader.term)),
+            Line::from(format!(
+                "{name}   connected to {}   {leader_text}, term {}",
+                cluster.peer, leader.term
+            )),
             Line::from(format!(
                 "peers {} of {} alive   nodes {} of {} usable, {} down   alerts {}   requests {}",
                 peers.alive,
@@ -163,7 +262,11 @@ impl Screen {
             )),
         ];
         let loud = |text: String| {
-            let color = if self.color { Style::new().fg(Color::Yellow) } else { Style::new() };
+            let color = if self.color {
+                Style::new().fg(Color::Yellow)
+            } else {
+                Style::new()
+            };
             Line::styled(text, color)
         };
         lines.extend(alerts.iter().take(ALERTS_MAX).map(|alert| {
@@ -171,7 +274,10 @@ impl Screen {
             loud(format!("! {}{silenced}", alert.alert.summary))
         }));
         if alerts.len() > ALERTS_MAX {
-            lines.push(loud(format!("! and {} more, see `evenkeel alerts`", alerts.len() - ALERTS_MAX)));
+            lines.push(loud(format!(
+                "! and {} more, see `evenkeel alerts`",
+                alerts.len() - ALERTS_MAX
+            )));
         }
         let missing = join_values(&cluster.missing_peers);
         if !missing.is_empty() {
@@ -203,7 +309,11 @@ impl Screen {
         let lines = shown.map(|node| {
             Row::new(columns.iter().map(|column| {
                 let text = (column.text)(node, rate(node));
-                if column.head == "STATE" { Cell::from(self.colored_state(text)) } else { Cell::from(text) }
+                if column.head == "STATE" {
+                    Cell::from(self.colored_state(text))
+                } else {
+                    Cell::from(text)
+                }
             }))
         });
         let bold = Style::new().add_modifier(Modifier::BOLD);

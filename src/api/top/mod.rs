@@ -45,7 +45,10 @@ pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
     }
     // The first request is made before the screen is taken over, so that a password prompt and error messages are
     // visible.
-    let runtime = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build();
     let runtime =
         runtime.map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
     let (first, _) = runtime.block_on(fetch_snapshot(&args.request.api))?;

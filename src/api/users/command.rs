@@ -61,8 +61,10 @@ struct OneUserArgs {
     list: UserListArgs,
 }
 
-const COLUMNS: [Column<UserResponse>; 2] =
-    [("USER", |user| user.name.to_string()), ("PASSWORD SET", |user| user.changed.to_string())];
+const COLUMNS: [Column<UserResponse>; 2] = [
+    ("USER", |user| user.name.to_string()),
+    ("PASSWORD SET", |user| user.changed.to_string()),
+];
 
 /// Runs `evenkeel users` and its subcommands.
 pub(crate) async fn users(args: &UsersArgs, color: bool) -> Result<(), CliError> {
@@ -70,30 +72,47 @@ pub(crate) async fn users(args: &UsersArgs, color: bool) -> Result<(), CliError>
         None => {
             let option = if args.list.proxy { " --proxy" } else { "" };
             let none = format!("No users. Add one with `evenkeel users set NAME{option}`.");
-            let operation = ListUsers { of_proxies: args.list.proxy };
-            args.list.request.show(&operation, |list| format_list(&COLUMNS, &list.items, &none, color)).await
+            let operation = ListUsers {
+                of_proxies: args.list.proxy,
+            };
+            args.list
+                .request
+                .show(&operation, |list| format_list(&COLUMNS, &list.items, &none, color))
+                .await
         }
         Some(UsersCommand::Set(OneUserArgs { name, list })) => {
             UserLine::check_name(name)
                 .map_err(|error| CliError::new(format!("Invalid name: {error}"), "Example: ada"))?;
-            let user = UserLine { name: name.clone(), hash: hash_new_password(name)? };
+            let user = UserLine {
+                name: name.clone(),
+                hash: hash_new_password(name)?,
+            };
             list.set(&[user], &format!("Set the password of {name}")).await
         }
         Some(UsersCommand::Import { file, list }) => {
             let users = read_htpasswd(file)?;
             let plural = if users.len() == 1 { "" } else { "s" };
-            list.set(&users, &format!("Imported {} user{plural}", users.len())).await
+            list.set(&users, &format!("Imported {} user{plural}", users.len()))
+                .await
         }
         Some(UsersCommand::Remove(OneUserArgs { name, list })) => {
-            let operation = RemoveUser { name: name.clone(), of_proxies: list.proxy };
-            list.request.show(&operation, |change| change_text(&change, &format!("Removed {name}"))).await
+            let operation = RemoveUser {
+                name: name.clone(),
+                of_proxies: list.proxy,
+            };
+            list.request
+                .show(&operation, |change| change_text(&change, &format!("Removed {name}")))
+                .await
         }
     }
 }
 
 impl UserListArgs {
     async fn set(&self, users: &[UserLine], done: &str) -> Result<(), CliError> {
-        let operation = SetUsers { users: users.iter().map(UserLine::to_string).collect(), of_proxies: self.proxy };
+        let operation = SetUsers {
+            users: users.iter().map(UserLine::to_string).collect(),
+            of_proxies: self.proxy,
+        };
         self.request.show(&operation, |change| change_text(&change, done)).await
     }
 }
@@ -117,7 +136,9 @@ fn read_htpasswd(file: &Path) -> Result<Vec<UserLine>, CliError> {
             continue;
         }
         let hint = "Nothing was imported. Remove the line, and set that password with `evenkeel users set`.";
-        let user: UserLine = line.parse().map_err(|error| fail(format!("line {number}: {error}"), hint))?;
+        let user: UserLine = line
+            .parse()
+            .map_err(|error| fail(format!("line {number}: {error}"), hint))?;
         // As in nginx and Apache, the first line of a user counts.
         users.extend(names.insert(user.name.clone()).then_some(user));
     }

@@ -21,14 +21,27 @@ const PROXY_USER: &str = "/api/v1/proxy-users/{user}";
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     let list = |_| ListUsers { of_proxies: true };
-    let set = |users| SetUsers { of_proxies: true, ..users };
-    let remove = |user| RemoveUser { of_proxies: true, ..user };
+    let set = |users| SetUsers {
+        of_proxies: true,
+        ..users
+    };
+    let remove = |user| RemoveUser {
+        of_proxies: true,
+        ..user
+    };
     let of_proxies = [
         Endpoint::variant(PROXY_USERS, "List proxy users", list),
-        Endpoint::variant(PROXY_USERS, "Add proxy users at all peers, or replace their passwords", set),
+        Endpoint::variant(
+            PROXY_USERS,
+            "Add proxy users at all peers, or replace their passwords",
+            set,
+        ),
         Endpoint::variant(PROXY_USER, "Remove a proxy user at all peers", remove),
     ];
-    endpoints_of![ListUsers, SetUsers, RemoveUser].into_iter().chain(of_proxies).collect()
+    endpoints_of![ListUsers, SetUsers, RemoveUser]
+        .into_iter()
+        .chain(of_proxies)
+        .collect()
 }
 
 /// A user who logs in with a password.
@@ -63,8 +76,15 @@ impl Operation for ListUsers {
     }
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let users = call.handles.users.list(user_kind(self.of_proxies)).map_err(to_api_error)?;
-        let show = |(name, set_ms)| UserResponse { name, changed: rfc3339_from_ms(set_ms) };
+        let users = call
+            .handles
+            .users
+            .list(user_kind(self.of_proxies))
+            .map_err(to_api_error)?;
+        let show = |(name, set_ms)| UserResponse {
+            name,
+            changed: rfc3339_from_ms(set_ms),
+        };
         Ok(call.paginate(users, |(name, _)| name.clone(), show))
     }
 }
@@ -81,8 +101,11 @@ struct SetUsers {
 }
 
 impl Operation for SetUsers {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/site-users", Admin, "Add site users at all peers, or replace their passwords");
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/site-users",
+        Admin,
+        "Add site users at all peers, or replace their passwords",
+    );
     type Response = UsersChangeResponse;
 
     fn path(&self) -> &'static str {
@@ -92,7 +115,11 @@ impl Operation for SetUsers {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (by, kind) = (call.author()?, user_kind(self.of_proxies));
         let invalid = |at: usize, error| ApiError::bad_body(format!("Invalid value for \"users[{at}]\": {error}"));
-        let users = self.users.iter().enumerate().map(|(at, line)| line.parse().map_err(|error| invalid(at, error)));
+        let users = self
+            .users
+            .iter()
+            .enumerate()
+            .map(|(at, line)| line.parse().map_err(|error| invalid(at, error)));
         let users: Vec<UserLine> = users.collect::<Result<_, _>>()?;
         let is_ambiguous =
             |user: &&UserLine| kind == UserKind::Proxy && ProxyUserName::parse(&user.name).user != user.name;
@@ -102,7 +129,12 @@ impl Operation for SetUsers {
             )));
         }
         let delivery = call.handles.users.set(kind, &users).await.map_err(to_api_error)?;
-        tracing::info!(by = by.as_str(), kind = kind.as_str(), users = users.len(), "Set the passwords of users");
+        tracing::info!(
+            by = by.as_str(),
+            kind = kind.as_str(),
+            users = users.len(),
+            "Set the passwords of users"
+        );
         describe_change(users.into_iter().map(|user| user.name).collect(), delivery)
     }
 }
@@ -126,7 +158,11 @@ impl Operation for RemoveUser {
         let (by, kind, name) = (call.author()?, user_kind(self.of_proxies), self.name);
         let users = call.handles.users.list(kind).map_err(to_api_error)?;
         if !call.handles.users.can_remove(kind, &name) {
-            return Err(ApiError::unknown("user", &name, users.iter().map(|(known, _)| known.as_str())));
+            return Err(ApiError::unknown(
+                "user",
+                &name,
+                users.iter().map(|(known, _)| known.as_str()),
+            ));
         }
         let delivery = call.handles.users.remove(kind, &name).await;
         tracing::info!(by = by.as_str(), kind = kind.as_str(), user = name, "Removed a user");
@@ -136,7 +172,10 @@ impl Operation for RemoveUser {
 
 fn describe_change(users: Vec<String>, delivery: Delivery) -> Result<UsersChangeResponse, ApiError> {
     ApiError::unless_saved(&delivery.unsaved)?;
-    Ok(UsersChangeResponse { users, unreached: delivery.unreached.into_iter().collect() })
+    Ok(UsersChangeResponse {
+        users,
+        unreached: delivery.unreached.into_iter().collect(),
+    })
 }
 
 fn to_api_error(error: UsersError) -> ApiError {

@@ -15,7 +15,10 @@ impl ChangeReporter {
     /// Records that `peer` sees a node or peer, `subject`, in this state, for the reason `why`. The state before the
     /// first call is `unknown`.
     pub(super) fn record(&mut self, peer: &PeerId, subject: &str, state: &'static str, why: &str) {
-        let before = self.seen.insert((peer.clone(), subject.to_owned()), state).unwrap_or("unknown");
+        let before = self
+            .seen
+            .insert((peer.clone(), subject.to_owned()), state)
+            .unwrap_or("unknown");
         if before != state {
             let line = (format!("{subject}  {before} -> {state}"), why.to_owned());
             self.lines.entry(line).or_default().push(peer.clone());
@@ -31,7 +34,9 @@ impl ChangeReporter {
     pub(super) fn take_lines(&mut self) -> Vec<String> {
         let line = |((subject, why), peers): ((String, String), Vec<PeerId>)| {
             let peers: Vec<&str> = peers.iter().map(PeerId::as_str).collect();
-            format!("{subject}  seen by {}  {why}", peers.join(", ")).trim_end().to_owned()
+            format!("{subject}  seen by {}  {why}", peers.join(", "))
+                .trim_end()
+                .to_owned()
         };
         std::mem::take(&mut self.lines).into_iter().map(line).collect()
     }

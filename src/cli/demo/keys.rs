@@ -37,7 +37,10 @@ pub(super) struct KeyPresses {
 impl KeyPresses {
     /// Creates a value that never returns a key press.
     pub(super) fn none() -> Self {
-        Self { pressed: None, _unbuffered: None }
+        Self {
+            pressed: None,
+            _unbuffered: None,
+        }
     }
 
     /// Starts to read key presses from the terminal. Reads none if standard input is not a terminal, or if the process
@@ -56,7 +59,10 @@ impl KeyPresses {
                 }
             }
         });
-        Self { pressed: reader.is_ok().then_some(pressed), _unbuffered: UnbufferedTerminal::enable() }
+        Self {
+            pressed: reader.is_ok().then_some(pressed),
+            _unbuffered: UnbufferedTerminal::enable(),
+        }
     }
 
     /// Returns true if key presses are read.
@@ -107,7 +113,10 @@ mod tests {
     #[tokio::test]
     async fn unknown_keys_are_ignored() {
         let (sender, pressed) = mpsc::channel(16);
-        let mut keys = KeyPresses { pressed: Some(pressed), _unbuffered: None };
+        let mut keys = KeyPresses {
+            pressed: Some(pressed),
+            _unbuffered: None,
+        };
         for byte in *b"\nx1\nbq" {
             sender.send(byte).await.unwrap();
         }
@@ -120,7 +129,10 @@ mod tests {
     #[tokio::test]
     async fn next_waits_forever_after_the_end_of_the_input() {
         let (sender, pressed) = mpsc::channel(1);
-        let mut keys = KeyPresses { pressed: Some(pressed), _unbuffered: None };
+        let mut keys = KeyPresses {
+            pressed: Some(pressed),
+            _unbuffered: None,
+        };
         drop(sender);
         let waiting = keys.next();
         tokio::select! {

@@ -23,7 +23,12 @@ impl LeaderReporter {
         };
         let was_without = std::mem::take(&mut self.rounds_without_leader) >= ROUNDS_WITHOUT_LEADER;
         // A peer that does not know the latest leader yet may still report the previous one.
-        if !was_without && self.last_reported.as_ref().is_some_and(|(last_term, _)| *last_term >= term) {
+        if !was_without
+            && self
+                .last_reported
+                .as_ref()
+                .is_some_and(|(last_term, _)| *last_term >= term)
+        {
             return None;
         }
         let line = match &self.last_reported {
@@ -47,24 +52,41 @@ mod tests {
     fn each_leader_is_reported_once_with_its_predecessor() {
         let mut reporter = LeaderReporter::default();
         assert_eq!(reporter.message_if_changed(None), None);
-        assert_eq!(reporter.message_if_changed(leader_of_term(1, "a")).as_deref(), Some("a  is the leader in term 1"));
+        assert_eq!(
+            reporter.message_if_changed(leader_of_term(1, "a")).as_deref(),
+            Some("a  is the leader in term 1")
+        );
         assert_eq!(reporter.message_if_changed(leader_of_term(1, "a")), None);
         assert_eq!(reporter.message_if_changed(None), None, "an election is running");
         assert_eq!(
             reporter.message_if_changed(leader_of_term(2, "b")).as_deref(),
             Some("b  is the leader in term 2, after a")
         );
-        assert_eq!(reporter.message_if_changed(leader_of_term(1, "a")), None, "the report of a peer that is behind");
-        assert_eq!(reporter.message_if_changed(leader_of_term(3, "b")).as_deref(), Some("b  is the leader in term 3"));
+        assert_eq!(
+            reporter.message_if_changed(leader_of_term(1, "a")),
+            None,
+            "the report of a peer that is behind"
+        );
+        assert_eq!(
+            reporter.message_if_changed(leader_of_term(3, "b")).as_deref(),
+            Some("b  is the leader in term 3")
+        );
     }
 
     #[test]
     fn a_long_time_without_a_leader_is_reported_once() {
         let mut reporter = LeaderReporter::default();
         reporter.message_if_changed(leader_of_term(1, "a"));
-        let lines: Vec<String> =
-            (0..10 * ROUNDS_WITHOUT_LEADER).filter_map(|_| reporter.message_if_changed(None)).collect();
-        assert_eq!(lines, ["no leader: the catalog cannot be changed; traffic is not affected"]);
-        assert_eq!(reporter.message_if_changed(leader_of_term(1, "a")).as_deref(), Some("a  is the leader in term 1"));
+        let lines: Vec<String> = (0..10 * ROUNDS_WITHOUT_LEADER)
+            .filter_map(|_| reporter.message_if_changed(None))
+            .collect();
+        assert_eq!(
+            lines,
+            ["no leader: the catalog cannot be changed; traffic is not affected"]
+        );
+        assert_eq!(
+            reporter.message_if_changed(leader_of_term(1, "a")).as_deref(),
+            Some("a  is the leader in term 1")
+        );
     }
 }

@@ -48,7 +48,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) fn demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
     log::init(&log_settings()).map_err(|error| CliError::new(error, "This is a bug in Evenkeel. Please report it."))?;
     // The peers have their own runtimes; this one is for the sample nodes and the output.
-    let runtime = runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
     let runtime =
         runtime.map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
     runtime.block_on(run_demo(args, program))
@@ -57,7 +60,10 @@ pub(super) fn demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
 /// Returns log settings without warnings. The demo itself prints that a node has stopped, and warnings about it would
 /// break up the output.
 fn log_settings() -> LogSettings {
-    LogSettings { level: log::LogLevel::Error, ..LogSettings::default() }
+    LogSettings {
+        level: log::LogLevel::Error,
+        ..LogSettings::default()
+    }
 }
 
 async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
@@ -76,15 +82,20 @@ async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
     }
     let mut peers: Vec<DemoPeer> = Vec::new();
     for number in 0..PEERS {
-        let peer =
-            DemoPeer::start_new(number, &nodes, seeds(&peers), folder.path()).await.map_err(|error| cannot(&error))?;
+        let peer = DemoPeer::start_new(number, &nodes, seeds(&peers), folder.path())
+            .await
+            .map_err(|error| cannot(&error))?;
         peers.push(peer);
     }
     let all = seeds(&peers);
     for peer in &mut peers {
         peer.set_seeds(&all);
     }
-    let mut keys = if args.no_input { KeyPresses::none() } else { KeyPresses::listen() };
+    let mut keys = if args.no_input {
+        KeyPresses::none()
+    } else {
+        KeyPresses::listen()
+    };
     print_now(&welcome(&peers, &nodes, program, keys.is_enabled()))?;
 
     let watched = watch(&mut peers, &mut nodes, &mut keys, &mut signals).await;
@@ -104,7 +115,11 @@ async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
 
 /// Returns the cluster addresses of these peers, as seeds for others.
 fn seeds(peers: &[DemoPeer]) -> Vec<Seed> {
-    peers.iter().filter_map(|peer| peer.traffic_api_and_cluster_addresses().2).map(Seed::Address).collect()
+    peers
+        .iter()
+        .filter_map(|peer| peer.traffic_api_and_cluster_addresses().2)
+        .map(Seed::Address)
+        .collect()
 }
 
 /// Prints changes of nodes and peers, and handles key presses, until the user ends the demo.
@@ -153,7 +168,11 @@ fn record_changes(peers: &[DemoPeer], changes: &mut ChangeReporter) {
         let view = handles.view.load();
         for of in view.pools().flat_map(|pool| &pool.nodes) {
             // A peer that learned from others that a node is up may only have an old result of its own.
-            let why = if of.state.verdict == Verdict::Up { "" } else { of.observation.last_result.as_str() };
+            let why = if of.state.verdict == Verdict::Up {
+                ""
+            } else {
+                of.observation.last_result.as_str()
+            };
             changes.record(peer.id(), of.node.id.as_str(), of.state.verdict.name(), why);
         }
         for row in handles.state().peers.iter() {

@@ -41,7 +41,12 @@ impl Drop for ServerTask {
 impl SampleNode {
     /// Starts a sample node on a free port, which it keeps for later starts.
     pub(super) async fn start_new(name: &'static str) -> io::Result<Self> {
-        let mut node = Self { name, address: (Ipv4Addr::LOCALHOST, 0).into(), requests: Arc::default(), serving: None };
+        let mut node = Self {
+            name,
+            address: (Ipv4Addr::LOCALHOST, 0).into(),
+            requests: Arc::default(),
+            serving: None,
+        };
         node.start().await?;
         Ok(node)
     }
@@ -62,7 +67,11 @@ impl SampleNode {
     pub(super) async fn start(&mut self) -> io::Result<()> {
         let listener = TcpListener::bind(self.address).await?;
         self.address = listener.local_addr()?;
-        self.serving = Some(ServerTask(tokio::spawn(serve(listener, self.name, Arc::clone(&self.requests)))));
+        self.serving = Some(ServerTask(tokio::spawn(serve(
+            listener,
+            self.name,
+            Arc::clone(&self.requests),
+        ))));
         Ok(())
     }
 
@@ -100,7 +109,10 @@ fn respond(request: &Request<Incoming>, name: &str, requests: &AtomicU64) -> Res
     let text = if request.uri().path() == "/health" {
         "ok\n".to_owned()
     } else {
-        format!("{name} served its request {}\n", requests.fetch_add(1, Ordering::Relaxed) + 1)
+        format!(
+            "{name} served its request {}\n",
+            requests.fetch_add(1, Ordering::Relaxed) + 1
+        )
     };
     Ok(Response::new(Full::new(Bytes::from(text))))
 }
@@ -125,14 +137,23 @@ mod tests {
         let mut node = SampleNode::start_new("web-1").await.unwrap();
         let address = node.address();
         let mut connection = TcpStream::connect(address).await.unwrap();
-        assert!(send_request(&mut connection).await.ends_with("web-1 served its request 1\n"));
+        assert!(
+            send_request(&mut connection)
+                .await
+                .ends_with("web-1 served its request 1\n")
+        );
 
         node.stop().await;
         assert!(!node.is_running());
-        assert!(matches!(connection.read(&mut [0; 16]).await, Ok(0) | Err(_)), "the node has closed its connections");
+        assert!(
+            matches!(connection.read(&mut [0; 16]).await, Ok(0) | Err(_)),
+            "the node has closed its connections"
+        );
         // A process that another test starts has the listening socket for a moment, too.
         let end = async { while TcpStream::connect(address).await.is_ok() {} };
-        timeout(Duration::from_secs(10), end).await.expect("the node has closed its listening socket");
+        timeout(Duration::from_secs(10), end)
+            .await
+            .expect("the node has closed its listening socket");
 
         node.start().await.unwrap();
         assert_eq!(node.address(), address);

@@ -47,7 +47,11 @@ impl DemoPeer {
         if let Some(cluster) = &mut settings.peer.cluster {
             cluster.seeds = seeds;
         }
-        let mut peer = Self { settings, api: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), running: None };
+        let mut peer = Self {
+            settings,
+            api: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+            running: None,
+        };
         peer.start().await?;
         Ok(peer)
     }
@@ -78,7 +82,14 @@ impl DemoPeer {
     pub(super) async fn start(&mut self) -> Result<(), StartError> {
         let running = crate::start(self.settings.clone()).await?;
         let handles = running.handles();
-        for (listener, bound) in self.settings.peer.proxy.listeners.iter_mut().zip(handles.listeners.now().iter()) {
+        for (listener, bound) in self
+            .settings
+            .peer
+            .proxy
+            .listeners
+            .iter_mut()
+            .zip(handles.listeners.now().iter())
+        {
             listener.address = bound.address;
         }
         if let (Some(cluster), Some(joined)) = (&mut self.settings.peer.cluster, &handles.cluster) {
@@ -109,8 +120,10 @@ impl DemoPeer {
 /// Returns the settings of a demo peer: one listener, and one pool with the sample nodes. The health checks run often,
 /// so that changes are visible soon.
 fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::Settings, Box<dyn std::error::Error>> {
-    let nodes: Vec<Value> =
-        nodes.iter().map(|node| json!({"id": node.name(), "address": node.address().to_string()})).collect();
+    let nodes: Vec<Value> = nodes
+        .iter()
+        .map(|node| json!({"id": node.name(), "address": node.address().to_string()}))
+        .collect();
     let desired = json!({"pool": [{
         "name": "web",
         "strategy": "round_robin",
@@ -146,7 +159,10 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             sources: Vec::new(),
             lists: Vec::new(),
             providers: Default::default(),
-            history: Some(HistorySettings { interval: Duration::from_secs(5), ..HistorySettings::default() }),
+            history: Some(HistorySettings {
+                interval: Duration::from_secs(5),
+                ..HistorySettings::default()
+            }),
             speed: PeerSpeedSettings::default(),
             id,
             region: RegionName::default(),
@@ -219,7 +235,14 @@ mod tests {
         let pool = &settings.peer.catalog.pools()[0];
         assert_eq!(pool.nodes[0].address.literal(), Some(node.address()));
         assert_eq!(settings.peer.proxy.listeners[0].pool, pool.name);
-        assert_eq!((pool.checks.first().kind.name(), pool.checks.first().interval), ("http", Duration::from_secs(1)));
-        assert_eq!(settings.log.level, log::LogLevel::Error, "log lines would disturb the screen");
+        assert_eq!(
+            (pool.checks.first().kind.name(), pool.checks.first().interval),
+            ("http", Duration::from_secs(1))
+        );
+        assert_eq!(
+            settings.log.level,
+            log::LogLevel::Error,
+            "log lines would disturb the screen"
+        );
     }
 }

@@ -69,8 +69,16 @@ impl PathConfig {
         let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
         let (mut server, transport) = (ServerConfig::with_crypto(Arc::new(server)), Arc::new(transport));
         client.transport_config(Arc::clone(&transport));
-        server.transport_config(transport).max_incoming(HANDSHAKES_MAX).incoming_buffer_size_total(WINDOW_MAX);
-        Ok(Self { own: own.clone(), trust, client, server })
+        server
+            .transport_config(transport)
+            .max_incoming(HANDSHAKES_MAX)
+            .incoming_buffer_size_total(WINDOW_MAX);
+        Ok(Self {
+            own: own.clone(),
+            trust,
+            client,
+            server,
+        })
     }
 
     /// Dials the other end of a path. With the same private range in several regions, another peer may respond.
@@ -81,9 +89,24 @@ impl PathConfig {
         (other, is_outgoing): (PathEnd, bool),
     ) -> Option<NewPath> {
         let connecting = endpoint.connect_with(self.client.clone(), address, &self.trust.cluster_name.to_str());
-        let connection = connecting.ok()?.await.ok().filter(|of| self.trust.is_connected_to(of, &other.id))?;
-        let (entry, carrier) = if is_outgoing { (&self.own, &other) } else { (&other, &self.own) };
-        send(&connection, &PathMessage::Hello { entry: entry.clone(), carrier: carrier.clone() }).await;
+        let connection = connecting
+            .ok()?
+            .await
+            .ok()
+            .filter(|of| self.trust.is_connected_to(of, &other.id))?;
+        let (entry, carrier) = if is_outgoing {
+            (&self.own, &other)
+        } else {
+            (&other, &self.own)
+        };
+        send(
+            &connection,
+            &PathMessage::Hello {
+                entry: entry.clone(),
+                carrier: carrier.clone(),
+            },
+        )
+        .await;
         Some((connection, other, is_outgoing))
     }
 
@@ -95,6 +118,8 @@ impl PathConfig {
             PathMessage::Hello { entry, carrier } if carrier == self.own => (entry, false),
             _ => return None,
         };
-        self.trust.is_connected_to(&connection, &other.id).then_some((connection, other, is_outgoing))
+        self.trust
+            .is_connected_to(&connection, &other.id)
+            .then_some((connection, other, is_outgoing))
     }
 }

@@ -40,9 +40,13 @@ pub(super) async fn carry(
     targets: watch::Receiver<Arc<Targets>>,
     rules: watch::Receiver<Vec<CarryRule>>,
 ) {
-    let Ok(Ok((node, limit))) = timeout(REQUEST_TIMEOUT, from.read_request()).await else { return };
+    let Ok(Ok((node, limit))) = timeout(REQUEST_TIMEOUT, from.read_request()).await else {
+        return;
+    };
     let target = targets.borrow().get(&node).cloned();
-    let Some(target) = target else { return to.refuse(from, CarryError::NotCarried) };
+    let Some(target) = target else {
+        return to.refuse(from, CarryError::NotCarried);
+    };
 
     let connected = tokio::select! {
         connected = connect(&target, limit) => connected,
@@ -155,7 +159,11 @@ async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut 
         }
         is_complete = &mut down => is_complete,
     };
-    if is_complete { up.await } else { timeout(LINGER, up).await.unwrap_or(Err(Failed::Sink)) }
+    if is_complete {
+        up.await
+    } else {
+        timeout(LINGER, up).await.unwrap_or(Err(Failed::Sink))
+    }
 }
 
 /// Copies the bytes of a connection until its end. No buffer is kept while nothing arrives.

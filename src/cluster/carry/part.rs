@@ -53,13 +53,23 @@ impl PeerCall for PathRequest {
 impl Paths {
     /// Handles the request of a linked peer for a path.
     pub fn handle_request(&self, link: &dyn Link, from: &PeerId, request: &PathRequest) -> PathOutcome {
-        let entry = link.known().peers.into_iter().find(|peer| peer.id == *from && self.has_offer())?;
-        request.port.into_iter().for_each(|port| self.dial_peer(&entry, port, false));
+        let entry = link
+            .known()
+            .peers
+            .into_iter()
+            .find(|peer| peer.id == *from && self.has_offer())?;
+        request
+            .port
+            .into_iter()
+            .for_each(|port| self.dial_peer(&entry, port, false));
         Some(self.listen())
     }
 
     fn dial_peer(&self, peer: &PeerLink, port: u16, is_outgoing: bool) {
-        let other = PathEnd { id: peer.id.clone(), incarnation: peer.incarnation };
+        let other = PathEnd {
+            id: peer.id.clone(),
+            incarnation: peer.incarnation,
+        };
         // Behind NAT, or after a change of its address, a peer is not where it says.
         for ip in BTreeSet::from([peer.address.ip(), peer.remote.unwrap_or(peer.address).ip()]) {
             self.dial(SocketAddr::new(ip, port), (other.clone(), is_outgoing));
@@ -69,9 +79,13 @@ impl Paths {
     /// Asks a carrier for a path, and waits for it.
     async fn request(&self, link: &dyn Link, carrier: &PeerLink) -> Result<(), PathObstacle> {
         let own_port = self.listen();
-        let request = PathRequest { port: own_port.clone().ok() };
+        let request = PathRequest {
+            port: own_port.clone().ok(),
+        };
         let response = link.call(&carrier.id, &request, HANDSHAKE_TIMEOUT).await;
-        let port = response.map_err(|_| PathObstacle::NoLink)?.ok_or(PathObstacle::NoOffer)?;
+        let port = response
+            .map_err(|_| PathObstacle::NoLink)?
+            .ok_or(PathObstacle::NoOffer)?;
         port.iter().for_each(|port| self.dial_peer(carrier, *port, true));
         let mut list = self.shared.list.subscribe();
         let found = list.wait_for(|paths| paths.iter().any(|path| is_ready(path) && leads_to(path, carrier)));
@@ -122,14 +136,23 @@ impl Part for PathsPart {
     async fn start(context: PeerContext, paths: Paths) -> Result<Self, String> {
         let link = context.link.clone().ok_or("the peer is in no cluster")?;
         let changes = Some(paths.shared.list.subscribe());
-        Ok(Self { context, link, paths, started: sys::now(), requests: BTreeMap::new(), changes })
+        Ok(Self {
+            context,
+            link,
+            paths,
+            started: sys::now(),
+            requests: BTreeMap::new(),
+            changes,
+        })
     }
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
         match event {
             Event::Changed(changes) => self.changes = Some(changes),
             Event::Requested(peer, result) => {
-                self.requests.entry(peer.clone()).and_modify(|sent| sent.repeats_at = Some(step.now + sent.pause));
+                self.requests
+                    .entry(peer.clone())
+                    .and_modify(|sent| sent.repeats_at = Some(step.now + sent.pause));
                 lock(&self.paths.shared.obstacles).extend(result.err().map(|obstacle| (peer, obstacle)));
             }
         }
@@ -143,13 +166,21 @@ impl Part for PathsPart {
         let rules = &step.state.report.carry_policy.rules;
         self.paths.set_rules(rules);
         if step.state.is_checked || step.now >= self.started + CHECKS_WAIT_MAX {
-            self.paths.set_targets(find_targets(&view, rules, &step.state.discovered));
+            self.paths
+                .set_targets(find_targets(&view, rules, &step.state.discovered));
         }
         let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| &**node);
         let carried: Vec<&NodeView> = nodes().filter(|node| node.node.is_carried).collect();
-        let mut carriers = if carried.is_empty() { Vec::new() } else { self.link.known().peers };
+        let mut carriers = if carried.is_empty() {
+            Vec::new()
+        } else {
+            self.link.known().peers
+        };
         carriers.retain(|peer| {
-            let member = Member { id: peer.id.clone(), region: peer.region.clone() };
+            let member = Member {
+                id: peer.id.clone(),
+                region: peer.region.clone(),
+            };
             carried.iter().any(|node| view.members().may_carry(&member, &node.node))
         });
         let chosen = self.choose_paths(&view, &carriers);
@@ -157,7 +188,9 @@ impl Part for PathsPart {
         if carried.is_empty() && !self.paths.has_offer() {
             self.paths.stop_if_unused();
         }
-        nodes().any(|node| node.node.scope != NodeScope::Cluster).then_some(step.now + TICK)
+        nodes()
+            .any(|node| node.node.scope != NodeScope::Cluster)
+            .then_some(step.now + TICK)
     }
 }
 
@@ -165,41 +198,76 @@ impl PathsPart {
     /// Gives the newest path of each carrier to the nodes that it offers, and returns these paths. Retires the others
     /// afterwards, so that no node is without a path in between.
     fn choose_paths(&self, view: &View, carriers: &[PeerLink]) -> Vec<Arc<Path>> {
-        let ready: Vec<Arc<Path>> = self.paths.shared.list.borrow().iter().filter(|of| is_ready(of)).cloned().collect();
+        let ready: Vec<Arc<Path>> = self
+            .paths
+            .shared
+            .list
+            .borrow()
+            .iter()
+            .filter(|of| is_ready(of))
+            .cloned()
+            .collect();
         let newest = |carrier: &PeerLink| {
             // Of two paths to one process, the first stays.
-            ready.iter().rev().filter(|path| path.other.id == carrier.id).max_by_key(|path| path.other.incarnation)
+            ready
+                .iter()
+                .rev()
+                .filter(|path| path.other.id == carrier.id)
+                .max_by_key(|path| path.other.incarnation)
         };
         let chosen: Vec<Arc<Path>> = carriers.iter().filter_map(newest).cloned().collect();
-        let offers: Vec<_> = chosen.iter().filter_map(|path| Some((path, path.offer.load_full()?))).collect();
+        let offers: Vec<_> = chosen
+            .iter()
+            .filter_map(|path| Some((path, path.offer.load_full()?)))
+            .collect();
         for pool in view.pools() {
             for node in pool.nodes.iter().filter(|node| node.node.is_carried) {
                 let works = offers.iter().filter_map(|(_, offer)| offer.get(&node.key)).max();
-                let best = offers.iter().filter(|(_, offer)| works.is_some() && offer.get(&node.key) == works);
+                let best = offers
+                    .iter()
+                    .filter(|(_, offer)| works.is_some() && offer.get(&node.key) == works);
                 let lacked_path = node.live.lacks_path();
-                node.live.set_paths(best.map(|(path, _)| Arc::<Path>::clone(path) as Arc<dyn PeerPath>).collect());
+                node.live.set_paths(
+                    best.map(|(path, _)| Arc::<Path>::clone(path) as Arc<dyn PeerPath>)
+                        .collect(),
+                );
                 if lacked_path && works.is_some() {
                     pool.live.wake_all();
                 }
             }
         }
-        ready.iter().filter(|path| !chosen.iter().any(|of| Arc::ptr_eq(of, path))).for_each(|path| path.retire());
+        ready
+            .iter()
+            .filter(|path| !chosen.iter().any(|of| Arc::ptr_eq(of, path)))
+            .for_each(|path| path.retire());
         chosen
     }
 
     fn request_missing_paths(&mut self, carriers: &[PeerLink], chosen: &[Arc<Path>], step: &mut Step<Event>) {
-        let missing: Vec<_> = carriers.iter().filter(|of| !chosen.iter().any(|path| leads_to(path, of))).collect();
+        let missing: Vec<_> = carriers
+            .iter()
+            .filter(|of| !chosen.iter().any(|path| leads_to(path, of)))
+            .collect();
         let is_missing = |peer: &PeerId| missing.iter().any(|carrier| carrier.id == *peer);
         self.requests.retain(|peer, _| is_missing(peer));
         lock(&self.paths.shared.obstacles).retain(|peer, _| is_missing(peer));
         for carrier in missing.into_iter().filter(|carrier| carrier.state == LinkState::Up) {
-            let last = self.requests.get(&carrier.id).filter(|sent| sent.incarnation == carrier.incarnation);
+            let last = self
+                .requests
+                .get(&carrier.id)
+                .filter(|sent| sent.incarnation == carrier.incarnation);
             if last.is_some_and(|sent| sent.repeats_at.is_none_or(|at| step.now < at)) {
                 continue;
             }
             let pause = last.map_or(TICK, |sent| PAUSE_MAX.min(2 * sent.pause));
-            self.requests
-                .insert(carrier.id.clone(), SentRequest { incarnation: carrier.incarnation, pause, repeats_at: None });
+            self.requests.insert(
+                carrier.id.clone(),
+                SentRequest {
+                    incarnation: carrier.incarnation,
+                    pause,
+                    repeats_at: None,
+                },
+            );
             let (paths, link, carrier) = (self.paths.clone(), Arc::clone(&self.link), carrier.clone());
             step.spawn(async move { Event::Requested(carrier.id.clone(), paths.request(&*link, &carrier).await) });
         }

@@ -98,7 +98,8 @@ impl Path {
         rules: watch::Receiver<Vec<CarryRule>>,
         mut offers: watch::Receiver<Offer>,
     ) {
-        self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX));
+        self.connection
+            .set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX));
         let send_offers = async {
             offers.mark_changed();
             while offers.changed().await.is_ok() {
@@ -108,7 +109,11 @@ impl Path {
         };
         let accept_streams = async {
             while let Ok(stream) = self.connection.accept_bi().await {
-                tokio::spawn(carry(register(Arc::clone(self), stream), targets.clone(), rules.clone()));
+                tokio::spawn(carry(
+                    register(Arc::clone(self), stream),
+                    targets.clone(),
+                    rules.clone(),
+                ));
             }
         };
         tokio::select! {
@@ -137,7 +142,9 @@ impl Path {
     pub(super) fn close(&self) {
         self.retire();
         self.connection.close(VarInt::from_u32(0), b"");
-        self.lock_streams().values().for_each(|signals| lock(signals).credit(u64::MAX, u64::MAX));
+        self.lock_streams()
+            .values()
+            .for_each(|signals| lock(signals).credit(u64::MAX, u64::MAX));
     }
 
     pub(super) fn status(&self) -> PathStatus {
@@ -190,7 +197,10 @@ impl Path {
     /// Handles the messages of the other side, until the path is closed or unused.
     async fn receive_messages(&self, on_offer: impl Fn()) {
         let signal = |index: u64, change: &dyn Fn(&mut StreamSignals)| {
-            self.lock_streams().get(&index).into_iter().for_each(|signals| change(&mut lock(signals)));
+            self.lock_streams()
+                .get(&index)
+                .into_iter()
+                .for_each(|signals| change(&mut lock(signals)));
         };
         while let Some(message) = receive(&self.connection).await {
             match message {
@@ -264,7 +274,12 @@ pub(super) async fn send(connection: &Connection, message: &PathMessage) {
 
 /// Returns the next message, or `None` in it for one of a later version; `None`: the path has ended.
 pub(super) async fn receive(connection: &Connection) -> Option<Option<PathMessage>> {
-    let bytes = connection.accept_uni().await.ok()?.read_to_end(PathMessage::BYTES_MAX).await;
+    let bytes = connection
+        .accept_uni()
+        .await
+        .ok()?
+        .read_to_end(PathMessage::BYTES_MAX)
+        .await;
     Some(bytes.ok().and_then(|bytes| PathMessage::decode(&bytes).ok()))
 }
 

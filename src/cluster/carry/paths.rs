@@ -95,20 +95,50 @@ impl Paths {
         let trust = Mutex::new((trust, None));
         let phase = Mutex::new(PathsPhase::Serving);
         let window_budget = Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES));
-        let shared = SharedPaths { settings, trust, rules, list, targets, offer, obstacles, phase, window_budget };
-        Self { shared: Arc::new(shared), threads: Arc::default() }
+        let shared = SharedPaths {
+            settings,
+            trust,
+            rules,
+            list,
+            targets,
+            offer,
+            obstacles,
+            phase,
+            window_budget,
+        };
+        Self {
+            shared: Arc::new(shared),
+            threads: Arc::default(),
+        }
     }
 
     /// Returns the paths that take new connections, and those that still have some.
     pub fn statuses(&self) -> Vec<PathStatus> {
         let is_shown = |path: &&Arc<Path>| path.streams() > 0 || !path.is_retired();
-        self.shared.list.borrow().iter().filter(is_shown).map(|path| path.status()).collect()
+        self.shared
+            .list
+            .borrow()
+            .iter()
+            .filter(is_shown)
+            .map(|path| path.status())
+            .collect()
     }
 
     /// Returns the reason why there is no path to a carrier; `None`: there is one, or the first request is on its way.
     pub fn obstacle(&self, link: &dyn Link, carrier: &PeerId) -> Option<PathObstacle> {
-        let has_path = self.shared.list.borrow().iter().any(|path| path.is_outgoing && path.other.id == *carrier);
-        if !has_path && !link.known().peers.iter().any(|peer| peer.id == *carrier && peer.state == LinkState::Up) {
+        let has_path = self
+            .shared
+            .list
+            .borrow()
+            .iter()
+            .any(|path| path.is_outgoing && path.other.id == *carrier);
+        if !has_path
+            && !link
+                .known()
+                .peers
+                .iter()
+                .any(|peer| peer.id == *carrier && peer.state == LinkState::Up)
+        {
             return Some(PathObstacle::NoLink);
         }
         lock(&self.shared.obstacles).get(carrier).cloned()
@@ -126,7 +156,8 @@ impl Paths {
     pub fn set_trust(&self, trust: TrustSource) {
         *lock(&self.shared.trust) = (trust, None);
         if let Some(port) = lock(&self.threads).as_ref().and_then(|threads| threads.port.as_ref()) {
-            port.endpoint.set_server_config(self.shared.config().ok().map(|config| config.server.clone()));
+            port.endpoint
+                .set_server_config(self.shared.config().ok().map(|config| config.server.clone()));
         }
     }
 
@@ -140,9 +171,22 @@ impl Paths {
     /// Leaves the port to the next process. The paths go on until the other peers have new ones.
     pub fn hand_over(&self) {
         *lock(&self.shared.phase) = PathsPhase::Ending;
-        let all: Vec<_> = self.shared.list.borrow().iter().map(|path| path.connection.clone()).collect();
-        let accepted: Vec<_> = all.into_iter().filter(|connection| connection.side() == Side::Server).collect();
-        if let Some(Threads { runtime: Some(runtime), port }) = &mut *lock(&self.threads) {
+        let all: Vec<_> = self
+            .shared
+            .list
+            .borrow()
+            .iter()
+            .map(|path| path.connection.clone())
+            .collect();
+        let accepted: Vec<_> = all
+            .into_iter()
+            .filter(|connection| connection.side() == Side::Server)
+            .collect();
+        if let Some(Threads {
+            runtime: Some(runtime),
+            port,
+        }) = &mut *lock(&self.threads)
+        {
             let _entered = runtime.enter();
             if let Some(Err(error)) = port.take().map(|port| port.hand_over(&accepted)) {
                 tracing::error!(%error, "Cannot keep the paths for traffic through other peers during the restart");
@@ -160,7 +204,10 @@ impl Paths {
     pub async fn finish(&self, deadline: Instant) -> bool {
         *lock(&self.shared.phase) = PathsPhase::Ending;
         let mut list = self.shared.list.subscribe();
-        list.borrow().iter().filter(|path| path.is_outgoing).for_each(|path| path.retire());
+        list.borrow()
+            .iter()
+            .filter(|path| path.is_outgoing)
+            .for_each(|path| path.retire());
         let _ = timeout_at(deadline.into(), list.wait_for(Vec::is_empty)).await;
         let left = list.borrow().clone();
         let is_complete = left.iter().all(|path| path.streams() == 0);
@@ -175,7 +222,11 @@ impl Paths {
     /// Ends all paths at once, with their threads and their port.
     pub fn close(&self) {
         *lock(&self.shared.phase) = PathsPhase::Ending;
-        self.shared.list.send_replace(Vec::new()).iter().for_each(|path| path.close());
+        self.shared
+            .list
+            .send_replace(Vec::new())
+            .iter()
+            .for_each(|path| path.close());
         lock(&self.threads).take();
     }
 
@@ -242,9 +293,14 @@ impl Paths {
             Some(threads) => threads,
             none => {
                 let mut builder = Builder::new_multi_thread();
-                builder.worker_threads(self.shared.settings.threads).thread_name("traffic");
+                builder
+                    .worker_threads(self.shared.settings.threads)
+                    .thread_name("traffic");
                 let runtime = builder.on_thread_start(sys::reset_priority).enable_all().build()?;
-                none.insert(Threads { runtime: Some(runtime), port: None })
+                none.insert(Threads {
+                    runtime: Some(runtime),
+                    port: None,
+                })
             }
         };
         let _entered = runtime.as_ref().map(Runtime::enter);
@@ -285,13 +341,20 @@ impl SharedPaths {
         if self.list.borrow().len() >= PATHS_MAX || *lock(&self.phase) == PathsPhase::Ending {
             return;
         }
-        let path = Arc::new(Path::new(connection, other, is_outgoing, Arc::clone(&self.window_budget)));
+        let path = Arc::new(Path::new(
+            connection,
+            other,
+            is_outgoing,
+            Arc::clone(&self.window_budget),
+        ));
         self.list.send_modify(|list| list.push(Arc::clone(&path)));
         if is_outgoing {
             path.run_as_entry(|| self.list.send_modify(|_| ())).await;
         } else {
-            path.run_as_carrier(self.targets.subscribe(), self.rules.subscribe(), self.offer.subscribe()).await;
+            path.run_as_carrier(self.targets.subscribe(), self.rules.subscribe(), self.offer.subscribe())
+                .await;
         }
-        self.list.send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &path)));
+        self.list
+            .send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &path)));
     }
 }

@@ -51,7 +51,11 @@ impl Port {
         socket.set_reuse_address(false)?;
         let copy = socket.try_clone()?.into();
         let endpoint = Endpoint::new(EndpointConfig::default(), Some(server), copy, Arc::new(TokioRuntime))?;
-        Ok(Self { address: endpoint.local_addr()?, endpoint, socket })
+        Ok(Self {
+            address: endpoint.local_addr()?,
+            endpoint,
+            socket,
+        })
     }
 
     /// Leaves the port to the next process, except for the packets of these connections.
@@ -65,14 +69,20 @@ impl Port {
             };
             let socket = bind(SocketAddr::new(local, self.address.port()), true)?;
             socket.connect(&connection.remote_address().into())?;
-            Ok((connection.remote_address(), TokioRuntime.wrap_udp_socket(socket.into())?))
+            Ok((
+                connection.remote_address(),
+                TokioRuntime.wrap_udp_socket(socket.into())?,
+            ))
         };
         let sockets = connections.iter().map(connect).collect::<io::Result<Vec<_>>>()?;
         if sockets.is_empty() {
             self.endpoint.close(0_u32.into(), b"");
             return Ok(());
         }
-        let sockets: Arc<dyn AsyncUdpSocket> = Arc::new(ConnectedSockets { sockets, turn: AtomicUsize::new(0) });
+        let sockets: Arc<dyn AsyncUdpSocket> = Arc::new(ConnectedSockets {
+            sockets,
+            turn: AtomicUsize::new(0),
+        });
         // An endpoint keeps its previous socket open, so the second call closes the listening one.
         self.endpoint.rebind_abstract(Arc::clone(&sockets))?;
         self.endpoint.rebind_abstract(sockets)
@@ -107,7 +117,10 @@ impl AsyncUdpSocket for ConnectedSockets {
     ) -> Poll<io::Result<usize>> {
         let first = self.turn.fetch_add(1, Relaxed) % self.sockets.len();
         let in_turn = self.sockets[first..].iter().chain(&self.sockets[..first]);
-        in_turn.map(|(_, socket)| socket.poll_recv(cx, bufs, meta)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+        in_turn
+            .map(|(_, socket)| socket.poll_recv(cx, bufs, meta))
+            .find(Poll::is_ready)
+            .unwrap_or(Poll::Pending)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

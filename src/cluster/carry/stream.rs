@@ -33,8 +33,12 @@ const CREDIT_PART: u64 = 4;
 /// The byte with which the carrier reports that it has connected.
 pub(super) const CONNECTED: [u8; 1] = [0];
 /// The refusals of a carrier. The code of each is its position plus one; 0 aborts a stream.
-const REFUSALS: [CarryError; 4] =
-    [CarryError::NotCarried, CarryError::Busy, CarryError::Refused, CarryError::Unreachable];
+const REFUSALS: [CarryError; 4] = [
+    CarryError::NotCarried,
+    CarryError::Busy,
+    CarryError::Refused,
+    CarryError::Unreachable,
+];
 const ABORTED: VarInt = VarInt::from_u32(0);
 
 /// The credit and the failure of a stream, as the other side has reported them.
@@ -67,7 +71,9 @@ impl StreamSignals {
         let wanted = wanted.min(self.limit.max(WINDOW_MIN));
         let paid = self.paid.as_ref().map_or(0, |paid| paid.num_permits() as u64);
         let covered = self.read.saturating_add(WINDOW_MIN + paid);
-        let Ok(missing @ 1..) = u32::try_from(wanted.saturating_sub(covered)) else { return wanted.min(covered) };
+        let Ok(missing @ 1..) = u32::try_from(wanted.saturating_sub(covered)) else {
+            return wanted.min(covered);
+        };
         match (Arc::clone(budget).try_acquire_many_owned(missing), &mut self.paid) {
             (Ok(more), Some(paid)) => paid.merge(more),
             (Ok(more), paid) => *paid = Some(more),
@@ -105,9 +111,27 @@ impl Drop for StreamRegistration {
 /// Adds a stream to its path, and returns its halves.
 pub(super) fn register(path: Arc<Path>, (send, recv): (SendStream, RecvStream)) -> (StreamReader, StreamWriter) {
     let index = send.id().index();
-    let stream = Arc::new(StreamRegistration { signals: path.add_stream(index), path, index });
-    let writer = StreamWriter { send, stream: Arc::clone(&stream), written: 0 };
-    (StreamReader { recv, stream, read: 0, credited_at: 0, window: WINDOW_MIN, has_waited: false }, writer)
+    let stream = Arc::new(StreamRegistration {
+        signals: path.add_stream(index),
+        path,
+        index,
+    });
+    let writer = StreamWriter {
+        send,
+        stream: Arc::clone(&stream),
+        written: 0,
+    };
+    (
+        StreamReader {
+            recv,
+            stream,
+            read: 0,
+            credited_at: 0,
+            window: WINDOW_MIN,
+            has_waited: false,
+        },
+        writer,
+    )
 }
 
 /// The receiving half of a stream.
@@ -128,13 +152,20 @@ impl StreamReader {
     pub(super) async fn read_request(&mut self) -> io::Result<(NodeKey, Duration)> {
         let mut key = [0; NodeKey::BYTES];
         self.read_exact(&mut key).await?;
-        Ok((NodeKey::from_bytes(key), Duration::from_millis(self.read_u32().await?.into())))
+        Ok((
+            NodeKey::from_bytes(key),
+            Duration::from_millis(self.read_u32().await?.into()),
+        ))
     }
 
     /// Takes no more data. The writer gets an error, also if it waits for credit.
     pub(super) fn stop(&mut self) {
         let _ = self.recv.stop(ABORTED);
-        self.stream.path.send_soon(PathMessage::Credit { stream: self.stream.index, read: u64::MAX, limit: u64::MAX });
+        self.stream.path.send_soon(PathMessage::Credit {
+            stream: self.stream.index,
+            read: u64::MAX,
+            limit: u64::MAX,
+        });
     }
 
     fn poll_bytes(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<(), ReadError>> {
@@ -144,7 +175,11 @@ impl StreamReader {
             let mut signals = self.stream.signals();
             signals.reader = Some(cx.waker().clone());
             let is_broken = signals.broken_after.is_some_and(|after| self.read >= after);
-            return if is_broken { Poll::Ready(Err(ReadError::Reset(ABORTED))) } else { Poll::Pending };
+            return if is_broken {
+                Poll::Ready(Err(ReadError::Reset(ABORTED)))
+            } else {
+                Poll::Pending
+            };
         }
         self.read += (buf.filled().len() - before) as u64;
         if self.read - self.credited_at >= WINDOW_MIN.min(self.window / CREDIT_PART) {
@@ -163,7 +198,11 @@ impl StreamReader {
         }
         .clamp(WINDOW_MIN, WINDOW_MAX);
         let (stream, read) = (self.stream.index, self.read);
-        self.stream.path.send_soon(PathMessage::Credit { stream, read, limit: read + self.window });
+        self.stream.path.send_soon(PathMessage::Credit {
+            stream,
+            read,
+            limit: read + self.window,
+        });
     }
 }
 
@@ -198,7 +237,10 @@ impl StreamWriter {
 
     /// Makes the stream fail when the other side has read what was written.
     pub(super) fn break_off(&self) {
-        self.stream.path.send_soon(PathMessage::Broken { stream: self.stream.index, after: self.written });
+        self.stream.path.send_soon(PathMessage::Broken {
+            stream: self.stream.index,
+            after: self.written,
+        });
     }
 
     /// Waits until the other side reads no more.
@@ -257,9 +299,12 @@ impl EntryStream {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let request = [&node.to_bytes()[..], &timeout_ms.to_be_bytes()].concat();
         match writer.poll_bytes(&mut Context::from_waker(Waker::noop()), &request) {
-            Poll::Ready(Ok(count)) if count == request.len() => {
-                Ok(Self { reader, writer, carrier, aborts: false.into() })
-            }
+            Poll::Ready(Ok(count)) if count == request.len() => Ok(Self {
+                reader,
+                writer,
+                carrier,
+                aborts: false.into(),
+            }),
             _ => Err(CarryError::NoPath),
         }
     }
@@ -267,7 +312,9 @@ impl EntryStream {
     /// Stores the refusal that has this code, if any.
     fn note_refusal(&self, code: VarInt) {
         let found = (1..).zip(REFUSALS).find(|(of, _)| VarInt::from_u32(*of) == code);
-        found.into_iter().for_each(|(_, refusal)| _ = self.carrier.refusal.set(refusal));
+        found
+            .into_iter()
+            .for_each(|(_, refusal)| _ = self.carrier.refusal.set(refusal));
     }
 }
 

@@ -48,12 +48,19 @@ pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discov
         |node: &Node| node.scope == own || node.scope == NodeScope::Region && node.region.is_some();
     let mut targets = Targets::new();
     for pool in view.pools() {
-        for node in pool.nodes.iter().filter(|node| !node.node.is_carried && is_reached_here_alone(&node.node)) {
+        for node in pool
+            .nodes
+            .iter()
+            .filter(|node| !node.node.is_carried && is_reached_here_alone(&node.node))
+        {
             let machines = best_machines(pool, node);
             let addresses = machines.iter().flat_map(|machine| &machine.addresses);
             let target = Target {
                 host: node.node.address.host.clone(),
-                addresses: addresses.filter(|address| permits(&node.node, address)).copied().collect(),
+                addresses: addresses
+                    .filter(|address| permits(&node.node, address))
+                    .copied()
+                    .collect(),
                 takes_turns: machines.len() > 1,
                 works: node.may_work(),
                 is_own: is_own(&node.node),
@@ -71,5 +78,8 @@ fn best_machines<'v>(pool: &'v PoolView, node: &'v NodeView) -> Vec<&'v NodeView
     let is_primary = |machine: &NodeView| pool.primary().is_some_and(|primary| primary.key == machine.key);
     let order = |machine: &NodeView| (!is_primary(machine), machine.rank());
     let best = pool.instances.of(node).map(order).min();
-    pool.instances.of(node).filter(|machine| Some(order(machine)) == best).collect()
+    pool.instances
+        .of(node)
+        .filter(|machine| Some(order(machine)) == best)
+        .collect()
 }

@@ -63,7 +63,12 @@ impl Default for AppliedCatalog {
 impl AppliedCatalog {
     /// Creates the catalog of a peer that applies its settings file.
     pub fn from_file(desired: Arc<JsonObject>, catalog: Arc<Catalog>) -> Self {
-        Self { source: CatalogSource::File { desired }, catalog, warnings: Arc::default(), behind: None }
+        Self {
+            source: CatalogSource::File { desired },
+            catalog,
+            warnings: Arc::default(),
+            behind: None,
+        }
     }
 
     /// Returns the revision of the catalog, or `None` if the cluster has not committed one yet.
@@ -97,22 +102,28 @@ impl AppliedCatalog {
     /// Returns the number of the last change by a user. `None` if there is none, or if it was written by a release that
     /// does not number changes.
     pub fn recorded_change_number(&self) -> Option<u64> {
-        let CatalogSource::Committed { body, .. } = &self.source else { return None };
+        let CatalogSource::Committed { body, .. } = &self.source else {
+            return None;
+        };
         body.history.last()?.number
     }
 
     /// Returns the number of the last change that a user made up to and including `revision`.
     pub fn change_number_at(&self, revision: Revision) -> Revision {
-        let CatalogSource::Committed { body, .. } = &self.source else { return revision };
+        let CatalogSource::Committed { body, .. } = &self.source else {
+            return revision;
+        };
         Revision::new(body.change_number_at(revision.get())).unwrap_or(revision)
     }
 
     /// Checks a document that would replace the current desired state, and returns it with its warnings. Blocks.
     pub fn check(&self, desired: &JsonObject) -> Result<ParsedCatalog, CatalogWriteError> {
         match &self.source {
-            CatalogSource::File { desired: now } => {
-                CatalogBody { desired: (**now).clone(), ..CatalogBody::default() }.check(desired)
+            CatalogSource::File { desired: now } => CatalogBody {
+                desired: (**now).clone(),
+                ..CatalogBody::default()
             }
+            .check(desired),
             CatalogSource::Committed { body, .. } => body.check(desired),
         }
     }
@@ -133,7 +144,8 @@ impl AppliedCatalog {
 
     /// Returns true if alerts for this subject are silenced at this time.
     pub fn is_silenced(&self, subject: &AlertSubject, wall_now_ms: u64) -> bool {
-        self.managed().is_some_and(|managed| managed.active_silence_for(subject, wall_now_ms).is_some())
+        self.managed()
+            .is_some_and(|managed| managed.active_silence_for(subject, wall_now_ms).is_some())
     }
 
     /// Returns the desired state, as users wrote it.
@@ -158,20 +170,32 @@ mod tests {
         let desired = Arc::new(JsonObject::new());
         let applied = |number: Option<u64>| AppliedCatalog {
             source: match number.and_then(Revision::new) {
-                Some(revision) => CatalogSource::Committed { revision, body: Arc::default(), etag: Etag::of(&desired) },
-                None => CatalogSource::File { desired: Arc::clone(&desired) },
+                Some(revision) => CatalogSource::Committed {
+                    revision,
+                    body: Arc::default(),
+                    etag: Etag::of(&desired),
+                },
+                None => CatalogSource::File {
+                    desired: Arc::clone(&desired),
+                },
             },
             catalog: Arc::default(),
             warnings: Arc::default(),
             behind: None,
         };
         let follower = |announced: Option<u64>| ElectionStatus {
-            leadership: Leadership::Other { leader: "fra-1".parse().unwrap(), term: Term::ZERO },
+            leadership: Leadership::Other {
+                leader: "fra-1".parse().unwrap(),
+                term: Term::ZERO,
+            },
             announced: announced.and_then(Revision::new),
             ..unknown.clone()
         };
         let leader = |first: bool, takes_changes: bool| ElectionStatus {
-            leadership: Leadership::Own { term: Term::ZERO, first },
+            leadership: Leadership::Own {
+                term: Term::ZERO,
+                first,
+            },
             takes_changes,
             ..unknown.clone()
         };
@@ -189,8 +213,17 @@ mod tests {
         ] {
             assert_eq!(applied(number).is_current(&status), expected, "{number:?} {status:?}");
         }
-        let behind = RejectedCatalog { revision: Revision::new(8).unwrap(), why: "unknown strategy".to_owned() };
-        let rejected = AppliedCatalog { behind: Some(behind), ..applied(Some(7)) };
-        assert!(rejected.is_current(&follower(Some(8))), "this peer cannot apply the newest catalog");
+        let behind = RejectedCatalog {
+            revision: Revision::new(8).unwrap(),
+            why: "unknown strategy".to_owned(),
+        };
+        let rejected = AppliedCatalog {
+            behind: Some(behind),
+            ..applied(Some(7))
+        };
+        assert!(
+            rejected.is_current(&follower(Some(8))),
+            "this peer cannot apply the newest catalog"
+        );
     }
 }

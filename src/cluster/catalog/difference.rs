@@ -92,7 +92,9 @@ const CHECKS: &str = "health";
 /// Compares two catalog documents.
 pub fn compare_documents(before: &JsonObject, after: &JsonObject, managed: &ManagedState) -> CatalogDiff {
     let site_in = |resource: &JsonObject| Some(resource.get("site")?.as_str()?.to_owned());
-    let pools = [before, after].into_iter().flat_map(|document| list_resources(document, ResourceKind::Pool));
+    let pools = [before, after]
+        .into_iter()
+        .flat_map(|document| list_resources(document, ResourceKind::Pool));
     let pool_sites: BTreeMap<&str, String> = pools.filter_map(|(id, _, pool)| Some((id, site_in(pool)?))).collect();
     let site_of = |pool: &Option<String>, resource: &JsonObject| {
         site_in(resource).or_else(|| pool_sites.get(pool.as_deref()?).cloned())
@@ -101,7 +103,9 @@ pub fn compare_documents(before: &JsonObject, after: &JsonObject, managed: &Mana
     for kind in ResourceKind::ALL {
         let index = |document| -> BTreeMap<String, (Option<String>, JsonObject)> {
             let named = list_resources(document, kind).into_iter();
-            named.map(|(id, pool, resource)| (id.to_owned(), (pool.map(str::to_owned), resource.clone()))).collect()
+            named
+                .map(|(id, pool, resource)| (id.to_owned(), (pool.map(str::to_owned), resource.clone())))
+                .collect()
         };
         let (old, new) = (index(before), index(after));
         let name = |id: &String| ResourceName { kind, id: id.clone() };
@@ -109,32 +113,68 @@ pub fn compare_documents(before: &JsonObject, after: &JsonObject, managed: &Mana
             let nothing = (None, JsonObject::new());
             let (was_in, was) = old.get(id).unwrap_or(&nothing);
             let mut keys = compare_keys(was, resource, Some(kind));
-            let operation = if old.contains_key(id) { DiffOperation::Change } else { DiffOperation::Add };
+            let operation = if old.contains_key(id) {
+                DiffOperation::Change
+            } else {
+                DiffOperation::Add
+            };
             if operation == DiffOperation::Change && was_in != pool {
                 let value = |pool: &Option<String>| pool.clone().map(Value::String);
-                keys.insert(0, KeyDiff { key: "pool".to_owned(), before: value(was_in), after: value(pool) });
+                keys.insert(
+                    0,
+                    KeyDiff {
+                        key: "pool".to_owned(),
+                        before: value(was_in),
+                        after: value(pool),
+                    },
+                );
             }
             if operation == DiffOperation::Add || !keys.is_empty() {
                 let site = site_of(pool, resource);
-                changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), site, keys });
+                changes.push(ResourceDiff {
+                    operation,
+                    name: name(id),
+                    pool: pool.clone(),
+                    site,
+                    keys,
+                });
             }
         }
         for (id, (pool, resource)) in old.iter().filter(|(id, _)| !new.contains_key(*id)) {
             let (operation, site, keys) = (DiffOperation::Remove, site_of(pool, resource), Vec::new());
-            changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), site, keys });
+            changes.push(ResourceDiff {
+                operation,
+                name: name(id),
+                pool: pool.clone(),
+                site,
+                keys,
+            });
         }
     }
     let mut other = compare_non_resource_keys(before, after);
     other.extend(compare_route_order(before, after));
-    let stays: Vec<&str> = list_resources(after, ResourceKind::Node).into_iter().map(|(id, ..)| id).collect();
+    let stays: Vec<&str> = list_resources(after, ResourceKind::Node)
+        .into_iter()
+        .map(|(id, ..)| id)
+        .collect();
     let overridden = managed.nodes.iter().filter(|(id, _)| stays.contains(&id.as_str()));
     let overridden = overridden.filter_map(|(id, node)| {
         let moved = node.moved.as_ref().map(|moved| moved.address.clone());
         let is_said = node.admin.is_some() || moved.is_some();
-        is_said.then(|| NodeOverride { node: id.to_string(), admin: node.admin.clone(), moved, by: node.by.clone() })
+        is_said.then(|| NodeOverride {
+            node: id.to_string(),
+            admin: node.admin.clone(),
+            moved,
+            by: node.by.clone(),
+        })
     });
     let reordered = changes.is_empty() && other.is_empty() && encode_canonical(before) != encode_canonical(after);
-    CatalogDiff { changes, other, overridden: overridden.collect(), reordered }
+    CatalogDiff {
+        changes,
+        other,
+        overridden: overridden.collect(),
+        reordered,
+    }
 }
 
 /// Compares the keys of two catalog documents that are not lists of resources, such as `failover`.
@@ -142,9 +182,16 @@ fn compare_non_resource_keys(before: &JsonObject, after: &JsonObject) -> Vec<Key
     let without = |document: &JsonObject| -> JsonObject {
         let is_other = |key: &str| key != "certificate" && ResourceKind::ALL.iter().all(|kind| kind.key() != key);
         // Certificates have no id. Each is compared with the one that has the same first name.
-        let certificates = document.get("certificate").and_then(Value::as_array).into_iter().flatten();
+        let certificates = document
+            .get("certificate")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
         let certificates = certificates.map(|of| (format!("certificate {}", of["names"][0]), of.clone()));
-        let others = document.iter().filter(|(key, _)| is_other(key)).map(|(key, value)| (key.clone(), value.clone()));
+        let others = document
+            .iter()
+            .filter(|(key, _)| is_other(key))
+            .map(|(key, value)| (key.clone(), value.clone()));
         others.chain(certificates).collect()
     };
     compare_keys(&without(before), &without(after), None)
@@ -159,17 +206,28 @@ fn compare_route_order(before: &JsonObject, after: &JsonObject) -> Option<KeyDif
     old.retain(|name| new_names.contains(name));
     new.retain(|name| old_names.contains(name));
     let start = old.iter().zip(&new).position(|(old, new)| old != new)?;
-    let same_at_end = old[start..].iter().rev().zip(new[start..].iter().rev()).take_while(|(old, new)| old == new);
+    let same_at_end = old[start..]
+        .iter()
+        .rev()
+        .zip(new[start..].iter().rev())
+        .take_while(|(old, new)| old == new);
     let same_at_end = same_at_end.count();
     let part = |names: &[&str]| Some(Value::from(&names[start..names.len() - same_at_end]));
-    Some(KeyDiff { key: "order of routes".to_owned(), before: part(&old), after: part(&new) })
+    Some(KeyDiff {
+        key: "order of routes".to_owned(),
+        before: part(&old),
+        after: part(&new),
+    })
 }
 
 /// Returns the names of all routes in the order in which requests are compared with them.
 fn route_names_in_order(document: &JsonObject) -> Vec<&str> {
     let mut routes = list_resources(document, ResourceKind::Route);
     routes.sort_by_key(|(_, _, route)| {
-        route.get("priority").and_then(Value::as_u64).unwrap_or(Route::PRIORITY_DEFAULT.into())
+        route
+            .get("priority")
+            .and_then(Value::as_u64)
+            .unwrap_or(Route::PRIORITY_DEFAULT.into())
     });
     routes.into_iter().map(|(name, ..)| name).collect()
 }
@@ -182,11 +240,21 @@ fn compare_keys(before: &JsonObject, after: &JsonObject, kind: Option<ResourceKi
     keys.sort_unstable();
     keys.dedup();
     let shown = |key: &str, value: Option<&&Value>| {
-        value.map(|value| if is_secret(key) { Value::from(NOT_SHOWN) } else { (*value).clone() })
+        value.map(|value| {
+            if is_secret(key) {
+                Value::from(NOT_SHOWN)
+            } else {
+                (*value).clone()
+            }
+        })
     };
     keys.into_iter()
         .filter(|key| old.get(*key) != new.get(*key))
-        .map(|key| KeyDiff { key: key.clone(), before: shown(key, old.get(key)), after: shown(key, new.get(key)) })
+        .map(|key| KeyDiff {
+            key: key.clone(),
+            before: shown(key, old.get(key)),
+            after: shown(key, new.get(key)),
+        })
         .collect()
 }
 
@@ -199,7 +267,11 @@ fn collect_key_paths<'d>(
     out: &mut BTreeMap<String, &'d Value>,
 ) {
     for (key, value) in object {
-        let path = if path_prefix.is_empty() { key.clone() } else { format!("{path_prefix}.{key}") };
+        let path = if path_prefix.is_empty() {
+            key.clone()
+        } else {
+            format!("{path_prefix}.{key}")
+        };
         let is_name = path_prefix.is_empty() && kind.is_some_and(|kind| key == kind.id_key());
         let is_nodes = path_prefix.is_empty() && kind == Some(ResourceKind::Pool) && key == ResourceKind::Node.key();
         if is_name || is_nodes {
@@ -236,9 +308,18 @@ impl CatalogDiff {
     /// Returns the number of resources and certificates that are added, changed and removed. Other changed keys count
     /// as changes.
     pub fn count_added_changed_removed(&self) -> (usize, usize, usize) {
-        let operations = || self.changes.iter().map(|of| of.operation).chain(self.other_changes().map(|(of, _)| of));
+        let operations = || {
+            self.changes
+                .iter()
+                .map(|of| of.operation)
+                .chain(self.other_changes().map(|(of, _)| of))
+        };
         let count = |operation| operations().filter(|of| *of == operation).count();
-        (count(DiffOperation::Add), count(DiffOperation::Change), count(DiffOperation::Remove))
+        (
+            count(DiffOperation::Add),
+            count(DiffOperation::Change),
+            count(DiffOperation::Remove),
+        )
     }
 
     /// Returns the changes in [`Self::other`]: the keys of a certificate together, and each other key alone.
@@ -246,7 +327,10 @@ impl CatalogDiff {
         let is_same =
             |one: &KeyDiff, next: &KeyDiff| one.certificate().is_some() && one.certificate() == next.certificate();
         self.other.chunk_by(is_same).map(|keys| {
-            let operation = match keys.iter().find(|of| of.certificate().is_some() && of.key.ends_with(".names")) {
+            let operation = match keys
+                .iter()
+                .find(|of| of.certificate().is_some() && of.key.ends_with(".names"))
+            {
                 Some(KeyDiff { before: None, .. }) => DiffOperation::Add,
                 Some(KeyDiff { after: None, .. }) => DiffOperation::Remove,
                 _ => DiffOperation::Change,
@@ -283,7 +367,10 @@ impl ResourceDiff {
         // Nobody has written these keys.
         let is_made =
             |of: &KeyDiff| self.site.is_some() && of.before.is_none() && ["site", "priority"].contains(&&*of.key);
-        self.keys.iter().filter(|of| !is_made(of)).try_for_each(|key| writeln!(f, "{indent}    {key}"))
+        self.keys
+            .iter()
+            .filter(|of| !is_made(of))
+            .try_for_each(|key| writeln!(f, "{indent}    {key}"))
     }
 }
 
@@ -327,11 +414,16 @@ impl CatalogDiff {
         changes.sort_by_key(|change| &change.site);
         for of_site in changes.chunk_by(|one, next| one.site == next.site) {
             let site = of_site[0].site.as_deref();
-            site.iter().try_for_each(|site| writeln!(f, "site {site:?}{}:", place(site)))?;
-            of_site.iter().try_for_each(|change| change.write(f, if site.is_some() { "  " } else { "" }))?;
+            site.iter()
+                .try_for_each(|site| writeln!(f, "site {site:?}{}:", place(site)))?;
+            of_site
+                .iter()
+                .try_for_each(|change| change.write(f, if site.is_some() { "  " } else { "" }))?;
         }
         for (operation, keys) in self.other_changes() {
-            let mut keys = keys.iter().filter(|of| operation == DiffOperation::Change || !of.key.ends_with(".site"));
+            let mut keys = keys
+                .iter()
+                .filter(|of| operation == DiffOperation::Change || !of.key.ends_with(".site"));
             keys.try_for_each(|key| writeln!(f, "{} {key}", operation.sign()))?;
         }
         if self.reordered {
@@ -409,7 +501,10 @@ mod tests {
         );
         let difference = compare_documents(&before, &after, &ManagedState::default());
         let signs: String = difference.to_string().lines().map(|line| &line[..1]).collect();
-        assert_eq!((signs.as_str(), difference.count_added_changed_removed()), ("++~-", (1, 1, 1)));
+        assert_eq!(
+            (signs.as_str(), difference.count_added_changed_removed()),
+            ("++~-", (1, 1, 1))
+        );
     }
 
     #[test]
@@ -421,21 +516,34 @@ mod tests {
 
     #[test]
     fn a_removed_pool_is_listed_with_its_nodes() {
-        let text = compare_documents(&object(BEFORE), &object(r#"{"pool":[{"name":"db"}]}"#), &ManagedState::default())
-            .to_string();
-        assert_eq!(text, "- pool \"web\"\n- node \"web-1\" of pool \"web\"\n- node \"web-2\" of pool \"web\"\n");
+        let text = compare_documents(
+            &object(BEFORE),
+            &object(r#"{"pool":[{"name":"db"}]}"#),
+            &ManagedState::default(),
+        )
+        .to_string();
+        assert_eq!(
+            text,
+            "- pool \"web\"\n- node \"web-1\" of pool \"web\"\n- node \"web-2\" of pool \"web\"\n"
+        );
     }
 
     #[test]
     fn states_set_by_operators_are_listed() {
         let mut managed = ManagedState::default();
-        let drain =
-            ManagedNode { admin: Some("draining".to_owned()), by: "alice".to_owned(), ..ManagedNode::default() };
+        let drain = ManagedNode {
+            admin: Some("draining".to_owned()),
+            by: "alice".to_owned(),
+            ..ManagedNode::default()
+        };
         managed.nodes.insert("web-1".parse().unwrap(), drain);
         let before = object(BEFORE);
         let difference = compare_documents(&before, &before, &managed);
         assert!(difference.is_empty());
-        assert_eq!(difference.to_string(), "! node \"web-1\" is draining, set by alice; this does not change\n");
+        assert_eq!(
+            difference.to_string(),
+            "! node \"web-1\" is draining, set by alice; this does not change\n"
+        );
     }
 
     #[test]
@@ -457,7 +565,10 @@ mod tests {
         };
         let difference = compare(&["admin", "app", "login", "site"], &["admin", "login", "app", "site"]);
         assert!(!difference.is_empty() && !difference.reordered);
-        assert_eq!(difference.to_string(), "~ order of routes: [\"app\",\"login\"] -> [\"login\",\"app\"]\n");
+        assert_eq!(
+            difference.to_string(),
+            "~ order of routes: [\"app\",\"login\"] -> [\"login\",\"app\"]\n"
+        );
         // Routes that are added or removed do not change the order of the others, and `priority` comes first.
         let difference = compare(&["app", "old", "site"], &["new", "app", "site"]);
         assert_eq!(difference.to_string(), "+ route \"new\"\n- route \"old\"\n");

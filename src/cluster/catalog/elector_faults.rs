@@ -11,13 +11,24 @@ const ELECTORS_MIN: usize = 3;
 
 /// Returns a warning with the remedy if there are fewer than three electors although enough peers are running.
 pub fn describe_few_electors(own: &PeerId, electors: &Electors, rows: &[PeerRow]) -> Option<String> {
-    let living = rows.iter().filter(|row| row.state == PeerState::Alive && !row.is_transient).map(|row| &row.id);
+    let living = rows
+        .iter()
+        .filter(|row| row.state == PeerState::Alive && !row.is_transient)
+        .map(|row| &row.id);
     let mut others: Vec<&PeerId> = living.chain([own]).filter(|id| !electors.contains(id)).collect();
     others.sort_unstable();
     let missing = ELECTORS_MIN.saturating_sub(electors.len());
-    let commands: Vec<String> = others.iter().take(missing).map(|id| format!("`evenkeel electors add {id}`")).collect();
+    let commands: Vec<String> = others
+        .iter()
+        .take(missing)
+        .map(|id| format!("`evenkeel electors add {id}`"))
+        .collect();
     let names: Vec<&str> = electors.iter().map(PeerId::as_str).collect();
-    let (are, one) = if names.len() == 1 { ("is an elector", "it") } else { ("are electors", "one of them") };
+    let (are, one) = if names.len() == 1 {
+        ("is an elector", "it")
+    } else {
+        ("are electors", "one of them")
+    };
     (missing > 0 && commands.len() == missing).then(|| {
         format!(
             "Only {} {are}: while {one} is down, failover and changes are unavailable. Run {}.",
@@ -33,27 +44,47 @@ pub fn electors_without_votes(own: &PeerId, status: &ElectionStatus, rows: &[Pee
     let is_lost = |id: &&PeerId| {
         let mut living = rows.iter().filter(|row| row.state != PeerState::Dead);
         let row = living.find(|row| row.id == **id).and_then(|row| row.election.as_ref());
-        let memory = if *id == own { Some(status.memory) } else { row.map(|report| report.memory) };
+        let memory = if *id == own {
+            Some(status.memory)
+        } else {
+            row.map(|report| report.memory)
+        };
         memory == Some(BallotMemory::Lost)
     };
     let is_new = status.committed.is_none() && rows.iter().all(|row| row.catalog.is_none());
-    status.electors.iter().filter(|_| !is_new).flat_map(Electors::iter).filter(is_lost).cloned().collect()
+    status
+        .electors
+        .iter()
+        .filter(|_| !is_new)
+        .flat_map(Electors::iter)
+        .filter(is_lost)
+        .cloned()
+        .collect()
 }
 
 /// Returns the leader that another peer knows, although this one does not, as a text with the remedy.
 pub fn describe_leader_elsewhere(rows: &[PeerRow]) -> Option<String> {
     let leader = leader_known_elsewhere(rows)?;
-    Some(format!("{leader} is the leader, and this peer does not hear from it; check the network between them"))
+    Some(format!(
+        "{leader} is the leader, and this peer does not hear from it; check the network between them"
+    ))
 }
 
 /// Returns the reason why an operator must not remove this elector on one peer only; `None` if it is lost, as far as
 /// this peer can know.
 pub fn reason_to_keep_elector(elector: &PeerId, rows: &[PeerRow]) -> Option<String> {
     if let Some(elsewhere) = describe_leader_elsewhere(rows) {
-        return Some(format!("there is a leader; use `evenkeel electors remove` instead of `forget`: {elsewhere}"));
+        return Some(format!(
+            "there is a leader; use `evenkeel electors remove` instead of `forget`: {elsewhere}"
+        ));
     }
-    let row = rows.iter().find(|row| row.id == *elector && row.state != PeerState::Dead)?;
-    let has_lost_votes = row.election.as_ref().is_some_and(|report| report.memory == BallotMemory::Lost);
+    let row = rows
+        .iter()
+        .find(|row| row.id == *elector && row.state != PeerState::Dead)?;
+    let has_lost_votes = row
+        .election
+        .as_ref()
+        .is_some_and(|report| report.memory == BallotMemory::Lost);
     (!has_lost_votes).then(|| {
         format!("{elector} is running and can vote, so it is not lost; check the network between the electors")
     })
@@ -72,7 +103,11 @@ mod tests {
     fn rows(peers: &[(&str, PeerState, &str)]) -> Vec<PeerRow> {
         let row = |(id, state, published): &(&str, PeerState, &str)| {
             let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
-            PeerRow { state: *state, election: ElectionReport::parse(published), ..row }
+            PeerRow {
+                state: *state,
+                election: ElectionReport::parse(published),
+                ..row
+            }
         };
         peers.iter().map(row).collect()
     }
@@ -88,26 +123,57 @@ mod tests {
     #[test]
     fn an_elector_is_forgotten_only_if_it_is_lost_and_nobody_knows_a_leader() {
         for (peers, reason) in [
-            (&[("fra", DEAD, "complete fra"), ("waw", DEAD, "complete fra")][..], None),
+            (
+                &[("fra", DEAD, "complete fra"), ("waw", DEAD, "complete fra")][..],
+                None,
+            ),
             (&[("waw", DEAD, "complete")], None),
             (&[("fra", ALIVE, "lost"), ("waw", ALIVE, "lost")], None),
-            (&[("fra", ALIVE, "complete"), ("waw", DEAD, "")], Some("fra is running and can vote")),
-            (&[("fra", SUSPECT, ""), ("waw", DEAD, "")], Some("fra is running and can vote")),
-            (&[("fra", DEAD, ""), ("waw", ALIVE, "complete fra")], Some("fra is the leader")),
-            (&[("fra", ALIVE, "lost"), ("waw", SUSPECT, "complete lon")], Some("lon is the leader")),
+            (
+                &[("fra", ALIVE, "complete"), ("waw", DEAD, "")],
+                Some("fra is running and can vote"),
+            ),
+            (
+                &[("fra", SUSPECT, ""), ("waw", DEAD, "")],
+                Some("fra is running and can vote"),
+            ),
+            (
+                &[("fra", DEAD, ""), ("waw", ALIVE, "complete fra")],
+                Some("fra is the leader"),
+            ),
+            (
+                &[("fra", ALIVE, "lost"), ("waw", SUSPECT, "complete lon")],
+                Some("lon is the leader"),
+            ),
         ] {
             let found = reason_to_keep_elector(&id("fra"), &rows(peers));
             assert_eq!(found.is_some(), reason.is_some(), "{peers:?}: {found:?}");
-            assert!(found.unwrap_or_default().contains(reason.unwrap_or_default()), "{peers:?}");
+            assert!(
+                found.unwrap_or_default().contains(reason.unwrap_or_default()),
+                "{peers:?}"
+            );
         }
     }
 
     #[test]
     fn too_few_electors_are_reported_with_the_commands_that_add_others() {
-        let peers = rows(&[("lon", ALIVE, ""), ("fra", ALIVE, ""), ("waw", ALIVE, ""), ("zrh", DEAD, "")]);
+        let peers = rows(&[
+            ("lon", ALIVE, ""),
+            ("fra", ALIVE, ""),
+            ("waw", ALIVE, ""),
+            ("zrh", DEAD, ""),
+        ]);
         for (electors, running, commands) in [
-            (&["ams"][..], 3, "Run `evenkeel electors add fra`, then `evenkeel electors add lon`."),
-            (&["fra"], 3, "Run `evenkeel electors add ams`, then `evenkeel electors add lon`."),
+            (
+                &["ams"][..],
+                3,
+                "Run `evenkeel electors add fra`, then `evenkeel electors add lon`.",
+            ),
+            (
+                &["fra"],
+                3,
+                "Run `evenkeel electors add ams`, then `evenkeel electors add lon`.",
+            ),
             (&["ams", "lon"], 3, "Run `evenkeel electors add fra`."),
             (&["ams"], 1, ""),
             (&["ams", "fra", "lon"], 3, ""),
@@ -125,7 +191,10 @@ mod tests {
     fn electors_without_votes_are_named_once_the_cluster_has_a_catalog() {
         let status = ElectionStatus::new(sys::now());
         let electors = Electors::new(["ams", "fra", "lon", "waw"].map(id)).unwrap();
-        let new = ElectionStatus { electors: Some(electors), ..status.clone() };
+        let new = ElectionStatus {
+            electors: Some(electors),
+            ..status.clone()
+        };
         let peers = rows(&[
             ("fra", ALIVE, "lost ams"),
             ("lon", ALIVE, "complete"),
@@ -133,9 +202,18 @@ mod tests {
             ("x", ALIVE, "lost"),
         ]);
         assert_eq!(electors_without_votes(&id("ams"), &new, &peers), []);
-        let running = ElectionStatus { committed: Revision::new(3), ..new };
-        assert_eq!(electors_without_votes(&id("ams"), &running, &peers), [id("ams"), id("fra")]);
-        let running = ElectionStatus { memory: BallotMemory::Whole, ..running };
+        let running = ElectionStatus {
+            committed: Revision::new(3),
+            ..new
+        };
+        assert_eq!(
+            electors_without_votes(&id("ams"), &running, &peers),
+            [id("ams"), id("fra")]
+        );
+        let running = ElectionStatus {
+            memory: BallotMemory::Whole,
+            ..running
+        };
         assert_eq!(electors_without_votes(&id("ams"), &running, &peers), [id("fra")]);
     }
 }

@@ -58,11 +58,24 @@ impl ElectorPlanner {
         let running = living.filter_map(|row| {
             let (incarnation, report) = (row.incarnation, row.election.as_ref()?);
             let is_same = |peer: &&RunningPeer| (peer.incarnation, peer.memory) == (incarnation, report.memory);
-            let since = self.running.get(&row.id).filter(is_same).map_or(now, |before| before.since);
+            let since = self
+                .running
+                .get(&row.id)
+                .filter(is_same)
+                .map_or(now, |before| before.since);
             let knows_leader = report.leader.is_some();
             let is_meant_to_stay = seeds.contains(&row.address) || row.setup.is_some_and(|setup| setup.has_joined);
             let tenure_min = if is_meant_to_stay { Duration::ZERO } else { TENURE_MIN };
-            Some((row.id.clone(), RunningPeer { incarnation, memory: report.memory, since, knows_leader, tenure_min }))
+            Some((
+                row.id.clone(),
+                RunningPeer {
+                    incarnation,
+                    memory: report.memory,
+                    since,
+                    knows_leader,
+                    tenure_min,
+                },
+            ))
         });
         self.running = running.collect();
     }
@@ -82,7 +95,11 @@ impl ElectorPlanner {
         let is_ready = |id: &PeerId, least: Duration| {
             has_run(id, BallotMemory::Whole, least) && self.running.get(id).is_some_and(|peer| peer.knows_leader)
         };
-        let lost = || electors.others(own).filter(|id| has_run(id, BallotMemory::Lost, MUTUAL_WAIT_MIN));
+        let lost = || {
+            electors
+                .others(own)
+                .filter(|id| has_run(id, BallotMemory::Lost, MUTUAL_WAIT_MIN))
+        };
         let Some(target) = target else {
             let all_run = electors.others(own).all(|id| self.running.contains_key(id));
             return (all_run && lost().count() > 1).then(|| ElectorStep::Aim(Some(electors.clone())));
@@ -92,12 +109,19 @@ impl ElectorPlanner {
             return Some(ElectorStep::Aim(None));
         }
         if electors.len() == 1 {
-            let mut tenured =
-                self.running.iter().filter(|(id, of)| is_ready(id, of.tenure_min)).map(|(id, _)| id.clone());
+            let mut tenured = self
+                .running
+                .iter()
+                .filter(|(id, of)| is_ready(id, of.tenure_min))
+                .map(|(id, _)| id.clone());
             let (first, second) = (tenured.next()?, tenured.next()?);
             let three = Electors::new([own.clone(), first.clone(), second]).ok()?;
             let is_written = *target == three;
-            return Some(if is_written { add(&first) } else { ElectorStep::Aim(Some(three)) });
+            return Some(if is_written {
+                add(&first)
+            } else {
+                ElectorStep::Aim(Some(three))
+            });
         }
         if lost().count() > 1 {
             return lost().last().map(remove);
@@ -145,12 +169,25 @@ mod tests {
         fn new(ids: &str, target: Option<&str>, others: &str) -> Self {
             let now = sys::now();
             let row = |id: &str| {
-                let election = Some(ElectionReport { memory: BallotMemory::Whole, leader: Some("a".parse().unwrap()) });
-                PeerRow { election, ..PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), now) }
+                let election = Some(ElectionReport {
+                    memory: BallotMemory::Whole,
+                    leader: Some("a".parse().unwrap()),
+                });
+                PeerRow {
+                    election,
+                    ..PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), now)
+                }
             };
             let rows = others.split(',').map(row).collect();
             let (planner, target) = (ElectorPlanner::default(), target.map(electors));
-            Self { planner, electors: electors(ids), target, rows, seeds: Vec::new(), now }
+            Self {
+                planner,
+                electors: electors(ids),
+                target,
+                rows,
+                seeds: Vec::new(),
+                now,
+            }
         }
 
         fn set(&mut self, id: &str, state: PeerState, memory: BallotMemory) {
@@ -165,7 +202,10 @@ mod tests {
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
                 self.planner.observe(&self.rows, &self.seeds, self.now);
-                match self.planner.next_step(&"a".parse().unwrap(), &self.electors, self.target.as_ref(), self.now) {
+                match self
+                    .planner
+                    .next_step(&"a".parse().unwrap(), &self.electors, self.target.as_ref(), self.now)
+                {
                     None => continue,
                     Some(ElectorStep::Aim(target)) => self.target = target,
                     Some(ElectorStep::Change(change)) => {
@@ -181,7 +221,10 @@ mod tests {
                 let lost = |row: &PeerRow| row.election.as_ref().unwrap().memory == BallotMemory::Lost;
                 for at in 0..self.rows.len() {
                     let own = self.rows[at].id.clone();
-                    let others = self.rows.iter().filter(|row| row.id != own && self.electors.contains(&row.id));
+                    let others = self
+                        .rows
+                        .iter()
+                        .filter(|row| row.id != own && self.electors.contains(&row.id));
                     if !others.into_iter().any(lost) {
                         self.rows[at].election.as_mut().unwrap().memory = BallotMemory::Whole;
                     }
@@ -210,15 +253,25 @@ mod tests {
         cluster.set("c", PeerState::Dead, BallotMemory::Whole);
         assert_eq!(cluster.run(7_200), ["a"]);
         cluster.set("c", PeerState::Alive, BallotMemory::Whole);
-        assert_eq!((cluster.run(3_590), cluster.run(20)), (vec![], vec!["a,b".to_owned(), "a,b,c".to_owned()]));
+        assert_eq!(
+            (cluster.run(3_590), cluster.run(20)),
+            (vec![], vec!["a,b".to_owned(), "a,b,c".to_owned()])
+        );
     }
 
     #[test]
     fn a_peer_without_a_path_to_the_leader_does_not_become_an_elector() {
         for (electors, changes) in [("a", &["a,c", "a,c,d"][..]), ("a,c", &["a"])] {
             let mut cluster = Cluster::new(electors, Some(if electors == "a" { "a" } else { "a,b,c" }), "b,c,d");
-            cluster.rows[0].election = Some(ElectionReport { memory: BallotMemory::Whole, leader: None });
-            assert_eq!(cluster.run(if electors == "a" { 3_610 } else { 10 }), changes, "{electors}");
+            cluster.rows[0].election = Some(ElectionReport {
+                memory: BallotMemory::Whole,
+                leader: None,
+            });
+            assert_eq!(
+                cluster.run(if electors == "a" { 3_610 } else { 10 }),
+                changes,
+                "{electors}"
+            );
         }
     }
 
@@ -226,7 +279,11 @@ mod tests {
     fn electors_that_a_user_chose_stay() {
         // A user's change through a leader of an earlier release leaves the target in the catalog.
         for (chosen, target) in [("a", None), ("a,b", None), ("a,b", Some("a")), ("a,b,c,d", None)] {
-            assert_eq!(Cluster::new(chosen, target, "b,c,d").run(7_200), [""; 0], "{chosen}, {target:?}");
+            assert_eq!(
+                Cluster::new(chosen, target, "b,c,d").run(7_200),
+                [""; 0],
+                "{chosen}, {target:?}"
+            );
         }
     }
 
@@ -234,13 +291,21 @@ mod tests {
     fn electors_that_wait_for_each_other_are_removed_and_added_again() {
         for (all, lost, changes) in [
             ("a,b,c,d,e", "d,e", &["a,b,c,d", "a,b,c,d,e"][..]),
-            ("a,b,c,d,e,f,g", "b,d,g", &["a,b,c,d,e,f", "a,b,c,e,f", "a,b,c,d,e,f", "a,b,c,d,e,f,g"]),
+            (
+                "a,b,c,d,e,f,g",
+                "b,d,g",
+                &["a,b,c,d,e,f", "a,b,c,e,f", "a,b,c,d,e,f", "a,b,c,d,e,f,g"],
+            ),
             ("a,b,c,d,e", "c", &[]),
         ] {
             let mut cluster = Cluster::new(all, None, &all[2..]);
-            lost.split(',').for_each(|id| cluster.set(id, PeerState::Alive, BallotMemory::Lost));
+            lost.split(',')
+                .for_each(|id| cluster.set(id, PeerState::Alive, BallotMemory::Lost));
             assert_eq!(cluster.run(4), [""; 0], "they may still recover");
-            assert_eq!((cluster.run(20), cluster.target), (changes.iter().map(ToString::to_string).collect(), None));
+            assert_eq!(
+                (cluster.run(20), cluster.target),
+                (changes.iter().map(ToString::to_string).collect(), None)
+            );
         }
     }
 
@@ -248,7 +313,9 @@ mod tests {
     fn nothing_is_removed_while_an_elector_is_dead() {
         let mut cluster = Cluster::new("a,b,c,d,e,f,g", None, "b,c,d,e,f,g");
         cluster.set("b", PeerState::Dead, BallotMemory::Whole);
-        ["f", "g"].into_iter().for_each(|id| cluster.set(id, PeerState::Alive, BallotMemory::Lost));
+        ["f", "g"]
+            .into_iter()
+            .for_each(|id| cluster.set(id, PeerState::Alive, BallotMemory::Lost));
         assert_eq!((cluster.run(60), cluster.target), (vec![], None));
     }
 
@@ -256,7 +323,10 @@ mod tests {
     fn seeds_and_invited_peers_become_electors_at_once_unless_a_user_has_chosen_them() {
         for (target, expected) in [(Some("a"), &["a,c", "a,c,d"][..]), (None, &[])] {
             let mut cluster = Cluster::new("a", target, "b,c,d");
-            cluster.rows[1].setup = Some(PeerSetup { has_joined: true, ..PeerSetup::default() });
+            cluster.rows[1].setup = Some(PeerSetup {
+                has_joined: true,
+                ..PeerSetup::default()
+            });
             assert_eq!(cluster.run(60), [""; 0]);
             cluster.rows[2].address = "192.0.2.4:7940".parse().unwrap();
             cluster.seeds = vec![cluster.rows[2].address];

@@ -39,8 +39,16 @@ struct FileState {
 impl CatalogFile {
     /// Keeps this catalog from the settings file.
     pub fn new(catalog: CatalogHandle, desired: &Arc<JsonObject>, is_followed: bool) -> Self {
-        let state = FileState { last_read: Arc::clone(desired), to_apply: Arc::clone(desired), result: None };
-        Self { catalog, is_followed, state: watch::Sender::new(state) }
+        let state = FileState {
+            last_read: Arc::clone(desired),
+            to_apply: Arc::clone(desired),
+            result: None,
+        };
+        Self {
+            catalog,
+            is_followed,
+            state: watch::Sender::new(state),
+        }
     }
 
     /// Returns the catalog from the settings file as it was last read.
@@ -80,10 +88,16 @@ impl CatalogFile {
     /// was already confirmed to the user.
     pub async fn write_after_file(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
         // The file may also be applied through another peer that knows the leader.
-        if self.is_followed && timeout(FILE_WAIT, self.wait_for_result(|result| result.is_some())).await.is_err() {
+        if self.is_followed
+            && timeout(FILE_WAIT, self.wait_for_result(|result| result.is_some()))
+                .await
+                .is_err()
+        {
             let message = "the settings file of this peer is not applied yet; see the log of the peer for the reason";
             return Err(match self.catalog.known_leader(Duration::ZERO).await {
-                Some(_) => CatalogWriteError::Unavailable { message: message.to_owned() },
+                Some(_) => CatalogWriteError::Unavailable {
+                    message: message.to_owned(),
+                },
                 None => CatalogWriteError::no_leader(),
             });
         }
@@ -98,25 +112,32 @@ impl CatalogFile {
 
     /// Returns the child that applies the file as soon as there is a leader; `None`: the file is not followed.
     pub fn child(&self) -> Option<ChildSpec> {
-        self.is_followed.then(|| ChildSpec::task("follow-file", self.clone(), Self::follow))
+        self.is_followed
+            .then(|| ChildSpec::task("follow-file", self.clone(), Self::follow))
     }
 
     async fn follow(self) {
         let mut states = self.state.subscribe();
         loop {
             // A restarted child does not apply a finished file again, because users may have changed the catalog since.
-            let FileState { to_apply, result: None, .. } = states.borrow_and_update().clone() else {
+            let FileState {
+                to_apply, result: None, ..
+            } = states.borrow_and_update().clone()
+            else {
                 next_change(&mut states).await;
                 continue;
             };
-            let change = CatalogChange::Apply { desired: (*to_apply).clone() };
+            let change = CatalogChange::Apply {
+                desired: (*to_apply).clone(),
+            };
             let mut write = self.catalog.new_write(change, Author::new("settings file"));
             let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
             // A newer file replaces this one only between two attempts, so that an older write is never in progress
             // beside a newer one.
             while is_newest(&self.state.borrow()) {
                 if let Some(revision) = try_apply_file(&self.catalog, &mut write).await {
-                    self.state.send_modify(|state| state.result = is_newest(state).then_some(revision));
+                    self.state
+                        .send_modify(|state| state.result = is_newest(state).then_some(revision));
                     break;
                 }
                 if self.catalog.known_leader(Duration::ZERO).await.is_some() {
@@ -137,8 +158,10 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Opt
 
     // A peer that has just started does not know the versions of the others, so it lets the leader decide. A leader
     // of an earlier version finds a new key invalid.
-    if matches!(result, Err(CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. }))
-        && let CatalogChange::Apply { desired } = &mut write.change
+    if matches!(
+        result,
+        Err(CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. })
+    ) && let CatalogChange::Apply { desired } = &mut write.change
         && let Some(warning) = leave_out_new_keys(desired, &committed_document(handle))
     {
         tracing::warn!(warning, "A part of the settings file is left out");
@@ -179,7 +202,11 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Opt
 /// Returns the catalog of the cluster. It is empty while this peer still serves its own file.
 fn committed_document(handle: &CatalogHandle) -> JsonObject {
     let applied = handle.applied();
-    if applied.revision().is_some() { applied.desired().clone() } else { JsonObject::new() }
+    if applied.revision().is_some() {
+        applied.desired().clone()
+    } else {
+        JsonObject::new()
+    }
 }
 
 #[cfg(test)]
@@ -194,18 +221,31 @@ mod tests {
     #[tokio::test]
     async fn waiting_ends_when_the_latest_file_is_applied_or_rejected() {
         let folder = tempfile::tempdir().unwrap();
-        let own = Member { id: "ams".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "ams".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
         let (catalog, _) = CatalogHandle::new(&context, CatalogSetup::in_folder(folder.path(), mpsc::channel(1).0));
         let file = CatalogFile::new(catalog, &Arc::default(), true);
         let settle = |revision| file.state.send_modify(|state| state.result = Some(revision));
-        let is_decided = async || timeout(Duration::ZERO, file.wait_for_result(|of| of.is_some())).await.is_ok();
+        let is_decided = async || {
+            timeout(Duration::ZERO, file.wait_for_result(|of| of.is_some()))
+                .await
+                .is_ok()
+        };
         assert!(!is_decided().await);
         settle(Some(1));
-        assert!(is_decided().await && file.pending().is_some(), "this peer has not applied revision 1");
+        assert!(
+            is_decided().await && file.pending().is_some(),
+            "this peer has not applied revision 1"
+        );
         file.set_last_read(&Arc::default(), true);
         assert!(!is_decided().await, "the second file is not applied yet");
         settle(None);
-        assert!(is_decided().await && file.pending().is_none(), "the leader rejected the second file");
+        assert!(
+            is_decided().await && file.pending().is_none(),
+            "the leader rejected the second file"
+        );
     }
 }

@@ -114,7 +114,10 @@ impl FromStr for Etag {
     type Err = EtagError;
 
     fn from_str(text: &str) -> Result<Self, EtagError> {
-        let digits = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
+        let digits = text
+            .strip_prefix('"')
+            .and_then(|text| text.strip_suffix('"'))
+            .unwrap_or(text);
         if digits.len() != 32 || !digits.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)) {
             return Err(EtagError);
         }
@@ -173,7 +176,9 @@ impl<'de> Visitor<'de> for StrictJsonVisitor {
     }
 
     fn visit_f64<E: de::Error>(self, value: f64) -> Result<Value, E> {
-        Number::from_f64(value).map(Value::Number).ok_or_else(|| E::custom("a number is too large"))
+        Number::from_f64(value)
+            .map(Value::Number)
+            .ok_or_else(|| E::custom("a number is too large"))
     }
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {
@@ -244,7 +249,13 @@ mod tests {
             assert!(error.contains(reason), "{text}: {error}");
         }
         let deep = format!("{}{}", "{\"a\":".repeat(200), "1");
-        assert!(parse_object(deep.as_bytes()).unwrap_err().to_string().contains("recursion"), "nested too deep");
+        assert!(
+            parse_object(deep.as_bytes())
+                .unwrap_err()
+                .to_string()
+                .contains("recursion"),
+            "nested too deep"
+        );
         let long = vec![b' '; VALUE_BODY_BYTES_MAX + 1];
         assert_eq!(parse_object(&long), Err(JsonError::TooLong { length: long.len() }));
     }
@@ -254,7 +265,12 @@ mod tests {
         let etag = Etag::of(&object("{}"));
         assert_eq!(etag.to_string().parse(), Ok(etag));
         assert_eq!(format!("\"{etag}\"").parse(), Ok(etag));
-        for invalid in ["", "\"", "W/\"44136fa355b3678a1146ad16f7e8649e\"", "44136FA355b3678a1146ad16f7e8649e"] {
+        for invalid in [
+            "",
+            "\"",
+            "W/\"44136fa355b3678a1146ad16f7e8649e\"",
+            "44136FA355b3678a1146ad16f7e8649e",
+        ] {
             assert_eq!(invalid.parse::<Etag>(), Err(EtagError), "{invalid}");
         }
     }

@@ -13,9 +13,17 @@ use crate::state::State;
 /// Returns the highest level whose keys a change may add now, because all peers understand them.
 pub fn common_level(state: &State) -> CatalogLevel {
     let Readers { levels, unseen } = Readers::from_state(state);
-    let highest = if unseen.is_empty() { CatalogLevel::OWN } else { CatalogLevel::LOGINS };
+    let highest = if unseen.is_empty() {
+        CatalogLevel::OWN
+    } else {
+        CatalogLevel::LOGINS
+    };
 
-    levels.below(highest).filter_map(|peer| levels.get(peer)).min().unwrap_or(highest)
+    levels
+        .below(highest)
+        .filter_map(|peer| levels.get(peer))
+        .min()
+        .unwrap_or(highest)
 }
 
 /// The peers that have to understand a change.
@@ -30,7 +38,10 @@ impl Readers {
     pub(super) fn from_state(state: &State) -> Self {
         let electors = state.election.electors.iter().flat_map(Electors::iter);
         let unseen = electors.filter(|id| **id != state.members.own().id && !state.levels.knows(id));
-        Self { levels: Arc::clone(&state.levels), unseen: unseen.cloned().collect() }
+        Self {
+            levels: Arc::clone(&state.levels),
+            unseen: unseen.cloned().collect(),
+        }
     }
 
     /// Rejects a change that adds a key or value which one of the peers would misread.
@@ -39,9 +50,14 @@ impl Readers {
             return Ok(());
         }
         let [before, after] = [before, after].map(|body| body.resolve().map(|read| read.catalog).unwrap_or_default());
-        let added = after.key_levels().iter().filter(|(key, level)| before.key_levels().get(*key) < Some(level));
+        let added = after
+            .key_levels()
+            .iter()
+            .filter(|(key, level)| before.key_levels().get(*key) < Some(level));
         let mut misread = added.map(|(key, level)| (key, level.version(), self.below(*level)));
-        let Some((key, version, peers)) = misread.find(|(.., peers)| !peers.is_empty()) else { return Ok(()) };
+        let Some((key, version, peers)) = misread.find(|(.., peers)| !peers.is_empty()) else {
+            return Ok(());
+        };
         let message = format!(
             "{key} needs version {version}, and these peers would misread it: {}; upgrade them or shut them down \
              first, and remove an elector that is gone with `evenkeel electors remove`",
@@ -73,31 +89,61 @@ mod tests {
     fn rejection(level: CatalogLevel, unseen: &[&str], before: &str, after: &str) -> Option<String> {
         let body = |route: &str| {
             let desired = parse_object(format!(r#"{{"route":[{{"name":"a",{route}}}]}}"#).as_bytes()).unwrap();
-            let body = CatalogBody { desired, ..CatalogBody::default() };
+            let body = CatalogBody {
+                desired,
+                ..CatalogBody::default()
+            };
             body.resolve().unwrap();
             body
         };
         let row = PeerRow::new("old-1".parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
-        let levels = Arc::new(PeerLevels::default().updated(&[PeerRow { level: Some(level), ..row }], None));
-        let readers = Readers { levels, unseen: unseen.iter().map(|id| id.parse().unwrap()).collect() };
-        readers.check(&body(before), &body(after)).err().map(|error| error.to_string())
+        let levels = Arc::new(PeerLevels::default().updated(
+            &[PeerRow {
+                level: Some(level),
+                ..row
+            }],
+            None,
+        ));
+        let readers = Readers {
+            levels,
+            unseen: unseen.iter().map(|id| id.parse().unwrap()).collect(),
+        };
+        readers
+            .check(&body(before), &body(after))
+            .err()
+            .map(|error| error.to_string())
     }
 
     #[test]
     fn new_keys_and_values_need_peers_of_their_version() {
         for (route, key) in [
-            (r#""then":{"login":{"jwt":"api","preflight":true}}"#, Some("then.login.preflight")),
-            (r#""then":{"request_headers":{"set":{"X-Forwarded-Host":"a"}}}"#, Some("then.request_headers.set")),
-            (r#""then":{"request_headers":{"remove":["x-forwarded-proto"]}}"#, Some("then.request_headers.remove")),
+            (
+                r#""then":{"login":{"jwt":"api","preflight":true}}"#,
+                Some("then.login.preflight"),
+            ),
+            (
+                r#""then":{"request_headers":{"set":{"X-Forwarded-Host":"a"}}}"#,
+                Some("then.request_headers.set"),
+            ),
+            (
+                r#""then":{"request_headers":{"remove":["x-forwarded-proto"]}}"#,
+                Some("then.request_headers.remove"),
+            ),
             (r#""then":{"request_headers":{"set":{"X-Host":"a"}}}"#, None),
         ] {
             let start = key.map(|key| format!("route \"a\" {key} needs version 0.2"));
-            for (level, unseen, peer) in
-                [(CatalogLevel::LOGINS, &[][..], "old-1"), (CatalogLevel::V0_2, &["b-2"], "b-2")]
-            {
+            for (level, unseen, peer) in [
+                (CatalogLevel::LOGINS, &[][..], "old-1"),
+                (CatalogLevel::V0_2, &["b-2"], "b-2"),
+            ] {
                 let message = rejection(level, unseen, PLAIN, route);
                 assert_eq!(message.is_some(), start.is_some(), "{route}");
-                assert!(message.iter().zip(&start).all(|(text, start)| text.contains(start) && text.contains(peer)));
+                assert!(
+                    message
+                        .iter()
+                        .zip(&start)
+                        .all(|(text, start)| text.contains(start) && text.contains(peer))
+                );
             }
             assert_eq!(rejection(CatalogLevel::V0_2, &[], PLAIN, route), None);
         }
@@ -114,7 +160,12 @@ mod tests {
         ] {
             let message = rejection(CatalogLevel::FIRST, &[], before, after);
             assert_eq!(message.is_some(), key.is_some(), "{before} {after}");
-            assert!(message.iter().zip(key).all(|(text, key)| text.contains(key) && text.contains(": old-1;")));
+            assert!(
+                message
+                    .iter()
+                    .zip(key)
+                    .all(|(text, key)| text.contains(key) && text.contains(": old-1;"))
+            );
             assert_eq!(rejection(CatalogLevel::LOGINS, &["gone-1"], before, after), None);
         }
     }

@@ -44,19 +44,40 @@ pub(super) fn read_committed(
 ) -> Result<LoadedCatalog, String> {
     let body = Arc::new(CatalogBody::parse(&value.body).map_err(|error| error.to_string())?);
     let etag = body.etag();
-    let source = CatalogSource::Committed { revision: slot.revision, etag, body: Arc::clone(&body) };
+    let source = CatalogSource::Committed {
+        revision: slot.revision,
+        etag,
+        body: Arc::clone(&body),
+    };
     let applied = match body.resolve() {
         Ok(resolved) => {
             let (catalog, warnings) = (Arc::new(resolved.catalog), resolved.warnings.into());
-            AppliedCatalog { source, catalog, warnings, behind: None }
+            AppliedCatalog {
+                source,
+                catalog,
+                warnings,
+                behind: None,
+            }
         }
         Err(faults) => {
-            let behind = Some(RejectedCatalog { revision: slot.revision, why: faults.to_string() });
-            AppliedCatalog { source, catalog: Arc::default(), warnings: Arc::default(), behind }
+            let behind = Some(RejectedCatalog {
+                revision: slot.revision,
+                why: faults.to_string(),
+            });
+            AppliedCatalog {
+                source,
+                catalog: Arc::default(),
+                warnings: Arc::default(),
+                behind,
+            }
         }
     };
     let is_of_file = file.is_some_and(|file| Etag::of(file) == etag);
-    Ok(LoadedCatalog { content: CatalogContent { body, etag }, applied, is_of_file })
+    Ok(LoadedCatalog {
+        content: CatalogContent { body, etag },
+        applied,
+        is_of_file,
+    })
 }
 
 impl CommittedCatalog {
@@ -71,10 +92,20 @@ impl CommittedCatalog {
 /// committed changes by operators and the cluster on top. Blocks.
 pub fn load_with_file(committed: &CommittedValue, desired: &Arc<JsonObject>) -> Result<AppliedCatalog, String> {
     let body = CatalogBody::parse(&committed.value.body).map_err(|error| error.to_string())?;
-    let body = CatalogBody { desired: (**desired).clone(), ..body };
+    let body = CatalogBody {
+        desired: (**desired).clone(),
+        ..body
+    };
     let resolved = body.resolve().map_err(|faults| faults.to_string())?;
-    let source = CatalogSource::File { desired: Arc::clone(desired) };
-    Ok(AppliedCatalog { source, catalog: Arc::new(resolved.catalog), warnings: resolved.warnings.into(), behind: None })
+    let source = CatalogSource::File {
+        desired: Arc::clone(desired),
+    };
+    Ok(AppliedCatalog {
+        source,
+        catalog: Arc::new(resolved.catalog),
+        warnings: resolved.warnings.into(),
+        behind: None,
+    })
 }
 
 /// Returns the catalog for a peer that starts with the committed value on its disk. Blocks.

@@ -111,7 +111,12 @@ pub enum ResourceError {
 
 /// Returns the resources of a kind that `object` lists. Elements that are not objects are skipped.
 fn iter_list(object: &JsonObject, kind: ResourceKind) -> impl Iterator<Item = &JsonObject> {
-    object.get(kind.key()).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object)
+    object
+        .get(kind.key())
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_object)
 }
 
 /// Returns the name of a resource in the catalog.
@@ -127,7 +132,9 @@ pub fn list_resources(desired: &JsonObject, kind: ResourceKind) -> Vec<(&str, Op
             .flat_map(|pool| iter_list(pool, kind).map(move |node| (node, id_of(pool, ResourceKind::Pool))))
             .filter_map(|(node, pool)| named(node, pool))
             .collect(),
-        _ => iter_list(desired, kind).filter_map(|resource| named(resource, None)).collect(),
+        _ => iter_list(desired, kind)
+            .filter_map(|resource| named(resource, None))
+            .collect(),
     }
 }
 
@@ -162,7 +169,11 @@ pub(super) fn put_resource(
     match content.get(id_key) {
         Some(Value::String(inside)) if inside != id => {
             let (inside, requested) = (inside.clone(), id.clone());
-            return Err(ResourceError::OtherName { kind: *kind, inside, requested });
+            return Err(ResourceError::OtherName {
+                kind: *kind,
+                inside,
+                requested,
+            });
         }
         // Values that are not strings are reported when the document is checked.
         Some(_) => {}
@@ -221,7 +232,11 @@ pub(super) fn delete_resource(desired: &mut JsonObject, name: &ResourceName) -> 
     };
     let removed = match name.kind {
         ResourceKind::Node => {
-            let pools = desired.get_mut(ResourceKind::Pool.key()).and_then(Value::as_array_mut).into_iter().flatten();
+            let pools = desired
+                .get_mut(ResourceKind::Pool.key())
+                .and_then(Value::as_array_mut)
+                .into_iter()
+                .flatten();
             pools.filter_map(Value::as_object_mut).find_map(remove)
         }
         _ => remove(desired),
@@ -234,12 +249,20 @@ fn has_name(resource: &Value, name: &ResourceName) -> bool {
 }
 
 fn find_pool_mut<'d>(desired: &'d mut JsonObject, pool: &str) -> Option<&'d mut JsonObject> {
-    let pools = desired.get_mut(ResourceKind::Pool.key()).and_then(Value::as_array_mut)?;
-    pools.iter_mut().filter_map(Value::as_object_mut).find(|entry| id_of(entry, ResourceKind::Pool) == Some(pool))
+    let pools = desired
+        .get_mut(ResourceKind::Pool.key())
+        .and_then(Value::as_array_mut)?;
+    pools
+        .iter_mut()
+        .filter_map(Value::as_object_mut)
+        .find(|entry| id_of(entry, ResourceKind::Pool) == Some(pool))
 }
 
 fn pool_not_found(pool: &str) -> ResourceError {
-    ResourceError::NotFound(ResourceName { kind: ResourceKind::Pool, id: pool.to_owned() })
+    ResourceError::NotFound(ResourceName {
+        kind: ResourceKind::Pool,
+        id: pool.to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -252,7 +275,10 @@ mod tests {
     }
 
     fn name(kind: ResourceKind, id: &str) -> ResourceName {
-        ResourceName { kind, id: id.to_owned() }
+        ResourceName {
+            kind,
+            id: id.to_owned(),
+        }
     }
 
     fn sample_catalog() -> JsonObject {
@@ -268,7 +294,10 @@ mod tests {
     #[test]
     fn resources_are_found_by_kind_and_name() {
         let catalog = sample_catalog();
-        assert_eq!(find_resource(&catalog, &name(ResourceKind::Node, "web-2")).unwrap().0, Some("web"));
+        assert_eq!(
+            find_resource(&catalog, &name(ResourceKind::Node, "web-2")).unwrap().0,
+            Some("web")
+        );
         assert!(find_resource(&catalog, &name(ResourceKind::Pool, "db")).is_some());
         assert!(find_resource(&catalog, &name(ResourceKind::Node, "web")).is_none());
         assert_eq!(list_resources(&catalog, ResourceKind::Node).len(), 2);
@@ -302,7 +331,14 @@ mod tests {
             PutMode::Create,
         )
         .unwrap();
-        put_resource(&mut catalog, &name(ResourceKind::Region, "eu"), None, JsonObject::new(), PutMode::Put).unwrap();
+        put_resource(
+            &mut catalog,
+            &name(ResourceKind::Region, "eu"),
+            None,
+            JsonObject::new(),
+            PutMode::Put,
+        )
+        .unwrap();
         assert_eq!(
             text(&catalog),
             r#"{"pool":[{"name":"web","node":[{"address":"c:1","id":"web-1"},{"address":"b:1","id":"web-2"}],"strategy":"p2c"},{"name":"db","node":[{"address":"d:1","id":"db-1"}]}],"region":[{"name":"eu"}]}"#
@@ -320,7 +356,10 @@ mod tests {
             PutMode::Put,
         )
         .unwrap();
-        assert_eq!(find_resource(&catalog, &name(ResourceKind::Node, "web-1")).unwrap().0, Some("db"));
+        assert_eq!(
+            find_resource(&catalog, &name(ResourceKind::Node, "web-1")).unwrap().0,
+            Some("db")
+        );
         assert_eq!(list_resources(&catalog, ResourceKind::Node).len(), 2);
     }
 
@@ -333,7 +372,10 @@ mod tests {
             put_resource(&mut catalog, &web_9, Some("web"), JsonObject::new(), PutMode::Replace),
             Err(ResourceError::NothingToReplace(web_9.clone()))
         );
-        assert_eq!(delete_resource(&mut catalog, &web_9), Err(ResourceError::NotFound(web_9.clone())));
+        assert_eq!(
+            delete_resource(&mut catalog, &web_9),
+            Err(ResourceError::NotFound(web_9.clone()))
+        );
         assert_eq!(
             put_resource(&mut catalog, &web_9, None, JsonObject::new(), PutMode::Put),
             Err(ResourceError::PoolMissing("web-9".to_owned()))
@@ -347,8 +389,9 @@ mod tests {
             put_resource(&mut catalog, &web, None, JsonObject::new(), PutMode::Create),
             Err(ResourceError::Exists(web.clone()))
         );
-        let error =
-            put_resource(&mut catalog, &web, None, object(r#"{"name":"wab"}"#), PutMode::Put).unwrap_err().to_string();
+        let error = put_resource(&mut catalog, &web, None, object(r#"{"name":"wab"}"#), PutMode::Put)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("wab") && error.contains("web"), "{error}");
         assert_eq!(catalog, before);
     }

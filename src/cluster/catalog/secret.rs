@@ -29,7 +29,11 @@ pub(super) fn is_secret(key: &str) -> bool {
 pub fn hide_secrets(desired: &JsonObject) -> JsonObject {
     let mut shown = desired.clone();
     let pools = shown.get_mut(ResourceKind::Pool.key()).and_then(Value::as_array_mut);
-    pools.into_iter().flatten().filter_map(Value::as_object_mut).for_each(hide_pool_secrets);
+    pools
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_object_mut)
+        .for_each(hide_pool_secrets);
     shown
 }
 

@@ -18,8 +18,12 @@ pub fn leave_out_new_keys(desired: &mut JsonObject, stored: &JsonObject) -> Opti
     let mut sites = BTreeSet::new();
 
     for pool in pools.iter_mut().filter_map(Value::as_object_mut) {
-        let (Some(name), Some(site)) = (text(pool, "name"), text(pool, "site")) else { continue };
-        let is_stored = stored_pools.get(name).is_some_and(|stored| has_key(stored, FORWARDED_PROTO));
+        let (Some(name), Some(site)) = (text(pool, "name"), text(pool, "site")) else {
+            continue;
+        };
+        let is_stored = stored_pools
+            .get(name)
+            .is_some_and(|stored| has_key(stored, FORWARDED_PROTO));
         if is_stored || !has_key(pool, FORWARDED_PROTO) {
             continue;
         }
@@ -47,7 +51,9 @@ pub fn describe_changed_checks(desired: &JsonObject, stored: &JsonObject) -> Opt
     let mut sites = BTreeSet::new();
 
     for (name, pool) in pools_by_name(desired) {
-        let (Some(site), Some(stored)) = (text(pool, "site"), stored_pools.get(name)) else { continue };
+        let (Some(site), Some(stored)) = (text(pool, "site"), stored_pools.get(name)) else {
+            continue;
+        };
         let is_added = |key| has_key(pool, key) && !has_key(stored, key);
         let had_http_check = http_checks(stored).next().is_some();
         if had_http_check && (is_added("host") || is_added(FORWARDED_PROTO)) {
@@ -63,7 +69,10 @@ pub fn describe_changed_checks(desired: &JsonObject, stored: &JsonObject) -> Opt
 }
 
 fn pools_by_name(document: &JsonObject) -> BTreeMap<&str, &JsonObject> {
-    list_resources(document, ResourceKind::Pool).into_iter().map(|(name, _, pool)| (name, pool)).collect()
+    list_resources(document, ResourceKind::Pool)
+        .into_iter()
+        .map(|(name, _, pool)| (name, pool))
+        .collect()
 }
 
 fn text<'p>(pool: &'p JsonObject, key: &str) -> Option<&'p str> {

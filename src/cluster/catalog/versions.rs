@@ -28,7 +28,11 @@ impl PeerCall for DesiredRequest {
     }
 
     fn read_response(response: QueryResponse) -> Option<Self::Response> {
-        if let QueryResponse::Bytes(bytes) = response { Some(bytes) } else { None }
+        if let QueryResponse::Bytes(bytes) = response {
+            Some(bytes)
+        } else {
+            None
+        }
     }
 }
 
@@ -46,7 +50,10 @@ pub struct VersionStore {
 impl VersionStore {
     /// Creates a store for desired states in this folder.
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder: Some(folder), ..Self::default() }
+        Self {
+            folder: Some(folder),
+            ..Self::default()
+        }
     }
 
     /// Makes the desired state of a body available, and drops unwritten ones that are no longer in its history. The
@@ -76,14 +83,18 @@ impl VersionStore {
     }
 
     fn first_unwritten(&self) -> Option<(Etag, Arc<CatalogBody>)> {
-        self.lock_unwritten().first_key_value().map(|(etag, body)| (*etag, Arc::clone(body)))
+        self.lock_unwritten()
+            .first_key_value()
+            .map(|(etag, body)| (*etag, Arc::clone(body)))
     }
 
     fn remove_other_files(&self, etags_to_keep: &BTreeSet<Etag>) {
         if let Some(Ok(entries)) = self.folder.as_ref().map(fs::read_dir) {
             for entry in entries.flatten() {
                 let name = entry.file_name();
-                let etag = name.to_str().and_then(|name| name.strip_prefix(DESIRED)?.parse::<Etag>().ok());
+                let etag = name
+                    .to_str()
+                    .and_then(|name| name.strip_prefix(DESIRED)?.parse::<Etag>().ok());
                 if etag.is_some_and(|etag| !etags_to_keep.contains(&etag)) {
                     // If the file cannot be removed, the next call tries again.
                     let _ = fs::remove_file(entry.path());
@@ -95,7 +106,9 @@ impl VersionStore {
     /// Returns the desired state with this ETag, or `None` if this peer does not have it. Blocks.
     pub fn get(&self, etag: Etag) -> Option<JsonObject> {
         let unwritten = self.lock_unwritten().get(&etag).map(Arc::clone);
-        unwritten.map(|body| body.desired.clone()).or_else(|| self.read_from_disk(etag))
+        unwritten
+            .map(|body| body.desired.clone())
+            .or_else(|| self.read_from_disk(etag))
     }
 
     /// Returns the ETags that these desired states have with their secrets hidden, by the ETag of the whole state.
@@ -120,7 +133,11 @@ impl VersionStore {
     }
 
     fn file(&self, etag: Etag) -> Option<DurableFile> {
-        Some(DurableFile::new(self.folder.as_ref()?, &format!("{DESIRED}{etag}"), VALUE_BODY_BYTES_MAX))
+        Some(DurableFile::new(
+            self.folder.as_ref()?,
+            &format!("{DESIRED}{etag}"),
+            VALUE_BODY_BYTES_MAX,
+        ))
     }
 }
 
@@ -132,8 +149,13 @@ mod tests {
     fn body(number: u32, before: u32) -> Arc<CatalogBody> {
         let desired = |number: u32| json::parse_object(format!("{{\"x\":{number}}}").as_bytes()).unwrap();
         let first_body = |number: u32| CatalogBody::first(desired(number), &"ams-1".parse().unwrap(), 0);
-        let history = (number - before..=number).flat_map(|number| first_body(number).history).collect();
-        Arc::new(CatalogBody { history, ..first_body(number) })
+        let history = (number - before..=number)
+            .flat_map(|number| first_body(number).history)
+            .collect();
+        Arc::new(CatalogBody {
+            history,
+            ..first_body(number)
+        })
     }
 
     fn etags_in_history(body: &CatalogBody) -> BTreeSet<Etag> {
@@ -146,7 +168,10 @@ mod tests {
         let versions = VersionStore::new(folder.path().to_path_buf());
         let bodies: Vec<Arc<CatalogBody>> = (0..6).map(|number| body(number, number.min(2))).collect();
         let available = |versions: &VersionStore| -> Vec<bool> {
-            bodies.iter().map(|body| versions.get(body.etag()) == Some(body.desired.clone())).collect()
+            bodies
+                .iter()
+                .map(|body| versions.get(body.etag()) == Some(body.desired.clone()))
+                .collect()
         };
         for body in &bodies[..2] {
             versions.add(body.etag(), body);
@@ -161,7 +186,10 @@ mod tests {
         );
         versions.save_and_prune(&etags_in_history(&bodies[5])).unwrap();
         assert_eq!(available(&versions), [false, false, false, true, true, true]);
-        assert_eq!(available(&VersionStore::new(folder.path().to_path_buf())), [false, false, false, true, true, true]);
+        assert_eq!(
+            available(&VersionStore::new(folder.path().to_path_buf())),
+            [false, false, false, true, true, true]
+        );
     }
 
     #[test]
@@ -170,7 +198,11 @@ mod tests {
         let versions = VersionStore::new(folder.path().to_path_buf());
         let bodies = ["one", "two", "(not shown)"].map(|password| {
             let text = format!(r#"{{"pool":[{{"name":"a","health":{{"type":"mqtt","password":"{password}"}}}}]}}"#);
-            Arc::new(CatalogBody::first(json::parse_object(text.as_bytes()).unwrap(), &"ams-1".parse().unwrap(), 0))
+            Arc::new(CatalogBody::first(
+                json::parse_object(text.as_bytes()).unwrap(),
+                &"ams-1".parse().unwrap(),
+                0,
+            ))
         });
         let [one, two, hidden] = bodies.each_ref().map(|body| body.etag());
         for body in &bodies[..2] {
@@ -179,7 +211,11 @@ mod tests {
         }
         for _ in 0..2 {
             let found = versions.etags_without_secrets(&BTreeSet::from([one, two, hidden]));
-            assert_eq!(found, BTreeMap::from([(one, hidden), (two, hidden)]), "this peer does not have the third");
+            assert_eq!(
+                found,
+                BTreeMap::from([(one, hidden), (two, hidden)]),
+                "this peer does not have the third"
+            );
         }
     }
 
@@ -197,6 +233,10 @@ mod tests {
         fs::write(&path, "{\"x\":2}").unwrap();
         assert_eq!(versions.get(body.etag()), None);
         add_and_keep();
-        assert_eq!(versions.get(body.etag()), Some(body.desired.clone()), "the damaged file is written again");
+        assert_eq!(
+            versions.get(body.etag()),
+            Some(body.desired.clone()),
+            "the damaged file is written again"
+        );
     }
 }

@@ -115,7 +115,10 @@ impl CatalogChange {
     /// Returns true if the change affects the desired state, and false if it affects the changes by operators and the
     /// cluster on top of it.
     pub fn is_of_desired(&self) -> bool {
-        matches!(self, Self::Apply { .. } | Self::Put { .. } | Self::Delete { .. } | Self::Rollback { .. })
+        matches!(
+            self,
+            Self::Apply { .. } | Self::Put { .. } | Self::Delete { .. } | Self::Rollback { .. }
+        )
     }
 
     /// Returns true if only the leader makes such a change. It fails if another peer has become the leader, and it
@@ -137,12 +140,14 @@ impl CatalogChange {
     pub fn resource(&self) -> Option<ResourceName> {
         match self {
             Self::Put { name, .. } | Self::Delete { name } => Some(name.clone()),
-            Self::Drain { node, .. } | Self::Undrain { node } => {
-                Some(ResourceName { kind: ResourceKind::Node, id: node.to_string() })
-            }
-            Self::Blacklist { server, .. } | Self::Unblacklist { server } => {
-                Some(ResourceName { kind: ResourceKind::Server, id: server.to_string() })
-            }
+            Self::Drain { node, .. } | Self::Undrain { node } => Some(ResourceName {
+                kind: ResourceKind::Node,
+                id: node.to_string(),
+            }),
+            Self::Blacklist { server, .. } | Self::Unblacklist { server } => Some(ResourceName {
+                kind: ResourceKind::Server,
+                id: server.to_string(),
+            }),
             Self::Apply { .. }
             | Self::Rollback { .. }
             | Self::Electors { .. }
@@ -161,12 +166,22 @@ impl CatalogChange {
     pub fn summary(&self) -> String {
         match self {
             Self::Apply { .. } => "apply".to_owned(),
-            Self::Put { name, mode: PutMode::Create, .. } => format!("create {name}"),
+            Self::Put {
+                name,
+                mode: PutMode::Create,
+                ..
+            } => format!("create {name}"),
             Self::Put { name, .. } => format!("put {name}"),
             Self::Delete { name } => format!("delete {name}"),
             Self::Drain { node, timeout_ms: None } => format!("drain node \"{node}\""),
-            Self::Drain { node, timeout_ms: Some(ms) } => {
-                format!("drain node \"{node}\" within {} s", Duration::from_millis(*ms).as_secs_f64())
+            Self::Drain {
+                node,
+                timeout_ms: Some(ms),
+            } => {
+                format!(
+                    "drain node \"{node}\" within {} s",
+                    Duration::from_millis(*ms).as_secs_f64()
+                )
             }
             Self::Undrain { node } => format!("undrain node \"{node}\""),
             Self::Blacklist { server, .. } => format!("blacklist server \"{server}\""),
@@ -178,8 +193,12 @@ impl CatalogChange {
             Self::Containers(_) => "containers of nodes".to_owned(),
             Self::TargetElectors(_) => "electors to establish".to_owned(),
             Self::Alert(_) => "alerts".to_owned(),
-            Self::Electors { change: ElectorsChange::Add(peer) } => format!("add elector \"{peer}\""),
-            Self::Electors { change: ElectorsChange::Remove(peer) } => format!("remove elector \"{peer}\""),
+            Self::Electors {
+                change: ElectorsChange::Add(peer),
+            } => format!("add elector \"{peer}\""),
+            Self::Electors {
+                change: ElectorsChange::Remove(peer),
+            } => format!("remove elector \"{peer}\""),
             Self::Rollback { revision, .. } => format!("rollback to revision {revision}"),
             Self::Silence(silencing) => silencing.summary(),
         }
@@ -223,7 +242,10 @@ pub struct KeyedWrite {
 impl KeyedWrite {
     /// Computes the key under which the outcome of a write is remembered, from all of the write's content. Blocks.
     pub fn new(write: CatalogWrite) -> Self {
-        let key = WriteKey { id: write.id.clone(), fingerprint: write.change.fingerprint() };
+        let key = WriteKey {
+            id: write.id.clone(),
+            fingerprint: write.change.fingerprint(),
+        };
         Self { write, key }
     }
 
@@ -412,7 +434,9 @@ impl CatalogWriteError {
     pub fn no_leader() -> Self {
         let message = "there is no leader, so changes are unavailable; traffic is not affected. `evenkeel leader` \
             shows the reason";
-        Self::Unavailable { message: message.to_owned() }
+        Self::Unavailable {
+            message: message.to_owned(),
+        }
     }
 
     /// Creates the error for an invalid catalog.
@@ -424,12 +448,17 @@ impl CatalogWriteError {
             allowed: fault.allowed,
             hint: fault.hint,
         };
-        Self::Invalid { faults: faults.faults.into_iter().map(to_invalid_setting).collect() }
+        Self::Invalid {
+            faults: faults.faults.into_iter().map(to_invalid_setting).collect(),
+        }
     }
 
     /// Returns true if the same write may succeed when it is sent again.
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::Busy | Self::Unavailable { .. } | Self::OutcomeUnknown { .. } | Self::NotLeading)
+        matches!(
+            self,
+            Self::Busy | Self::Unavailable { .. } | Self::OutcomeUnknown { .. } | Self::NotLeading
+        )
     }
 }
 
@@ -487,8 +516,14 @@ mod tests {
             "the order of keys does not matter"
         );
         let node: NodeId = "web-1".parse().unwrap();
-        let drain = CatalogChange::Drain { node: node.clone(), timeout_ms: Some(5) };
-        let drain_without_timeout = CatalogChange::Drain { node: node.clone(), timeout_ms: None };
+        let drain = CatalogChange::Drain {
+            node: node.clone(),
+            timeout_ms: Some(5),
+        };
+        let drain_without_timeout = CatalogChange::Drain {
+            node: node.clone(),
+            timeout_ms: None,
+        };
         let fingerprints = [
             fingerprint(&apply),
             fingerprint(&drain),

@@ -85,7 +85,11 @@ impl Ballot {
     /// stays: nothing of an earlier term may be accepted again, and the next leader has a later term.
     pub fn after_value_loss(self, committed_is_there: bool) -> Self {
         let committed = self.committed.filter(|_| committed_is_there);
-        Self { term: self.term, committed, ..Self::lost(self.min_timeout) }
+        Self {
+            term: self.term,
+            committed,
+            ..Self::lost(self.min_timeout)
+        }
     }
 
     /// Puts this peer in the place of the only elector. That is for a peer without a cluster: it is its only elector,
@@ -105,12 +109,18 @@ impl Ballot {
 
     /// Returns the position of the accepted value.
     pub(super) fn accepted_entry_id(&self) -> EntryId {
-        self.accepted.as_ref().map_or_else(EntryId::default, EntryHeader::newness)
+        self.accepted
+            .as_ref()
+            .map_or_else(EntryId::default, EntryHeader::newness)
     }
 
     /// Returns the electors, as far as this peer knows.
     pub(super) fn electors(&self) -> Option<&Electors> {
-        self.accepted.as_ref().or(self.committed.as_ref()).map(|entry| &entry.electors).or(self.founding.as_ref())
+        self.accepted
+            .as_ref()
+            .or(self.committed.as_ref())
+            .map(|entry| &entry.electors)
+            .or(self.founding.as_ref())
     }
 
     /// Returns whether the cluster has no value yet, as far as this peer knows.
@@ -120,7 +130,10 @@ impl Ballot {
 
     fn is_consistent(&self) -> bool {
         let accepted = self.accepted_entry_id();
-        let committed = self.committed.as_ref().map_or_else(EntryId::default, EntryHeader::newness);
+        let committed = self
+            .committed
+            .as_ref()
+            .map_or_else(EntryId::default, EntryHeader::newness);
         match self.memory {
             BallotMemory::Whole => {
                 committed <= accepted
@@ -146,7 +159,9 @@ impl Ballot {
 
     /// Decodes the content of a file.
     pub fn decode(file: &[u8]) -> Result<Self, BallotError> {
-        let Some((head, body)) = file.split_at_checked(HEAD_BYTES) else { return Err(BallotError::Length(file.len())) };
+        let Some((head, body)) = file.split_at_checked(HEAD_BYTES) else {
+            return Err(BallotError::Length(file.len()));
+        };
         if !head.starts_with(&MAGIC) {
             return Err(BallotError::Foreign);
         }
@@ -157,7 +172,11 @@ impl Ballot {
             return Err(BallotError::Checksum);
         }
         let ballot: Self = read_record::<_, BALLOT_BYTES_MAX>(body).map_err(BallotError::Content)?;
-        if ballot.is_consistent() { Ok(ballot) } else { Err(BallotError::Contradiction) }
+        if ballot.is_consistent() {
+            Ok(ballot)
+        } else {
+            Err(BallotError::Contradiction)
+        }
     }
 }
 
@@ -213,7 +232,11 @@ mod tests {
         longest.founding = Some(electors.clone());
         longest.accepted.as_mut().unwrap().electors = electors.clone();
         longest.committed.as_mut().unwrap().electors = electors;
-        for ballot in [samples::full_ballot(), longest, Ballot::lost(MinElectionTimeout::default())] {
+        for ballot in [
+            samples::full_ballot(),
+            longest,
+            Ballot::lost(MinElectionTimeout::default()),
+        ] {
             assert_eq!(Ballot::decode(&ballot.encode().unwrap()), Ok(ballot));
         }
     }
@@ -246,12 +269,30 @@ mod tests {
     #[test]
     fn inconsistent_files_are_rejected() {
         let good = samples::full_ballot();
-        let early = Ballot { term: Term::new(6).unwrap(), ..good.clone() };
-        let unaccepted = Ballot { accepted: None, ..good.clone() };
-        let without_electors = Ballot { accepted: None, committed: None, founding: None, ..good.clone() };
-        let remembered = Ballot { memory: BallotMemory::Lost, ..good };
+        let early = Ballot {
+            term: Term::new(6).unwrap(),
+            ..good.clone()
+        };
+        let unaccepted = Ballot {
+            accepted: None,
+            ..good.clone()
+        };
+        let without_electors = Ballot {
+            accepted: None,
+            committed: None,
+            founding: None,
+            ..good.clone()
+        };
+        let remembered = Ballot {
+            memory: BallotMemory::Lost,
+            ..good
+        };
         for ballot in [early, unaccepted, without_electors, remembered] {
-            assert_eq!(Ballot::decode(&ballot.encode().unwrap()), Err(BallotError::Contradiction), "{ballot:?}");
+            assert_eq!(
+                Ballot::decode(&ballot.encode().unwrap()),
+                Err(BallotError::Contradiction),
+                "{ballot:?}"
+            );
         }
     }
 
@@ -266,7 +307,12 @@ mod tests {
         let read = || Ballot::decode(&file.read().unwrap().unwrap());
         assert_eq!(read(), Ok(samples::full_ballot()));
 
-        std::fs::OpenOptions::new().write(true).open(file.path()).unwrap().set_len(40).unwrap();
+        std::fs::OpenOptions::new()
+            .write(true)
+            .open(file.path())
+            .unwrap()
+            .set_len(40)
+            .unwrap();
         assert_eq!(read(), Err(BallotError::Length(40)));
         let mut flipped = written.clone();
         flipped[50] ^= 1;

@@ -22,7 +22,14 @@ pub(super) struct BallotVersions {
 
 impl BallotVersions {
     pub(super) fn new(durable: Ballot) -> Self {
-        Self { latest: durable.clone(), durable, writing: None, last: 0, held_messages: Vec::new(), retry_at: None }
+        Self {
+            latest: durable.clone(),
+            durable,
+            writing: None,
+            last: 0,
+            held_messages: Vec::new(),
+            retry_at: None,
+        }
     }
 
     pub(super) fn durable(&self) -> &Ballot {
@@ -38,7 +45,9 @@ impl BallotVersions {
     /// Holds `message` back until the latest ballot is on disk. Returns false if it can be sent at once. If
     /// too many messages wait, it is dropped, which has the same effect as a lost packet.
     pub(super) fn hold_if_ballot_pending(&mut self, to: PeerId, message: ElectionMessage) -> bool {
-        let Some(number) = self.pending_write_number() else { return false };
+        let Some(number) = self.pending_write_number() else {
+            return false;
+        };
         let entry = (number, to, message);
         // A peer that repeats its request before the disk has finished gets one response.
         if self.held_messages.len() < HELD_ANSWERS_MAX && !self.held_messages.contains(&entry) {
@@ -76,9 +85,13 @@ impl BallotVersions {
                 return Vec::new();
             }
         }
-        let (now, later) = std::mem::take(&mut self.held_messages).into_iter().partition(|(due, ..)| *due <= number);
+        let (now, later) = std::mem::take(&mut self.held_messages)
+            .into_iter()
+            .partition(|(due, ..)| *due <= number);
         self.held_messages = later;
-        now.into_iter().map(|(_, to, message): (u64, _, _)| (to, message)).collect()
+        now.into_iter()
+            .map(|(_, to, message): (u64, _, _)| (to, message))
+            .collect()
     }
 
     /// Records that a ballot could not be written. The write is repeated at `retry_at`, with the ballot that is the
@@ -103,7 +116,12 @@ mod tests {
     use crate::wire::Message;
 
     fn message(term: u64) -> ElectionMessage {
-        ElectionMessage { cluster: None, electors: None, term: Term::new(term).unwrap(), content: Message::Resign }
+        ElectionMessage {
+            cluster: None,
+            electors: None,
+            term: Term::new(term).unwrap(),
+            content: Message::Resign,
+        }
     }
 
     fn peer() -> PeerId {
@@ -120,11 +138,22 @@ mod tests {
         ballots.latest.term = Term::new(1).unwrap();
         assert!(ballots.hold_if_ballot_pending(peer(), message(1)));
         assert_eq!(ballots.start_next_write().unwrap().0, 1);
-        assert!(ballots.hold_if_ballot_pending(peer(), message(1)), "the write has started but not finished");
+        assert!(
+            ballots.hold_if_ballot_pending(peer(), message(1)),
+            "the write has started but not finished"
+        );
         ballots.latest.term = Term::new(2).unwrap();
         assert!(ballots.hold_if_ballot_pending(peer(), message(2)));
-        assert_eq!(ballots.start_next_write(), None, "there must be only one write at a time");
-        assert_eq!(ballots.on_written(1), [(peer(), message(1))], "repeated messages must be sent only once");
+        assert_eq!(
+            ballots.start_next_write(),
+            None,
+            "there must be only one write at a time"
+        );
+        assert_eq!(
+            ballots.on_written(1),
+            [(peer(), message(1))],
+            "repeated messages must be sent only once"
+        );
         assert_eq!(ballots.start_next_write().unwrap().1.term, Term::new(2).unwrap());
         assert_eq!(ballots.on_written(7), [], "an unknown write must release no messages");
         assert_eq!(ballots.on_written(2), [(peer(), message(2))]);

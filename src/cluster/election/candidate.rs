@@ -79,7 +79,9 @@ impl Election {
     }
 
     fn forget_leader_and_schedule_campaign(&mut self, at: Instant) {
-        let ElectionRole::Follower(follower) = &mut self.role else { return };
+        let ElectionRole::Follower(follower) = &mut self.role else {
+            return;
+        };
         follower.campaign_at = at;
         // The last leader has been silent for longer than any follower waits.
         follower.leader = None;
@@ -89,7 +91,9 @@ impl Election {
     pub(super) fn send_vote_requests(&mut self, now: ClockReading, rng: &mut Rng) {
         let durable = self.ballots.durable();
         let own_vote = Vote::For(self.settings.own.clone());
-        let ElectionRole::Candidate(candidate) = &mut self.role else { return };
+        let ElectionRole::Candidate(candidate) = &mut self.role else {
+            return;
+        };
         let may_request_votes = match candidate.phase {
             VotePhase::PreVote => true,
             VotePhase::Vote => (durable.term, &durable.vote) == (candidate.campaign_term, &own_vote),
@@ -98,7 +102,9 @@ impl Election {
             return;
         }
         candidate.is_sent = true;
-        candidate.responses.insert(self.settings.own.clone(), CollectedVote::Yes);
+        candidate
+            .responses
+            .insert(self.settings.own.clone(), CollectedVote::Yes);
         let (phase, campaign_term) = (candidate.phase, candidate.campaign_term);
         let content = Message::VoteRequest {
             run_id: self.run_id,
@@ -113,8 +119,15 @@ impl Election {
     }
 
     pub(super) fn on_vote_response(&mut self, from: &PeerId, response: VoteResponse, now: ClockReading, rng: &mut Rng) {
-        let VoteResponse { term, phase, campaign_term, result } = response;
-        let ElectionRole::Candidate(candidate) = &mut self.role else { return };
+        let VoteResponse {
+            term,
+            phase,
+            campaign_term,
+            result,
+        } = response;
+        let ElectionRole::Candidate(candidate) = &mut self.role else {
+            return;
+        };
         if (candidate.phase, candidate.campaign_term) != (phase, campaign_term)
             || candidate.responses.len() > ELECTORS_MAX
         {
@@ -149,8 +162,12 @@ impl Election {
 
     fn count_votes(&mut self, now: ClockReading, rng: &mut Rng) {
         let need = self.required_quorum();
-        let Some(electors) = self.ballots.latest.electors().cloned() else { return };
-        let ElectionRole::Candidate(candidate) = &self.role else { return };
+        let Some(electors) = self.ballots.latest.electors().cloned() else {
+            return;
+        };
+        let ElectionRole::Candidate(candidate) = &self.role else {
+            return;
+        };
         let outcome = quorum::count_votes(&electors, need, |id| match candidate.responses.get(id) {
             Some(CollectedVote::Yes) => quorum::ElectorVote::Yes,
             Some(CollectedVote::No | CollectedVote::Later(_)) => quorum::ElectorVote::No,
@@ -189,7 +206,9 @@ impl Election {
 
     /// Ends a campaign without enough responses, and soon begins another one.
     pub(super) fn end_campaign(&mut self, now: ClockReading, rng: &mut Rng) {
-        let ElectionRole::Candidate(candidate) = &self.role else { return };
+        let ElectionRole::Candidate(candidate) = &self.role else {
+            return;
+        };
         let may_grant = |vote: &CollectedVote| matches!(vote, CollectedVote::Later(at) if *at <= now.at);
         let is_at_once = candidate.phase == VotePhase::PreVote && candidate.responses.values().any(may_grant);
         self.become_follower(now, rng);
@@ -221,7 +240,11 @@ impl Election {
     /// Returns a random time until this peer campaigns.
     pub(super) fn random_election_timeout(&self, rng: &mut Rng) -> Duration {
         let is_first = self.ballots.latest.is_founding() && self.electors().is_some_and(|electors| electors.len() > 1);
-        let founding_delay = if is_first { self.settings.timing.founding_delay } else { Duration::ZERO };
+        let founding_delay = if is_first {
+            self.settings.timing.founding_delay
+        } else {
+            Duration::ZERO
+        };
         ElectionTiming::random_election_timeout(self.patience(), rng) + founding_delay
     }
 
@@ -241,12 +264,18 @@ impl Election {
         let ballot = &self.ballots.latest;
         // A leader proposes the second revision only after it has committed the first one.
         let is_later_revision = ballot.accepted.as_ref().is_some_and(|entry| entry.revision.get() > 1);
-        if ballot.committed.is_some() || is_later_revision { QuorumSize::Majority } else { QuorumSize::All }
+        if ballot.committed.is_some() || is_later_revision {
+            QuorumSize::Majority
+        } else {
+            QuorumSize::All
+        }
     }
 
     pub(super) fn other_electors(&self) -> Vec<PeerId> {
         let electors = self.ballots.latest.electors();
-        electors.map(|electors| electors.others(&self.settings.own).cloned().collect()).unwrap_or_default()
+        electors
+            .map(|electors| electors.others(&self.settings.own).cloned().collect())
+            .unwrap_or_default()
     }
 }
 

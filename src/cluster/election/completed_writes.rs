@@ -36,7 +36,11 @@ impl FromStr for IdempotencyId {
 
     fn from_str(text: &str) -> Result<Self, IdempotencyIdError> {
         let fits = (1..=IDEMPOTENCY_ID_BYTES_MAX).contains(&text.len());
-        if fits && text.bytes().all(|b| b.is_ascii_graphic()) { Ok(Self(text.into())) } else { Err(IdempotencyIdError) }
+        if fits && text.bytes().all(|b| b.is_ascii_graphic()) {
+            Ok(Self(text.into()))
+        } else {
+            Err(IdempotencyIdError)
+        }
     }
 }
 
@@ -54,7 +58,9 @@ impl Serialize for IdempotencyId {
 
 impl<'de> Deserialize<'de> for IdempotencyId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Box::<str>::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+        Box::<str>::deserialize(deserializer)?
+            .parse()
+            .map_err(de::Error::custom)
     }
 }
 
@@ -98,7 +104,11 @@ impl WriteOutcomes {
     /// Returns the outcome of a write; `None` if no write with this id was completed.
     pub fn get(&self, key: &WriteKey) -> Option<CompletedWrite> {
         let (recorded, revision) = self.0.iter().find(|(recorded, _)| recorded.id == key.id)?;
-        Some(if recorded == key { CompletedWrite::Done(*revision) } else { CompletedWrite::Other })
+        Some(if recorded == key {
+            CompletedWrite::Done(*revision)
+        } else {
+            CompletedWrite::Other
+        })
     }
 
     /// Adds a completed write. If there are too many, the oldest is removed. A known id keeps its revision.
@@ -127,7 +137,9 @@ impl<'de> Deserialize<'de> for WriteOutcomes {
         let all = VecDeque::<(WriteKey, Revision)>::deserialize(deserializer)?;
         let distinct: std::collections::BTreeSet<_> = all.iter().map(|(key, _)| &key.id).collect();
         if all.len() > OUTCOMES_MAX || distinct.len() < all.len() {
-            return Err(de::Error::custom(format_args!("outcomes are at most {OUTCOMES_MAX}, each id once")));
+            return Err(de::Error::custom(format_args!(
+                "outcomes are at most {OUTCOMES_MAX}, each id once"
+            )));
         }
         Ok(Self(all))
     }
@@ -146,7 +158,10 @@ impl ClusterValue {
     /// Encodes the value, for its file and for other peers.
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
         if self.body.len() > VALUE_BODY_BYTES_MAX {
-            return Err(WireError::TooLong { length: self.body.len(), max: VALUE_BODY_BYTES_MAX });
+            return Err(WireError::TooLong {
+                length: self.body.len(),
+                max: VALUE_BODY_BYTES_MAX,
+            });
         }
         write_record::<VALUE_BYTES_MAX>(self)
     }
@@ -176,8 +191,13 @@ mod tests {
     use super::*;
 
     fn key(number: usize) -> WriteKey {
-        let id = format!("{number:0>width$}", width = IDEMPOTENCY_ID_BYTES_MAX).parse().unwrap();
-        WriteKey { id, fingerprint: WriteFingerprint(u64::MAX) }
+        let id = format!("{number:0>width$}", width = IDEMPOTENCY_ID_BYTES_MAX)
+            .parse()
+            .unwrap();
+        WriteKey {
+            id,
+            fingerprint: WriteFingerprint(u64::MAX),
+        }
     }
 
     fn revision(number: usize) -> Revision {
@@ -190,13 +210,19 @@ mod tests {
         (0..OUTCOMES_MAX + 2).for_each(|number| outcomes.push(key(number), revision(number)));
         outcomes.push(key(5), revision(9_999));
         assert_eq!(outcomes.len(), OUTCOMES_MAX);
-        assert_eq!((outcomes.get(&key(1)), outcomes.get(&key(2))), (None, Some(CompletedWrite::Done(revision(2)))));
+        assert_eq!(
+            (outcomes.get(&key(1)), outcomes.get(&key(2))),
+            (None, Some(CompletedWrite::Done(revision(2))))
+        );
         assert_eq!(outcomes.get(&key(5)), Some(CompletedWrite::Done(revision(5))));
     }
 
     #[test]
     fn a_full_value_survives_a_round_trip_and_corrupt_ones_are_rejected() {
-        let mut value = ClusterValue { outcomes: WriteOutcomes::default(), body: vec![7; VALUE_BODY_BYTES_MAX] };
+        let mut value = ClusterValue {
+            outcomes: WriteOutcomes::default(),
+            body: vec![7; VALUE_BODY_BYTES_MAX],
+        };
         (0..OUTCOMES_MAX).for_each(|number| value.outcomes.push(key(number), Revision::MAX));
         let mut bytes = value.encode().unwrap();
         let hash = ValueHash::of(&bytes);
@@ -212,18 +238,32 @@ mod tests {
         let mut twice = WriteOutcomes::default();
         twice.push(key(1), revision(1));
         twice.0.push_back((key(1), revision(2)));
-        let bytes = ClusterValue { outcomes: twice, body: vec![] }.encode().unwrap();
-        assert!(matches!(ClusterValue::decode(&bytes, ValueHash::of(&bytes)), Err(ClusterValueError::Unreadable(_))));
+        let bytes = ClusterValue {
+            outcomes: twice,
+            body: vec![],
+        }
+        .encode()
+        .unwrap();
+        assert!(matches!(
+            ClusterValue::decode(&bytes, ValueHash::of(&bytes)),
+            Err(ClusterValueError::Unreadable(_))
+        ));
     }
 
     #[test]
     fn reusing_an_id_for_another_write_is_detected() {
         let mut outcomes = WriteOutcomes::default();
         outcomes.push(key(1), revision(1));
-        let other_write = WriteKey { fingerprint: WriteFingerprint::of(b"else"), ..key(1) };
+        let other_write = WriteKey {
+            fingerprint: WriteFingerprint::of(b"else"),
+            ..key(1)
+        };
         assert_eq!(outcomes.get(&other_write), Some(CompletedWrite::Other));
         outcomes.push(other_write, revision(2));
-        assert_eq!((outcomes.get(&key(1)), outcomes.len()), (Some(CompletedWrite::Done(revision(1))), 1));
+        assert_eq!(
+            (outcomes.get(&key(1)), outcomes.len()),
+            (Some(CompletedWrite::Done(revision(1))), 1)
+        );
     }
 
     #[test]

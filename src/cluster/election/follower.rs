@@ -39,7 +39,10 @@ pub(super) struct Heartbeat {
 
 impl FollowerState {
     pub(super) fn without_leader(campaign_at: Instant) -> Self {
-        Self { leader: None, campaign_at }
+        Self {
+            leader: None,
+            campaign_at,
+        }
     }
 }
 
@@ -47,9 +50,19 @@ impl Election {
     /// Returns the newest revision that another leader has announced. It may be undecided, and this peer may not have
     /// it yet.
     pub fn announced_revision(&self) -> Option<Revision> {
-        let ElectionRole::Follower(FollowerState { leader: Some(leader), .. }) = &self.role else { return None };
+        let ElectionRole::Follower(FollowerState {
+            leader: Some(leader), ..
+        }) = &self.role
+        else {
+            return None;
+        };
         let heartbeat = &leader.heartbeat;
-        heartbeat.proposed.iter().chain(&heartbeat.committed).map(|entry| entry.revision).max()
+        heartbeat
+            .proposed
+            .iter()
+            .chain(&heartbeat.committed)
+            .map(|entry| entry.revision)
+            .max()
     }
 
     pub(super) fn on_heartbeat(
@@ -66,7 +79,15 @@ impl Election {
             // term.
             let (run_id, number) = (heartbeat.run_id, heartbeat.number);
             let (memory, accepted) = (self.memory(), self.ballots.durable().accepted_entry_id());
-            self.send(from.clone(), Message::HeartbeatResponse { run_id, number, memory, accepted });
+            self.send(
+                from.clone(),
+                Message::HeartbeatResponse {
+                    run_id,
+                    number,
+                    memory,
+                    accepted,
+                },
+            );
             return;
         }
         if self.ballots.latest.is_founding() && heartbeat.committed.is_some() {
@@ -78,18 +99,22 @@ impl Election {
         match &self.role {
             // A term has only one leader. A peer that claims otherwise is faulty and is ignored.
             ElectionRole::Leader(_) => return,
-            ElectionRole::Follower(FollowerState { leader: Some(leader), .. }) if leader.id != *from => return,
+            ElectionRole::Follower(FollowerState {
+                leader: Some(leader), ..
+            }) if leader.id != *from => return,
             // A heartbeat that arrives after a newer one has no new information.
-            ElectionRole::Follower(FollowerState { leader: Some(leader), .. })
-                if leader.heartbeat.run_id == heartbeat.run_id && leader.heartbeat.number > heartbeat.number =>
-            {
+            ElectionRole::Follower(FollowerState {
+                leader: Some(leader), ..
+            }) if leader.heartbeat.run_id == heartbeat.run_id && leader.heartbeat.number > heartbeat.number => {
                 return;
             }
             ElectionRole::Follower(_) | ElectionRole::Candidate(_) => {}
         }
         // Stop fetching from a previous leader, which may never respond.
         let is_followed = match &self.role {
-            ElectionRole::Follower(FollowerState { leader: Some(leader), .. }) => leader.id == *from,
+            ElectionRole::Follower(FollowerState {
+                leader: Some(leader), ..
+            }) => leader.id == *from,
             _ => false,
         };
         if !is_followed {
@@ -105,9 +130,16 @@ impl Election {
             self.settings.timing.non_elector_heartbeat_interval()
         };
         let campaign_at = self.held_until + delay;
-        let leader = KnownLeader { id: from.clone(), heartbeat, turn: delay };
+        let leader = KnownLeader {
+            id: from.clone(),
+            heartbeat,
+            turn: delay,
+        };
         self.pauses = 0;
-        self.role = ElectionRole::Follower(FollowerState { leader: Some(leader), campaign_at });
+        self.role = ElectionRole::Follower(FollowerState {
+            leader: Some(leader),
+            campaign_at,
+        });
         self.accept_or_fetch_values();
         self.send_heartbeat_response();
     }
@@ -116,14 +148,20 @@ impl Election {
     /// lost. No other peer keeps the promises that this peer made here, so it starts like a peer that lost its ballot.
     pub(super) fn leave_empty_cluster(&mut self, now: ClockReading, rng: &mut Rng) {
         self.become_follower(now, rng);
-        self.ballots.latest = Ballot { term: self.term(), ..Ballot::lost(self.ballots.latest.min_timeout) };
+        self.ballots.latest = Ballot {
+            term: self.term(),
+            ..Ballot::lost(self.ballots.latest.min_timeout)
+        };
         self.recovery.discard_statuses();
     }
 
     /// Accepts the proposed and the committed value of the last heartbeat, if their bytes are on this peer. Otherwise
     /// fetches them.
     pub(super) fn accept_or_fetch_values(&mut self) {
-        let ElectionRole::Follower(FollowerState { leader: Some(KnownLeader { id, heartbeat, .. }), .. }) = &self.role
+        let ElectionRole::Follower(FollowerState {
+            leader: Some(KnownLeader { id, heartbeat, .. }),
+            ..
+        }) = &self.role
         else {
             return;
         };
@@ -147,7 +185,12 @@ impl Election {
     /// Adopts a committed value if it is newer than that of this peer, and its bytes are here. Otherwise fetches them.
     fn adopt_or_fetch_commit(&mut self, entry: EntryHeader, from: &PeerId) {
         if entry.stamp <= self.term()
-            && self.ballots.latest.committed.as_ref().is_none_or(|committed| entry.newness() > committed.newness())
+            && self
+                .ballots
+                .latest
+                .committed
+                .as_ref()
+                .is_none_or(|committed| entry.newness() > committed.newness())
             && self.has_or_fetch(entry.hash, from)
         {
             if self.memory() == BallotMemory::Whole && entry.newness() > self.ballots.latest.accepted_entry_id() {
@@ -194,7 +237,12 @@ impl Election {
     /// Responds to the last heartbeat of the leader with the state on disk. The promise not to vote for some time must
     /// be on disk too, because the lease of the leader depends on it.
     pub(super) fn send_heartbeat_response(&mut self) {
-        let ElectionRole::Follower(FollowerState { leader: Some(leader), .. }) = &self.role else { return };
+        let ElectionRole::Follower(FollowerState {
+            leader: Some(leader), ..
+        }) = &self.role
+        else {
+            return;
+        };
         let (durable, latest) = (self.ballots.durable(), &self.ballots.latest);
         let is_promised =
             (durable.term, durable.min_timeout, durable.memory) == (latest.term, latest.min_timeout, latest.memory);
@@ -213,7 +261,9 @@ impl Election {
 
     /// Handles the resignation of the leader, so that no time is lost waiting for it.
     pub(super) fn on_leader_resigned(&mut self, from: &PeerId, term: Term, now: ClockReading, rng: &mut Rng) {
-        let ElectionRole::Follower(follower) = &self.role else { return };
+        let ElectionRole::Follower(follower) = &self.role else {
+            return;
+        };
         let led = follower.leader.as_ref().is_some_and(|leader| leader.id == *from);
         if led && term == self.ballots.latest.term {
             self.held_until = now.at;
@@ -228,14 +278,21 @@ impl Election {
         let electors = self.ballots.latest.electors();
         let before = electors.map_or(0, |electors| {
             // A new elector may not have the list that contains it yet.
-            electors.others(leader).position(|id| *id == self.settings.own).unwrap_or(electors.len())
+            electors
+                .others(leader)
+                .position(|id| *id == self.settings.own)
+                .unwrap_or(electors.len())
         });
         self.settings.timing.random_campaign_delay(before, rng)
     }
 
     /// Returns whether this peer may become a candidate.
     pub(super) fn may_campaign(&self) -> bool {
-        let is_elector = self.ballots.latest.electors().is_some_and(|electors| electors.contains(&self.settings.own));
+        let is_elector = self
+            .ballots
+            .latest
+            .electors()
+            .is_some_and(|electors| electors.contains(&self.settings.own));
         is_elector && self.memory() == BallotMemory::Whole && !self.stopping && self.ballots.retry_at.is_none()
     }
 

@@ -92,8 +92,10 @@ impl Founders {
             Self::Seeds => {
                 let mut electors = BTreeSet::new();
                 for (at, addresses) in seeds.iter().enumerate() {
-                    let mut addresses: Vec<SocketAddr> =
-                        addresses.iter().map(|address| advertised_address(*address, own.1)).collect();
+                    let mut addresses: Vec<SocketAddr> = addresses
+                        .iter()
+                        .map(|address| advertised_address(*address, own.1))
+                        .collect();
                     addresses.dedup();
                     let address = match addresses[..] {
                         [address] => address,
@@ -101,14 +103,19 @@ impl Founders {
                         _ => return Err(FoundersError::Several(at + 1)),
                     };
                     let mut all = std::iter::once(&own).chain(other_peers);
-                    let (peer, _) = all.find(|(_, dialed)| *dialed == address).ok_or(FoundersError::Unmet(address))?;
+                    let (peer, _) = all
+                        .find(|(_, dialed)| *dialed == address)
+                        .ok_or(FoundersError::Unmet(address))?;
                     // Two seeds may be names of the same peer.
                     electors.insert((*peer).clone());
                 }
                 Ok(Electors::new(electors)?)
             }
             Self::Expect(expected) => {
-                let all: BTreeSet<&PeerId> = std::iter::once(&own).chain(other_peers).map(|(peer, _)| *peer).collect();
+                let all: BTreeSet<&PeerId> = std::iter::once(&own)
+                    .chain(other_peers)
+                    .map(|(peer, _)| *peer)
+                    .collect();
                 let (known, expected) = (all.len(), usize::from(expected.get()));
                 match known.cmp(&expected) {
                     std::cmp::Ordering::Less => Err(FoundersError::Fewer { known, expected }),
@@ -124,7 +131,11 @@ impl Founders {
 /// address in its own hosts file, which only this machine can use. `own`: the address of this peer for the others.
 fn advertised_address(seed: SocketAddr, own: SocketAddr) -> SocketAddr {
     let is_only_local = seed.ip().is_loopback() && !own.ip().is_loopback();
-    if is_only_local { SocketAddr::new(own.ip(), seed.port()) } else { seed }
+    if is_only_local {
+        SocketAddr::new(own.ip(), seed.port())
+    } else {
+        seed
+    }
 }
 
 #[cfg(test)]
@@ -146,8 +157,10 @@ mod tests {
     /// Returns the electors that peer `ams` at host 1 finds. Hosts are numbers, and a seed is the list of hosts that it
     /// resolves to.
     fn electors(founders: &Founders, seeds: &[&[u8]], other_peers: &[(&str, u8)]) -> Result<String, FoundersError> {
-        let seeds: Vec<Vec<SocketAddr>> =
-            seeds.iter().map(|hosts| hosts.iter().map(|host| at(*host)).collect()).collect();
+        let seeds: Vec<Vec<SocketAddr>> = seeds
+            .iter()
+            .map(|hosts| hosts.iter().map(|host| at(*host)).collect())
+            .collect();
         let other_peers: Vec<(PeerId, SocketAddr)> =
             other_peers.iter().map(|(name, host)| (id(name), at(*host))).collect();
         let other_peers: Vec<PeerAddress<'_>> = other_peers.iter().map(|(id, address)| (id, *address)).collect();
@@ -170,13 +183,20 @@ mod tests {
 
     #[test]
     fn a_peer_that_is_no_seed_finds_the_same_electors() {
-        let found = electors(&Founders::Seeds, &[&[2], &[3], &[4]], &[("waw", 3), ("fra", 2), ("mad", 4)]);
+        let found = electors(
+            &Founders::Seeds,
+            &[&[2], &[3], &[4]],
+            &[("waw", 3), ("fra", 2), ("mad", 4)],
+        );
         assert_eq!(found.unwrap(), "fra mad waw");
     }
 
     #[test]
     fn duplicate_seeds_are_one_elector_and_a_peer_without_seeds_is_alone() {
-        assert_eq!(electors(&Founders::Seeds, &[&[1], &[1], &[2]], &[("fra", 2)]).unwrap(), "ams fra");
+        assert_eq!(
+            electors(&Founders::Seeds, &[&[1], &[1], &[2]], &[("fra", 2)]).unwrap(),
+            "ams fra"
+        );
         assert_eq!(electors(&Founders::Seeds, &[], &[("fra", 2)]).unwrap(), "ams");
     }
 
@@ -191,9 +211,15 @@ mod tests {
         let both: Result<Electors, FoundersError> = Ok(Electors::new([ams.clone(), fra.clone()]).unwrap());
         assert_eq!(find_electors("10.0.0.1:7940", &["127.0.1.1:7940"]), both);
         assert_eq!(find_electors("10.0.0.1:7940", &["127.0.0.1:7940", "[::1]:7940"]), both);
-        assert_eq!(find_electors("10.0.0.1:7940", &["127.0.1.1:7941"]), Err(FoundersError::Unmet(at_port(1, 7941))));
+        assert_eq!(
+            find_electors("10.0.0.1:7940", &["127.0.1.1:7941"]),
+            Err(FoundersError::Unmet(at_port(1, 7941)))
+        );
         let other: SocketAddr = "127.0.0.2:7940".parse().unwrap();
-        assert_eq!(find_electors("127.0.0.1:7940", &["127.0.0.2:7940"]), Err(FoundersError::Unmet(other)));
+        assert_eq!(
+            find_electors("127.0.0.1:7940", &["127.0.0.2:7940"]),
+            Err(FoundersError::Unmet(other))
+        );
     }
 
     #[test]
@@ -208,14 +234,20 @@ mod tests {
     fn the_number_of_peers_must_match_the_expected_number() {
         let three = Founders::Expect(NonZeroU8::new(3).unwrap());
         let find_electors = |other_peers: &[(&str, u8)]| electors(&three, &[&[1]], other_peers);
-        assert_eq!(find_electors(&[("fra", 2)]), Err(FoundersError::Fewer { known: 2, expected: 3 }));
+        assert_eq!(
+            find_electors(&[("fra", 2)]),
+            Err(FoundersError::Fewer { known: 2, expected: 3 })
+        );
         assert_eq!(find_electors(&[("fra", 2), ("waw", 3)]).unwrap(), "ams fra waw");
         let more = find_electors(&[("fra", 2), ("waw", 3), ("mad", 4)]);
         assert_eq!(more, Err(FoundersError::More { known: 4, expected: 3 }));
         let too_many = Founders::Expect(NonZeroU8::MAX);
         let names: Vec<String> = (1..255).map(|number| format!("p{number}")).collect();
         let other_peers: Vec<(&str, u8)> = names.iter().map(|name| (name.as_str(), 2)).collect();
-        assert_eq!(electors(&too_many, &[], &other_peers), Err(FoundersError::Electors(ElectorsError::TooMany(255))));
+        assert_eq!(
+            electors(&too_many, &[], &other_peers),
+            Err(FoundersError::Electors(ElectorsError::TooMany(255)))
+        );
     }
 
     #[test]

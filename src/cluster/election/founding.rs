@@ -25,7 +25,11 @@ const ADDRESS_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the child that determines the first electors. Other peers reach this one at `advertise`.
 pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed], advertise: SocketAddr) -> ChildSpec {
-    let seeds: Arc<[Seed]> = if *founders == Founders::Seeds { seeds.into() } else { Arc::default() };
+    let seeds: Arc<[Seed]> = if *founders == Founders::Seeds {
+        seeds.into()
+    } else {
+        Arc::default()
+    };
     let state = (context.clone(), founders.clone(), seeds, advertise);
     ChildSpec::task("founding", state, |(context, founders, seeds, advertise)| async move {
         let mut resolver = SeedResolver::new();
@@ -34,7 +38,10 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
             let mut seeds = resolver.resolve(&seeds, sys::now()).await;
             let state = context.state.load();
             // A peer publishes its software after it has said whether it is transient.
-            let known = state.peers.iter().filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
+            let known = state
+                .peers
+                .iter()
+                .filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
             let (transient, others): (Vec<_>, Vec<_>) = known.partition(|peer| peer.is_transient);
             let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
 
@@ -51,7 +58,11 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
                 // A list that was found once is not withdrawn.
                 found.is_ok_and(|electors| state.founders.replace(electors.clone()) != Some(electors))
             });
-            let _ = timeout(CHECK_INTERVAL, context.state.wait_for(|now| !Arc::ptr_eq(&now.peers, &state.peers))).await;
+            let _ = timeout(
+                CHECK_INTERVAL,
+                context.state.wait_for(|now| !Arc::ptr_eq(&now.peers, &state.peers)),
+            )
+            .await;
         }
         context.state.update(|state| state.founding = None);
         // There is nothing left to do, but a child that ends would be restarted.
@@ -68,7 +79,10 @@ pub(crate) struct SeedResolver {
 
 impl SeedResolver {
     pub(crate) fn new() -> Self {
-        Self { names: NameResolver::from_system_files(), expires_at: sys::now() }
+        Self {
+            names: NameResolver::from_system_files(),
+            expires_at: sys::now(),
+        }
     }
 
     /// Returns the current addresses of each seed.
@@ -82,7 +96,11 @@ impl SeedResolver {
             addresses.push(match seed {
                 Seed::Address(address) => vec![*address],
                 Seed::Name(name, port) => match timeout(NAME_LIMIT, self.names.resolve(name)).await {
-                    Ok(Ok(resolved)) => resolved.addresses.iter().map(|ip| SocketAddr::new(*ip, *port)).collect(),
+                    Ok(Ok(resolved)) => resolved
+                        .addresses
+                        .iter()
+                        .map(|ip| SocketAddr::new(*ip, *port))
+                        .collect(),
                     Ok(Err(_)) | Err(_) => Vec::new(),
                 },
             });
@@ -104,7 +122,10 @@ mod tests {
         let [old, new]: [SocketAddr; 2] = ["10.0.0.6:7940", "10.0.0.5:7940"].map(|text| text.parse().unwrap());
         let (ips, now) = (Arc::new(Mutex::new(vec![old.ip()])), sys::now());
         let names = NameResolver::with_name_servers(&[start_name_server(Arc::clone(&ips), 600).await]);
-        let (mut resolver, seeds) = (SeedResolver { names, expires_at: now }, [Seed::Name("lb-2.test".into(), 7940)]);
+        let (mut resolver, seeds) = (
+            SeedResolver { names, expires_at: now },
+            [Seed::Name("lb-2.test".into(), 7940)],
+        );
         assert_eq!(resolver.resolve(&seeds, now).await, [[old]]);
         *ips.lock().unwrap() = vec![new.ip()];
         assert_eq!(resolver.resolve(&seeds, now + CHECK_INTERVAL).await, [[old]]);

@@ -4,7 +4,10 @@ use super::ballot::{Ballot, samples};
 
 pub(crate) fn fuzz_ballot(bytes: &[u8]) {
     if let Ok(ballot) = Ballot::decode(bytes) {
-        assert_eq!(Ballot::decode(&ballot.encode().expect("a decoded ballot can be encoded")), Ok(ballot));
+        assert_eq!(
+            Ballot::decode(&ballot.encode().expect("a decoded ballot can be encoded")),
+            Ok(ballot)
+        );
     }
 }
 

@@ -90,9 +90,14 @@ impl Election {
     /// while there is no leader.
     pub(super) fn send_heartbeat_or_step_down(&mut self, now: ClockReading, rng: &mut Rng) {
         let silence = self.ballots.latest.min_timeout.get();
-        let ElectionRole::Leader(leader) = &self.role else { return };
+        let ElectionRole::Leader(leader) = &self.role else {
+            return;
+        };
         let is_recent = |at: BootTime| now.boot_time() <= at.after(silence);
-        if self.acknowledged_heartbeat_sent_at(now.boot_time()).is_some_and(is_recent) {
+        if self
+            .acknowledged_heartbeat_sent_at(now.boot_time())
+            .is_some_and(is_recent)
+        {
             self.pauses = 0;
         } else if !is_recent(leader.since) {
             return self.become_follower(now, rng);
@@ -108,7 +113,9 @@ impl Election {
         let committed = durable.committed.clone();
         let electors = self.other_electors();
         let timing = self.settings.timing;
-        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        let ElectionRole::Leader(leader) = &mut self.role else {
+            return;
+        };
         leader.number += 1;
         leader.sent.push_back((leader.number, now.boot_time()));
         if leader.sent.len() > SENT_MAX {
@@ -121,8 +128,13 @@ impl Election {
             leader.announced = newest;
         }
         let number = leader.number;
-        let content =
-            Message::Heartbeat { run_id: self.run_id, number, min_timeout: timing.min_timeout, proposed, committed };
+        let content = Message::Heartbeat {
+            run_id: self.run_id,
+            number,
+            min_timeout: timing.min_timeout,
+            proposed,
+            committed,
+        };
         // Like the followers, the leader grants no votes after its heartbeat.
         self.held_until = now.at + self.ballots.latest.min_timeout.get();
         let listeners = self.linked.iter().filter(|peer| announces && !electors.contains(peer));
@@ -139,8 +151,15 @@ impl Election {
         now: ClockReading,
         rng: &mut Rng,
     ) {
-        let HeartbeatResponse { term, number, memory, accepted } = response;
-        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        let HeartbeatResponse {
+            term,
+            number,
+            memory,
+            accepted,
+        } = response;
+        let ElectionRole::Leader(leader) = &mut self.role else {
+            return;
+        };
         if term > self.ballots.latest.term {
             // The peer has a later term and cannot follow this leader. After an election in a later term, it can follow
             // the new one.
@@ -152,15 +171,24 @@ impl Election {
         if term < self.ballots.latest.term {
             return;
         }
-        let Some(&(_, answered)) = leader.sent.iter().find(|(sent, _)| *sent == number) else { return };
+        let Some(&(_, answered)) = leader.sent.iter().find(|(sent, _)| *sent == number) else {
+            return;
+        };
         if !leader.followers.contains_key(from) && leader.followers.len() >= PEERS_MAX {
             return;
         }
-        let progress = leader.followers.entry(from.clone()).or_insert(FollowerProgress { answered, accepted, memory });
+        let progress = leader.followers.entry(from.clone()).or_insert(FollowerProgress {
+            answered,
+            accepted,
+            memory,
+        });
         progress.answered = progress.answered.max(answered);
         // A peer that lost its disk has lost its accepted value. Otherwise, responses may arrive in any order.
-        progress.accepted =
-            if memory == BallotMemory::Lost { EntryId::default() } else { progress.accepted.max(accepted) };
+        progress.accepted = if memory == BallotMemory::Lost {
+            EntryId::default()
+        } else {
+            progress.accepted.max(accepted)
+        };
         progress.memory = memory;
     }
 
@@ -168,17 +196,27 @@ impl Election {
     pub(super) fn commit_if_accepted(&mut self) {
         let need = self.required_quorum();
         let durable = self.ballots.durable().accepted_entry_id();
-        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        let ElectionRole::Leader(leader) = &mut self.role else {
+            return;
+        };
         let Some(undecided) = &leader.undecided else { return };
         let newness = undecided.newness();
         let outcome = quorum::count_votes(&undecided.electors, need, |id| {
             let accepted = match leader.followers.get(id) {
                 _ if *id == self.settings.own => durable,
-                Some(FollowerProgress { memory: BallotMemory::Whole, accepted, .. }) => *accepted,
+                Some(FollowerProgress {
+                    memory: BallotMemory::Whole,
+                    accepted,
+                    ..
+                }) => *accepted,
                 _ => EntryId::default(),
             };
             // Only this leader proposes in this term, so an equal position means the same value.
-            if accepted >= newness { quorum::ElectorVote::Yes } else { quorum::ElectorVote::Silent }
+            if accepted >= newness {
+                quorum::ElectorVote::Yes
+            } else {
+                quorum::ElectorVote::Silent
+            }
         });
         let is_enough = !self.rules.is_enabled(SafetyRule::AcceptedMayBeLost) && durable >= newness;
         if outcome == VoteOutcome::Won || is_enough {
@@ -199,33 +237,56 @@ impl Election {
     /// Proposes the first value of a cluster, with a new cluster id.
     fn propose_first_value(&mut self, value: ValueHash, rng: &mut Rng) {
         let (stamp, electors) = (self.term(), self.ballots.latest.electors().cloned());
-        let (Some(electors), Some(revision)) = (electors, Revision::ZERO.next()) else { return };
+        let (Some(electors), Some(revision)) = (electors, Revision::ZERO.next()) else {
+            return;
+        };
         let mut id = [0; 16];
         id[..8].copy_from_slice(&rng.bits().to_be_bytes());
         id[8..].copy_from_slice(&rng.bits().to_be_bytes());
-        self.start_proposal(EntryHeader { stamp, revision, hash: value, electors, cluster: ClusterId(id) });
+        self.start_proposal(EntryHeader {
+            stamp,
+            revision,
+            hash: value,
+            electors,
+            cluster: ClusterId(id),
+        });
     }
 
     /// Returns the header of the entry after the committed one with revision `on`, with the same value and electors;
     /// `None` before the first value.
     pub(super) fn next_entry(&self, on: Revision) -> Result<Option<EntryHeader>, ProposalError> {
-        let ElectionRole::Leader(leader) = &self.role else { return Err(ProposalError::NotLeading) };
+        let ElectionRole::Leader(leader) = &self.role else {
+            return Err(ProposalError::NotLeading);
+        };
         if leader.undecided.is_some() {
             return Err(ProposalError::Undecided);
         }
         let Some(accepted) = &self.ballots.latest.accepted else {
-            return if on == Revision::ZERO { Ok(None) } else { Err(ProposalError::Outdated) };
+            return if on == Revision::ZERO {
+                Ok(None)
+            } else {
+                Err(ProposalError::Outdated)
+            };
         };
         if !leader.has_committed {
             return Err(ProposalError::NotLeading);
         }
-        let revision = accepted.revision.next().filter(|_| accepted.revision == on).ok_or(ProposalError::Outdated)?;
-        Ok(Some(EntryHeader { revision, ..accepted.clone() }))
+        let revision = accepted
+            .revision
+            .next()
+            .filter(|_| accepted.revision == on)
+            .ok_or(ProposalError::Outdated)?;
+        Ok(Some(EntryHeader {
+            revision,
+            ..accepted.clone()
+        }))
     }
 
     /// Proposes an entry to the followers, and accepts it on this peer.
     pub(super) fn start_proposal(&mut self, entry: EntryHeader) {
-        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        let ElectionRole::Leader(leader) = &mut self.role else {
+            return;
+        };
         leader.undecided = Some(entry.clone());
         self.ballots.latest.accepted = Some(entry);
     }
@@ -243,7 +304,9 @@ impl Election {
 
     /// Returns the send time of the last heartbeat.
     pub(super) fn last_heartbeat_sent_at(&self) -> Option<BootTime> {
-        let ElectionRole::Leader(leader) = &self.role else { return None };
+        let ElectionRole::Leader(leader) = &self.role else {
+            return None;
+        };
         leader.sent.back().map(|(_, at)| *at)
     }
 
@@ -255,7 +318,9 @@ impl Election {
 
     /// Returns the send time of the newest heartbeat to which a quorum of `electors` has responded.
     pub(super) fn heartbeat_sent_at_acknowledged_by(&self, electors: &Electors, own: BootTime) -> Option<BootTime> {
-        let ElectionRole::Leader(leader) = &self.role else { return None };
+        let ElectionRole::Leader(leader) = &self.role else {
+            return None;
+        };
         quorum::moment_reached_by_quorum(electors, self.required_quorum(), |id| {
             if *id == self.settings.own {
                 return Some(own);

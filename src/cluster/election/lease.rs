@@ -25,7 +25,9 @@ impl Election {
     /// to a heartbeat, and each of these peers grants no votes for the minimum election timeout after it received the
     /// heartbeat, which was after it was sent.
     pub fn leader_lease(&self, now: ClockReading) -> Option<LeaderLease> {
-        let ElectionRole::Leader(leader) = &self.role else { return None };
+        let ElectionRole::Leader(leader) = &self.role else {
+            return None;
+        };
         if !leader.has_committed {
             return None;
         }
@@ -33,6 +35,10 @@ impl Election {
             .acknowledged_heartbeat_sent_at(self.last_heartbeat_sent_at()?)?
             .after(self.settings.timing.min_timeout.get().mul_f64(SHARE));
         let accepted = self.ballots.latest.accepted_entry_id().revision;
-        (now.boot_time() < until).then_some(LeaderLease { term: self.term(), until, accepted })
+        (now.boot_time() < until).then_some(LeaderLease {
+            term: self.term(),
+            until,
+            accepted,
+        })
     }
 }

@@ -92,9 +92,17 @@ impl Election {
     ) -> Self {
         ballot.min_timeout = ballot.min_timeout.max(settings.timing.min_timeout);
         let silence = ballot.min_timeout.get();
-        let quiet = if rules.is_enabled(SafetyRule::SilenceAfterStart) { silence } else { Duration::ZERO };
+        let quiet = if rules.is_enabled(SafetyRule::SilenceAfterStart) {
+            silence
+        } else {
+            Duration::ZERO
+        };
         let timeout = ElectionTiming::random_election_timeout(silence, rng);
-        let founding_delay = if ballot.is_founding() { settings.timing.founding_delay } else { Duration::ZERO };
+        let founding_delay = if ballot.is_founding() {
+            settings.timing.founding_delay
+        } else {
+            Duration::ZERO
+        };
         let follower = FollowerState::without_leader(now.at + timeout + founding_delay);
         Self {
             settings,
@@ -201,7 +209,12 @@ impl Election {
         if *from == self.settings.own || self.report_if_stranger(from, message.cluster) {
             return;
         }
-        let ElectionMessage { cluster: _, electors, term, content } = message;
+        let ElectionMessage {
+            cluster: _,
+            electors,
+            term,
+            content,
+        } = message;
         match content {
             Message::StatusRequest { run_id } => self.send_status(from, run_id),
             Message::Status(status) => {
@@ -214,21 +227,64 @@ impl Election {
                     self.on_reported_commit(from, entry, now, rng);
                 }
             }
-            Message::VoteRequest { run_id, phase, campaign_term, newest } => {
-                let request = super::candidate::VoteRequest { from, run_id, phase, campaign_term, newest, electors };
+            Message::VoteRequest {
+                run_id,
+                phase,
+                campaign_term,
+                newest,
+            } => {
+                let request = super::candidate::VoteRequest {
+                    from,
+                    run_id,
+                    phase,
+                    campaign_term,
+                    newest,
+                    electors,
+                };
                 self.respond_to_vote_request(&request, now, rng);
             }
-            Message::VoteResponse { run_id, phase, campaign_term, result } if run_id == self.run_id => {
-                let response = super::candidate::VoteResponse { term, phase, campaign_term, result };
+            Message::VoteResponse {
+                run_id,
+                phase,
+                campaign_term,
+                result,
+            } if run_id == self.run_id => {
+                let response = super::candidate::VoteResponse {
+                    term,
+                    phase,
+                    campaign_term,
+                    result,
+                };
                 self.on_vote_response(from, response, now, rng);
             }
-            Message::Heartbeat { run_id, number, min_timeout, proposed, committed } => {
+            Message::Heartbeat {
+                run_id,
+                number,
+                min_timeout,
+                proposed,
+                committed,
+            } => {
                 self.resume_fetches(now);
-                let heartbeat = super::follower::Heartbeat { run_id, number, proposed, committed };
+                let heartbeat = super::follower::Heartbeat {
+                    run_id,
+                    number,
+                    proposed,
+                    committed,
+                };
                 self.on_heartbeat(from, term, min_timeout, heartbeat, now, rng);
             }
-            Message::HeartbeatResponse { run_id, number, memory, accepted } if run_id == self.run_id => {
-                let response = super::leader::HeartbeatResponse { term, number, memory, accepted };
+            Message::HeartbeatResponse {
+                run_id,
+                number,
+                memory,
+                accepted,
+            } if run_id == self.run_id => {
+                let response = super::leader::HeartbeatResponse {
+                    term,
+                    number,
+                    memory,
+                    accepted,
+                };
                 self.on_heartbeat_response(from, response, now, rng);
             }
             Message::VoteResponse { .. } | Message::HeartbeatResponse { .. } => {}
@@ -238,7 +294,9 @@ impl Election {
 
     /// Returns whether a peer belongs to another cluster. The first time, there is also an output about it.
     fn report_if_stranger(&mut self, from: &PeerId, cluster: Option<ClusterId>) -> bool {
-        let (Some(other_cluster), Some(own_cluster)) = (cluster, self.cluster()) else { return false };
+        let (Some(other_cluster), Some(own_cluster)) = (cluster, self.cluster()) else {
+            return false;
+        };
         if other_cluster == own_cluster {
             self.strangers.remove(from);
             return false;
@@ -246,7 +304,10 @@ impl Election {
         let is_known = self.strangers.get(from) == Some(&other_cluster);
         if !is_known && (self.strangers.len() < PEERS_MAX || self.strangers.contains_key(from)) {
             self.strangers.insert(from.clone(), other_cluster);
-            self.outputs.push_back(Output::Stranger { peer: from.clone(), cluster: other_cluster });
+            self.outputs.push_back(Output::Stranger {
+                peer: from.clone(),
+                cluster: other_cluster,
+            });
         }
         true
     }
@@ -293,7 +354,10 @@ impl Election {
         }
         self.pauses += 1;
         match &mut self.role {
-            ElectionRole::Follower(FollowerState { leader: Some(leader), campaign_at }) => {
+            ElectionRole::Follower(FollowerState {
+                leader: Some(leader),
+                campaign_at,
+            }) => {
                 *campaign_at = now.at + self.ballots.latest.min_timeout.get() + leader.turn;
             }
             ElectionRole::Leader(leader) => leader.since = now.boot_time(),
@@ -337,8 +401,14 @@ impl Election {
     }
 
     fn report_new_commit(&mut self, now: ClockReading, rng: &mut Rng) {
-        let Some(committed) = self.ballots.durable().committed.clone() else { return };
-        if self.reported_committed.as_ref().is_none_or(|reported| reported.revision < committed.revision) {
+        let Some(committed) = self.ballots.durable().committed.clone() else {
+            return;
+        };
+        if self
+            .reported_committed
+            .as_ref()
+            .is_none_or(|reported| reported.revision < committed.revision)
+        {
             self.reported_committed = Some(committed.clone());
             self.outputs.push_back(Output::Committed(committed.clone()));
             if matches!(self.role, ElectionRole::Leader(_)) && !committed.electors.contains(&self.settings.own) {
@@ -358,12 +428,16 @@ impl Election {
     /// Returns the leader, as far as this peer knows.
     pub fn leadership(&self) -> Leadership {
         match &self.role {
-            ElectionRole::Follower(FollowerState { leader: Some(leader), .. }) => {
-                Leadership::Other { leader: leader.id.clone(), term: self.term() }
-            }
-            ElectionRole::Leader(_) => {
-                Leadership::Own { term: self.term(), first: self.ballots.latest.accepted.is_none() }
-            }
+            ElectionRole::Follower(FollowerState {
+                leader: Some(leader), ..
+            }) => Leadership::Other {
+                leader: leader.id.clone(),
+                term: self.term(),
+            },
+            ElectionRole::Leader(_) => Leadership::Own {
+                term: self.term(),
+                first: self.ballots.latest.accepted.is_none(),
+            },
             ElectionRole::Follower(_) | ElectionRole::Candidate(_) => Leadership::Nobody,
         }
     }
@@ -391,7 +465,11 @@ impl Election {
     /// Returns the values that must stay on disk: those named by the ballot on disk or its successors, the last one
     /// that was fetched or proposed, and the one that is being fetched.
     pub fn values_to_keep(&self) -> BTreeSet<ValueHash> {
-        self.ballots.values().chain(self.fetched).chain(self.fetching.iter().map(|(value, _)| *value)).collect()
+        self.ballots
+            .values()
+            .chain(self.fetched)
+            .chain(self.fetching.iter().map(|(value, _)| *value))
+            .collect()
     }
 
     /// Returns whether this peer is the leader and has committed something in its term, so that it accepts changes.
@@ -412,7 +490,11 @@ impl Election {
     /// Returns the id of the cluster, once a first value was accepted.
     pub fn cluster(&self) -> Option<ClusterId> {
         let ballot = &self.ballots.latest;
-        ballot.accepted.as_ref().or(ballot.committed.as_ref()).map(|entry| entry.cluster)
+        ballot
+            .accepted
+            .as_ref()
+            .or(ballot.committed.as_ref())
+            .map(|entry| entry.cluster)
     }
 
     pub(super) fn push_output(&mut self, output: Output) {
@@ -421,7 +503,12 @@ impl Election {
 
     pub(super) fn message(&self, content: Message) -> ElectionMessage {
         let electors = self.electors().map(Electors::hash);
-        ElectionMessage { cluster: self.cluster(), electors, term: self.term(), content }
+        ElectionMessage {
+            cluster: self.cluster(),
+            electors,
+            term: self.term(),
+            content,
+        }
     }
 
     pub(super) fn send(&mut self, to: PeerId, content: Message) {
@@ -461,7 +548,10 @@ impl Election {
         }
         if self.fetching.is_none() && !self.fetch_paused {
             self.fetching = Some((value, from.clone()));
-            self.outputs.push_back(Output::Fetch { value, from: from.clone() });
+            self.outputs.push_back(Output::Fetch {
+                value,
+                from: from.clone(),
+            });
         }
         false
     }
@@ -476,11 +566,17 @@ impl Election {
                     matches!(self.role, ElectionRole::Follower(_)),
                     "a peer that forgot its votes must not campaign"
                 );
-                debug_assert!(ballot.accepted.is_none(), "a peer that forgot its votes must not accept a value");
+                debug_assert!(
+                    ballot.accepted.is_none(),
+                    "a peer that forgot its votes must not accept a value"
+                );
             }
             BallotMemory::Whole => {
                 let committed = ballot.committed.as_ref().map(EntryHeader::newness).unwrap_or_default();
-                debug_assert!(committed <= ballot.accepted_entry_id(), "a committed value must be accepted");
+                debug_assert!(
+                    committed <= ballot.accepted_entry_id(),
+                    "a committed value must be accepted"
+                );
                 debug_assert!(
                     ballot.accepted_entry_id().stamp <= ballot.term,
                     "an accepted value must not have a later term"
@@ -488,7 +584,11 @@ impl Election {
             }
         }
         if let ElectionRole::Leader(_) = self.role {
-            debug_assert_eq!(ballot.vote, Vote::For(self.settings.own.clone()), "a leader has voted for itself");
+            debug_assert_eq!(
+                ballot.vote,
+                Vote::For(self.settings.own.clone()),
+                "a leader has voted for itself"
+            );
         }
     }
 }

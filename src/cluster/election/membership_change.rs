@@ -20,8 +20,16 @@ impl Election {
     /// Returns the header of an entry that has the same value, and one elector more or less. The majorities of two
     /// lists that differ by one peer have a peer in common, so the new list can decide about itself.
     fn entry_with_change(&self, change: ElectorsChange, now: ClockReading) -> Result<EntryHeader, ProposalError> {
-        let ElectionRole::Leader(leader) = &self.role else { return Err(ProposalError::NotLeading) };
-        let revision = self.ballots.latest.accepted.as_ref().map(|entry| entry.revision).unwrap_or_default();
+        let ElectionRole::Leader(leader) = &self.role else {
+            return Err(ProposalError::NotLeading);
+        };
+        let revision = self
+            .ballots
+            .latest
+            .accepted
+            .as_ref()
+            .map(|entry| entry.revision)
+            .unwrap_or_default();
         let entry = self.next_entry(revision)?.ok_or(ProposalError::NotLeading)?;
         let electors = match change {
             ElectorsChange::Add(id) if entry.electors.contains(&id) => return Err(ProposalError::AlreadyElector),
@@ -48,16 +56,25 @@ impl Election {
     /// Returns whether a majority of `electors` has responded recently. Peers that are not electors yet get fewer
     /// heartbeats, and so have more time.
     fn has_recent_majority(&self, electors: &Electors, now: ClockReading) -> bool {
-        let ElectionRole::Leader(leader) = &self.role else { return false };
+        let ElectionRole::Leader(leader) = &self.role else {
+            return false;
+        };
         let silence = self.settings.timing.min_timeout.get();
         let grace = (self.settings.timing.non_elector_heartbeat_interval() * 2).saturating_sub(silence);
         let answered = quorum::moment_reached_by_quorum(electors, QuorumSize::Majority, |id| {
             if *id == self.settings.own {
                 return Some(now.boot_time());
             }
-            let progress = leader.followers.get(id).filter(|progress| progress.memory == BallotMemory::Whole)?;
+            let progress = leader
+                .followers
+                .get(id)
+                .filter(|progress| progress.memory == BallotMemory::Whole)?;
             let votes = self.electors().is_some_and(|electors| electors.contains(id));
-            Some(if votes { progress.answered } else { progress.answered.after(grace) })
+            Some(if votes {
+                progress.answered
+            } else {
+                progress.answered.after(grace)
+            })
         });
         answered.is_some_and(|answered| now.boot_time() <= answered.after(silence))
     }
@@ -90,6 +107,10 @@ impl Election {
                 is_elector = true;
             }
         }
-        if is_elector { Ok(()) } else { Err(ProposalError::NoElector) }
+        if is_elector {
+            Ok(())
+        } else {
+            Err(ProposalError::NoElector)
+        }
     }
 }

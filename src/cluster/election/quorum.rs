@@ -108,13 +108,21 @@ mod tests {
                         (false, false) => VoteOutcome::Lost,
                         (false, true) => VoteOutcome::Pending,
                     };
-                    assert_eq!(count_votes(&electors, QuorumSize::Majority, ballot), majority, "{yes}:{no} of {count}");
+                    assert_eq!(
+                        count_votes(&electors, QuorumSize::Majority, ballot),
+                        majority,
+                        "{yes}:{no} of {count}"
+                    );
                     let all = match (yes == count, no > 0) {
                         (true, _) => VoteOutcome::Won,
                         (false, true) => VoteOutcome::Lost,
                         (false, false) => VoteOutcome::Pending,
                     };
-                    assert_eq!(count_votes(&electors, QuorumSize::All, ballot), all, "{yes}:{no} of {count}");
+                    assert_eq!(
+                        count_votes(&electors, QuorumSize::All, ballot),
+                        all,
+                        "{yes}:{no} of {count}"
+                    );
                 }
             }
         }
@@ -143,8 +151,16 @@ mod tests {
         ] {
             let electors = electors(moments.len());
             let moment = |id: &PeerId| moments[id.as_str()[1..].parse::<usize>().unwrap()];
-            assert_eq!(moment_reached_by_quorum(&electors, QuorumSize::Majority, moment), majority, "{moments:?}");
-            assert_eq!(moment_reached_by_quorum(&electors, QuorumSize::All, moment), all, "{moments:?}");
+            assert_eq!(
+                moment_reached_by_quorum(&electors, QuorumSize::Majority, moment),
+                majority,
+                "{moments:?}"
+            );
+            assert_eq!(
+                moment_reached_by_quorum(&electors, QuorumSize::All, moment),
+                all,
+                "{moments:?}"
+            );
         }
     }
 }

@@ -42,7 +42,11 @@ pub(super) struct PeerStatus {
 
 impl PeerStatus {
     fn committed_id(&self) -> EntryId {
-        self.status.committed.as_ref().map(EntryHeader::newness).unwrap_or_default()
+        self.status
+            .committed
+            .as_ref()
+            .map(EntryHeader::newness)
+            .unwrap_or_default()
     }
 
     /// Returns whether the peer has never accepted a value and has the same first electors.
@@ -63,7 +67,10 @@ enum RecoveryStep {
 
 impl Recovery {
     pub(super) fn new(status_request_at: Instant) -> Self {
-        Self { statuses: BTreeMap::new(), status_request_at }
+        Self {
+            statuses: BTreeMap::new(),
+            status_request_at,
+        }
     }
 
     /// Discards all status messages, because they were received before this peer lost its ballot.
@@ -87,7 +94,8 @@ impl Recovery {
     ) {
         let is_response = status.run_id == own_run_id;
         if is_response && (self.statuses.len() < PEERS_MAX || self.statuses.contains_key(from)) {
-            self.statuses.insert(from.clone(), PeerStatus { term, electors, status });
+            self.statuses
+                .insert(from.clone(), PeerStatus { term, electors, status });
         }
     }
 }
@@ -113,8 +121,13 @@ impl Election {
     pub(super) fn send_status(&mut self, to: &PeerId, run_id: u64) {
         let ballot = &self.ballots.latest;
         let (accepted, committed) = (ballot.accepted.clone(), ballot.committed.clone());
-        let status =
-            ElectorStatus { run_id, memory: ballot.memory, accepted, committed, min_timeout: ballot.min_timeout };
+        let status = ElectorStatus {
+            run_id,
+            memory: ballot.memory,
+            accepted,
+            committed,
+            min_timeout: ballot.min_timeout,
+        };
         self.send(to.clone(), Message::Status(status));
     }
 
@@ -153,24 +166,44 @@ impl Election {
         };
         let latest = &self.ballots.latest;
         let statuses = self.recovery.statuses.values().map(|peer| &peer.status);
-        let min_timeout = statuses.clone().map(|status| status.min_timeout).max().unwrap_or_default();
+        let min_timeout = statuses
+            .clone()
+            .map(|status| status.min_timeout)
+            .max()
+            .unwrap_or_default();
         let min_timeout: MinElectionTimeout = min_timeout.max(latest.min_timeout);
         // Use the newest value that any peer knows to be committed, if this peer has its bytes.
         let reported_committed = statuses.filter_map(|status| status.committed.as_ref());
-        let committed = latest.committed.iter().chain(reported_committed).max_by_key(|entry| entry.newness()).cloned();
+        let committed = latest
+            .committed
+            .iter()
+            .chain(reported_committed)
+            .max_by_key(|entry| entry.newness())
+            .cloned();
         let is_here = |entry: &EntryHeader| accepted.as_ref().is_some_and(|accepted| accepted.hash == entry.hash);
         let with_electors = |entry: EntryHeader| match &accepted {
             Some(accepted) if accepted.newness() == entry.newness() => accepted.clone(),
             _ => entry,
         };
-        let committed = committed.filter(is_here).or_else(|| latest.committed.clone()).map(with_electors);
+        let committed = committed
+            .filter(is_here)
+            .or_else(|| latest.committed.clone())
+            .map(with_electors);
         // Only a peer whose rules are broken on purpose founds a cluster although it knows a committed value.
         let committed = committed.filter(|_| founding.is_none());
         // A value cannot be accepted in a later term than that of the ballot, whatever the other terms are.
         let stamp = accepted.as_ref().map(|entry| entry.stamp).unwrap_or_default();
         let term = term.max(latest.term).max(stamp);
         let vote = if term > Term::ZERO { Vote::Forgotten } else { Vote::Open };
-        let ballot = Ballot { memory: BallotMemory::Whole, term, vote, founding, accepted, committed, min_timeout };
+        let ballot = Ballot {
+            memory: BallotMemory::Whole,
+            term,
+            vote,
+            founding,
+            accepted,
+            committed,
+            min_timeout,
+        };
         self.ballots.latest = ballot;
         self.recovery.discard_statuses();
         if self.ballots.latest.accepted.is_some() {
@@ -193,27 +226,45 @@ impl Election {
         let own = &self.settings.own;
         if !self.rules.is_enabled(SafetyRule::LostBallotIsSilent) {
             // Broken on purpose: a lost ballot counts as an empty one.
-            return self.first_electors.clone().map(|first_electors| RecoveryStep::Found(Term::ZERO, first_electors));
+            return self
+                .first_electors
+                .clone()
+                .map(|first_electors| RecoveryStep::Found(Term::ZERO, first_electors));
         }
-        let other_electors =
-            self.known_other_electors().filter(|_| self.rules.is_enabled(SafetyRule::NoSecondFounding));
-        let Some(all) = other_electors else { return self.founding_step() };
+        let other_electors = self
+            .known_other_electors()
+            .filter(|_| self.rules.is_enabled(SafetyRule::NoSecondFounding));
+        let Some(all) = other_electors else {
+            return self.founding_step();
+        };
         let statuses = &self.recovery.statuses;
-        let is_whole = |id: &PeerId| statuses.get(id).is_some_and(|peer| peer.status.memory == BallotMemory::Whole);
+        let is_whole = |id: &PeerId| {
+            statuses
+                .get(id)
+                .is_some_and(|peer| peer.status.memory == BallotMemory::Whole)
+        };
         let missing: BTreeSet<PeerId> = all.iter().filter(|id| !is_whole(id)).cloned().collect();
         let too_many = self.rules.is_enabled(SafetyRule::RecoveryHearsAll) || missing.len() * 2 > all.len();
         if !missing.is_empty() && too_many {
             return Some(RecoveryStep::Wait(missing));
         }
-        let whole = statuses.iter().filter(|(_, peer)| peer.status.memory == BallotMemory::Whole);
+        let whole = statuses
+            .iter()
+            .filter(|(_, peer)| peer.status.memory == BallotMemory::Whole);
         let term = whole.clone().map(|(_, peer)| peer.term).max().unwrap_or_default();
         let accepted = whole.filter_map(|(id, peer)| Some((peer.status.accepted.clone()?, id.clone())));
-        let committed = statuses.iter().filter_map(|(id, peer)| Some((peer.status.committed.clone()?, id.clone())));
+        let committed = statuses
+            .iter()
+            .filter_map(|(id, peer)| Some((peer.status.committed.clone()?, id.clone())));
         let own_committed = self.ballots.latest.committed.clone().map(|entry| (entry, own.clone()));
         Some(RecoveryStep::Take(
             term,
             // Of equal values, the last one counts: that of a voter.
-            own_committed.into_iter().chain(committed).chain(accepted).max_by_key(|(entry, _)| entry.newness()),
+            own_committed
+                .into_iter()
+                .chain(committed)
+                .chain(accepted)
+                .max_by_key(|(entry, _)| entry.newness()),
         ))
     }
 
@@ -222,15 +273,25 @@ impl Election {
     fn known_other_electors(&self) -> Option<BTreeSet<PeerId>> {
         let statuses = self.recovery.statuses.values().map(|peer| &peer.status);
         let reported = statuses.clone().filter_map(|status| status.committed.as_ref());
-        let committed = reported.chain(&self.ballots.latest.committed).map(EntryHeader::newness).max();
+        let committed = reported
+            .chain(&self.ballots.latest.committed)
+            .map(EntryHeader::newness)
+            .max();
         let (whole, lost): (Vec<_>, Vec<_>) = statuses.partition(|status| status.memory == BallotMemory::Whole);
-        let of_voters = whole.iter().flat_map(|status| status.accepted.iter().chain(&status.committed));
+        let of_voters = whole
+            .iter()
+            .flat_map(|status| status.accepted.iter().chain(&status.committed));
         // This peer, and others without votes, only have copies. Operators make voters forget a lost elector of the
         // same value.
         let is_copy = |entry: &&EntryHeader| of_voters.clone().any(|known| known.newness() == entry.newness());
-        let copies = lost.iter().filter_map(|status| status.committed.as_ref()).chain(&self.ballots.latest.committed);
+        let copies = lost
+            .iter()
+            .filter_map(|status| status.committed.as_ref())
+            .chain(&self.ballots.latest.committed);
         let entries = copies.filter(|entry| !is_copy(entry)).chain(of_voters.clone());
-        let mut newer = entries.filter(|entry| entry.newness() >= committed.unwrap_or_default()).peekable();
+        let mut newer = entries
+            .filter(|entry| entry.newness() >= committed.unwrap_or_default())
+            .peekable();
         newer.peek()?;
         let all = newer.flat_map(|entry| entry.electors.others(&self.settings.own));
         Some(all.cloned().collect())
@@ -240,7 +301,10 @@ impl Election {
     /// have the same list and have accepted nothing, and no linked peer has a value.
     fn founding_step(&self) -> Option<RecoveryStep> {
         let own = &self.settings.own;
-        let first_electors = self.first_electors.as_ref().filter(|first_electors| first_electors.contains(own))?;
+        let first_electors = self
+            .first_electors
+            .as_ref()
+            .filter(|first_electors| first_electors.contains(own))?;
         let statuses = &self.recovery.statuses;
         let is_new = |id: &PeerId| {
             statuses.get(id).is_some_and(|peer| {
@@ -250,8 +314,12 @@ impl Election {
             })
         };
         let without_status = self.linked.iter().filter(|id| !statuses.contains_key(*id));
-        let missing: BTreeSet<PeerId> =
-            first_electors.others(own).filter(|id| !is_new(id)).chain(without_status).cloned().collect();
+        let missing: BTreeSet<PeerId> = first_electors
+            .others(own)
+            .filter(|id| !is_new(id))
+            .chain(without_status)
+            .cloned()
+            .collect();
         if !missing.is_empty() {
             return Some(RecoveryStep::Wait(missing));
         }

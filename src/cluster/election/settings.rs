@@ -56,8 +56,11 @@ impl ElectionTiming {
             Preset::Lan => (100, 300),
             Preset::Wan => (500, 1_500),
         };
-        Self::new(Duration::from_millis(heartbeat_ms), Duration::from_millis(min_timeout_ms))
-            .expect("the presets are in range")
+        Self::new(
+            Duration::from_millis(heartbeat_ms),
+            Duration::from_millis(min_timeout_ms),
+        )
+        .expect("the presets are in range")
     }
 
     /// Creates custom values. `None` if the heartbeat interval is 0 or more than a third of the minimum timeout, or if
@@ -67,7 +70,13 @@ impl ElectionTiming {
         let fits = !heartbeat.is_zero() && heartbeat * 3 <= min_timeout.get();
         let turn = (min_timeout.get() / TURNS).max(TURN_MIN);
         let retry_delay = (RETRY_DELAY_MIN, RETRY_DELAY_MAX);
-        fits.then_some(Self { heartbeat, min_timeout, turn, retry_delay, founding_delay: Duration::ZERO })
+        fits.then_some(Self {
+            heartbeat,
+            min_timeout,
+            turn,
+            retry_delay,
+            founding_delay: Duration::ZERO,
+        })
     }
 
     /// Returns the values of a preset with another minimum timeout; `None` if that is out of range.
@@ -89,7 +98,10 @@ impl ElectionTiming {
     /// elected. The first leader creates the catalog, and this peer has nothing for it.
     #[must_use]
     pub fn yielding_first_election(self) -> Self {
-        Self { founding_delay: self.min_timeout.get() * YIELDED_TIMEOUTS, ..self }
+        Self {
+            founding_delay: self.min_timeout.get() * YIELDED_TIMEOUTS,
+            ..self
+        }
     }
 
     /// Returns values without any delay: every timer is due, and no vote is withheld. The model checker uses them to
@@ -108,7 +120,10 @@ impl ElectionTiming {
     /// Returns the same values, but every follower may be the first to campaign, as early as possible.
     #[cfg(test)]
     pub(super) fn without_turns(self) -> Self {
-        Self { turn: Duration::ZERO, ..self }
+        Self {
+            turn: Duration::ZERO,
+            ..self
+        }
     }
 
     /// Returns the interval between heartbeats to peers that are not electors.
@@ -125,7 +140,8 @@ impl ElectionTiming {
     /// of their leader. `earlier_followers`: the number of followers whose turn is earlier.
     pub(super) fn random_campaign_delay(&self, earlier_followers: usize, rng: &mut Rng) -> Duration {
         let (least, most) = TURN_BEGIN;
-        self.turn.mul_f64(earlier_followers as f64 + least + (most - least) * rng.fraction())
+        self.turn
+            .mul_f64(earlier_followers as f64 + least + (most - least) * rng.fraction())
     }
 
     /// Returns a random election timeout: one to two times `silence`, the time for which no votes are granted.

@@ -41,7 +41,12 @@ impl Simulation {
             cluster.peers.get_mut(peer).unwrap().rate = 0.96 + 0.08 * cluster.rng.fraction();
         }
         all.iter().for_each(|peer| cluster.start_peer(peer));
-        Self { cluster, all, wiped: BTreeSet::new(), writes: 0 }
+        Self {
+            cluster,
+            all,
+            wiped: BTreeSet::new(),
+            writes: 0,
+        }
     }
 
     fn random_peer(&mut self) -> PeerId {
@@ -63,7 +68,10 @@ impl Simulation {
     fn may_wipe(&mut self) -> bool {
         let peers = &self.cluster.peers;
         self.wiped.retain(|id| {
-            peers[id].machine.as_ref().is_none_or(|machine| machine.ballots.durable().memory == BallotMemory::Lost)
+            peers[id]
+                .machine
+                .as_ref()
+                .is_none_or(|machine| machine.ballots.durable().memory == BallotMemory::Lost)
         });
         self.wiped.is_empty()
     }
@@ -102,10 +110,18 @@ impl Simulation {
             8 => {
                 let Some(leader) = self.leader() else { return };
                 // A single elector loses its values with its disk. Users are warned of that, and it is not simulated.
-                let electors =
-                    self.cluster.peers[&leader].machine.as_ref().unwrap().electors().map_or(0, Electors::len);
+                let electors = self.cluster.peers[&leader]
+                    .machine
+                    .as_ref()
+                    .unwrap()
+                    .electors()
+                    .map_or(0, Electors::len);
                 let adds = self.cluster.rng.below(2) == 0 || electors < 3;
-                let change = if adds { ElectorsChange::Add(peer) } else { ElectorsChange::Remove(peer) };
+                let change = if adds {
+                    ElectorsChange::Add(peer)
+                } else {
+                    ElectorsChange::Remove(peer)
+                };
                 self.cluster.handle_event_at(&leader, Event::Change(change));
             }
             9 if is_up => self.cluster.handle_event_at(&peer, Event::Stop),
@@ -143,7 +159,12 @@ impl Simulation {
             })
             .collect();
         let log = || self.cluster.log.join("\n");
-        assert!(self.leader().is_some(), "seed {seed}: no leader\n{}\n{:#?}", log(), self.cluster.describe_peers());
+        assert!(
+            self.leader().is_some(),
+            "seed {seed}: no leader\n{}\n{:#?}",
+            log(),
+            self.cluster.describe_peers()
+        );
         assert!(
             committed.len() == 1 && !committed.contains(&None),
             "seed {seed}: {committed:?}\n{}\n{:#?}",
@@ -156,7 +177,11 @@ impl Simulation {
 #[test]
 fn random_faults_neither_lose_commits_nor_allow_two_active_leaders() {
     let first = env_number("ELECTION_SEED");
-    let count = if first.is_some() { 1 } else { env_number("ELECTION_STORIES").unwrap_or(size(40, 1_000)) };
+    let count = if first.is_some() {
+        1
+    } else {
+        env_number("ELECTION_STORIES").unwrap_or(size(40, 1_000))
+    };
     let first = first.unwrap_or(1);
     let mut writes = 0;
     for seed in first..first + count {
@@ -188,7 +213,8 @@ fn working_cluster(seed: u64, peers: usize) -> TestCluster {
     let mut cluster = TestCluster::new(seed);
     let all: Vec<PeerId> = ["a", "b", "c", "d", "e"][..peers].iter().map(|name| id(name)).collect();
     let first = Electors::new(all.iter().cloned()).unwrap();
-    all.iter().for_each(|peer| cluster.add_peer(peer.clone(), Some(first.clone())));
+    all.iter()
+        .for_each(|peer| cluster.add_peer(peer.clone(), Some(first.clone())));
     all.iter().for_each(|peer| cluster.start_peer(peer));
     cluster.run(Duration::from_secs(2));
     let leader = cluster.leader().unwrap();
@@ -199,7 +225,10 @@ fn working_cluster(seed: u64, peers: usize) -> TestCluster {
 
 /// Returns the leader and the term that each running peer knows.
 fn known_leaders(cluster: &TestCluster) -> BTreeSet<(Option<PeerId>, Term)> {
-    let machines = cluster.peers.iter().filter_map(|(id, peer)| Some((id, peer.machine.as_ref()?)));
+    let machines = cluster
+        .peers
+        .iter()
+        .filter_map(|(id, peer)| Some((id, peer.machine.as_ref()?)));
     let leaders = machines.map(|(id, machine)| match machine.leadership() {
         Leadership::Own { .. } => (Some(id.clone()), machine.term()),
         Leadership::Other { leader, .. } => (Some(leader), machine.term()),
@@ -215,7 +244,8 @@ fn a_new_cluster_that_loses_an_elector_has_no_leader_until_it_is_forgotten() {
     let mut cluster = TestCluster::new(1);
     let all = ["a", "b", "c"].map(id);
     let first = Electors::new(all.iter().cloned()).unwrap();
-    all.iter().for_each(|peer| cluster.add_peer(peer.clone(), Some(first.clone())));
+    all.iter()
+        .for_each(|peer| cluster.add_peer(peer.clone(), Some(first.clone())));
     all.iter().for_each(|peer| cluster.start_peer(peer));
     cluster.run(Duration::from_secs(1));
     let leader = id(&cluster.leader().unwrap());
@@ -231,7 +261,9 @@ fn a_new_cluster_that_loses_an_elector_has_no_leader_until_it_is_forgotten() {
     }
     cluster.run(Duration::from_secs(2));
     let machines = cluster.peers.values().filter_map(|peer| peer.machine.as_ref());
-    let revisions: Vec<u64> = machines.filter_map(|machine| Some(machine.committed()?.revision.get())).collect();
+    let revisions: Vec<u64> = machines
+        .filter_map(|machine| Some(machine.committed()?.revision.get()))
+        .collect();
     assert_eq!(revisions, [1, 1], "{}", cluster.log.join("\n"));
 }
 
@@ -242,14 +274,21 @@ fn a_dead_leader_is_replaced_in_a_third_of_a_second() {
         for seed in 0..size(80, 200) {
             let mut cluster = working_cluster(seed, peers);
             // A real network, and disks that are used by others.
-            cluster.faults = Faults { delay_ms: (0, 2), disk_ms: (1, 20), ..Faults::NONE };
+            cluster.faults = Faults {
+                delay_ms: (0, 2),
+                disk_ms: (1, 20),
+                ..Faults::NONE
+            };
             cluster.run(Duration::from_millis(500 + seed % 100));
             let leader = id(&cluster.leader().unwrap());
             cluster.crash(&leader);
             let crashed = cluster.clock;
             let is_replaced = |cluster: &TestCluster| {
                 let known = known_leaders(cluster);
-                known.len() == 1 && known.iter().all(|(known, _)| known.as_ref().is_some_and(|known| *known != leader))
+                known.len() == 1
+                    && known
+                        .iter()
+                        .all(|(known, _)| known.as_ref().is_some_and(|known| *known != leader))
             };
             while !is_replaced(&cluster) {
                 cluster.run(Duration::from_millis(1));
@@ -268,12 +307,20 @@ fn a_dead_leader_is_replaced_in_a_third_of_a_second() {
 fn a_dead_leader_is_also_replaced_if_all_disks_are_slow() {
     for seed in 0..100 {
         let mut cluster = working_cluster(seed, 3);
-        cluster.faults = Faults { delay_ms: (0, 40), disk_ms: (200, 300), ..Faults::NONE };
+        cluster.faults = Faults {
+            delay_ms: (0, 40),
+            disk_ms: (200, 300),
+            ..Faults::NONE
+        };
         let leader = id(&cluster.leader().unwrap());
         cluster.crash(&leader);
         cluster.run(Duration::from_secs(8));
         let next = cluster.leader().map(|next| id(&next));
-        assert!(next.is_some_and(|next| next != leader), "seed {seed}:\n{}", cluster.log.join("\n"));
+        assert!(
+            next.is_some_and(|next| next != leader),
+            "seed {seed}:\n{}",
+            cluster.log.join("\n")
+        );
     }
 }
 
@@ -294,7 +341,10 @@ fn a_new_cluster_elects_one_leader_and_prefers_those_with_a_catalog() {
             let leaders: Vec<&String> = cluster.log.iter().filter(|line| line.contains("leads")).collect();
             assert_eq!(leaders.len(), 1, "seed {seed}:\n{}", cluster.log.join("\n"));
             let leader = cluster.leader().unwrap();
-            assert!(yielding.len() == 3 || !yielding.contains(&leader.as_str()), "seed {seed}: {leader}");
+            assert!(
+                yielding.len() == 3 || !yielding.contains(&leader.as_str()),
+                "seed {seed}: {leader}"
+            );
         }
     }
 }
@@ -310,15 +360,30 @@ fn electors_that_wait_for_each_other_vote_again_after_one_was_removed_and_added(
         lost.iter().for_each(|peer| cluster.start_peer(peer));
         cluster.run(Duration::from_secs(5));
         let memory = |cluster: &TestCluster, peer: &PeerId| cluster.peers[peer].machine.as_ref().unwrap().memory();
-        assert!(lost.iter().all(|peer| memory(&cluster, peer) == BallotMemory::Lost), "they need each other's status");
-        for change in [ElectorsChange::Remove(lost[1].clone()), ElectorsChange::Add(lost[1].clone())] {
+        assert!(
+            lost.iter().all(|peer| memory(&cluster, peer) == BallotMemory::Lost),
+            "they need each other's status"
+        );
+        for change in [
+            ElectorsChange::Remove(lost[1].clone()),
+            ElectorsChange::Add(lost[1].clone()),
+        ] {
             let count = if matches!(change, ElectorsChange::Add(_)) { 5 } else { 4 };
             for _ in 0..100 {
                 let Some(leader) = cluster.leader().map(|leader| id(&leader)) else {
                     cluster.run(Duration::from_millis(100));
                     continue;
                 };
-                if cluster.peers[&leader].machine.as_ref().unwrap().committed().unwrap().electors.len() == count {
+                if cluster.peers[&leader]
+                    .machine
+                    .as_ref()
+                    .unwrap()
+                    .committed()
+                    .unwrap()
+                    .electors
+                    .len()
+                    == count
+                {
                     break;
                 }
                 cluster.handle_event_at(&leader, Event::Change(change.clone()));
@@ -335,8 +400,19 @@ fn electors_that_wait_for_each_other_vote_again_after_one_was_removed_and_added(
         }
         let log = cluster.log.join("\n");
         for peer in cluster.running() {
-            let electors = cluster.peers[&peer].machine.as_ref().unwrap().committed().unwrap().electors.len();
-            assert_eq!((memory(&cluster, &peer), electors), (BallotMemory::Whole, 5), "seed {seed}, {peer}:\n{log}");
+            let electors = cluster.peers[&peer]
+                .machine
+                .as_ref()
+                .unwrap()
+                .committed()
+                .unwrap()
+                .electors
+                .len();
+            assert_eq!(
+                (memory(&cluster, &peer), electors),
+                (BallotMemory::Whole, 5),
+                "seed {seed}, {peer}:\n{log}"
+            );
         }
     }
 }
@@ -344,7 +420,10 @@ fn electors_that_wait_for_each_other_vote_again_after_one_was_removed_and_added(
 /// One of three electors is a candidate almost all the time; one that lost its disk does not vote.
 #[test]
 fn a_peer_without_a_path_to_the_leader_gets_changes_from_the_others() {
-    for (peers, seed) in [3, 5].into_iter().flat_map(|peers| (0..20).map(move |seed| (peers, seed))) {
+    for (peers, seed) in [3, 5]
+        .into_iter()
+        .flat_map(|peers| (0..20).map(move |seed| (peers, seed)))
+    {
         let has_disk = seed % 2 == 0;
         let mut cluster = working_cluster(seed, peers);
         let leader = id(&cluster.leader().unwrap());
@@ -364,7 +443,11 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_from_the_others() {
         cluster.run(Duration::from_millis(100));
         let machine = cluster.peers[&behind].machine.as_ref().unwrap();
         let committed = machine.committed().map_or(0, |entry| entry.revision.get());
-        assert!(committed >= 9, "{peers} peers, seed {seed}: {committed}\n{}", cluster.log.join("\n"));
+        assert!(
+            committed >= 9,
+            "{peers} peers, seed {seed}: {committed}\n{}",
+            cluster.log.join("\n")
+        );
         assert_eq!(cluster.leader(), Some(leader.to_string()), "{peers} peers, seed {seed}");
     }
 }
@@ -373,7 +456,11 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_from_the_others() {
 fn a_leader_stays_although_all_peers_pause_again_and_again() {
     for seed in 0..size(2, 5) {
         let mut cluster = working_cluster(seed, 3);
-        cluster.faults = Faults { delay_ms: (0, 20), disk_ms: (0, 100), ..Faults::NONE };
+        cluster.faults = Faults {
+            delay_ms: (0, 20),
+            disk_ms: (0, 100),
+            ..Faults::NONE
+        };
         let before = known_leaders(&cluster);
         for round in 0..6_000 {
             let peer = id(["a", "b", "c"][round % 3]);
@@ -382,6 +469,11 @@ fn a_leader_stays_although_all_peers_pause_again_and_again() {
             cluster.run(Duration::from_millis(100));
         }
         cluster.run(Duration::from_secs(1));
-        assert_eq!(known_leaders(&cluster), before, "seed {seed}:\n{}", cluster.log.join("\n"));
+        assert_eq!(
+            known_leaders(&cluster),
+            before,
+            "seed {seed}:\n{}",
+            cluster.log.join("\n")
+        );
     }
 }

@@ -91,7 +91,9 @@ impl ElectionStatus {
     /// however long it takes. `is_reachable` returns whether this peer has contact with another one.
     pub fn is_cut_off(&self, own: &PeerId, is_reachable: impl Fn(&PeerId) -> bool, now: Instant) -> bool {
         let electors = self.electors.iter().flat_map(Electors::iter);
-        let reachable = electors.filter(|elector| *elector == own || is_reachable(elector)).count();
+        let reachable = electors
+            .filter(|elector| *elector == own || is_reachable(elector))
+            .count();
         self.is_leaderless(own, now) && reachable * 2 <= self.electors.as_ref().map_or(0, Electors::len)
     }
 }
@@ -117,14 +119,27 @@ mod tests {
         let begin = sys::now();
         let [own, fra, waw] = ["ams-1", "fra-1", "waw-1"].map(|id| id.parse::<PeerId>().unwrap());
         let electors = Electors::new([&own, &fra, &waw].map(PeerId::clone)).unwrap();
-        let status = ElectionStatus { electors: Some(electors), ..ElectionStatus::new(begin) };
-        let is_cut_off = |status: &ElectionStatus, reachable: &[&PeerId], seconds: u64| {
-            status.is_cut_off(&own, |peer| reachable.contains(&peer), begin + Duration::from_secs(seconds))
+        let status = ElectionStatus {
+            electors: Some(electors),
+            ..ElectionStatus::new(begin)
         };
-        assert!(!is_cut_off(&status, &[&fra], 10), "two of three electors can elect a leader");
+        let is_cut_off = |status: &ElectionStatus, reachable: &[&PeerId], seconds: u64| {
+            status.is_cut_off(
+                &own,
+                |peer| reachable.contains(&peer),
+                begin + Duration::from_secs(seconds),
+            )
+        };
+        assert!(
+            !is_cut_off(&status, &[&fra], 10),
+            "two of three electors can elect a leader"
+        );
         assert!(is_cut_off(&status, &[], 10));
         assert!(!is_cut_off(&status, &[], 3), "the contact was lost a moment ago");
-        let leadership = Leadership::Other { leader: waw, term: Term::ZERO };
+        let leadership = Leadership::Other {
+            leader: waw,
+            term: Term::ZERO,
+        };
         assert!(!is_cut_off(&ElectionStatus { leadership, ..status }, &[], 10));
     }
 }

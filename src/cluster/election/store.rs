@@ -76,7 +76,10 @@ impl ElectionStore {
 
     /// Returns a store that writes no files.
     pub fn into_memory(self) -> Self {
-        Self { in_memory: Some(Mutex::default()), ..self }
+        Self {
+            in_memory: Some(Mutex::default()),
+            ..self
+        }
     }
 
     /// Returns true if the store forgets everything with its process.
@@ -86,13 +89,18 @@ impl ElectionStore {
 
     /// Returns the store in read-only mode, because another process may be using the folder.
     pub fn into_read_only(self, why: &str) -> Self {
-        Self { sealed: Some(Arc::from(why)), ..self }
+        Self {
+            sealed: Some(Arc::from(why)),
+            ..self
+        }
     }
 
     fn check_writable(&self) -> Result<(), String> {
         match &self.sealed {
             None => Ok(()),
-            Some(why) => Err(format!("the data folder could not be locked when this peer started ({why}): restart it")),
+            Some(why) => Err(format!(
+                "the data folder could not be locked when this peer started ({why}): restart it"
+            )),
         }
     }
 
@@ -135,9 +143,10 @@ impl ElectionStore {
             && self.read_ballot().is_err()
             && let Err(error) = fs::rename(self.ballot.path(), &aside)
         {
-            stored
-                .damage
-                .push(format!("{}: the damaged file cannot be renamed: {error}", self.ballot.path().display()));
+            stored.damage.push(format!(
+                "{}: the damaged file cannot be renamed: {error}",
+                self.ballot.path().display()
+            ));
         }
         // An earlier elector may have renamed it and ended before it wrote a new one.
         stored.put_aside = (!self.ballot.path().exists() && aside.exists()).then_some(aside);
@@ -147,8 +156,11 @@ impl ElectionStore {
                 aside.display()
             ));
         }
-        *spared =
-            if stored.damage.is_empty() { BTreeSet::new() } else { self.value_files().map(|(hash, _)| hash).collect() };
+        *spared = if stored.damage.is_empty() {
+            BTreeSet::new()
+        } else {
+            self.value_files().map(|(hash, _)| hash).collect()
+        };
         stored
     }
 
@@ -173,27 +185,43 @@ impl ElectionStore {
             })
             .collect();
         if missing.is_empty() {
-            return StoredState { ballot, damage, put_aside: None };
+            return StoredState {
+                ballot,
+                damage,
+                put_aside: None,
+            };
         }
         let is_there = |entry: &EntryHeader| !missing.contains(&entry.hash);
         let committed_is_there = ballot.committed.as_ref().is_some_and(is_there);
-        StoredState { ballot: ballot.after_value_loss(committed_is_there), damage, put_aside: None }
+        StoredState {
+            ballot: ballot.after_value_loss(committed_is_there),
+            damage,
+            put_aside: None,
+        }
     }
 
     fn read_ballot(&self) -> Result<Option<Ballot>, String> {
         if self.is_in_memory() {
             return Ok(None);
         }
-        let Some(bytes) = self.ballot.read().map_err(|error| error.to_string())? else { return Ok(None) };
+        let Some(bytes) = self.ballot.read().map_err(|error| error.to_string())? else {
+            return Ok(None);
+        };
         let ballot = Ballot::decode(&bytes);
-        ballot.map(Some).map_err(|error| format!("{}: {error}", self.ballot.path().display()))
+        ballot
+            .map(Some)
+            .map_err(|error| format!("{}: {error}", self.ballot.path().display()))
     }
 
     /// Writes the ballot. It is on disk when this returns.
     pub fn write_ballot(&self, ballot: &Ballot) -> Result<(), String> {
         self.check_writable()?;
         let bytes = ballot.encode().map_err(|error| error.to_string())?;
-        if self.is_in_memory() { Ok(()) } else { self.ballot.replace(&bytes).map_err(|error| error.to_string()) }
+        if self.is_in_memory() {
+            Ok(())
+        } else {
+            self.ballot.replace(&bytes).map_err(|error| error.to_string())
+        }
     }
 
     /// Writes a value. It is on disk when this returns, and stays there while the pin exists.
@@ -234,7 +262,9 @@ impl ElectionStore {
 
     /// Returns the bytes of a value for another peer, which verifies the hash itself.
     pub fn bytes(&self, hash: ValueHash) -> Result<Option<Vec<u8>>, DurableError> {
-        self.in_memory.as_ref().map_or_else(|| self.value_file(hash).read(), |of| Ok(lock(of).get(&hash).cloned()))
+        self.in_memory
+            .as_ref()
+            .map_or_else(|| self.value_file(hash).read(), |of| Ok(lock(of).get(&hash).cloned()))
     }
 
     /// Removes all values except `values` and pinned ones. A value that cannot be removed is tried again next time.
@@ -292,7 +322,12 @@ mod tests {
     use crate::wire::BallotMemory;
 
     fn value(body: &[u8]) -> (ValueHash, Vec<u8>) {
-        let bytes = ClusterValue { body: body.to_vec(), ..ClusterValue::default() }.encode().unwrap();
+        let bytes = ClusterValue {
+            body: body.to_vec(),
+            ..ClusterValue::default()
+        }
+        .encode()
+        .unwrap();
         (ValueHash::of(&bytes), bytes)
     }
 
@@ -342,14 +377,20 @@ mod tests {
             fs::write(&path, bytes).unwrap();
             let stored = load(folder.path());
             assert_eq!(stored.ballot, Ballot::lost(MinElectionTimeout::default()));
-            assert!(stored.damage.len() == 1 && stored.damage[0].contains(BALLOT), "{:?}", stored.damage);
+            assert!(
+                stored.damage.len() == 1 && stored.damage[0].contains(BALLOT),
+                "{:?}",
+                stored.damage
+            );
         }
     }
 
     #[test]
     fn a_damaged_accepted_value_keeps_the_committed_one() {
         let (folder, ballot) = folder_with_ballot();
-        let path = folder.path().join(format!("{VALUE}{}", ballot.accepted.as_ref().unwrap().hash));
+        let path = folder
+            .path()
+            .join(format!("{VALUE}{}", ballot.accepted.as_ref().unwrap().hash));
         let mut bytes = fs::read(&path).unwrap();
         bytes[0] ^= 1;
         for damage in [Some(bytes), None] {
@@ -358,8 +399,14 @@ mod tests {
                 None => fs::remove_file(&path).unwrap(),
             }
             let stored = load(folder.path());
-            assert_eq!((stored.ballot.memory, stored.ballot.accepted), (BallotMemory::Lost, None));
-            assert_eq!((stored.ballot.committed, stored.ballot.term), (ballot.committed.clone(), ballot.term));
+            assert_eq!(
+                (stored.ballot.memory, stored.ballot.accepted),
+                (BallotMemory::Lost, None)
+            );
+            assert_eq!(
+                (stored.ballot.committed, stored.ballot.term),
+                (ballot.committed.clone(), ballot.term)
+            );
             assert_eq!(stored.damage.len(), 1);
         }
     }
@@ -379,7 +426,10 @@ mod tests {
         assert!(store.read(fresh).is_ok(), "a pinned value must be kept");
         drop(pin);
         store.remove_other_values(&[committed].into());
-        assert!(store.bytes(fresh).unwrap().is_some(), "the second pin must keep the value");
+        assert!(
+            store.bytes(fresh).unwrap().is_some(),
+            "the second pin must keep the value"
+        );
         drop(again);
         store.remove_other_values(&[committed].into());
         let error = store.read(ballot.accepted.unwrap().hash).unwrap_err();
@@ -389,7 +439,14 @@ mod tests {
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
         names.sort();
-        assert_eq!(names, [BALLOT.to_owned(), format!("{VALUE}{committed}"), "value-of-mine".to_owned()]);
+        assert_eq!(
+            names,
+            [
+                BALLOT.to_owned(),
+                format!("{VALUE}{committed}"),
+                "value-of-mine".to_owned()
+            ]
+        );
     }
 
     #[test]
@@ -398,8 +455,13 @@ mod tests {
         let store = ElectionStore::new(folder.path().to_path_buf()).into_read_only("Read-only file system");
         let stored = store.begin();
         assert_eq!(stored.ballot, ballot);
-        let refused = store.write_ballot(&Ballot::lost(MinElectionTimeout::default())).unwrap_err();
-        assert!(refused.contains("Read-only file system") && refused.contains("restart"), "{refused}");
+        let refused = store
+            .write_ballot(&Ballot::lost(MinElectionTimeout::default()))
+            .unwrap_err();
+        assert!(
+            refused.contains("Read-only file system") && refused.contains("restart"),
+            "{refused}"
+        );
         let (fresh, bytes) = value(b"fresh");
         assert!(store.write(fresh, &bytes).is_err());
         store.remove_other_values(&BTreeSet::new());
@@ -425,7 +487,9 @@ mod tests {
         }
         let store = ElectionStore::new(folder.path().to_path_buf());
         store.begin();
-        store.write_ballot(&Ballot::lost(MinElectionTimeout::default())).unwrap();
+        store
+            .write_ballot(&Ballot::lost(MinElectionTimeout::default()))
+            .unwrap();
         let stored = store.begin();
         assert_eq!((stored.put_aside, stored.damage), (None, Vec::new()));
         store.remove_other_values(&BTreeSet::new());

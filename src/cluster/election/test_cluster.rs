@@ -44,8 +44,18 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) const NONE: Self = Self { delay_ms: (1, 1), loss_rate: 0.0, duplicate_rate: 0.0, disk_ms: (2, 2) };
-    pub(super) const MANY: Self = Self { delay_ms: (0, 80), loss_rate: 0.1, duplicate_rate: 0.1, disk_ms: (0, 40) };
+    pub(super) const NONE: Self = Self {
+        delay_ms: (1, 1),
+        loss_rate: 0.0,
+        duplicate_rate: 0.0,
+        disk_ms: (2, 2),
+    };
+    pub(super) const MANY: Self = Self {
+        delay_ms: (0, 80),
+        loss_rate: 0.1,
+        duplicate_rate: 0.1,
+        disk_ms: (0, 40),
+    };
 }
 
 pub(super) struct Peer {
@@ -66,9 +76,23 @@ pub(super) struct Peer {
 }
 
 enum QueuedEvent {
-    Message { from: PeerId, to: PeerId, bytes: Vec<u8> },
-    Written { peer: PeerId, starts: u64, number: u64, file: Vec<u8> },
-    Fetched { peer: PeerId, starts: u64, value: ValueHash, from: PeerId },
+    Message {
+        from: PeerId,
+        to: PeerId,
+        bytes: Vec<u8>,
+    },
+    Written {
+        peer: PeerId,
+        starts: u64,
+        number: u64,
+        file: Vec<u8>,
+    },
+    Fetched {
+        peer: PeerId,
+        starts: u64,
+        value: ValueHash,
+        from: PeerId,
+    },
 }
 
 pub(super) fn id(text: &str) -> PeerId {
@@ -120,13 +144,23 @@ impl TestCluster {
         };
         let is_stored = |value| state.values.contains(&value);
         if !ballot.values().all(is_stored) {
-            assert!(state.is_damaged, "a value must be written before the ballot that refers to it");
+            assert!(
+                state.is_damaged,
+                "a value must be written before the ballot that refers to it"
+            );
             let committed_is_there = ballot.committed.as_ref().is_some_and(|entry| is_stored(entry.hash));
             ballot = ballot.after_value_loss(committed_is_there);
         }
         state.starts += 1;
-        let timing = if state.yields { timing.yielding_first_election() } else { timing };
-        let settings = ElectionSettings { own: peer.clone(), timing };
+        let timing = if state.yields {
+            timing.yielding_first_election()
+        } else {
+            timing
+        };
+        let settings = ElectionSettings {
+            own: peer.clone(),
+            timing,
+        };
         state.machine = Some(Election::new(settings, ballot, now, &mut self.rng));
         let named = state.named.clone();
         self.handle_event_at(peer, Event::FirstElectors(named));
@@ -188,7 +222,11 @@ impl TestCluster {
             return;
         }
         for (to, of) in [(a, b), (b, a)] {
-            let event = if is_up { Event::Linked(of.clone()) } else { Event::Unlinked(of.clone()) };
+            let event = if is_up {
+                Event::Linked(of.clone())
+            } else {
+                Event::Unlinked(of.clone())
+            };
             if self.peers[of].machine.is_some() {
                 self.handle_event_at(to, event);
             }
@@ -196,12 +234,19 @@ impl TestCluster {
     }
 
     pub(super) fn running(&self) -> Vec<PeerId> {
-        self.peers.iter().filter(|(_, peer)| peer.machine.is_some()).map(|(id, _)| id.clone()).collect()
+        self.peers
+            .iter()
+            .filter(|(_, peer)| peer.machine.is_some())
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     pub(super) fn now(&self, peer: &PeerId) -> ClockReading {
         let peer = &self.peers[peer];
-        ClockReading { at: self.start + self.clock.mul_f64(peer.rate), asleep: Duration::ZERO }
+        ClockReading {
+            at: self.start + self.clock.mul_f64(peer.rate),
+            asleep: Duration::ZERO,
+        }
     }
 
     /// Proposes a value at a peer.
@@ -219,7 +264,11 @@ impl TestCluster {
         let end = self.clock + time;
         loop {
             let item = self.queue.keys().next().map(|(at, _)| *at);
-            let due = self.running().into_iter().filter_map(|id| Some((self.next_timer(&id)?, id))).min();
+            let due = self
+                .running()
+                .into_iter()
+                .filter_map(|id| Some((self.next_timer(&id)?, id)))
+                .min();
             match (item, due) {
                 (Some(at), due) if at <= end && due.as_ref().is_none_or(|(due, _)| at <= *due) => {
                     self.clock = self.clock.max(at);
@@ -239,9 +288,17 @@ impl TestCluster {
     /// Returns the simulated time at which the timer of a peer fires.
     fn next_timer(&self, id: &PeerId) -> Option<Duration> {
         let peer = &self.peers[id];
-        let at = peer.machine.as_ref()?.next_deadline()?.saturating_duration_since(self.start);
+        let at = peer
+            .machine
+            .as_ref()?
+            .next_deadline()?
+            .saturating_duration_since(self.start);
         // Without the extra microsecond, rounding could let the timer fire too early again and again.
-        Some((at.div_f64(peer.rate) + Duration::from_micros(1)).max(peer.paused_until).max(self.clock))
+        Some(
+            (at.div_f64(peer.rate) + Duration::from_micros(1))
+                .max(peer.paused_until)
+                .max(self.clock),
+        )
     }
 
     fn handle_queued(&mut self, item: QueuedEvent) {
@@ -258,7 +315,12 @@ impl TestCluster {
                 let message = ElectionMessage::decode(&bytes).unwrap();
                 self.handle_event_at(&to, Event::Received { from, message });
             }
-            QueuedEvent::Written { peer, starts, number, file } => {
+            QueuedEvent::Written {
+                peer,
+                starts,
+                number,
+                file,
+            } => {
                 let state = self.peers.get_mut(&peer).unwrap();
                 if state.starts == starts && state.machine.is_some() {
                     let (old, new) = (state.file.replace(file), state.file.clone().unwrap());
@@ -266,12 +328,21 @@ impl TestCluster {
                     self.handle_event_at(&peer, Event::Persisted(number));
                 }
             }
-            QueuedEvent::Fetched { peer, starts, value, from } => {
+            QueuedEvent::Fetched {
+                peer,
+                starts,
+                value,
+                from,
+            } => {
                 let is_available = self.peers[&from].values.contains(&value) && self.peers[&from].machine.is_some();
                 let is_cut = self.cut.contains(&(peer.clone(), from));
                 let state = self.peers.get_mut(&peer).unwrap();
                 if state.starts == starts {
-                    let event = if is_available && !is_cut { Event::Fetched(value) } else { Event::FetchFailed(value) };
+                    let event = if is_available && !is_cut {
+                        Event::Fetched(value)
+                    } else {
+                        Event::FetchFailed(value)
+                    };
                     if matches!(event, Event::Fetched(_)) {
                         state.values.insert(value);
                     }
@@ -292,9 +363,19 @@ impl TestCluster {
 
     pub(super) fn handle_event_at(&mut self, peer: &PeerId, event: Event) {
         let now = self.now(peer);
-        let Some(machine) = &mut self.peers.get_mut(peer).unwrap().machine else { return };
+        let Some(machine) = &mut self.peers.get_mut(peer).unwrap().machine else {
+            return;
+        };
         machine.handle(event, now, &mut self.rng);
-        while let Some(output) = self.peers.get_mut(peer).unwrap().machine.as_mut().unwrap().poll_output() {
+        while let Some(output) = self
+            .peers
+            .get_mut(peer)
+            .unwrap()
+            .machine
+            .as_mut()
+            .unwrap()
+            .poll_output()
+        {
             self.apply_output(peer, output);
         }
         self.check_leases();
@@ -307,7 +388,12 @@ impl TestCluster {
                 let at = self.clock + self.random_delay(self.faults.disk_ms);
                 self.enqueue(
                     at,
-                    QueuedEvent::Written { peer: peer.clone(), starts, number, file: ballot.encode().unwrap() },
+                    QueuedEvent::Written {
+                        peer: peer.clone(),
+                        starts,
+                        number,
+                        file: ballot.encode().unwrap(),
+                    },
                 );
             }
             Output::Send { to, message } => {
@@ -325,17 +411,34 @@ impl TestCluster {
                 for _ in 0..copies {
                     let at = self.clock + self.random_delay(self.faults.delay_ms);
                     let (from, to) = (peer.clone(), to.clone());
-                    self.enqueue(at, QueuedEvent::Message { from, to, bytes: bytes.clone() });
+                    self.enqueue(
+                        at,
+                        QueuedEvent::Message {
+                            from,
+                            to,
+                            bytes: bytes.clone(),
+                        },
+                    );
                 }
             }
             Output::Fetch { value, from } => {
                 let at = self.clock + self.random_delay(self.faults.delay_ms);
-                self.enqueue(at, QueuedEvent::Fetched { peer: peer.clone(), starts, value, from });
+                self.enqueue(
+                    at,
+                    QueuedEvent::Fetched {
+                        peer: peer.clone(),
+                        starts,
+                        value,
+                        from,
+                    },
+                );
             }
             Output::Committed(entry) => {
                 let name = self.names.get(&entry.hash).map_or("?", String::as_str);
                 let (revision, electors) = (entry.revision, &entry.electors);
-                self.log.push(format!("{peer} has committed revision {revision}: {name}, electors {electors}"));
+                self.log.push(format!(
+                    "{peer} has committed revision {revision}: {name}, electors {electors}"
+                ));
                 self.check_commit(peer, &entry);
             }
             Output::LeaderChanged(leadership) => {
@@ -344,23 +447,33 @@ impl TestCluster {
                     Leadership::Other { leader, term } => format!("{peer} follows {leader} in term {term}"),
                     Leadership::Own { term, first } => {
                         let founders = self.peers[peer].named.clone();
-                        let elected = self.leaders.entry((term.get(), founders)).or_insert_with(|| peer.clone());
+                        let elected = self
+                            .leaders
+                            .entry((term.get(), founders))
+                            .or_insert_with(|| peer.clone());
                         assert_eq!(elected, peer, "term {term} has two leaders");
-                        format!("{peer} leads term {term}{}", if first { ", and has no value yet" } else { "" })
+                        format!(
+                            "{peer} leads term {term}{}",
+                            if first { ", and has no value yet" } else { "" }
+                        )
                     }
                 };
                 self.log.push(line);
             }
             Output::Declined(why) => self.log.push(format!("{peer} declines: {why}")),
             Output::Stranger { peer: stranger, .. } => {
-                self.log.push(format!("{peer} meets {stranger}, which is of another cluster"));
+                self.log
+                    .push(format!("{peer} meets {stranger}, which is of another cluster"));
             }
         }
     }
 
     /// Checks that each revision has one value in one cluster, and that revisions are consecutive.
     fn check_commit(&mut self, peer: &PeerId, entry: &EntryHeader) {
-        let other_cluster = self.committed.iter().find(|(_, other_cluster)| other_cluster.cluster != entry.cluster);
+        let other_cluster = self
+            .committed
+            .iter()
+            .find(|(_, other_cluster)| other_cluster.cluster != entry.cluster);
         if other_cluster.is_some() {
             // A transcript covers clusters that were founded separately. Each has its own revisions.
             return;
@@ -368,12 +481,22 @@ impl TestCluster {
         let newest = self.committed.keys().next_back().copied().unwrap_or_default();
         let revision = entry.revision;
         let committed = self.committed.entry(revision).or_insert_with(|| entry.clone());
-        let electors = if self.has_forgotten_elector { entry.electors.clone() } else { committed.electors.clone() };
+        let electors = if self.has_forgotten_elector {
+            entry.electors.clone()
+        } else {
+            committed.electors.clone()
+        };
         assert!(
-            entry.says_the_same(&EntryHeader { electors, ..committed.clone() }),
+            entry.says_the_same(&EntryHeader {
+                electors,
+                ..committed.clone()
+            }),
             "{peer}: revision {revision} has two values: {committed:?} {entry:?}"
         );
-        assert!(revision.get() <= newest.get() + 1, "{peer}: revision {revision} follows {newest}");
+        assert!(
+            revision.get() <= newest.get() + 1,
+            "{peer}: revision {revision} follows {newest}"
+        );
     }
 
     fn check_leases(&self) {
@@ -381,13 +504,20 @@ impl TestCluster {
             .peers
             .iter()
             .filter(|(id, peer)| {
-                peer.machine.as_ref().is_some_and(|machine| machine.leader_lease(self.now(id)).is_some())
+                peer.machine
+                    .as_ref()
+                    .is_some_and(|machine| machine.leader_lease(self.now(id)).is_some())
             })
             .map(|(id, _)| id)
             .collect();
-        let clusters: BTreeSet<_> =
-            active.iter().map(|id| self.peers[*id].machine.as_ref().unwrap().cluster()).collect();
-        assert!(active.len() <= clusters.len(), "{active:?} have a lease at the same time");
+        let clusters: BTreeSet<_> = active
+            .iter()
+            .map(|id| self.peers[*id].machine.as_ref().unwrap().cluster())
+            .collect();
+        assert!(
+            active.len() <= clusters.len(),
+            "{active:?} have a lease at the same time"
+        );
     }
 
     /// Returns the leader of the latest term that has one.
@@ -396,7 +526,10 @@ impl TestCluster {
             Leadership::Own { term, .. } => Some(term),
             _ => None,
         };
-        let all = self.peers.iter().filter_map(|(id, peer)| Some((leads(peer.machine.as_ref()?)?, id)));
+        let all = self
+            .peers
+            .iter()
+            .filter_map(|(id, peer)| Some((leads(peer.machine.as_ref()?)?, id)));
         all.max().map(|(_, id)| id.to_string())
     }
 
@@ -417,8 +550,11 @@ impl TestCluster {
             let memory = match ballot.memory {
                 BallotMemory::Whole => String::new(),
                 BallotMemory::Lost => {
-                    let missing: Vec<String> =
-                        machine.peers_missing_for_recovery().iter().map(ToString::to_string).collect();
+                    let missing: Vec<String> = machine
+                        .peers_missing_for_recovery()
+                        .iter()
+                        .map(ToString::to_string)
+                        .collect();
                     format!(", has forgotten, waits for {}", missing.join(","))
                 }
             };
@@ -429,7 +565,11 @@ impl TestCluster {
                 }
                 None => "nothing".to_owned(),
             };
-            let lease = if machine.leader_lease(self.now(id)).is_some() { ", may act" } else { "" };
+            let lease = if machine.leader_lease(self.now(id)).is_some() {
+                ", may act"
+            } else {
+                ""
+            };
             lines.push(format!(
                 "{id}: term {}, voted for {vote}, accepted {}, committed {}{memory}{lease}",
                 ballot.term,
@@ -443,7 +583,9 @@ impl TestCluster {
 
 /// Checks that the term on a disk never decreases, and that the vote does not change within a term.
 fn check_disk(peer: &PeerId, old: Option<&[u8]>, new: &[u8]) {
-    let Some(old) = old.map(|old| Ballot::decode(old).unwrap()) else { return };
+    let Some(old) = old.map(|old| Ballot::decode(old).unwrap()) else {
+        return;
+    };
     let new = Ballot::decode(new).unwrap();
     assert!(new.term >= old.term, "{peer}: the term on disk decreased");
     if new.memory == BallotMemory::Lost || old.memory == BallotMemory::Lost {

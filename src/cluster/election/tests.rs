@@ -23,10 +23,20 @@ struct TestPeer {
 
 impl TestPeer {
     fn new(own: &str, ballot: Ballot) -> Self {
-        let now = ClockReading { at: sys::now(), asleep: Duration::ZERO };
+        let now = ClockReading {
+            at: sys::now(),
+            asleep: Duration::ZERO,
+        };
         let mut rng = Rng::from_seed(1);
-        let settings = ElectionSettings { own: own.parse().unwrap(), timing: ElectionTiming::from_preset(Preset::Lan) };
-        Self { machine: Election::new(settings, ballot, now, &mut rng), now, rng }
+        let settings = ElectionSettings {
+            own: own.parse().unwrap(),
+            timing: ElectionTiming::from_preset(Preset::Lan),
+        };
+        Self {
+            machine: Election::new(settings, ballot, now, &mut rng),
+            now,
+            rng,
+        }
     }
 
     /// Handles an event after a delay, and returns the outputs.
@@ -63,7 +73,13 @@ fn sole_leader() -> TestPeer {
         peer.is_leader() && peer.machine.leader_lease(peer.now).is_none(),
         "a leader has no lease before its first commit"
     );
-    peer.handle_and_persist(0, Event::Propose { on: Revision::ZERO, value: ValueHash::of(b"first") });
+    peer.handle_and_persist(
+        0,
+        Event::Propose {
+            on: Revision::ZERO,
+            value: ValueHash::of(b"first"),
+        },
+    );
     assert!(peer.machine.leader_lease(peer.now).is_some());
     peer
 }
@@ -77,7 +93,10 @@ fn a_single_elector_with_a_damaged_value_continues_from_the_committed_one() {
     }
     let (term, committed) = (ballot.term, ballot.committed.clone());
     for forgotten in [term, Term::ZERO] {
-        let damaged = Ballot { term: forgotten, ..ballot.clone().after_value_loss(true) };
+        let damaged = Ballot {
+            term: forgotten,
+            ..ballot.clone().after_value_loss(true)
+        };
         let mut peer = TestPeer::new("a", damaged);
         peer.handle_and_persist(0, Event::FirstElectors(Some(Electors::alone(own.clone()))));
         assert_eq!(peer.machine.ballots.durable().accepted, committed);
@@ -96,33 +115,73 @@ fn a_single_elector_with_a_damaged_value_continues_from_the_committed_one() {
 fn a_leader_steps_down_on_a_disk_error_and_retries_the_write() {
     let mut peer = sole_leader();
     let on = peer.machine.committed().unwrap().revision;
-    let outputs = peer.handle_after(0, Event::Propose { on, value: ValueHash::of(b"second") });
-    let [Output::Persist { number, ballot }] = outputs.as_slice() else { panic!("{outputs:?}") };
+    let outputs = peer.handle_after(
+        0,
+        Event::Propose {
+            on,
+            value: ValueHash::of(b"second"),
+        },
+    );
+    let [Output::Persist { number, ballot }] = outputs.as_slice() else {
+        panic!("{outputs:?}")
+    };
     let after_failure = peer.handle_after(0, Event::PersistFailed(*number));
     assert_eq!(after_failure, [Output::LeaderChanged(Leadership::Nobody)]);
     assert!(peer.machine.leader_lease(peer.now).is_none());
-    assert_eq!(peer.handle_after(100, Event::DeadlineReached), [], "a failed write must not be retried at once");
+    assert_eq!(
+        peer.handle_after(100, Event::DeadlineReached),
+        [],
+        "a failed write must not be retried at once"
+    );
     let again = peer.handle_after(400, Event::DeadlineReached);
-    assert_eq!(again, [Output::Persist { number: *number, ballot: ballot.clone() }]);
+    assert_eq!(
+        again,
+        [Output::Persist {
+            number: *number,
+            ballot: ballot.clone()
+        }]
+    );
     peer.handle_and_persist(0, Event::Persisted(*number));
     peer.handle_and_persist(700, Event::DeadlineReached);
     peer.handle_and_persist(700, Event::DeadlineReached);
     assert!(peer.is_leader());
-    assert_eq!(peer.machine.committed().map(|entry| entry.hash), Some(ValueHash::of(b"second")));
+    assert_eq!(
+        peer.machine.committed().map(|entry| entry.hash),
+        Some(ValueHash::of(b"second"))
+    );
 }
 
 /// A peer that lost its disk has such a ballot if it recovered while a change was undecided.
 #[test]
 fn a_majority_elects_a_peer_that_knows_only_of_an_undecided_change() {
-    let ballot = Ballot { committed: None, ..samples::full_ballot() };
+    let ballot = Ballot {
+        committed: None,
+        ..samples::full_ballot()
+    };
     let campaign_term = ballot.term.next().unwrap();
     let mut peer = TestPeer::new("a", ballot);
     peer.handle_and_persist(1_000, Event::DeadlineReached);
     for phase in [VotePhase::PreVote, VotePhase::Vote] {
         let (run_id, result) = (peer.machine.run_id, VoteResult::Granted);
-        let content = Message::VoteResponse { run_id, phase, campaign_term, result };
-        let message = ElectionMessage { cluster: None, electors: None, term: peer.machine.term(), content };
-        peer.handle_and_persist(1, Event::Received { from: "b".parse().unwrap(), message });
+        let content = Message::VoteResponse {
+            run_id,
+            phase,
+            campaign_term,
+            result,
+        };
+        let message = ElectionMessage {
+            cluster: None,
+            electors: None,
+            term: peer.machine.term(),
+            content,
+        };
+        peer.handle_and_persist(
+            1,
+            Event::Received {
+                from: "b".parse().unwrap(),
+                message,
+            },
+        );
     }
     assert!(peer.is_leader(), "two of three electors agree");
 }
@@ -133,12 +192,27 @@ fn the_leader_lease_has_the_newest_accepted_revision() {
     let accepted = |peer: &TestPeer| peer.machine.leader_lease(peer.now).unwrap().accepted;
     let first = peer.machine.committed().unwrap().revision;
     assert_eq!(accepted(&peer), first);
-    let outputs = peer.handle_after(0, Event::Propose { on: first, value: ValueHash::of(b"second") });
-    let [Output::Persist { number, .. }] = outputs.as_slice() else { panic!("{outputs:?}") };
+    let outputs = peer.handle_after(
+        0,
+        Event::Propose {
+            on: first,
+            value: ValueHash::of(b"second"),
+        },
+    );
+    let [Output::Persist { number, .. }] = outputs.as_slice() else {
+        panic!("{outputs:?}")
+    };
     assert_eq!(peer.machine.committed().unwrap().revision, first);
-    assert_eq!(accepted(&peer), first.next().unwrap(), "the value is accepted but not committed yet");
+    assert_eq!(
+        accepted(&peer),
+        first.next().unwrap(),
+        "the value is accepted but not committed yet"
+    );
     peer.handle_and_persist(0, Event::Persisted(*number));
-    assert_eq!(Some(accepted(&peer)), peer.machine.committed().map(|entry| entry.revision));
+    assert_eq!(
+        Some(accepted(&peer)),
+        peer.machine.committed().map(|entry| entry.revision)
+    );
 }
 
 #[test]
@@ -158,28 +232,62 @@ fn proposals_on_an_old_revision_or_beside_another_one_are_declined() {
     let mut peer = sole_leader();
     let value = ValueHash::of(b"second");
     let declined = |outputs: Vec<Output>| outputs.iter().any(|output| matches!(output, Output::Declined(_)));
-    assert!(declined(peer.handle_and_persist(0, Event::Propose { on: Revision::ZERO, value })));
+    assert!(declined(peer.handle_and_persist(
+        0,
+        Event::Propose {
+            on: Revision::ZERO,
+            value
+        }
+    )));
     let on = peer.machine.committed().unwrap().revision;
     assert!(!declined(peer.handle_after(0, Event::Propose { on, value })));
-    assert!(declined(peer.handle_after(0, Event::Propose { on, value: ValueHash::of(b"third") })));
+    assert!(declined(peer.handle_after(
+        0,
+        Event::Propose {
+            on,
+            value: ValueHash::of(b"third")
+        }
+    )));
 }
 
 /// Returns the header of the entry after the accepted one of [`samples::full`], with the term of a leader.
 fn next_of_sample(term: Term) -> EntryHeader {
     let accepted = samples::full_ballot().accepted.unwrap();
-    EntryHeader { stamp: term, revision: accepted.revision.next().unwrap(), hash: ValueHash::of(b"new"), ..accepted }
+    EntryHeader {
+        stamp: term,
+        revision: accepted.revision.next().unwrap(),
+        hash: ValueHash::of(b"new"),
+        ..accepted
+    }
 }
 
 /// Returns a heartbeat that proposes this entry.
 fn heartbeat(from: &str, term: Term, number: u64) -> Event {
     let entry = next_of_sample(term);
     let (cluster, min_timeout) = (Some(entry.cluster), samples::full_ballot().min_timeout);
-    let content = Message::Heartbeat { run_id: 1, number, min_timeout, proposed: Some(entry), committed: None };
-    Event::Received { from: from.parse().unwrap(), message: ElectionMessage { cluster, electors: None, term, content } }
+    let content = Message::Heartbeat {
+        run_id: 1,
+        number,
+        min_timeout,
+        proposed: Some(entry),
+        committed: None,
+    };
+    Event::Received {
+        from: from.parse().unwrap(),
+        message: ElectionMessage {
+            cluster,
+            electors: None,
+            term,
+            content,
+        },
+    }
 }
 
 fn count_fetches(outputs: &[Output]) -> usize {
-    outputs.iter().filter(|output| matches!(output, Output::Fetch { .. })).count()
+    outputs
+        .iter()
+        .filter(|output| matches!(output, Output::Fetch { .. }))
+        .count()
 }
 
 #[test]
@@ -206,7 +314,10 @@ fn a_missing_value_is_fetched_from_a_new_leader_at_once() {
     let ballot = samples::full_ballot();
     let (term, later) = (ballot.term, ballot.term.next().unwrap());
     let mut follower = TestPeer::new("a", ballot);
-    assert_eq!(count_fetches(&follower.handle_and_persist(0, heartbeat("b", term, 1))), 1);
+    assert_eq!(
+        count_fetches(&follower.handle_and_persist(0, heartbeat("b", term, 1))),
+        1
+    );
     let outputs = follower.handle_and_persist(100, heartbeat("c", later, 1));
     let from = |output: &Output| matches!(output, Output::Fetch { from, .. } if from.as_str() == "c");
     assert!(outputs.iter().any(from), "{outputs:?}");
@@ -229,7 +340,10 @@ fn a_failed_fetch_is_retried_at_the_next_heartbeat() {
         0,
         "there must be only one fetch at a time"
     );
-    assert_eq!(count_fetches(&follower.handle_and_persist(10, Event::FetchFailed(value))), 0);
+    assert_eq!(
+        count_fetches(&follower.handle_and_persist(10, Event::FetchFailed(value))),
+        0
+    );
     assert_eq!(count_fetches(&follower.handle_and_persist(90, heartbeat(3))), 1);
     let outputs = follower.handle_and_persist(10, Event::Fetched(value));
     let accepted = |output: &Output| match output {
@@ -249,7 +363,11 @@ fn a_follower_waits_one_more_timeout_after_each_of_three_pauses_in_a_row() {
         let timeout = follower.machine.next_deadline().unwrap() - follower.now.at;
         let waits = [(); 4].map(|()| {
             follower.handle_and_persist(5_000, Event::Paused);
-            follower.machine.next_deadline().unwrap().saturating_duration_since(follower.now.at)
+            follower
+                .machine
+                .next_deadline()
+                .unwrap()
+                .saturating_duration_since(follower.now.at)
         });
         assert_eq!(waits, [timeout, timeout, timeout, Duration::ZERO]);
     }
@@ -263,9 +381,25 @@ fn a_leader_without_responses_survives_three_pauses_but_has_no_lease() {
     leader.handle_and_persist(5_000, Event::DeadlineReached);
     for phase in [VotePhase::PreVote, VotePhase::Vote] {
         let (run_id, result) = (leader.machine.run_id, VoteResult::Granted);
-        let content = Message::VoteResponse { run_id, phase, campaign_term, result };
-        let message = ElectionMessage { cluster: None, electors: None, term: leader.machine.term(), content };
-        leader.handle_and_persist(1, Event::Received { from: "b".parse().unwrap(), message });
+        let content = Message::VoteResponse {
+            run_id,
+            phase,
+            campaign_term,
+            result,
+        };
+        let message = ElectionMessage {
+            cluster: None,
+            electors: None,
+            term: leader.machine.term(),
+            content,
+        };
+        leader.handle_and_persist(
+            1,
+            Event::Received {
+                from: "b".parse().unwrap(),
+                message,
+            },
+        );
     }
     let leads = [(); 4].map(|()| {
         leader.handle_and_persist(5_000, Event::Paused);
@@ -284,10 +418,16 @@ fn a_peer_that_does_not_vote_forgets_a_silent_leader() {
     peer.handle_and_persist(0, heartbeat("b", term, 1));
     assert!(matches!(peer.machine.leadership(), Leadership::Other { .. }));
     let silence = peer.machine.next_deadline().unwrap() - peer.now.at;
-    assert!(silence > 2 * Duration::from_millis(800), "a lost heartbeat must do no harm");
+    assert!(
+        silence > 2 * Duration::from_millis(800),
+        "a lost heartbeat must do no harm"
+    );
     peer.now.at += silence;
     peer.handle_and_persist(0, Event::DeadlineReached);
-    assert_eq!((peer.machine.leadership(), peer.machine.next_deadline()), (Leadership::Nobody, None));
+    assert_eq!(
+        (peer.machine.leadership(), peer.machine.next_deadline()),
+        (Leadership::Nobody, None)
+    );
 }
 
 #[test]
@@ -295,15 +435,33 @@ fn a_peer_of_another_cluster_is_reported_once_and_ignored() {
     let mut peer = TestPeer::new("a", samples::full_ballot());
     let hail = |cluster| {
         let content = Message::StatusRequest { run_id: 1 };
-        let message = ElectionMessage { cluster: Some(ClusterId(cluster)), electors: None, term: Term::ZERO, content };
-        Event::Received { from: "x".parse().unwrap(), message }
+        let message = ElectionMessage {
+            cluster: Some(ClusterId(cluster)),
+            electors: None,
+            term: Term::ZERO,
+            content,
+        };
+        Event::Received {
+            from: "x".parse().unwrap(),
+            message,
+        }
     };
-    let stranger = Output::Stranger { peer: "x".parse().unwrap(), cluster: ClusterId([9; 16]) };
+    let stranger = Output::Stranger {
+        peer: "x".parse().unwrap(),
+        cluster: ClusterId([9; 16]),
+    };
     assert_eq!(peer.handle_and_persist(0, hail([9; 16])), [stranger]);
     assert_eq!(peer.handle_and_persist(0, hail([9; 16])), []);
     assert_eq!(peer.machine.strangers().len(), 1);
-    assert!(matches!(peer.handle_and_persist(0, hail([3; 16])).as_slice(), [Output::Send { .. }]));
-    assert_eq!(peer.machine.strangers().len(), 0, "a peer that has joined the cluster is no stranger");
+    assert!(matches!(
+        peer.handle_and_persist(0, hail([3; 16])).as_slice(),
+        [Output::Send { .. }]
+    ));
+    assert_eq!(
+        peer.machine.strangers().len(),
+        0,
+        "a peer that has joined the cluster is no stranger"
+    );
 }
 
 #[test]

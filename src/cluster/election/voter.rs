@@ -15,8 +15,19 @@ use crate::wire::{BallotMemory, Message, VotePhase, VoteResult};
 impl Election {
     pub(super) fn respond_to_vote_request(&mut self, request: &VoteRequest<'_>, now: ClockReading, rng: &mut Rng) {
         let result = self.decide_vote(request, now, rng);
-        let &VoteRequest { from, run_id, phase, campaign_term, .. } = request;
-        let content = Message::VoteResponse { run_id, phase, campaign_term, result };
+        let &VoteRequest {
+            from,
+            run_id,
+            phase,
+            campaign_term,
+            ..
+        } = request;
+        let content = Message::VoteResponse {
+            run_id,
+            phase,
+            campaign_term,
+            result,
+        };
         if (phase, result) == (VotePhase::Vote, VoteResult::Granted) {
             self.send_when_durable(from.clone(), content);
         } else {

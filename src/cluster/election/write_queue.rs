@@ -41,7 +41,10 @@ pub enum EnqueueResult<R> {
 impl<W, R> WriteQueue<W, R> {
     /// Returns an empty queue.
     pub fn new() -> Self {
-        Self { undecided: None, waiting: VecDeque::new() }
+        Self {
+            undecided: None,
+            waiting: VecDeque::new(),
+        }
     }
 
     /// Adds a write, with its key if it has one. `done` are the outcomes in the newest value of this leader, so that
@@ -69,7 +72,11 @@ impl<W, R> WriteQueue<W, R> {
         if is_full {
             return EnqueueResult::Full(sender);
         }
-        self.waiting.push_back(QueuedWrite { key, write, senders: vec![sender] });
+        self.waiting.push_back(QueuedWrite {
+            key,
+            write,
+            senders: vec![sender],
+        });
         EnqueueResult::Waits
     }
 
@@ -96,11 +103,20 @@ impl<W, R> WriteQueue<W, R> {
     /// whose result is unknown, and then those of writes that were never begun.
     pub fn remove_all(&mut self) -> (Vec<R>, Vec<R>) {
         let unknown = self.finish_undecided();
-        (unknown, std::mem::take(&mut self.waiting).into_iter().flat_map(|entry| entry.senders).collect())
+        (
+            unknown,
+            std::mem::take(&mut self.waiting)
+                .into_iter()
+                .flat_map(|entry| entry.senders)
+                .collect(),
+        )
     }
 
     fn count_waiting_senders(&self) -> usize {
-        self.undecided.iter().map(|entry| entry.senders.len().saturating_sub(1)).sum::<usize>()
+        self.undecided
+            .iter()
+            .map(|entry| entry.senders.len().saturating_sub(1))
+            .sum::<usize>()
             + self.waiting.iter().map(|entry| entry.senders.len()).sum::<usize>()
     }
 }
@@ -117,7 +133,10 @@ mod tests {
     use crate::election::completed_writes::WriteFingerprint;
 
     fn key(id: &str, content: &str) -> Option<WriteKey> {
-        Some(WriteKey { id: id.parse().unwrap(), fingerprint: WriteFingerprint::of(content.as_bytes()) })
+        Some(WriteKey {
+            id: id.parse().unwrap(),
+            fingerprint: WriteFingerprint::of(content.as_bytes()),
+        })
     }
 
     #[test]
@@ -137,29 +156,56 @@ mod tests {
     #[test]
     fn a_repeated_write_gets_the_result_of_the_first_one() {
         let (mut writes, mut done) = (WriteQueue::new(), WriteOutcomes::default());
-        assert_eq!(writes.enqueue(key("x", "write"), "write", 1, &done), EnqueueResult::Waits);
-        assert_eq!(writes.enqueue(key("x", "write"), "write", 2, &done), EnqueueResult::Waits);
+        assert_eq!(
+            writes.enqueue(key("x", "write"), "write", 1, &done),
+            EnqueueResult::Waits
+        );
+        assert_eq!(
+            writes.enqueue(key("x", "write"), "write", 2, &done),
+            EnqueueResult::Waits
+        );
         assert_eq!(writes.start_next(), Some(&"write"));
-        assert_eq!(writes.enqueue(key("x", "write"), "write", 3, &done), EnqueueResult::Waits);
+        assert_eq!(
+            writes.enqueue(key("x", "write"), "write", 3, &done),
+            EnqueueResult::Waits
+        );
         // The accepted value has the write, but it is not committed: there must be no response yet.
         let revision = Revision::new(4).unwrap();
         done.push(key("x", "write").unwrap(), revision);
-        assert_eq!(writes.enqueue(key("x", "write"), "write", 4, &done), EnqueueResult::Waits);
+        assert_eq!(
+            writes.enqueue(key("x", "write"), "write", 4, &done),
+            EnqueueResult::Waits
+        );
         assert_eq!(writes.finish_undecided(), [1, 2, 3, 4]);
         assert_eq!(writes.start_next(), None);
-        assert_eq!(writes.enqueue(key("x", "write"), "write", 5, &done), EnqueueResult::Done(revision, 5));
+        assert_eq!(
+            writes.enqueue(key("x", "write"), "write", 5, &done),
+            EnqueueResult::Done(revision, 5)
+        );
     }
 
     #[test]
     fn an_id_cannot_be_reused_for_another_write() {
         let (mut writes, mut done) = (WriteQueue::new(), WriteOutcomes::default());
-        assert_eq!(writes.enqueue(key("x", "first"), "first", 1, &done), EnqueueResult::Waits);
-        assert_eq!(writes.enqueue(key("x", "other"), "other", 2, &done), EnqueueResult::Other(2));
+        assert_eq!(
+            writes.enqueue(key("x", "first"), "first", 1, &done),
+            EnqueueResult::Waits
+        );
+        assert_eq!(
+            writes.enqueue(key("x", "other"), "other", 2, &done),
+            EnqueueResult::Other(2)
+        );
         assert!(writes.start_next().is_some());
-        assert_eq!(writes.enqueue(key("x", "other"), "other", 3, &done), EnqueueResult::Other(3));
+        assert_eq!(
+            writes.enqueue(key("x", "other"), "other", 3, &done),
+            EnqueueResult::Other(3)
+        );
         done.push(key("x", "first").unwrap(), Revision::new(4).unwrap());
         assert_eq!(writes.finish_undecided(), [1]);
-        assert_eq!(writes.enqueue(key("x", "other"), "other", 4, &done), EnqueueResult::Other(4));
+        assert_eq!(
+            writes.enqueue(key("x", "other"), "other", 4, &done),
+            EnqueueResult::Other(4)
+        );
     }
 
     #[test]
@@ -170,7 +216,10 @@ mod tests {
             assert_eq!(writes.enqueue(key, "write", client, &none), EnqueueResult::Waits);
         }
         assert_eq!(writes.enqueue(None, "write", 64, &none), EnqueueResult::Full(64));
-        assert_eq!(writes.enqueue(key("same", "write"), "write", 65, &none), EnqueueResult::Full(65));
+        assert_eq!(
+            writes.enqueue(key("same", "write"), "write", 65, &none),
+            EnqueueResult::Full(65)
+        );
         assert!(writes.start_next().is_some());
         assert_eq!(writes.enqueue(None, "write", 66, &none), EnqueueResult::Waits);
     }

@@ -88,13 +88,18 @@ impl Announcer {
     ) -> Announced {
         let mut has_changes = self.announce_report(state, publisher);
         if now < self.check_at {
-            return Announced { has_changes, has_other_nodes: false };
+            return Announced {
+                has_changes,
+                has_other_nodes: false,
+            };
         }
         self.check_at = now + self.check_interval;
         let view = view.load();
         let (reports, has_other_nodes) = self.changed_reports(&view, now);
         has_changes |= has_other_nodes || !reports.is_empty();
-        reports.iter().for_each(|(node, report)| publisher.set_report(*node, report.as_ref()));
+        reports
+            .iter()
+            .for_each(|(node, report)| publisher.set_report(*node, report.as_ref()));
         if view.own_checks_ran_at() != self.swept {
             (self.swept, has_changes) = (view.own_checks_ran_at(), true);
             publisher.record_checks_on_schedule();
@@ -107,7 +112,10 @@ impl Announcer {
             self.demand_at = now + DEMAND_INTERVAL;
             has_changes |= publisher.set_demand(view.demand());
         }
-        Announced { has_changes, has_other_nodes }
+        Announced {
+            has_changes,
+            has_other_nodes,
+        }
     }
 
     /// Gives the publisher the changes of the report. Returns true if there are any.
@@ -121,7 +129,11 @@ impl Announcer {
         let before = Arc::clone(&self.speeds);
         if follow(&mut self.speeds, speeds) {
             has_changes = true;
-            for node in before.keys().chain(speeds.keys()).filter(|node| before.get(node) != speeds.get(node)) {
+            for node in before
+                .keys()
+                .chain(speeds.keys())
+                .filter(|node| before.get(node) != speeds.get(node))
+            {
                 publisher.set_speed(*node, speeds.get(node).copied());
             }
         }
@@ -136,12 +148,18 @@ impl Announcer {
             self.full_check_at = now + FULL_CHECK_INTERVAL;
         }
         let seen = self.seen.replace(Arc::clone(view));
-        let is_of_another = seen.as_ref().is_some_and(|seen| !view.has_same_catalog_and_instances_as(seen));
+        let is_of_another = seen
+            .as_ref()
+            .is_some_and(|seen| !view.has_same_catalog_and_instances_as(seen));
         let all = all || is_of_another;
         if is_of_another {
             self.withdraw_removed_nodes(view, &mut reports);
         }
-        let before = seen.iter().flat_map(|seen| seen.pools()).map(Some).chain(std::iter::repeat(None));
+        let before = seen
+            .iter()
+            .flat_map(|seen| seen.pools())
+            .map(Some)
+            .chain(std::iter::repeat(None));
         for (pool, before) in view.pools().zip(before) {
             if !all && before.is_some_and(|before| Arc::ptr_eq(pool, before)) {
                 continue;
@@ -162,7 +180,12 @@ impl Announcer {
     fn withdraw_removed_nodes(&mut self, view: &View, reports: &mut Vec<ChangedReport>) {
         let nodes = view.pools().flat_map(|pool| pool.instances.with_nodes());
         let stay: HashSet<NodeKey> = nodes.flat_map(|node| node.keys()).collect();
-        let mut gone: Vec<NodeKey> = self.announced.keys().filter(|node| !stay.contains(node)).copied().collect();
+        let mut gone: Vec<NodeKey> = self
+            .announced
+            .keys()
+            .filter(|node| !stay.contains(node))
+            .copied()
+            .collect();
         // The order may depend only on the views. Otherwise simulations would not be repeatable.
         gone.sort_unstable();
         for node in gone {
@@ -175,13 +198,22 @@ impl Announcer {
 /// Returns the nodes of a pool that have changed since `before`, an earlier state of the pool.
 fn changed_nodes<'a>(pool: &'a PoolView, before: Option<&'a Arc<PoolView>>) -> impl Iterator<Item = &'a Arc<NodeView>> {
     let before = before.into_iter().flat_map(|before| before.instances.with_nodes());
-    let pairs = pool.instances.with_nodes().iter().zip(before.map(Some).chain(std::iter::repeat(None)));
-    pairs.filter(|(node, before)| before.is_none_or(|before| !Arc::ptr_eq(node, before))).map(|(node, _)| node)
+    let pairs = pool
+        .instances
+        .with_nodes()
+        .iter()
+        .zip(before.map(Some).chain(std::iter::repeat(None)));
+    pairs
+        .filter(|(node, before)| before.is_none_or(|before| !Arc::ptr_eq(node, before)))
+        .map(|(node, _)| node)
 }
 
 fn active_requests(view: &View) -> Vec<(NodeKey, u32)> {
     let nodes = view.pools().flat_map(|pool| pool.instances.with_nodes());
-    nodes.map(|node| (node.key, node.live.in_flight())).filter(|(_, in_flight)| *in_flight > 0).collect()
+    nodes
+        .map(|node| (node.key, node.live.in_flight()))
+        .filter(|(_, in_flight)| *in_flight > 0)
+        .collect()
 }
 
 #[cfg(test)]
@@ -205,37 +237,60 @@ mod tests {
     }
 
     fn observed_votes((reports, _): &(Vec<ChangedReport>, bool)) -> Vec<Option<Health>> {
-        reports.iter().filter_map(|(_, report)| Some(report.as_ref()?.vote)).collect()
+        reports
+            .iter()
+            .filter_map(|(_, report)| Some(report.as_ref()?.vote))
+            .collect()
     }
 
     #[test]
     fn everything_is_sent_once_and_then_only_changes() {
         let start = sys::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        let own = Member { id: "me".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "me".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let view = Arc::new(view::first_view(&catalog(), Arc::new(Members::alone(own)), start));
         let mut announcer = Announcer::new(Duration::ZERO, start);
         assert_eq!(observed_votes(&announcer.changed_reports(&view, at(0))).len(), 6);
         assert_eq!(observed_votes(&announcer.changed_reports(&view, at(25))), []);
 
-        let observation = Observation { vote: Some(Health::Up), ..Observation::default() };
+        let observation = Observation {
+            vote: Some(Health::Up),
+            ..Observation::default()
+        };
         let mut changes = ViewChanges::default();
-        changes.add(&view, Event::Observed { node: view.node(&"q1".parse().unwrap()).unwrap().1.key, observation });
+        changes.add(
+            &view,
+            Event::Observed {
+                node: view.node(&"q1".parse().unwrap()).unwrap().1.key,
+                observation,
+            },
+        );
         let view = Arc::new(view.with_changes(changes, at(50)));
-        assert_eq!(observed_votes(&announcer.changed_reports(&view, at(50))), [Some(Health::Up)]);
+        assert_eq!(
+            observed_votes(&announcer.changed_reports(&view, at(50))),
+            [Some(Health::Up)]
+        );
         assert_eq!(observed_votes(&announcer.changed_reports(&view, at(75))), []);
     }
 
     #[test]
     fn a_new_catalog_sends_only_changed_nodes_and_requests_peer_observations() {
         let start = sys::now();
-        let own = Member { id: "me".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "me".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let view = Arc::new(view::first_view(&catalog(), Arc::new(Members::alone(own)), start));
         let mut announcer = Announcer::new(Duration::ZERO, start);
         announcer.changed_reports(&view, start);
         let mut pools = catalog().pools().to_vec();
         let removed = pools[0].nodes.remove(0);
-        pools[1].nodes.push(Node::new("q9".parse().unwrap(), "192.0.2.9:80".parse().unwrap()));
+        pools[1]
+            .nodes
+            .push(Node::new("q9".parse().unwrap(), "192.0.2.9:80".parse().unwrap()));
         pools.reverse();
         let mut changes = ViewChanges::default();
         changes.add(&view, Event::Catalog(Arc::new(Catalog::new(pools).unwrap())));
@@ -243,8 +298,16 @@ mod tests {
         let reports = announcer.changed_reports(&view, start + Duration::from_millis(25));
         let removed_key = NodeKey::of(&removed.id, &removed.address);
         let added = view.node(&"q9".parse().unwrap()).unwrap().1.key;
-        let nodes: Vec<_> = reports.0.iter().map(|(node, report)| (*node, report.is_some())).collect();
-        assert_eq!(nodes, [(removed_key, false), (added, true)], "unchanged nodes are not sent again");
+        let nodes: Vec<_> = reports
+            .0
+            .iter()
+            .map(|(node, report)| (*node, report.is_some()))
+            .collect();
+        assert_eq!(
+            nodes,
+            [(removed_key, false), (added, true)],
+            "unchanged nodes are not sent again"
+        );
         assert!(reports.1, "the reports of other peers are read again");
         let reports = announcer.changed_reports(&view, start + Duration::from_millis(50));
         assert_eq!(reports, (Vec::new(), false));
@@ -254,22 +317,40 @@ mod tests {
     fn the_only_address_of_a_host_name_has_a_report_of_its_own() {
         let now = sys::now();
         let mut pool = Pool::new("p".parse().unwrap());
-        pool.nodes.push(Node::new("web".parse().unwrap(), "web.internal:80".parse().unwrap()));
-        let own = Member { id: "me".parse().unwrap(), region: RegionName::default() };
-        let mut view =
-            Arc::new(view::first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), now));
+        pool.nodes
+            .push(Node::new("web".parse().unwrap(), "web.internal:80".parse().unwrap()));
+        let own = Member {
+            id: "me".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let mut view = Arc::new(view::first_view(
+            &Catalog::new(vec![pool]).unwrap(),
+            Arc::new(Members::alone(own)),
+            now,
+        ));
         let mut announcer = Announcer::new(Duration::ZERO, now);
         let (node, mut announced) = (view.node(&"web".parse().unwrap()).unwrap().1.key, Vec::new());
         for last in [1_u8, 2] {
             let mut changes = ViewChanges::default();
-            changes.add(&view, Event::Resolved { node, addresses: vec![([192, 0, 2, last], 80).into()] });
+            changes.add(
+                &view,
+                Event::Resolved {
+                    node,
+                    addresses: vec![([192, 0, 2, last], 80).into()],
+                },
+            );
             view = Arc::new(view.with_changes(changes, now));
             let address = view.node(&"web".parse().unwrap()).unwrap().1.keys().nth(1).unwrap();
-            let reports =
-                announcer.changed_reports(&view, now).0.into_iter().map(|(node, report)| (node, report.is_some()));
+            let reports = announcer
+                .changed_reports(&view, now)
+                .0
+                .into_iter()
+                .map(|(node, report)| (node, report.is_some()));
             announced.push((address, reports.collect::<Vec<_>>()));
         }
-        let [(first, at_first), (second, at_second)] = &announced[..] else { panic!("{announced:?}") };
+        let [(first, at_first), (second, at_second)] = &announced[..] else {
+            panic!("{announced:?}")
+        };
         assert_eq!(*at_first, [(node, true), (*first, true)]);
         assert_eq!(*at_second, [(*first, false), (*second, true)]);
     }
@@ -277,7 +358,10 @@ mod tests {
     #[test]
     fn suspicions_from_traffic_are_sent_with_the_next_full_scan() {
         let start = sys::now();
-        let own = Member { id: "me".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "me".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let view = Arc::new(view::first_view(&catalog(), Arc::new(Members::alone(own)), start));
         let mut announcer = Announcer::new(Duration::ZERO, start);
         announcer.changed_reports(&view, start);

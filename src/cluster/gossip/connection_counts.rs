@@ -37,7 +37,10 @@ impl OwnConnections {
             counts.sort_unstable_by_key(|(_, count)| Reverse(*count));
             counts.truncate(ConnectionCount::NODES_MAX);
         }
-        let counts = counts.into_iter().map(|(node, count)| (node, ConnectionCount(count))).collect();
+        let counts = counts
+            .into_iter()
+            .map(|(node, count)| (node, ConnectionCount(count)))
+            .collect();
         self.is_changed |= self.counts != counts;
         self.counts = counts;
     }
@@ -49,7 +52,10 @@ impl OwnConnections {
             return None;
         }
         let count = |node: &NodeKey| self.counts.get(node).copied().unwrap_or_default();
-        let nodes = self.counts.keys().chain(self.sent.nodes().filter(|node| !self.counts.contains_key(node)));
+        let nodes = self
+            .counts
+            .keys()
+            .chain(self.sent.nodes().filter(|node| !self.counts.contains_key(node)));
         let differences = nodes.map(|node| (count(node).0.abs_diff(self.sent.get(*node).0), *node));
         let mut differences: Vec<(u32, NodeKey)> = differences.filter(|(difference, _)| *difference > 0).collect();
         differences.sort_unstable_by_key(|(difference, node)| (Reverse(*difference), *node));
@@ -91,8 +97,19 @@ mod tests {
 
     impl Peers {
         fn new(readers: usize) -> Self {
-            let (own, budget, received) = (OwnConnections::default(), ValueBudget::default(), ReceivedPages::default());
-            Self { own, budget, received, readers, writes: 0, bytes: 0 }
+            let (own, budget, received) = (
+                OwnConnections::default(),
+                ValueBudget::default(),
+                ReceivedPages::default(),
+            );
+            Self {
+                own,
+                budget,
+                received,
+                readers,
+                writes: 0,
+                bytes: 0,
+            }
         }
 
         fn write(&mut self, start: std::time::Instant) {

@@ -34,7 +34,11 @@ impl PeerDescription {
     /// Describes a peer of this version.
     pub(super) fn new(mut setup: PeerSetup) -> Self {
         setup.has_joined &= !setup.is_transient;
-        Self { level: CatalogLevel::OWN, setup: Some(setup), guards_checks: false }
+        Self {
+            level: CatalogLevel::OWN,
+            setup: Some(setup),
+            guards_checks: false,
+        }
     }
 
     pub(super) fn to_json(&self) -> String {
@@ -47,7 +51,9 @@ impl PeerDescription {
 
     /// Returns the value of the key `logins`, such as `3 lan empty joined`. It gets no further words.
     pub(super) fn to_words(&self) -> String {
-        let Some(setup) = self.setup else { return self.level.to_string() };
+        let Some(setup) = self.setup else {
+            return self.level.to_string();
+        };
 
         let pools = if setup.has_pools { "pools" } else { "empty" };
         let mut words = format!("{} {} {pools}", self.level, setup.preset.name());
@@ -62,7 +68,11 @@ impl PeerDescription {
     /// Reads the value of the key `logins`.
     pub(super) fn from_words(text: &str) -> Option<Self> {
         let (level, setup) = text.split_once(' ').unwrap_or((text, ""));
-        Some(Self { level: level.parse().ok()?, setup: setup_from_words(setup), guards_checks: false })
+        Some(Self {
+            level: level.parse().ok()?,
+            setup: setup_from_words(setup),
+            guards_checks: false,
+        })
     }
 }
 
@@ -72,7 +82,12 @@ fn setup_from_words(text: &str) -> Option<PeerSetup> {
     let has_pools = words.next()? != "empty";
     let kind = words.next();
 
-    Some(PeerSetup { preset, has_pools, has_joined: kind == Some("joined"), is_transient: kind == Some("transient") })
+    Some(PeerSetup {
+        preset,
+        has_pools,
+        has_joined: kind == Some("joined"),
+        is_transient: kind == Some("transient"),
+    })
 }
 
 #[cfg(test)]
@@ -81,16 +96,35 @@ mod tests {
 
     #[test]
     fn the_words_and_the_fields_describe_the_same_peer() {
-        let joined = PeerSetup { has_joined: true, ..PeerSetup::default() };
+        let joined = PeerSetup {
+            has_joined: true,
+            ..PeerSetup::default()
+        };
         for (setup, words) in [
-            (PeerSetup { preset: Preset::Wan, has_pools: true, ..PeerSetup::default() }, "wan pools"),
+            (
+                PeerSetup {
+                    preset: Preset::Wan,
+                    has_pools: true,
+                    ..PeerSetup::default()
+                },
+                "wan pools",
+            ),
             (joined, "lan empty joined"),
-            (PeerSetup { is_transient: true, ..joined }, "lan empty transient"),
+            (
+                PeerSetup {
+                    is_transient: true,
+                    ..joined
+                },
+                "lan empty transient",
+            ),
         ] {
             let description = PeerDescription::new(setup);
 
             assert_eq!(description.to_words(), format!("{} {words}", CatalogLevel::OWN));
-            assert_eq!(PeerDescription::from_words(&description.to_words()).unwrap(), description);
+            assert_eq!(
+                PeerDescription::from_words(&description.to_words()).unwrap(),
+                description
+            );
             assert_eq!(PeerDescription::from_json(&description.to_json()).unwrap(), description);
         }
     }

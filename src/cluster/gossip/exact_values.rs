@@ -43,15 +43,24 @@ impl Figures {
     /// Returns the figures to send. All are unknown if the rounded ones are exact enough, or if this peer does not
     /// observe the node or has no vote on it: such observations are not sent either.
     fn from_report(report: Option<&NodeHealthReport>) -> Self {
-        let Some(report) = report.filter(|report| report.vote.is_some()) else { return Self::default() };
-        let latency_us =
-            report.latency.map_or(0, |latency| u32::try_from(latency.as_micros()).unwrap_or(u32::MAX).max(1));
-        let cpu = encode_hundredths(report.usage.cpu_percent).and_then(|cpu| u16::try_from(cpu).ok()).unwrap_or(0);
+        let Some(report) = report.filter(|report| report.vote.is_some()) else {
+            return Self::default();
+        };
+        let latency_us = report.latency.map_or(0, |latency| {
+            u32::try_from(latency.as_micros()).unwrap_or(u32::MAX).max(1)
+        });
+        let cpu = encode_hundredths(report.usage.cpu_percent)
+            .and_then(|cpu| u16::try_from(cpu).ok())
+            .unwrap_or(0);
         let memory = encode_hundredths(report.usage.memory_mb).unwrap_or(0);
         if cpu == 0 && memory == 0 && latency_us < ROUNDED_LATENCY_US_MAX {
             return Self::default();
         }
-        Self { latency_us, cpu, memory }
+        Self {
+            latency_us,
+            cpu,
+            memory,
+        }
     }
 
     /// Replaces rounded values with exact ones. Exact values that are not newer may be outdated, because the page with
@@ -62,15 +71,21 @@ impl Figures {
         let latency = (self.latency_us > 0).then(|| Duration::from_micros(self.latency_us.into()));
         report.latency = report.latency.map(|rounded| {
             let most = (rounded.as_secs_f64() * NEAR).max(0.001);
-            latency.filter(|exact| near(exact.as_secs_f64(), rounded.as_secs_f64(), most)).unwrap_or(rounded)
+            latency
+                .filter(|exact| near(exact.as_secs_f64(), rounded.as_secs_f64(), most))
+                .unwrap_or(rounded)
         });
         let ResourceUsage { cpu_percent, memory_mb } = report.usage;
         report.usage = ResourceUsage {
             cpu_percent: cpu_percent.map(|rounded| {
-                exact(self.cpu.into()).filter(|exact| near(*exact, rounded, CPU_NEAR)).unwrap_or(rounded)
+                exact(self.cpu.into())
+                    .filter(|exact| near(*exact, rounded, CPU_NEAR))
+                    .unwrap_or(rounded)
             }),
             memory_mb: memory_mb.map(|rounded| {
-                exact(self.memory).filter(|exact| near(*exact, rounded, (rounded * NEAR).max(1.0))).unwrap_or(rounded)
+                exact(self.memory)
+                    .filter(|exact| near(*exact, rounded, (rounded * NEAR).max(1.0)))
+                    .unwrap_or(rounded)
             }),
         };
     }
@@ -87,7 +102,11 @@ impl Figures {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a cast from a float saturates")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a cast from a float saturates"
+)]
 fn encode_hundredths(value: Option<f64>) -> Option<u32> {
     value.map(|value| ((value * 100.0).round() as u32).saturating_add(1))
 }
@@ -135,7 +154,8 @@ impl OwnFigures {
         let page = self.sent.write_page(&changed, figures)?;
         allowance.spend(&page.1);
         self.last = changed.last().copied();
-        self.changed.retain(|node| figures(node).is_far_from(self.sent.get(*node)));
+        self.changed
+            .retain(|node| figures(node).is_far_from(self.sent.get(*node)));
         Some(page)
     }
 }
@@ -160,7 +180,10 @@ mod tests {
         NodeHealthReport {
             vote: Some(Health::Up),
             latency: Some(Duration::from_secs_f64(latency_ms / 1e3)),
-            usage: ResourceUsage { cpu_percent: Some(cpu), memory_mb: Some(memory) },
+            usage: ResourceUsage {
+                cpu_percent: Some(cpu),
+                memory_mb: Some(memory),
+            },
             ..NodeHealthReport::default()
         }
     }
@@ -178,7 +201,9 @@ mod tests {
         /// Sends a page if one is due. Returns the number of bytes.
         fn send(&mut self, now: Instant) -> usize {
             self.budget.refill(19, now);
-            let Some((page, text)) = self.own.take_page(&mut self.budget.measurements) else { return 0 };
+            let Some((page, text)) = self.own.take_page(&mut self.budget.measurements) else {
+                return 0;
+            };
             self.version += 1;
             assert!(self.received.read_page(page, &text, self.version), "{text:?}");
             text.len()
@@ -193,7 +218,11 @@ mod tests {
     #[test]
     fn other_peers_get_the_numbers_that_were_measured() {
         let (mut peers, start) = (Peers::default(), sys::now());
-        let measured = [report(206.5, 79.6, 490.0), report(0.37, 0.0, 3_141.59), report(12.0, 100.0, 0.0)];
+        let measured = [
+            report(206.5, 79.6, 490.0),
+            report(0.37, 0.0, 3_141.59),
+            report(12.0, 100.0, 0.0),
+        ];
         for (number, measured) in (1..).zip(&measured) {
             // The first results of health checks arrive one after another, and each is sent at once.
             peers.own.set_report(key(number), Some(measured));
@@ -207,7 +236,10 @@ mod tests {
                 measured.usage.cpu_percent.unwrap().round(),
                 by(measured.usage.memory_mb.unwrap()),
             );
-            peers.figures(number).unwrap().replace_rounded_values(&mut rounded, false);
+            peers
+                .figures(number)
+                .unwrap()
+                .replace_rounded_values(&mut rounded, false);
             assert_eq!(rounded, *measured);
         }
         // The load of the node has increased since then, and its exact figures were not sent again yet.
@@ -231,8 +263,10 @@ mod tests {
     #[test]
     fn a_short_latency_is_sent_only_with_other_figures() {
         let (mut peers, start) = (Peers::default(), sys::now());
-        let connected_in =
-            |latency_ms: f64| NodeHealthReport { usage: ResourceUsage::default(), ..report(latency_ms, 0.0, 0.0) };
+        let connected_in = |latency_ms: f64| NodeHealthReport {
+            usage: ResourceUsage::default(),
+            ..report(latency_ms, 0.0, 0.0)
+        };
         peers.own.set_report(key(1), Some(&connected_in(24.9)));
         assert_eq!(peers.send(start), 0);
         peers.own.set_report(key(1), Some(&connected_in(206.5)));
@@ -249,13 +283,20 @@ mod tests {
         let mut run = |from_s: u64, to_s: u64, latency: &dyn Fn(u64) -> f64| {
             let seconds = from_s..to_s;
             let sent = seconds.map(|second| {
-                (0..1_000).for_each(|node| peers.own.set_report(key(node), Some(&report(latency(second), 7.0, 80.0))));
+                (0..1_000).for_each(|node| {
+                    peers
+                        .own
+                        .set_report(key(node), Some(&report(latency(second), 7.0, 80.0)))
+                });
                 peers.send(start + Duration::from_secs(second))
             });
             sent.sum::<usize>()
         };
         let first = run(0, 400, &|_| 20.0);
-        assert!((15_000..60_000).contains(&first), "1,000 nodes are sent once: {first} bytes");
+        assert!(
+            (15_000..60_000).contains(&first),
+            "1,000 nodes are sent once: {first} bytes"
+        );
         assert_eq!(run(400, 500, &|_| 20.1), 0, "a small change is not sent");
         let fluctuating = run(500, 700, &|second| if second % 2 == 0 { 20.0 } else { 90.0 });
         assert!((20_000..=50_000).contains(&fluctuating), "{fluctuating} bytes in 200 s");

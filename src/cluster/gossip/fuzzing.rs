@@ -28,13 +28,23 @@ pub(crate) fn seed_pages() -> Vec<Vec<u8>> {
         let report = NodeHealthReport {
             vote: Some(Health::Up),
             reached_before: true,
-            usage: ResourceUsage { cpu_percent: (number % 3 == 0).then_some(7.0), memory_mb: None },
-            replication: (number % 5 == 0).then_some(ReplicationState { role: PostgresRole::Primary, timeline: 1 }),
+            usage: ResourceUsage {
+                cpu_percent: (number % 3 == 0).then_some(7.0),
+                memory_mb: None,
+            },
+            replication: (number % 5 == 0).then_some(ReplicationState {
+                role: PostgresRole::Primary,
+                timeline: 1,
+            }),
             ..NodeHealthReport::default()
         };
         pages.set_report(NodeKey::from_bytes([number; 6]), Some(&report));
     }
-    pages.take_changes(sys::now()).into_iter().filter_map(|(_, text)| Some(text?.into_bytes())).collect()
+    pages
+        .take_changes(sys::now())
+        .into_iter()
+        .filter_map(|(_, text)| Some(text?.into_bytes()))
+        .collect()
 }
 
 pub(crate) fn fuzz_load(bytes: &[u8]) {
@@ -45,7 +55,9 @@ pub(crate) fn fuzz_load(bytes: &[u8]) {
 }
 
 pub(crate) fn seed_loads() -> Vec<Vec<u8>> {
-    let loads = (1..60).map(|number| (NodeKey::from_bytes([number; 6]), 10 * u32::from(number))).collect();
+    let loads = (1..60)
+        .map(|number| (NodeKey::from_bytes([number; 6]), 10 * u32::from(number)))
+        .collect();
     super::load::encode(loads).into_iter().map(String::into_bytes).collect()
 }
 
@@ -68,7 +80,10 @@ pub(crate) fn seed_speeds() -> Vec<Vec<u8>> {
         };
         own.set(NodeKey::from_bytes([number; 6]), Some(speed));
     }
-    own.take_changes().into_iter().filter_map(|(_, text)| Some(text?.into_bytes())).collect()
+    own.take_changes()
+        .into_iter()
+        .filter_map(|(_, text)| Some(text?.into_bytes()))
+        .collect()
 }
 
 /// Handles a message as `transport` does: first the filter, then the decoder of chitchat.
@@ -79,7 +94,9 @@ pub(crate) fn fuzz_message(bytes: &[u8]) {
     let from = "p1".parse().expect("the name is valid");
     let mut guard =
         MessageFilter::new("evenkeel", &own, Duration::from_secs(120), now).expect("there is memory for zstd");
-    let Ok(admitted) = guard.filter(&from, address, bytes, now) else { return };
+    let Ok(admitted) = guard.filter(&from, address, bytes, now) else {
+        return;
+    };
     assert!(admitted.bytes.len() <= GOSSIP_BYTES_MAX + GOSSIP_UNPACKED_BYTES_MAX);
     let mut rest = &admitted.bytes[..];
     // chitchat also requires that each peer is named only once.
@@ -87,8 +104,9 @@ pub(crate) fn fuzz_message(bytes: &[u8]) {
         assert!(rest.is_empty());
         // chitchat formats texts to serialize them, so check that formatting works.
         assert!(!format!("{message:?}").is_empty());
-        let again =
-            guard.filter(&from, address, &admitted.bytes, now).expect("a filtered message passes the filter again");
+        let again = guard
+            .filter(&from, address, &admitted.bytes, now)
+            .expect("a filtered message passes the filter again");
         assert_eq!((again.bytes, again.left_out), (admitted.bytes, 0));
     }
 }
@@ -120,7 +138,11 @@ pub(crate) fn seed_messages() -> Vec<Vec<u8>> {
     about.extend_from_slice(b"\x01\x06\x00region\x02\x00eu");
     about.extend_from_slice(&9_u64.to_le_bytes());
     about.push(0);
-    let about = [&u16::try_from(about.len()).expect("the length fits").to_le_bytes()[..], &about].concat();
+    let about = [
+        &u16::try_from(about.len()).expect("the length fits").to_le_bytes()[..],
+        &about,
+    ]
+    .concat();
     let mut bad_cluster = Vec::new();
     ChitchatMessage::BadCluster.serialize(&mut bad_cluster);
     vec![
@@ -141,7 +163,11 @@ mod tests {
     #[test]
     fn chitchat_can_read_the_sample_messages() {
         let read = |bytes: &Vec<u8>| ChitchatMessage::deserialize(&mut &bytes[..]).is_ok();
-        assert!(seed_messages().iter().filter(|bytes| read(bytes)).count() >= 2, "{:?}", seed_messages());
+        assert!(
+            seed_messages().iter().filter(|bytes| read(bytes)).count() >= 2,
+            "{:?}",
+            seed_messages()
+        );
         let syn = &seed_messages()[0];
         let mut rest = &syn[..];
         let message = ChitchatMessage::deserialize(&mut rest).unwrap();

@@ -90,7 +90,10 @@ pub(super) fn figures_key(page: u8) -> String {
 
 /// Returns the page of exact measurements that a key belongs to.
 pub(super) fn parse_figures_key(key: &str) -> Option<u8> {
-    key.strip_prefix(FIGURES)?.parse().ok().filter(|page| *page < FIGURE_PAGES_READ)
+    key.strip_prefix(FIGURES)?
+        .parse()
+        .ok()
+        .filter(|page| *page < FIGURE_PAGES_READ)
 }
 
 /// Returns the key of a page of exact connection counts.
@@ -100,7 +103,10 @@ pub(super) fn connections_key(page: u8) -> String {
 
 /// Returns the page of exact connection counts that a key belongs to.
 pub(super) fn parse_connections_key(key: &str) -> Option<u8> {
-    key.strip_prefix(CONNECTIONS)?.parse().ok().filter(|page| *page < CONNECTION_PAGES)
+    key.strip_prefix(CONNECTIONS)?
+        .parse()
+        .ok()
+        .filter(|page| *page < CONNECTION_PAGES)
 }
 
 #[cfg(test)]
@@ -146,8 +152,14 @@ mod tests {
         }
         assert_eq!(parse_observation_page_key(&observation_page_key(1_023)), Some(1_023));
         assert_eq!(parse_observation_page_key("page.x"), None);
-        assert_eq!((parse_speed_key(&speed_key(63)), parse_speed_key("speed.64")), (Some(63), None));
-        assert_eq!((parse_figures_key(&figures_key(35)), parse_figures_key("figures.36")), (Some(35), None));
+        assert_eq!(
+            (parse_speed_key(&speed_key(63)), parse_speed_key("speed.64")),
+            (Some(63), None)
+        );
+        assert_eq!(
+            (parse_figures_key(&figures_key(35)), parse_figures_key("figures.36")),
+            (Some(35), None)
+        );
         assert_eq!(parse_connections_key(&connections_key(11)), Some(11));
         assert_eq!(parse_connections_key("connections.12"), None);
     }

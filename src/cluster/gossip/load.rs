@@ -44,7 +44,9 @@ pub(super) fn decode(text: &str) -> Option<Vec<(NodeKey, u32)>> {
         return None;
     }
     let bytes = BASE64.decode(text).ok()?;
-    let (&VERSION, entries) = bytes.split_first()? else { return None };
+    let (&VERSION, entries) = bytes.split_first()? else {
+        return None;
+    };
     let (entries, rest) = entries.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() || entries.len() > LOADS_PER_PEER_MAX {
         return None;
@@ -68,7 +70,11 @@ pub(super) fn replace_rounded_counts(
         _ => (node, rounded),
     });
     // The rounded load names the busiest nodes. If it has room for more, every other node was almost idle.
-    let most = if rounded.len() < LOADS_PER_PEER_MAX { COUNT_LEAST - 1 } else { u32::MAX };
+    let most = if rounded.len() < LOADS_PER_PEER_MAX {
+        COUNT_LEAST - 1
+    } else {
+        u32::MAX
+    };
     let is_named = |node: &NodeKey| rounded.binary_search_by_key(node, |(named, _)| *named).is_ok();
     let unnamed = exact.iter().filter(|(node, _)| !is_named(node));
     let unnamed =
@@ -76,12 +82,23 @@ pub(super) fn replace_rounded_counts(
     named.chain(unnamed).filter(|(_, count)| *count > 0).collect()
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped to what a byte holds")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "clamped to what a byte holds"
+)]
 fn encode_count(count: u32) -> u8 {
-    f64::from(count.max(1)).log(COUNT_STEP).round().clamp(0.0, f64::from(u8::MAX)) as u8
+    f64::from(count.max(1))
+        .log(COUNT_STEP)
+        .round()
+        .clamp(0.0, f64::from(u8::MAX)) as u8
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a cast of a float saturates")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a cast of a float saturates"
+)]
 fn decode_count(code: u8) -> u32 {
     COUNT_STEP.powi(i32::from(code)).round() as u32
 }
@@ -108,20 +125,29 @@ mod tests {
         for (node, count) in read {
             let [.., high, low] = node.to_bytes();
             let real = f64::from(u16::from_be_bytes([high, low]));
-            assert!(real > 800.0 && (0.85..=1.15).contains(&(f64::from(count) / real)), "{real} became {count}");
+            assert!(
+                real > 800.0 && (0.85..=1.15).contains(&(f64::from(count) / real)),
+                "{real} became {count}"
+            );
         }
     }
 
     #[test]
     fn low_counts_are_omitted_and_small_changes_are_not_visible() {
         assert_eq!(encode(vec![(key(1), 1), (key(2), 0)]), None);
-        assert_eq!(encode(vec![(key(1), 100), (key(2), 101)]), encode(vec![(key(1), 101), (key(2), 100)]));
+        assert_eq!(
+            encode(vec![(key(1), 100), (key(2), 101)]),
+            encode(vec![(key(1), 101), (key(2), 100)])
+        );
     }
 
     /// Returns the counts as another peer reads them, in a key with this version.
     fn exact_counts(counts: &[(NodeKey, u32)], version: u64) -> ReceivedPages<ConnectionCount> {
-        let (mut own, mut budget, mut peer) =
-            (OwnConnections::default(), ValueBudget::default(), ReceivedPages::default());
+        let (mut own, mut budget, mut peer) = (
+            OwnConnections::default(),
+            ValueBudget::default(),
+            ReceivedPages::default(),
+        );
         own.set(counts);
         budget.refill(1, sys::now());
         let (page, text) = own.take_page(&mut budget.connections).unwrap();

@@ -260,7 +260,11 @@ impl OtherPeerStates {
 
     /// Makes room by removing the peer that has been dead for longest. Returns false if no peer is dead.
     fn evict_dead_peer(&mut self) -> bool {
-        let oldest = self.peers.iter().filter_map(|(id, peer)| Some((peer.dead_since?, id.clone()))).min();
+        let oldest = self
+            .peers
+            .iter()
+            .filter_map(|(id, peer)| Some((peer.dead_since?, id.clone())))
+            .min();
         oldest.is_some_and(|(_, id)| self.peers.remove(&id).is_some())
     }
 
@@ -273,12 +277,23 @@ impl OtherPeerStates {
             if state != peer.state {
                 peer.state = state;
                 peer.dead_since = (state == PeerState::Dead).then_some(now);
-                changes.push(PeerStateChange { id: id.clone(), state, why });
+                changes.push(PeerStateChange {
+                    id: id.clone(),
+                    state,
+                    why,
+                });
             }
         }
         self.changed |= !changes.is_empty();
-        let shown = |of: &Sighting| if of.is_transient { TRANSIENT_SHOWN_AFTER_DEATH } else { SHOWN_AFTER_DEATH };
-        self.peers.retain(|_, peer| peer.dead_since.is_none_or(|since| now < since + shown(&peer.sighting)));
+        let shown = |of: &Sighting| {
+            if of.is_transient {
+                TRANSIENT_SHOWN_AFTER_DEATH
+            } else {
+                SHOWN_AFTER_DEATH
+            }
+        };
+        self.peers
+            .retain(|_, peer| peer.dead_since.is_none_or(|since| now < since + shown(&peer.sighting)));
         changes
     }
 }
@@ -301,12 +316,17 @@ impl KnownPeer {
             && (self.state == PeerState::Dead || !within(self.last_heartbeat, detection.mul_f64(SILENT_DETECTION)));
         if is_silent && !is_excused {
             let is_link_active = self.link == Some(LinkStatus::Up)
-                && self.link_active_at.is_some_and(|at| within(at, detection.mul_f64(LINK_ACTIVE_DETECTION)));
+                && self
+                    .link_active_at
+                    .is_some_and(|at| within(at, detection.mul_f64(LINK_ACTIVE_DETECTION)));
             if self.state != PeerState::Dead
                 && is_link_active
                 && within(self.last_heartbeat, detection * MISSING_HEARTBEATS_DETECTIONS)
             {
-                return (PeerState::Suspect, "its heartbeats stopped, but its link is still active");
+                return (
+                    PeerState::Suspect,
+                    "its heartbeats stopped, but its link is still active",
+                );
             }
             return (PeerState::Dead, "its heartbeats stopped");
         }
@@ -334,7 +354,10 @@ mod tests {
     impl Fixture {
         fn new() -> Self {
             let membership = OtherPeerStates::new("me".parse().unwrap(), Duration::from_secs(1));
-            Self { membership, start: sys::now() }
+            Self {
+                membership,
+                start: sys::now(),
+            }
         }
 
         fn sighting(id: &str, incarnation: u64, heartbeat: u64, is_alive: bool) -> Sighting {
@@ -354,13 +377,15 @@ mod tests {
 
         fn receive_sighting(&mut self, ms: u64, heartbeat: u64, is_alive: bool) -> Option<PeerState> {
             let sighting = Self::sighting("a", 1, heartbeat, is_alive);
-            self.membership.update_sightings(vec![sighting], self.start + Duration::from_millis(ms));
+            self.membership
+                .update_sightings(vec![sighting], self.start + Duration::from_millis(ms));
             self.state()
         }
 
         fn update_link(&mut self, ms: u64, status: LinkStatus) -> Option<PeerState> {
             let id = "a".parse().unwrap();
-            self.membership.update_link(&id, status, self.start + Duration::from_millis(ms));
+            self.membership
+                .update_link(&id, status, self.start + Duration::from_millis(ms));
             self.state()
         }
 
@@ -408,7 +433,9 @@ mod tests {
         let mut fixture = Fixture::new();
         let receive_message = |fixture: &mut Fixture, ms: u64, received: u64| {
             let now = fixture.start + Duration::from_millis(ms);
-            fixture.membership.update_received_datagrams(&"a".parse().unwrap(), received, now);
+            fixture
+                .membership
+                .update_received_datagrams(&"a".parse().unwrap(), received, now);
         };
         fixture.receive_sighting(0, 1, true);
         fixture.update_link(0, LinkStatus::Up);
@@ -440,10 +467,16 @@ mod tests {
         fixture.receive_sighting(10, 1, true);
         for (ms, received) in [(100, 5), (700, 6)] {
             let now = fixture.start + Duration::from_millis(ms);
-            fixture.membership.update_received_datagrams(&"a".parse().unwrap(), received, now);
+            fixture
+                .membership
+                .update_received_datagrams(&"a".parse().unwrap(), received, now);
         }
         assert_eq!(fixture.receive_sighting(900, 1, false), SUSPECT);
-        assert_eq!(fixture.receive_sighting(1_300, 1, false), DEAD, "the link has been silent");
+        assert_eq!(
+            fixture.receive_sighting(1_300, 1, false),
+            DEAD,
+            "the link has been silent"
+        );
     }
 
     #[test]
@@ -453,7 +486,9 @@ mod tests {
         assert_eq!(fixture.update_link(10, LinkStatus::Closed), DEAD);
         assert_eq!(fixture.receive_sighting(20, 1, true), DEAD);
         let again = Fixture::sighting("a", 2, 1, true);
-        fixture.membership.update_sightings(vec![again], fixture.start + Duration::from_millis(50));
+        fixture
+            .membership
+            .update_sightings(vec![again], fixture.start + Duration::from_millis(50));
         assert_eq!(fixture.state(), ALIVE);
     }
 
@@ -461,7 +496,9 @@ mod tests {
     fn a_late_timer_postpones_the_detection_of_dead_peers() {
         let mut fixture = Fixture::new();
         fixture.receive_sighting(0, 1, true);
-        fixture.membership.record_late_timer(fixture.start + Duration::from_millis(3_000));
+        fixture
+            .membership
+            .record_late_timer(fixture.start + Duration::from_millis(3_000));
         assert_eq!(fixture.receive_sighting(3_000, 1, false), ALIVE);
         assert_eq!(fixture.receive_sighting(3_900, 1, false), ALIVE);
         assert_eq!(fixture.receive_sighting(4_100, 1, false), DEAD);
@@ -472,7 +509,9 @@ mod tests {
         let mut fixture = Fixture::new();
         fixture.receive_sighting(0, 1, true);
         fixture.update_link(100, LinkStatus::Lost);
-        fixture.membership.record_late_timer(fixture.start + Duration::from_millis(3_000));
+        fixture
+            .membership
+            .record_late_timer(fixture.start + Duration::from_millis(3_000));
         assert_eq!(fixture.update_link(3_000, LinkStatus::Failed), SUSPECT);
         assert_eq!(fixture.receive_sighting(3_900, 1, true), SUSPECT);
         assert_eq!(fixture.receive_sighting(4_100, 1, true), DEAD);
@@ -484,7 +523,9 @@ mod tests {
             let mut fixture = Fixture::new();
             fixture.receive_sighting(0, 1, true);
             assert_eq!(fixture.receive_sighting(100, 1, false), ALIVE);
-            fixture.membership.expect_timer_by(fixture.start + Duration::from_millis(late_after_ms));
+            fixture
+                .membership
+                .expect_timer_by(fixture.start + Duration::from_millis(late_after_ms));
             assert_eq!(fixture.update_link(3_000, LinkStatus::Lost), expected);
         }
     }
@@ -500,9 +541,13 @@ mod tests {
             "a heartbeat that is 10 ms old must be recent enough"
         );
         assert_eq!(fixture.receive_sighting(620, 2, false), DEAD);
-        fixture.membership.update_sightings(Vec::new(), fixture.start + Duration::from_secs(600));
+        fixture
+            .membership
+            .update_sightings(Vec::new(), fixture.start + Duration::from_secs(600));
         assert_eq!(fixture.state(), DEAD);
-        fixture.membership.update_sightings(Vec::new(), fixture.start + Duration::from_secs(601));
+        fixture
+            .membership
+            .update_sightings(Vec::new(), fixture.start + Duration::from_secs(601));
         assert_eq!(fixture.state(), None);
     }
 
@@ -521,14 +566,25 @@ mod tests {
     fn the_number_of_peers_is_limited_and_dead_ones_make_room() {
         let mut fixture = Fixture::new();
         let many = |is_alive: bool| -> Vec<Sighting> {
-            (0..PEERS_MAX).map(|number| Fixture::sighting(&format!("p{number}"), 1, 1, is_alive)).collect()
+            (0..PEERS_MAX)
+                .map(|number| Fixture::sighting(&format!("p{number}"), 1, 1, is_alive))
+                .collect()
         };
         fixture.membership.update_sightings(many(true), fixture.start);
         assert_eq!(fixture.membership.peers().count(), PEERS_MAX - 1);
         assert_eq!(fixture.membership.ignored_peers_total(), 1);
-        fixture.membership.update_sightings(many(false), fixture.start + Duration::from_secs(1));
-        fixture.membership.update_sightings(vec![Fixture::sighting("late", 1, 1, true)], fixture.start);
-        assert!(fixture.membership.peers().any(|peer| peer.sighting.id.as_str() == "late"));
+        fixture
+            .membership
+            .update_sightings(many(false), fixture.start + Duration::from_secs(1));
+        fixture
+            .membership
+            .update_sightings(vec![Fixture::sighting("late", 1, 1, true)], fixture.start);
+        assert!(
+            fixture
+                .membership
+                .peers()
+                .any(|peer| peer.sighting.id.as_str() == "late")
+        );
         assert_eq!(fixture.membership.peers().count(), PEERS_MAX - 1);
     }
 }

@@ -121,7 +121,9 @@ impl ObservationPages {
     /// Sets the report about a node; `None`: this peer no longer observes it. Without a vote or an ejection, nothing is
     /// published about the node: few of many peers observe it.
     pub(super) fn set_report(&mut self, node: NodeKey, report: Option<&NodeHealthReport>) {
-        let Some(entry) = report.filter(|report| report.vote.is_some() || report.ejected).map(EncodedNode::from_report)
+        let Some(entry) = report
+            .filter(|report| report.vote.is_some() || report.ejected)
+            .map(EncodedNode::from_report)
         else {
             if self.nodes.remove(&node).is_some() {
                 self.mark_page_changed(node, PageChange::Votes);
@@ -193,7 +195,11 @@ impl ObservationPages {
     }
 
     fn nodes_on_page(&self, page: u16) -> impl Iterator<Item = (&NodeKey, &EncodedNode)> {
-        let bound = |page: u16| u8::try_from(page << (u8::BITS - self.bits)).ok().map(|first| [first, 0, 0, 0, 0, 0]);
+        let bound = |page: u16| {
+            u8::try_from(page << (u8::BITS - self.bits))
+                .ok()
+                .map(|first| [first, 0, 0, 0, 0, 0])
+        };
         let first = bound(page).map_or(Bound::Unbounded, |first| Bound::Included(NodeKey::from_bytes(first)));
         // The last page has no upper bound.
         let end = bound(page + 1).map_or(Bound::Unbounded, |end| Bound::Excluded(NodeKey::from_bytes(end)));
@@ -231,11 +237,17 @@ impl EncodedNode {
         let replication = report.replication.map(|replication| match replication.role {
             PostgresRole::Primary => (PRIMARY, replication.timeline),
             PostgresRole::Replica { lag_ms } => {
-                let lag = lag_ms.map_or(0, |ms| encode_logarithmic(ms.into(), LAG_LEAST_MS, LAG_STEP, PRIMARY - 1));
+                let lag = lag_ms.map_or(0, |ms| {
+                    encode_logarithmic(ms.into(), LAG_LEAST_MS, LAG_STEP, PRIMARY - 1)
+                });
                 (lag, replication.timeline)
             }
         });
-        Self { flags, measures, replication }
+        Self {
+            flags,
+            measures,
+            replication,
+        }
     }
 
     fn write(self, bytes: &mut Vec<u8>) {
@@ -243,7 +255,11 @@ impl EncodedNode {
         let has_usage = (cpu, memory) != (0, 0);
         let mut flags = self.flags;
         flags |= if has_usage { SAYS_USAGE } else { 0 };
-        flags |= if self.replication.is_some() { SAYS_REPLICATION } else { 0 };
+        flags |= if self.replication.is_some() {
+            SAYS_REPLICATION
+        } else {
+            0
+        };
         bytes.extend_from_slice(&[flags, latency]);
         if has_usage {
             bytes.extend_from_slice(&[cpu, memory]);
@@ -257,7 +273,10 @@ impl EncodedNode {
     /// Parses an entry and removes it from the front of `bytes`; `None` if it is incomplete.
     fn read(bytes: &mut &[u8]) -> Option<(NodeKey, Self)> {
         let (&[a, b, c, d, e, f, flags, latency], mut rest) = bytes.split_first_chunk::<ENTRY_BYTES>()?;
-        let mut measures = EncodedMeasurements { latency, ..EncodedMeasurements::default() };
+        let mut measures = EncodedMeasurements {
+            latency,
+            ..EncodedMeasurements::default()
+        };
         if flags & SAYS_USAGE != 0 {
             let (&[cpu, memory], behind) = rest.split_first_chunk::<USAGE_BYTES>()?;
             (measures.cpu, measures.memory, rest) = (cpu, memory, behind);
@@ -270,7 +289,14 @@ impl EncodedNode {
         }
         *bytes = rest;
         let flags = flags & !(SAYS_USAGE | SAYS_REPLICATION);
-        Some((NodeKey::from_bytes([a, b, c, d, e, f]), Self { flags, measures, replication }))
+        Some((
+            NodeKey::from_bytes([a, b, c, d, e, f]),
+            Self {
+                flags,
+                measures,
+                replication,
+            },
+        ))
     }
 
     fn to_report(self) -> NodeHealthReport {
@@ -285,12 +311,17 @@ impl EncodedNode {
             reached_before: self.flags & REACHED_BEFORE != 0,
             latency: decode_latency(self.measures.latency),
             usage: ResourceUsage {
-                cpu_percent: self.measures.cpu.checked_sub(1).map(|percent| f64::from(percent.min(100))),
+                cpu_percent: self
+                    .measures
+                    .cpu
+                    .checked_sub(1)
+                    .map(|percent| f64::from(percent.min(100))),
                 memory_mb: decode_logarithmic(self.measures.memory, MEMORY_LEAST_MB, LATENCY_STEP),
             },
-            replication: self
-                .replication
-                .map(|(role, timeline)| ReplicationState { role: decode_role(role), timeline }),
+            replication: self.replication.map(|(role, timeline)| ReplicationState {
+                role: decode_role(role),
+                timeline,
+            }),
             ejected: self.flags & EJECTED != 0,
         }
     }
@@ -327,7 +358,12 @@ pub(super) fn decode_page(text: &str) -> Result<Vec<(NodeKey, NodeHealthReport)>
 
 fn encode_latency(latency: Option<Duration>) -> u8 {
     latency.map_or(0, |latency| {
-        encode_logarithmic(latency.as_secs_f64(), LATENCY_LEAST.as_secs_f64(), LATENCY_STEP, u8::MAX)
+        encode_logarithmic(
+            latency.as_secs_f64(),
+            LATENCY_LEAST.as_secs_f64(),
+            LATENCY_STEP,
+            u8::MAX,
+        )
     })
 }
 
@@ -335,7 +371,11 @@ fn decode_latency(code: u8) -> Option<Duration> {
     decode_logarithmic(code, LATENCY_LEAST.as_secs_f64(), LATENCY_STEP).map(Duration::from_secs_f64)
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped to what a byte holds")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "clamped to what a byte holds"
+)]
 fn encode_cpu(percent: f64) -> u8 {
     percent.clamp(0.0, 100.0).round() as u8 + 1
 }
@@ -345,13 +385,27 @@ fn decode_role(code: u8) -> PostgresRole {
         return PostgresRole::Primary;
     }
     // Code 1 means no lag.
-    let lag_ms = if code == 1 { Some(0.0) } else { decode_logarithmic(code, LAG_LEAST_MS, LAG_STEP) };
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a cast from a float saturates")]
-    PostgresRole::Replica { lag_ms: lag_ms.map(|ms| ms.round() as u32) }
+    let lag_ms = if code == 1 {
+        Some(0.0)
+    } else {
+        decode_logarithmic(code, LAG_LEAST_MS, LAG_STEP)
+    };
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a cast from a float saturates"
+    )]
+    PostgresRole::Replica {
+        lag_ms: lag_ms.map(|ms| ms.round() as u32),
+    }
 }
 
 /// Encodes a value as its number of steps above `least`, from 1 to `most`. 0 is reserved for unknown values.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped to what a byte holds")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "clamped to what a byte holds"
+)]
 fn encode_logarithmic(value: f64, least: f64, step: f64, most: u8) -> u8 {
     let steps = (value / least).max(1.0).log(step).round();
     (steps + 1.0).clamp(1.0, f64::from(most)) as u8
@@ -469,7 +523,13 @@ mod tests {
         let (mut pages, mut published) = (ObservationPages::default(), BTreeMap::new());
         pages.set_report(key(1), Some(&report(None, 1)));
         assert_eq!(publish(&mut pages, &mut published), 0);
-        pages.set_report(key(1), Some(&NodeHealthReport { ejected: true, ..report(None, 1) }));
+        pages.set_report(
+            key(1),
+            Some(&NodeHealthReport {
+                ejected: true,
+                ..report(None, 1)
+            }),
+        );
         assert_eq!(publish(&mut pages, &mut published), 1);
         pages.set_report(key(1), Some(&report(None, 1)));
         assert_eq!(publish(&mut pages, &mut published), 1);
@@ -500,36 +560,84 @@ mod tests {
     #[test]
     fn usage_and_replication_roles_are_published() {
         let (mut pages, mut published) = (ObservationPages::default(), BTreeMap::new());
-        let usage = ResourceUsage { cpu_percent: Some(42.3), memory_mb: Some(512.0) };
-        let replica = |lag_ms| Some(ReplicationState { role: PostgresRole::Replica { lag_ms }, timeline: 7 });
+        let usage = ResourceUsage {
+            cpu_percent: Some(42.3),
+            memory_mb: Some(512.0),
+        };
+        let replica = |lag_ms| {
+            Some(ReplicationState {
+                role: PostgresRole::Replica { lag_ms },
+                timeline: 7,
+            })
+        };
         let up = report(Some(Health::Up), 1);
-        pages.set_report(key(1), Some(&NodeHealthReport { usage, replication: replica(Some(0)), ..up }));
         pages.set_report(
-            key(2),
+            key(1),
             Some(&NodeHealthReport {
-                replication: Some(ReplicationState { role: PostgresRole::Primary, timeline: 8 }),
+                usage,
+                replication: replica(Some(0)),
                 ..up
             }),
         );
-        pages.set_report(key(3), Some(&NodeHealthReport { usage, replication: replica(Some(5_000)), ..up }));
-        pages.set_report(key(4), Some(&NodeHealthReport { replication: replica(None), ..up }));
+        pages.set_report(
+            key(2),
+            Some(&NodeHealthReport {
+                replication: Some(ReplicationState {
+                    role: PostgresRole::Primary,
+                    timeline: 8,
+                }),
+                ..up
+            }),
+        );
+        pages.set_report(
+            key(3),
+            Some(&NodeHealthReport {
+                usage,
+                replication: replica(Some(5_000)),
+                ..up
+            }),
+        );
+        pages.set_report(
+            key(4),
+            Some(&NodeHealthReport {
+                replication: replica(None),
+                ..up
+            }),
+        );
         pages.set_report(key(5), Some(&up));
         publish(&mut pages, &mut published);
         let decoded = decode_all(&published);
         assert_eq!(decoded[&key(1)].usage.cpu_percent, Some(42.0));
         assert!((decoded[&key(1)].usage.memory_mb.unwrap() / 512.0 - 1.0).abs() < 0.04);
         assert_eq!(decoded[&key(1)].replication, replica(Some(0)));
-        assert_eq!(decoded[&key(2)].replication, Some(ReplicationState { role: PostgresRole::Primary, timeline: 8 }));
-        let Some(ReplicationState { role: PostgresRole::Replica { lag_ms: Some(lag_ms) }, timeline: 7 }) =
-            decoded[&key(3)].replication
+        assert_eq!(
+            decoded[&key(2)].replication,
+            Some(ReplicationState {
+                role: PostgresRole::Primary,
+                timeline: 8
+            })
+        );
+        let Some(ReplicationState {
+            role: PostgresRole::Replica { lag_ms: Some(lag_ms) },
+            timeline: 7,
+        }) = decoded[&key(3)].replication
         else {
             panic!("{decoded:?}");
         };
         assert!((4_400..=5_600).contains(&lag_ms), "{lag_ms} ms");
         assert_eq!(decoded[&key(4)].replication, replica(None));
-        assert_eq!((decoded[&key(5)].usage, decoded[&key(5)].replication), (ResourceUsage::default(), None));
+        assert_eq!(
+            (decoded[&key(5)].usage, decoded[&key(5)].replication),
+            (ResourceUsage::default(), None)
+        );
         // A changed role is published at once, and so is a lag that affects the selection of readers.
-        pages.set_report(key(4), Some(&NodeHealthReport { replication: replica(Some(9_000)), ..up }));
+        pages.set_report(
+            key(4),
+            Some(&NodeHealthReport {
+                replication: replica(Some(9_000)),
+                ..up
+            }),
+        );
         let last = *pages.sent_at.iter().flatten().max().unwrap();
         assert_eq!(publish_at(&mut pages, &mut published, last), 1);
     }

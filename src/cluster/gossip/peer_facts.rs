@@ -42,7 +42,11 @@ impl PeerFacts {
                 return Some(revision.is_some());
             }
             keys::PUBLIC => {
-                let addresses = if text.is_empty() { Some(Vec::new()) } else { public_addresses::decode(text) };
+                let addresses = if text.is_empty() {
+                    Some(Vec::new())
+                } else {
+                    public_addresses::decode(text)
+                };
                 return Some(addresses.map(|addresses| self.public_addresses = addresses).is_some());
             }
             _ => return None,
@@ -59,7 +63,10 @@ impl PeerFacts {
     pub(super) fn level(&self) -> Option<CatalogLevel> {
         // The description arrives before the software, so only then is it known to be missing.
         self.software.as_ref()?;
-        Some(self.description().map_or(CatalogLevel::FIRST, |description| description.level))
+        Some(
+            self.description()
+                .map_or(CatalogLevel::FIRST, |description| description.level),
+        )
     }
 }
 
@@ -81,11 +88,24 @@ mod tests {
             (vec![software], Some(0)),
             (vec![("logins", "1"), software], Some(1)),
             (vec![software, ("logins", "7 wan empty later")], Some(7)),
-            (vec![("about", r#"{"level":8,"setup":{"later":1},"more":[]}"#), ("logins", "2"), software], Some(8)),
+            (
+                vec![
+                    ("about", r#"{"level":8,"setup":{"later":1},"more":[]}"#),
+                    ("logins", "2"),
+                    software,
+                ],
+                Some(8),
+            ),
         ] {
             let mut facts = PeerFacts::default();
-            values.iter().for_each(|(key, text)| assert_eq!(facts.read(key, text), Some(true)));
-            assert_eq!(facts.level(), expected.map(|level: u16| level.to_string().parse().unwrap()), "{values:?}");
+            values
+                .iter()
+                .for_each(|(key, text)| assert_eq!(facts.read(key, text), Some(true)));
+            assert_eq!(
+                facts.level(),
+                expected.map(|level: u16| level.to_string().parse().unwrap()),
+                "{values:?}"
+            );
         }
     }
 }

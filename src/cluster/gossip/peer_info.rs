@@ -62,7 +62,11 @@ pub struct ElectionReport {
 
 impl fmt::Display for ElectionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.memory == BallotMemory::Whole { "complete" } else { "lost" })?;
+        f.write_str(if self.memory == BallotMemory::Whole {
+            "complete"
+        } else {
+            "lost"
+        })?;
         self.leader.as_ref().map_or(Ok(()), |leader| write!(f, " {leader}"))
     }
 }
@@ -135,7 +139,12 @@ mod tests {
         let now = sys::now();
         let row = |id: &str, state: PeerState, [leaving, restarting]: [bool; 2]| {
             let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), now);
-            PeerRow { state, leaving, restarting, ..row }
+            PeerRow {
+                state,
+                leaving,
+                restarting,
+                ..row
+            }
         };
         let rows = [
             row("alive", PeerState::Alive, [false, true]),
@@ -148,7 +157,11 @@ mod tests {
             let lost = lost_peers(&rows, Some(&electors), &"own".parse().unwrap(), now + silence);
             lost.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(lost_after(Duration::from_secs(10)), ["crashed", "unknown"], "a restart takes a few seconds");
+        assert_eq!(
+            lost_after(Duration::from_secs(10)),
+            ["crashed", "unknown"],
+            "a restart takes a few seconds"
+        );
         assert_eq!(lost_after(ABSENCE_MAX), ["crashed", "restarting", "unknown"]);
     }
 }

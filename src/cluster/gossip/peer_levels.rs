@@ -25,7 +25,11 @@ impl PeerLevels {
     pub fn updated(&self, rows: &[PeerRow], electors: Option<&Electors>) -> Self {
         // After a start, the electors are not known for a moment.
         let is_elector = |id: &PeerId| electors.is_none_or(|electors| electors.contains(id));
-        let of_electors = self.0.iter().filter(|(id, _)| is_elector(id)).map(|(id, seen)| (id.clone(), *seen));
+        let of_electors = self
+            .0
+            .iter()
+            .filter(|(id, _)| is_elector(id))
+            .map(|(id, seen)| (id.clone(), *seen));
         let of_rows = rows.iter().filter_map(|row| {
             let level = row.level.or_else(|| Some(self.0.get(&row.id)?.level))?;
             let is_shut_down = row.state == PeerState::Dead && row.leaving && !row.restarting;
@@ -36,7 +40,10 @@ impl PeerLevels {
 
     /// Returns the peers that are known to be below a level. A peer that is down counts, unless it was shut down.
     pub fn below(&self, level: CatalogLevel) -> impl Iterator<Item = &PeerId> {
-        self.0.iter().filter(move |(_, seen)| seen.level < level && !seen.is_shut_down).map(|(id, _)| id)
+        self.0
+            .iter()
+            .filter(move |(_, seen)| seen.level < level && !seen.is_shut_down)
+            .map(|(id, _)| id)
     }
 
     /// Returns the last level of a peer; `None` if it is not known.
@@ -53,7 +60,20 @@ impl PeerLevels {
 /// Restores the levels that an earlier process has seen.
 impl FromIterator<(PeerId, CatalogLevel)> for PeerLevels {
     fn from_iter<I: IntoIterator<Item = (PeerId, CatalogLevel)>>(levels: I) -> Self {
-        Self(levels.into_iter().map(|(id, level)| (id, LastSeen { level, is_shut_down: false })).collect())
+        Self(
+            levels
+                .into_iter()
+                .map(|(id, level)| {
+                    (
+                        id,
+                        LastSeen {
+                            level,
+                            is_shut_down: false,
+                        },
+                    )
+                })
+                .collect(),
+        )
     }
 }
 
@@ -65,7 +85,13 @@ mod tests {
 
     fn row(id: &str, level: Option<CatalogLevel>, state: PeerState, [leaving, restarting]: [bool; 2]) -> PeerRow {
         let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
-        PeerRow { level, state, leaving, restarting, ..row }
+        PeerRow {
+            level,
+            state,
+            leaving,
+            restarting,
+            ..row
+        }
     }
 
     fn outdated(levels: &PeerLevels) -> Vec<&str> {
@@ -93,6 +119,10 @@ mod tests {
         let levels = levels.updated(&[], Some(&electors));
         assert_eq!(outdated(&levels), ["crashed"]);
         assert!(electors.iter().all(|id| levels.knows(id)));
-        assert_eq!(outdated(&levels.updated(&[], None)), ["crashed"], "after a start, the electors are not known yet");
+        assert_eq!(
+            outdated(&levels.updated(&[], None)),
+            ["crashed"],
+            "after a start, the electors are not known yet"
+        );
     }
 }

@@ -82,7 +82,12 @@ impl PeerReadState {
         }
         let all = || state.key_values_including_deleted().take(GOSSIP_KEYS_PER_PEER_MAX);
         let changed = || all().filter(|(_, value)| value.version > last_version);
-        let mut unreadable = u64::from(state.key_values_including_deleted().nth(GOSSIP_KEYS_PER_PEER_MAX).is_some());
+        let mut unreadable = u64::from(
+            state
+                .key_values_including_deleted()
+                .nth(GOSSIP_KEYS_PER_PEER_MAX)
+                .is_some(),
+        );
         // Read the exact figures first, because they refine the values on the other pages.
         let mut refined: BTreeSet<NodeKey> = BTreeSet::new();
         for (page, value) in changed().filter_map(|(key, value)| Some((keys::parse_figures_key(key)?, value))) {
@@ -96,7 +101,11 @@ impl PeerReadState {
             unreadable += u64::from(nodes.is_none());
             // Each event costs a comparison with the view.
             let nodes = nodes.filter(|nodes| is_new(value) || nodes.iter().any(|(node, _)| refined.contains(node)));
-            update.events.extend(nodes.map(|nodes| Event::Heard { observer: peer.clone(), page, nodes }));
+            update.events.extend(nodes.map(|nodes| Event::Heard {
+                observer: peer.clone(),
+                page,
+                nodes,
+            }));
         }
         for (key, value) in changed() {
             unreadable += u64::from(!self.read_value(peer, key, value, update, at));
@@ -105,7 +114,11 @@ impl PeerReadState {
         let had_no_load = self.reported_load.is_none() && !repeats_events;
         if self.reported_load.as_ref() != Some(&loads) && !(had_no_load && loads.is_empty()) {
             self.reported_load = Some(loads.clone());
-            update.events.push(Event::Load { observer: peer.clone(), at, in_flight: loads });
+            update.events.push(Event::Load {
+                observer: peer.clone(),
+                at,
+                in_flight: loads,
+            });
         }
         unreadable
     }
@@ -119,11 +132,19 @@ impl PeerReadState {
         update: &mut GossipUpdate,
         at: Instant,
     ) -> bool {
-        let GossipUpdate { events, speeds, containers, .. } = update;
+        let GossipUpdate {
+            events,
+            speeds,
+            containers,
+            ..
+        } = update;
         let (deleted, text) = (value.is_deleted(), text_of(value));
         match key {
             keys::SWEEP => {
-                events.push(Event::Swept { observer: peer.clone(), at });
+                events.push(Event::Swept {
+                    observer: peer.clone(),
+                    at,
+                });
                 true
             }
             keys::LOAD => {
@@ -132,8 +153,20 @@ impl PeerReadState {
                 loads.map(|loads| self.load = loads).is_some()
             }
             keys::DEMAND => {
-                let demand = if deleted { Some(RequestRates::default()) } else { request_rates::decode(text) };
-                demand.map(|demand| events.push(Event::Demand { observer: peer.clone(), at, demand })).is_some()
+                let demand = if deleted {
+                    Some(RequestRates::default())
+                } else {
+                    request_rates::decode(text)
+                };
+                demand
+                    .map(|demand| {
+                        events.push(Event::Demand {
+                            observer: peer.clone(),
+                            at,
+                            demand,
+                        })
+                    })
+                    .is_some()
             }
             _ => {
                 if let Some(is_valid) = self.facts.read(key, text) {
@@ -143,14 +176,28 @@ impl PeerReadState {
                     return self.connections.read_page(page, text, value.version);
                 }
                 if let Some(nodes) = reported_containers::parse_if_container_list(key, text) {
-                    return nodes.map(|nodes| containers.push((peer.clone(), key.to_owned(), nodes))).is_some();
+                    return nodes
+                        .map(|nodes| containers.push((peer.clone(), key.to_owned(), nodes)))
+                        .is_some();
                 }
                 let Some(page) = keys::parse_speed_key(key) else {
                     // Ignore keys of later versions.
                     return true;
                 };
-                let results = if deleted { Some(Vec::new()) } else { speed_test_pages::decode_page(text) };
-                results.map(|nodes| speeds.push(SpeedPage { observer: peer.clone(), page, nodes })).is_some()
+                let results = if deleted {
+                    Some(Vec::new())
+                } else {
+                    speed_test_pages::decode_page(text)
+                };
+                results
+                    .map(|nodes| {
+                        speeds.push(SpeedPage {
+                            observer: peer.clone(),
+                            page,
+                            nodes,
+                        })
+                    })
+                    .is_some()
             }
         }
     }
@@ -209,17 +256,30 @@ mod tests {
         fn new() -> Self {
             let id = ChitchatId::new("b", 1, ([192, 0, 2, 7], 7_940).into());
             let (publisher, state) = (Publisher::default(), NodeState::for_test());
-            Self { publisher, state, read: PeerReadState::new(id), now: sys::now() }
+            Self {
+                publisher,
+                state,
+                read: PeerReadState::new(id),
+                now: sys::now(),
+            }
         }
 
         /// Publishes the changes 100 ms after the last ones, and returns the events of the other peer.
         fn exchange(&mut self) -> Vec<Event> {
             self.now += Duration::from_millis(100);
             self.publisher.write_changes(&mut self.state, 4, self.now);
-            let mut update =
-                GossipUpdate { sightings: Vec::new(), events: Vec::new(), speeds: Vec::new(), containers: Vec::new() };
+            let mut update = GossipUpdate {
+                sightings: Vec::new(),
+                events: Vec::new(),
+                speeds: Vec::new(),
+                containers: Vec::new(),
+            };
             let id = self.read.id.clone();
-            assert_eq!(self.read.read_changes(&"b".parse().unwrap(), &id, &self.state, &mut update, self.now), 0);
+            assert_eq!(
+                self.read
+                    .read_changes(&"b".parse().unwrap(), &id, &self.state, &mut update, self.now),
+                0
+            );
             update.events
         }
     }
@@ -229,10 +289,20 @@ mod tests {
         let mut peers = Peers::new();
         for (round, memory_mb) in [490.0, 500.0, 700.0, 1_100.0, 512.0].into_iter().enumerate() {
             for node in 0..20 {
-                let usage = ResourceUsage { cpu_percent: Some(12.3), memory_mb: Some(memory_mb) };
+                let usage = ResourceUsage {
+                    cpu_percent: Some(12.3),
+                    memory_mb: Some(memory_mb),
+                };
                 let latency = Some(Duration::from_micros(7_777));
-                let report = NodeHealthReport { vote: Some(Health::Up), latency, usage, ..NodeHealthReport::default() };
-                peers.publisher.set_report(NodeKey::from_bytes([node; 6]), Some(&report));
+                let report = NodeHealthReport {
+                    vote: Some(Health::Up),
+                    latency,
+                    usage,
+                    ..NodeHealthReport::default()
+                };
+                peers
+                    .publisher
+                    .set_report(NodeKey::from_bytes([node; 6]), Some(&report));
                 let events = peers.exchange();
                 let reports = events.iter().filter_map(|event| match event {
                     Event::Heard { nodes, .. } => nodes.iter().find(|(key, _)| key.to_bytes()[0] == node),
@@ -248,17 +318,30 @@ mod tests {
     fn without_deleted_keys(state: &NodeState) -> NodeState {
         let mut json = serde_json::to_value(state).unwrap();
         json["last_gc_version"] = state.max_version().into();
-        json["key_values"].as_object_mut().unwrap().retain(|_, value| value["status"] == "Set");
+        json["key_values"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|_, value| value["status"] == "Set");
         serde_json::from_value(json).unwrap()
     }
 
     #[test]
     fn values_that_were_deleted_while_this_peer_was_paused_are_forgotten() {
         let mut peers = Peers::new();
-        let demand = RequestRates { by_region: vec![("eu".parse().unwrap(), 500.0)], guests: 0.0 };
+        let demand = RequestRates {
+            by_region: vec![("eu".parse().unwrap(), 500.0)],
+            guests: 0.0,
+        };
         peers.publisher.set_demand(demand.clone());
         let (observer, at) = ("b".parse::<PeerId>().unwrap(), peers.now + Duration::from_millis(100));
-        assert_eq!(peers.exchange(), [Event::Demand { observer: observer.clone(), at, demand }]);
+        assert_eq!(
+            peers.exchange(),
+            [Event::Demand {
+                observer: observer.clone(),
+                at,
+                demand
+            }]
+        );
 
         peers.publisher.set_demand(RequestRates::default());
         peers.publisher.write_changes(&mut peers.state, 4, peers.now);
@@ -272,12 +355,15 @@ mod tests {
         let mut peers = Peers::new();
         // They are counted every 500 ms. The rounded load is published every second time.
         for round in 0..20 {
-            let counts: Vec<(NodeKey, u32)> =
-                (0..40).map(|node| (NodeKey::from_bytes([node; 6]), u32::from(node) * round % 17)).collect();
+            let counts: Vec<(NodeKey, u32)> = (0..40)
+                .map(|node| (NodeKey::from_bytes([node; 6]), u32::from(node) * round % 17))
+                .collect();
             let counts: Vec<(NodeKey, u32)> = counts.into_iter().filter(|(_, count)| *count > 0).collect();
             peers.publisher.set_load(counts.clone());
             let loads = peers.exchange().into_iter().find_map(|event| match event {
-                Event::Load { in_flight: mut loads, .. } => {
+                Event::Load {
+                    in_flight: mut loads, ..
+                } => {
                     loads.sort_unstable();
                     Some(loads)
                 }

@@ -18,7 +18,11 @@ pub(super) fn to_key_value(addresses: &[IpAddr]) -> Option<(&'static str, String
 
 /// Returns the text; `None` if there are no addresses.
 fn encode(addresses: &[IpAddr]) -> Option<String> {
-    let texts: Vec<String> = addresses.iter().take(PUBLIC_ADDRESSES_MAX).map(ToString::to_string).collect();
+    let texts: Vec<String> = addresses
+        .iter()
+        .take(PUBLIC_ADDRESSES_MAX)
+        .map(ToString::to_string)
+        .collect();
     (!texts.is_empty()).then(|| texts.join(","))
 }
 
@@ -27,7 +31,10 @@ pub(super) fn decode(text: &str) -> Option<Vec<IpAddr>> {
     if text.len() > PUBLIC_ADDRESSES_MAX * ADDRESS_BYTES_MAX {
         return None;
     }
-    let addresses: Vec<IpAddr> = text.split(',').map(|address| address.parse().ok()).collect::<Option<_>>()?;
+    let addresses: Vec<IpAddr> = text
+        .split(',')
+        .map(|address| address.parse().ok())
+        .collect::<Option<_>>()?;
     (addresses.len() <= PUBLIC_ADDRESSES_MAX).then_some(addresses)
 }
 

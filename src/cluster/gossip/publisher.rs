@@ -38,7 +38,10 @@ pub(super) struct Publisher {
 impl Publisher {
     /// Creates the state of a peer with these settings.
     pub(super) fn new(setup: PeerSetup) -> Self {
-        Self { setup, ..Self::default() }
+        Self {
+            setup,
+            ..Self::default()
+        }
     }
 
     /// Sets the report about a node; `None`: this peer no longer observes it.
@@ -98,7 +101,9 @@ impl Publisher {
 
     /// Returns the values that are one text, each with its key.
     pub(super) fn texts(&self) -> impl Iterator<Item = (String, String)> {
-        self.texts.iter().filter_map(|(key, text)| Some(((*key).to_owned(), text.clone()?)))
+        self.texts
+            .iter()
+            .filter_map(|(key, text)| Some(((*key).to_owned(), text.clone()?)))
     }
 
     /// Sets or removes a value that is one text. Returns true if it has changed.
@@ -113,9 +118,16 @@ impl Publisher {
     ///
     /// Exact values follow the rounded ones: then they have later versions, and readers know that they are current.
     pub(super) fn write_changes(&mut self, state: &mut NodeState, readers: usize, now: Instant) {
-        let pages =
-            self.pages.take_changes(now).into_iter().map(|(page, text)| (keys::observation_page_key(page), text));
-        let speeds = self.speeds.take_changes().into_iter().map(|(page, text)| (keys::speed_key(page), text));
+        let pages = self
+            .pages
+            .take_changes(now)
+            .into_iter()
+            .map(|(page, text)| (keys::observation_page_key(page), text));
+        let speeds = self
+            .speeds
+            .take_changes()
+            .into_iter()
+            .map(|(page, text)| (keys::speed_key(page), text));
         for (key, text) in pages.chain(speeds) {
             match text {
                 Some(text) => state.set(key, text),

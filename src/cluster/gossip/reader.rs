@@ -84,7 +84,9 @@ impl GossipReader {
 
     /// Returns whether an incarnation of a peer belongs to another cluster.
     pub(super) fn is_foreign(&self, peer: &PeerId, incarnation: u64) -> bool {
-        self.foreign.iter().any(|id| *id.node_id == *peer.as_str() && id.generation_id == incarnation)
+        self.foreign
+            .iter()
+            .any(|id| *id.node_id == *peer.as_str() && id.generation_id == incarnation)
     }
 
     /// Returns whether a link leads to a peer of another cluster.
@@ -92,9 +94,17 @@ impl GossipReader {
         // The incarnation of a link is lower than those that the same process publishes, and higher than those of
         // previous processes.
         let is_same = |id: &ChitchatId| *id.node_id == *link.id.as_str() && id.gossip_advertise_addr == link.address;
-        let is_foreign = self.foreign.iter().any(|id| is_same(id) && id.generation_id > link.incarnation);
+        let is_foreign = self
+            .foreign
+            .iter()
+            .any(|id| is_same(id) && id.generation_id > link.incarnation);
         // If the clock was set back, the incarnation of a new process is lower. Then the one that appeared last counts.
-        let latest = || self.order.iter().filter(|(id, _)| is_same(id)).max_by_key(|(_, (order, _))| *order);
+        let latest = || {
+            self.order
+                .iter()
+                .filter(|(id, _)| is_same(id))
+                .max_by_key(|(_, (order, _))| *order)
+        };
         is_foreign && latest().is_some_and(|(id, _)| self.foreign.contains(id))
     }
 
@@ -110,14 +120,20 @@ impl GossipReader {
 
     /// Returns the published facts about a peer.
     pub(super) fn peer_facts(&self, peer: &PeerId) -> PeerFacts {
-        self.peers.get(peer).map(|state| state.facts.clone()).unwrap_or_default()
+        self.peers
+            .get(peer)
+            .map(|state| state.facts.clone())
+            .unwrap_or_default()
     }
 
     /// Resets the reader for a new chitchat, which has no state. Returns events that invalidate everything that was
     /// read.
     pub(super) fn reset(&mut self) -> Vec<Event> {
         self.order.clear();
-        std::mem::take(&mut self.peers).into_keys().map(|observer| Event::Forgotten { observer }).collect()
+        std::mem::take(&mut self.peers)
+            .into_keys()
+            .map(|observer| Event::Forgotten { observer })
+            .collect()
     }
 
     /// Marks reports about nodes and their load to be read again.
@@ -144,14 +160,25 @@ impl GossipReader {
         self.foreign.retain(|id| states.contains_key(id));
         if let Some(own) = &self.cluster {
             let is_foreign = |state: &NodeState| state.get(keys::CLUSTER).is_some_and(|cluster| cluster != own);
-            self.foreign.extend(states.iter().filter(|(_, state)| is_foreign(state)).map(|(id, _)| id.clone()));
+            self.foreign.extend(
+                states
+                    .iter()
+                    .filter(|(_, state)| is_foreign(state))
+                    .map(|(id, _)| id.clone()),
+            );
         }
         let mut chosen: BTreeMap<PeerId, &ChitchatId> = BTreeMap::new();
         for id in states.keys().filter(|id| !self.foreign.contains(*id)) {
-            let Some((_, Some(peer))) = self.order.get(id) else { continue };
+            let Some((_, Some(peer))) = self.order.get(id) else {
+                continue;
+            };
             // The heartbeats of a new process can arrive before its values.
             let rank = |id: &ChitchatId| {
-                (states[id].max_version() > 0, live.contains(id), self.order.get(id).map(|(order, _)| *order))
+                (
+                    states[id].max_version() > 0,
+                    live.contains(id),
+                    self.order.get(id).map(|(order, _)| *order),
+                )
             };
             if chosen.get(peer).is_none_or(|other| rank(other) < rank(id)) {
                 chosen.insert(peer.clone(), id);
@@ -160,21 +187,36 @@ impl GossipReader {
         let has_departed = |state: &NodeState| state.contains_key(keys::LEAVING) && is_transient(state);
         let (departed, mut chosen): (Vec<_>, Vec<_>) =
             chosen.into_iter().partition(|(_, id)| has_departed(&states[*id]));
-        self.departed = departed.into_iter().map(|(peer, id)| (peer, id.gossip_advertise_addr)).collect();
+        self.departed = departed
+            .into_iter()
+            .map(|(peer, id)| (peer, id.gossip_advertise_addr))
+            .collect();
         // Invented names must not displace known peers, nor dead peers living ones.
         chosen.sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
         chosen.truncate(PEERS_MAX - 1);
-        let mut update =
-            GossipUpdate { sightings: Vec::new(), events: Vec::new(), speeds: Vec::new(), containers: Vec::new() };
+        let mut update = GossipUpdate {
+            sightings: Vec::new(),
+            events: Vec::new(),
+            speeds: Vec::new(),
+            containers: Vec::new(),
+        };
         let staying: BTreeSet<&PeerId> = chosen.iter().map(|(peer, _)| peer).collect();
-        let gone: Vec<PeerId> = self.peers.keys().filter(|peer| !staying.contains(peer)).cloned().collect();
+        let gone: Vec<PeerId> = self
+            .peers
+            .keys()
+            .filter(|peer| !staying.contains(peer))
+            .cloned()
+            .collect();
         for peer in gone {
             self.peers.remove(&peer);
             update.events.push(Event::Forgotten { observer: peer });
         }
         for (peer, id) in chosen {
             let Some(state) = states.get(id) else { continue };
-            let read = self.peers.entry(peer.clone()).or_insert_with(|| PeerReadState::new(id.clone()));
+            let read = self
+                .peers
+                .entry(peer.clone())
+                .or_insert_with(|| PeerReadState::new(id.clone()));
             let unreadable = read.read_changes(&peer, id, state, &mut update, now);
             self.unreadable_values_total = self.unreadable_values_total.saturating_add(unreadable);
             update.sightings.push(Sighting {
@@ -196,7 +238,9 @@ impl GossipReader {
 
 /// Reads the words, which peers of 0.2 publish too. They are quicker to parse than JSON, and each round reads them.
 fn is_transient(state: &NodeState) -> bool {
-    let setup = state.get(keys::LEVEL).and_then(|words| PeerDescription::from_words(words)?.setup);
+    let setup = state
+        .get(keys::LEVEL)
+        .and_then(|words| PeerDescription::from_words(words)?.setup);
     setup.is_some_and(|setup| setup.is_transient)
 }
 
@@ -217,7 +261,9 @@ mod tests {
 
     fn state(cluster: Option<ClusterId>) -> NodeState {
         let mut state = NodeState::for_test();
-        cluster.into_iter().for_each(|cluster| state.set(keys::CLUSTER, cluster));
+        cluster
+            .into_iter()
+            .for_each(|cluster| state.set(keys::CLUSTER, cluster));
         state.set(keys::SWEEP, 1);
         state
     }
@@ -226,7 +272,11 @@ mod tests {
     fn read(reader: &mut GossipReader, states: &BTreeMap<ChitchatId, NodeState>) -> Vec<(String, SocketAddr)> {
         let live = states.keys().cloned().collect();
         let update = reader.read(&incarnation("own", 1, 1), states, &live, sys::now());
-        update.sightings.into_iter().map(|sighting| (sighting.id.to_string(), sighting.address)).collect()
+        update
+            .sightings
+            .into_iter()
+            .map(|sighting| (sighting.id.to_string(), sighting.address))
+            .collect()
     }
 
     #[test]
@@ -242,7 +292,10 @@ mod tests {
         ]);
         let mut reader = GossipReader::default();
         let seen = |id: &ChitchatId| (id.node_id.to_string(), id.gossip_advertise_addr);
-        assert_eq!(read(&mut reader, &states), [seen(&rival), seen(&other_peer), seen(&new)]);
+        assert_eq!(
+            read(&mut reader, &states),
+            [seen(&rival), seen(&other_peer), seen(&new)]
+        );
         reader.set_cluster_id(OWN);
         assert_eq!(read(&mut reader, &states), [seen(&same), seen(&new)]);
         assert!(reader.is_foreign(&"b".parse().unwrap(), 10) && !reader.is_foreign(&"a".parse().unwrap(), 10));
@@ -263,7 +316,10 @@ mod tests {
         for (of_new, expected) in [(NodeState::for_test(), (10, true)), (state(None), (20, false))] {
             let states = BTreeMap::from([(old.clone(), restarting.clone()), (new.clone(), of_new)]);
             let update = reader.read(&incarnation("own", 1, 1), &states, &[new.clone()].into(), sys::now());
-            assert_eq!((update.sightings[0].incarnation, update.sightings[0].restarting), expected);
+            assert_eq!(
+                (update.sightings[0].incarnation, update.sightings[0].restarting),
+                expected
+            );
         }
     }
 
@@ -294,14 +350,19 @@ mod tests {
         assert!(!reader.is_foreign_link(&link("c", 9)));
         // The process has restarted in this cluster, and its clock was set back.
         let restarted = incarnation("b", 5, 5);
-        read(&mut reader, &BTreeMap::from([(other_peer.clone(), state(Some(OTHER))), (restarted, state(Some(OWN)))]));
+        read(
+            &mut reader,
+            &BTreeMap::from([(other_peer.clone(), state(Some(OTHER))), (restarted, state(Some(OWN)))]),
+        );
         assert!(!reader.is_foreign_link(&link("b", 4)));
     }
 
     #[test]
     fn a_transient_peer_that_says_goodbye_is_forgotten_and_an_ordinary_one_is_not() {
-        let mut states =
-            BTreeMap::from([(incarnation("lb", 1, 2), state(None)), (incarnation("replica", 1, 3), state(None))]);
+        let mut states = BTreeMap::from([
+            (incarnation("lb", 1, 2), state(None)),
+            (incarnation("replica", 1, 3), state(None)),
+        ]);
         states
             .values_mut()
             .zip(["2 lan empty", "2 lan empty transient"])
@@ -309,20 +370,32 @@ mod tests {
         let mut reader = GossipReader::default();
         assert_eq!(read(&mut reader, &states).len(), 2);
         states.values_mut().for_each(|state| state.set(keys::LEAVING, true));
-        assert_eq!(read(&mut reader, &states), [("lb".to_owned(), ([192, 0, 2, 2], 7_940).into())]);
-        assert_eq!(Vec::from_iter(reader.departed_addresses()), [([192, 0, 2, 3], 7_940).into()]);
+        assert_eq!(
+            read(&mut reader, &states),
+            [("lb".to_owned(), ([192, 0, 2, 2], 7_940).into())]
+        );
+        assert_eq!(
+            Vec::from_iter(reader.departed_addresses()),
+            [([192, 0, 2, 3], 7_940).into()]
+        );
         assert!(reader.has_departed(&"replica".parse().unwrap()) && reader.peers.len() == 1);
     }
 
     #[test]
     fn dead_peers_make_room_for_a_living_one() {
         let dead = (0..PEERS_MAX).map(|number| (incarnation(&format!("dead-{number}"), 1, 2), state(None)));
-        let (mut states, mut reader, new) =
-            (BTreeMap::from_iter(dead), GossipReader::default(), incarnation("new", 1, 3));
+        let (mut states, mut reader, new) = (
+            BTreeMap::from_iter(dead),
+            GossipReader::default(),
+            incarnation("new", 1, 3),
+        );
         read(&mut reader, &states);
         states.insert(new.clone(), state(None));
         let update = reader.read(&incarnation("own", 1, 1), &states, &[new].into(), sys::now());
         assert!(matches!(update.events[0], Event::Forgotten { .. }));
-        assert_eq!((update.sightings[0].id.as_str(), reader.peers.len()), ("new", PEERS_MAX - 1));
+        assert_eq!(
+            (update.sightings[0].id.as_str(), reader.peers.len()),
+            ("new", PEERS_MAX - 1)
+        );
     }
 }

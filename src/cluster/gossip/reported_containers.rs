@@ -42,7 +42,11 @@ impl ContainerReport {
     /// Returns the list with this key in gossip.
     fn list_mut(&mut self, key: &str) -> Option<&mut BTreeSet<NodeKey>> {
         let position = Self::KEYS.iter().position(|of| *of == key)?;
-        let Self { gone, located, unchanged } = self;
+        let Self {
+            gone,
+            located,
+            unchanged,
+        } = self;
         [gone, located, unchanged].into_iter().nth(position)
     }
 }
@@ -57,7 +61,10 @@ impl ReportedContainers {
         &'r self,
         is_included: impl Fn(&PeerId) -> bool + 'r,
     ) -> impl Iterator<Item = &'r ContainerReport> {
-        self.0.iter().filter(move |(peer, _)| is_included(peer)).map(|(_, report)| report)
+        self.0
+            .iter()
+            .filter(move |(peer, _)| is_included(peer))
+            .map(|(_, report)| report)
     }
 
     /// Replaces a list of a peer.
@@ -94,8 +101,11 @@ impl OwnContainerReport {
     /// Writes the changed lists to the state of chitchat.
     pub(super) fn write_changes(&mut self, state: &mut NodeState) {
         let changed = std::mem::take(&mut self.changed);
-        for ((key, text), _) in
-            ContainerReport::KEYS.iter().zip(&self.texts).zip(changed).filter(|(_, changed)| *changed)
+        for ((key, text), _) in ContainerReport::KEYS
+            .iter()
+            .zip(&self.texts)
+            .zip(changed)
+            .filter(|(_, changed)| *changed)
         {
             match text {
                 Some(text) => state.set(*key, text),
@@ -107,7 +117,10 @@ impl OwnContainerReport {
 
 /// Encodes a list of nodes as text for gossip; `None` if it is empty.
 fn encode(nodes: &BTreeSet<NodeKey>) -> Option<String> {
-    let keys = nodes.iter().take(LOCATED_CONTAINERS_MAX).flat_map(|node| node.to_bytes());
+    let keys = nodes
+        .iter()
+        .take(LOCATED_CONTAINERS_MAX)
+        .flat_map(|node| node.to_bytes());
     let bytes: Vec<u8> = std::iter::once(VERSION).chain(keys).collect();
     (!nodes.is_empty()).then(|| BASE64.encode(bytes))
 }
@@ -115,7 +128,13 @@ fn encode(nodes: &BTreeSet<NodeKey>) -> Option<String> {
 /// Returns the nodes of the list with this key in gossip, or `None` if it is the key of another value. The list itself
 /// is `None` if the text is invalid or of a later version. An empty text is a list that was deleted.
 pub(super) fn parse_if_container_list(key: &str, text: &str) -> Option<Option<BTreeSet<NodeKey>>> {
-    let nodes = || if text.is_empty() { Some(BTreeSet::new()) } else { decode(text) };
+    let nodes = || {
+        if text.is_empty() {
+            Some(BTreeSet::new())
+        } else {
+            decode(text)
+        }
+    };
     ContainerReport::KEYS.contains(&key).then(nodes)
 }
 
@@ -125,9 +144,12 @@ fn decode(text: &str) -> Option<BTreeSet<NodeKey>> {
         return None;
     }
     let bytes = BASE64.decode(text).ok()?;
-    let (&VERSION, keys) = bytes.split_first()? else { return None };
+    let (&VERSION, keys) = bytes.split_first()? else {
+        return None;
+    };
     let (keys, rest) = keys.as_chunks::<ENTRY_BYTES>();
-    rest.is_empty().then(|| keys.iter().map(|key| NodeKey::from_bytes(*key)).collect())
+    rest.is_empty()
+        .then(|| keys.iter().map(|key| NodeKey::from_bytes(*key)).collect())
 }
 
 #[cfg(test)]
@@ -149,7 +171,10 @@ mod tests {
     fn encoded_nodes_survive_a_round_trip() {
         assert_eq!(encode(&nodes(0)), None);
         assert_eq!(decode(&encode(&nodes(3)).unwrap()), Some(nodes(3)));
-        assert_eq!(decode(&encode(&nodes(2_000)).unwrap()).unwrap().len(), LOCATED_CONTAINERS_MAX);
+        assert_eq!(
+            decode(&encode(&nodes(2_000)).unwrap()).unwrap().len(),
+            LOCATED_CONTAINERS_MAX
+        );
         for invalid in ["", "AA", "AgcAAAAAAA", "AQcAAA", "?"] {
             assert_eq!(decode(invalid), None, "{invalid}");
         }
@@ -165,9 +190,17 @@ mod tests {
             let counts = ContainerReport::KEYS.map(|key| state.get(key).map(|text| decode(text).unwrap().len()));
             (state.max_version() - before, counts)
         };
-        own.set(&ContainerReport { gone: nodes(1), located: nodes(2), ..ContainerReport::default() });
+        own.set(&ContainerReport {
+            gone: nodes(1),
+            located: nodes(2),
+            ..ContainerReport::default()
+        });
         assert_eq!(written(&mut own), (2, [Some(1), Some(2), None]));
-        own.set(&ContainerReport { located: nodes(2), unchanged: nodes(3), ..ContainerReport::default() });
+        own.set(&ContainerReport {
+            located: nodes(2),
+            unchanged: nodes(3),
+            ..ContainerReport::default()
+        });
         assert_eq!(written(&mut own), (2, [None, Some(2), Some(3)]));
         assert_eq!(written(&mut own), (0, [None, Some(2), Some(3)]));
     }
@@ -179,7 +212,13 @@ mod tests {
         reported.set_list(&a, keys::STALE, nodes(2));
         reported.set_list(&b, keys::STALE, nodes(3));
         let of_a: Vec<_> = reported.reports_of(|peer| *peer == a).collect();
-        assert_eq!(of_a, [&ContainerReport { gone: nodes(2), ..ContainerReport::default() }]);
+        assert_eq!(
+            of_a,
+            [&ContainerReport {
+                gone: nodes(2),
+                ..ContainerReport::default()
+            }]
+        );
         reported.forget(&b);
         reported.set_list(&b, keys::UNCHANGED, nodes(0));
         assert_eq!(reported.reports_of(|_| true).count(), 1);

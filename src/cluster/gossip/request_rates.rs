@@ -20,7 +20,10 @@ pub(super) fn encode(demand: RequestRates) -> Option<String> {
     by_region.truncate(DEMANDS_PER_PEER_MAX);
     by_region.sort_by(|(name, _), (other, _)| name.cmp(other));
     let entry = |name: &str, rate: f64| format!("{name}={}", rate.min(RATE_MAX));
-    let mut entries: Vec<String> = by_region.iter().map(|(name, rate)| entry(name.as_str(), *rate)).collect();
+    let mut entries: Vec<String> = by_region
+        .iter()
+        .map(|(name, rate)| entry(name.as_str(), *rate))
+        .collect();
     entries.extend((guests > 0.0).then(|| entry(GUESTS, guests)));
     (!entries.is_empty()).then(|| entries.join(","))
 }
@@ -33,7 +36,10 @@ pub(super) fn decode(text: &str) -> Option<RequestRates> {
     let mut demand = RequestRates::default();
     for entry in text.split(',') {
         let (name, rate) = entry.split_once('=')?;
-        let rate = rate.parse::<f64>().ok().filter(|rate| (0.0..=RATE_MAX).contains(rate))?;
+        let rate = rate
+            .parse::<f64>()
+            .ok()
+            .filter(|rate| (0.0..=RATE_MAX).contains(rate))?;
         match name {
             GUESTS => demand.guests = rate,
             name => demand.by_region.push((name.parse::<RegionName>().ok()?, rate)),
@@ -61,7 +67,10 @@ mod tests {
         let of = |guests| rates(vec![(name("us"), 7.4), (name("eu"), 230.0)], guests);
         assert_eq!(encode(of(0.0)).as_deref(), Some("eu=230,us=7.4"));
         assert_eq!(encode(of(40.5)).as_deref(), Some("eu=230,us=7.4,*=40.5"));
-        assert_eq!(decode("eu=230,us=7.4,*=40.5"), Some(rates(vec![(name("eu"), 230.0), (name("us"), 7.4)], 40.5)));
+        assert_eq!(
+            decode("eu=230,us=7.4,*=40.5"),
+            Some(rates(vec![(name("eu"), 230.0), (name("us"), 7.4)], 40.5))
+        );
         assert_eq!(encode(RequestRates::default()), None);
         assert_eq!(encode(rates(Vec::new(), 1.0)).as_deref(), Some("*=1"));
         let many = (0..200).map(|at| (name(&format!("r{at}")), f64::from(at))).collect();
@@ -72,7 +81,9 @@ mod tests {
 
     #[test]
     fn invalid_rates_are_rejected() {
-        for text in ["", "eu", "eu=", "eu=x", "eu=-1", "eu=NaN", "eu=inf", "eu=1e10", "EU=1", "eu=1,", "*=-1", "*"] {
+        for text in [
+            "", "eu", "eu=", "eu=x", "eu=-1", "eu=NaN", "eu=inf", "eu=1e10", "EU=1", "eu=1,", "*=-1", "*",
+        ] {
             assert_eq!(decode(text), None, "{text}");
         }
     }

@@ -36,13 +36,22 @@ impl HostNameSeeds {
             Seed::Address(_) => None,
             Seed::Name(name, port) => Some((name.clone(), *port)),
         });
-        let new_record = || SeedRecord { addresses: Vec::new(), resolve_at: Some(now), contact_at: now };
-        Self { names: names.map(|name| (name, new_record())).collect() }
+        let new_record = || SeedRecord {
+            addresses: Vec::new(),
+            resolve_at: Some(now),
+            contact_at: now,
+        };
+        Self {
+            names: names.map(|name| (name, new_record())).collect(),
+        }
     }
 
     /// Returns a name that is due for a lookup. It is not returned again before [`HostNameSeeds::record_lookup`].
     pub(super) fn take_due_name(&mut self, now: Instant) -> Option<(String, u16)> {
-        let (name, record) = self.names.iter_mut().find(|(_, record)| record.resolve_at.is_some_and(|at| at <= now))?;
+        let (name, record) = self
+            .names
+            .iter_mut()
+            .find(|(_, record)| record.resolve_at.is_some_and(|at| at <= now))?;
         record.resolve_at = None;
         Some(name.clone())
     }
@@ -57,7 +66,11 @@ impl HostNameSeeds {
         let Some(record) = self.names.get_mut(name) else { return };
         match answer {
             Ok(resolved) => {
-                record.addresses = resolved.addresses.iter().map(|&ip| SocketAddr::new(ip, name.1)).collect();
+                record.addresses = resolved
+                    .addresses
+                    .iter()
+                    .map(|&ip| SocketAddr::new(ip, name.1))
+                    .collect();
                 record.contact_at = now;
                 record.resolve_at = Some(now + resolved.valid_for.max(RESOLVE_AGAIN));
             }
@@ -97,7 +110,11 @@ mod tests {
         let literal = Seed::Address("192.0.2.9:7940".parse().unwrap());
         let mut seeds = HostNameSeeds::new(&[literal, Seed::Name("peers.test".to_owned(), 7940)], start);
         let name = seeds.take_due_name(start).unwrap();
-        assert_eq!(seeds.take_due_name(start), None, "there must be only one lookup at a time");
+        assert_eq!(
+            seeds.take_due_name(start),
+            None,
+            "there must be only one lookup at a time"
+        );
 
         let missing = NameError::TimedOut { name: name.0.clone() };
         seeds.record_lookup(&name, &Err(missing), at(10));
@@ -105,12 +122,19 @@ mod tests {
         assert_eq!(seeds.take_due_name(at(1_010)), Some(name.clone()));
 
         let addresses = vec!["192.0.2.1".parse().unwrap(), "192.0.2.2".parse().unwrap()];
-        let resolved = ResolvedName { addresses, valid_for: Duration::from_secs(30), ..ResolvedName::default() };
+        let resolved = ResolvedName {
+            addresses,
+            valid_for: Duration::from_secs(30),
+            ..ResolvedName::default()
+        };
         seeds.record_lookup(&name, &Ok(resolved), at(1_020));
         assert_eq!(seeds.take_due_addresses(at(1_020), |_| false).len(), 2);
         assert_eq!(seeds.take_due_addresses(at(1_500), |_| false), []);
         let is_known = |address: SocketAddr| address.ip().to_string() == "192.0.2.1";
-        assert_eq!(seeds.take_due_addresses(at(2_020), is_known), ["192.0.2.2:7940".parse().unwrap()]);
+        assert_eq!(
+            seeds.take_due_addresses(at(2_020), is_known),
+            ["192.0.2.2:7940".parse().unwrap()]
+        );
         assert_eq!(seeds.take_due_name(at(30_000)), None);
         assert_eq!(seeds.take_due_name(at(31_020)), Some(name));
     }

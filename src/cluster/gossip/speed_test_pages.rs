@@ -59,12 +59,20 @@ impl OwnSpeeds {
         let changed = std::mem::take(&mut self.changed);
         let mut changes = Vec::new();
         for page in (0..SPEED_PAGES).filter(|page| changed & 1 << page != 0) {
-            let on_page = self.nodes.iter().filter(|(node, _)| page_index(**node) == page).take(NODES_PER_PAGE_MAX);
+            let on_page = self
+                .nodes
+                .iter()
+                .filter(|(node, _)| page_index(**node) == page)
+                .take(NODES_PER_PAGE_MAX);
             let mut bytes = vec![VERSION];
             on_page.for_each(|(node, speed)| encode_entry(&mut bytes, *node, *speed));
             let text = (bytes.len() > 1).then(|| BASE64.encode(bytes));
             let was_sent = self.sent & 1 << page != 0;
-            self.sent = if text.is_some() { self.sent | 1 << page } else { self.sent & !(1 << page) };
+            self.sent = if text.is_some() {
+                self.sent | 1 << page
+            } else {
+                self.sent & !(1 << page)
+            };
             if text.is_some() || was_sent {
                 changes.push((page, text));
             }
@@ -112,9 +120,19 @@ impl PeerSpeeds {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a cast of a float saturates")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a cast of a float saturates"
+)]
 fn encode_entry(bytes: &mut Vec<u8>, node: NodeKey, speed: NodeSpeed) {
-    let NodeSpeed { at_s, latency_ms, download_mbps, upload_mbps, reaches_endpoints } = speed;
+    let NodeSpeed {
+        at_s,
+        latency_ms,
+        download_mbps,
+        upload_mbps,
+        reaches_endpoints,
+    } = speed;
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
     let flags = flag(latency_ms.is_some(), LATENCY)
         | flag(download_mbps.is_some(), DOWNLOAD)
@@ -137,7 +155,9 @@ pub(super) fn decode_page(text: &str) -> Option<Vec<(NodeKey, NodeSpeed)>> {
         return None;
     }
     let bytes = BASE64.decode(text).ok()?;
-    let (&VERSION, entries) = bytes.split_first()? else { return None };
+    let (&VERSION, entries) = bytes.split_first()? else {
+        return None;
+    };
     let (entries, rest) = entries.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() || entries.len() > NODES_PER_PAGE_MAX {
         return None;
@@ -204,7 +224,11 @@ mod tests {
             assert_eq!((peer.as_str(), found), ("a", speed(7)));
         }
         b.set(key(3), Some(speed(9)));
-        assert_eq!(send_changes(&mut b, &mut speeds, "b"), 1, "one new result must change only one page");
+        assert_eq!(
+            send_changes(&mut b, &mut speeds, "b"),
+            1,
+            "one new result must change only one page"
+        );
         assert_eq!(speeds.of(key(3)).unwrap().1.at_s, 9);
         b.set(key(3), None);
         assert_eq!(send_changes(&mut b, &mut speeds, "b"), 1);

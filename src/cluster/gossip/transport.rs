@@ -84,7 +84,11 @@ impl Socket for LinkSocket {
         if begins && self.deserted.load().contains(&to) {
             return Ok(());
         }
-        if begins && !self.rounds.should_begin_exchange(now, || self.guard.count_living(now, self.detection)) {
+        if begins
+            && !self
+                .rounds
+                .should_begin_exchange(now, || self.guard.count_living(now, self.detection))
+        {
             return Ok(());
         }
         let mut bytes = Vec::new();
@@ -97,7 +101,8 @@ impl Socket for LinkSocket {
             self.budget.spend(bytes.len(), now);
         }
         self.counts.count_sent(bytes.len());
-        self.link.send(MessageTarget::Address(to), Channel::Gossip, Bytes::from(bytes));
+        self.link
+            .send(MessageTarget::Address(to), Channel::Gossip, Bytes::from(bytes));
         Ok(())
     }
 
@@ -152,7 +157,11 @@ struct Budget {
 impl Budget {
     /// Creates a budget from which a full burst can be sent at once.
     fn new(bytes_per_second: u32, now: Instant) -> Self {
-        Self { bytes_per_second, left: f64::from(bytes_per_second) * BURST.as_secs_f64(), at: now }
+        Self {
+            bytes_per_second,
+            left: f64::from(bytes_per_second) * BURST.as_secs_f64(),
+            at: now,
+        }
     }
 
     /// Subtracts bytes that are sent in any case.
@@ -206,7 +215,11 @@ struct RoundLimiter {
 impl RoundLimiter {
     /// Creates the limiter. It counts the living peers at the first exchange.
     fn new(now: Instant) -> Self {
-        Self { share: 1.0, place: 0.0, count_at: now }
+        Self {
+            share: 1.0,
+            place: 0.0,
+            count_at: now,
+        }
     }
 
     /// Returns whether to begin this exchange. `count_living` returns the number of other living peers and is called
@@ -236,7 +249,10 @@ mod tests {
             let now = start + Duration::from_millis(ms);
             sent += if budget.try_spend(700, now) { 700 } else { 0 };
         }
-        assert!((100_000..=111_000).contains(&sent), "{sent} bytes in 10 s and one burst");
+        assert!(
+            (100_000..=111_000).contains(&sent),
+            "{sent} bytes in 10 s and one burst"
+        );
     }
 
     #[test]
@@ -252,7 +268,9 @@ mod tests {
         let start = sys::now();
         let mut rounds = RoundLimiter::new(start);
         let at = |time: usize| start + Duration::from_millis(30) * u32::try_from(time).unwrap();
-        (0..times).map(|time| rounds.should_begin_exchange(at(time), || living)).collect()
+        (0..times)
+            .map(|time| rounds.should_begin_exchange(at(time), || living))
+            .collect()
     }
 
     fn share(decisions: impl Iterator<Item = bool> + Clone) -> f64 {
@@ -275,7 +293,11 @@ mod tests {
             assert!((share - 0.5).abs() < 0.02, "{share} of place {at} of {of}");
         }
         let longest_pause = decisions.split(|begins| *begins).map(<[bool]>::len).max();
-        assert_eq!(longest_pause, Some(2), "a peer must not be silent for a whole round of chitchat");
+        assert_eq!(
+            longest_pause,
+            Some(2),
+            "a peer must not be silent for a whole round of chitchat"
+        );
     }
 
     #[test]

@@ -59,9 +59,17 @@ impl ValueBudget {
 
 impl ByteAllowance {
     /// Returns how many nodes a page may have now; 0: none is to be written.
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "not negative, and the cast saturates")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "not negative, and the cast saturates"
+    )]
     pub(super) fn affordable_nodes(&self, node_bytes: usize) -> usize {
-        if self.0 < BYTES_MIN { 0 } else { self.0 as usize / node_bytes }
+        if self.0 < BYTES_MIN {
+            0
+        } else {
+            self.0 as usize / node_bytes
+        }
     }
 
     /// Subtracts the bytes of a page.
@@ -106,7 +114,10 @@ mod tests {
         for (readers, most) in [(1, 4_000), (4, 1_000), (8, 500), (12, 222), (19, 100), (99, 100)] {
             for has_connections in [false, true] {
                 let bytes = bytes_per_second(readers, has_connections);
-                assert!((most * 9 / 10..=most * 11 / 10).contains(&bytes), "{bytes} B/s with {readers} other peers");
+                assert!(
+                    (most * 9 / 10..=most * 11 / 10).contains(&bytes),
+                    "{bytes} B/s with {readers} other peers"
+                );
             }
         }
     }

@@ -72,7 +72,8 @@ impl<V: PageValue> SentPages<V> {
         self.latest.extend(nodes.into_iter().map(|node| (node, page)));
         self.pages.insert(page, written);
         let pages = &self.pages;
-        self.latest.retain(|node, page| pages.get(page).is_some_and(|page| page.contains_key(node)));
+        self.latest
+            .retain(|node, page| pages.get(page).is_some_and(|page| page.contains_key(node)));
         let body = write_record::<PAGE_BYTES_MAX>(&record).ok()?;
         Some((page, BASE64.encode([&[VERSION][..], &body].concat())))
     }
@@ -87,12 +88,17 @@ impl<V: PageValue> SentPages<V> {
             }
         }
         let least = pages.iter().map(|(_, nodes)| nodes.len()).min()?;
-        let mut nodes: BTreeSet<NodeKey> =
-            changed.iter().take(V::NODES_PER_PAGE_MAX.saturating_sub(least)).copied().collect();
+        let mut nodes: BTreeSet<NodeKey> = changed
+            .iter()
+            .take(V::NODES_PER_PAGE_MAX.saturating_sub(least))
+            .copied()
+            .collect();
         if nodes.is_empty() {
             return None;
         }
-        pages.iter_mut().for_each(|(_, repeated)| repeated.retain(|node| !nodes.contains(node)));
+        pages
+            .iter_mut()
+            .for_each(|(_, repeated)| repeated.retain(|node| !nodes.contains(node)));
         pages.sort_by_key(|(_, repeated)| repeated.len());
         let is_any_free = pages.first().is_some_and(|(_, repeated)| repeated.is_empty());
         let mut selected = None;
@@ -134,14 +140,18 @@ impl<V: PageValue> ReceivedPages<V> {
         pages.sort_unstable_by_key(|(version, _)| *version);
         self.latest.clear();
         for (version, nodes) in pages {
-            self.latest.extend(nodes.iter().map(|(node, value)| (*node, (*value, *version))));
+            self.latest
+                .extend(nodes.iter().map(|(node, value)| (*node, (*value, *version))));
         }
         is_valid
     }
 
     /// Returns the nodes of a page.
     pub(super) fn page_nodes(&self, page: u8) -> impl Iterator<Item = NodeKey> {
-        self.pages.get(&page).into_iter().flat_map(|(_, nodes)| nodes.iter().map(|(node, _)| *node))
+        self.pages
+            .get(&page)
+            .into_iter()
+            .flat_map(|(_, nodes)| nodes.iter().map(|(node, _)| *node))
     }
 
     /// Returns the value of a node, and the version of the key from which it is. A default value means that the node
@@ -161,9 +171,16 @@ fn decode_page<V: PageValue>(text: &str) -> Option<Vec<(NodeKey, V)>> {
         return None;
     }
     let bytes = BASE64.decode(text).ok()?;
-    let (&VERSION, body) = bytes.split_first()? else { return None };
+    let (&VERSION, body) = bytes.split_first()? else {
+        return None;
+    };
     let (_, entries): PageRecord<V> = read_record::<_, PAGE_BYTES_MAX>(body).ok()?;
-    Some(entries.into_iter().map(|(node, value)| (NodeKey::from_bytes(node), value)).collect())
+    Some(
+        entries
+            .into_iter()
+            .map(|(node, value)| (NodeKey::from_bytes(node), value))
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -202,7 +219,9 @@ mod tests {
             loop {
                 let nodes = (0..=u8::MAX).map(key);
                 let changed: Vec<NodeKey> = nodes.filter(|node| value(node) != self.sent.get(*node)).collect();
-                let Some((page, text)) = self.sent.write_page(&changed, value) else { break };
+                let Some((page, text)) = self.sent.write_page(&changed, value) else {
+                    break;
+                };
                 self.version += 1;
                 assert!(page < TestValue::PAGES && text.len() <= GOSSIP_VALUE_BYTES_MAX);
                 assert!(self.received.read_page(page, &text, self.version));
@@ -217,7 +236,10 @@ mod tests {
 
     #[test]
     fn a_node_that_has_lost_its_value_is_named_once() {
-        let mut peers = Peers { values: BTreeMap::from([(key(1), TestValue(7))]), ..Peers::default() };
+        let mut peers = Peers {
+            values: BTreeMap::from([(key(1), TestValue(7))]),
+            ..Peers::default()
+        };
         peers.send_changes();
         peers.values.clear();
         peers.send_changes();

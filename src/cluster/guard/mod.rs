@@ -54,7 +54,10 @@ impl ConnectionGuard {
             Some(path) => format!("unix:{}", path.display()),
             None => address.to_string(),
         };
-        Err(NotPermittedError { address, peer: self.own.clone() })
+        Err(NotPermittedError {
+            address,
+            peer: self.own.clone(),
+        })
     }
 
     /// Returns true for the containers that this peer offers with `through_peer`, and for the services of its program.
@@ -98,8 +101,14 @@ mod tests {
         let rules = vec![CarryRule::Ports("10.0.0.0/24".parse().unwrap(), 80..=81)];
         let guard = ConnectionGuard {
             own: "attic".parse().unwrap(),
-            policy: Arc::new(CarryPolicy { rules, guards_checks: true }),
-            discovered: Arc::new(Discovered { nodes, ..Discovered::default() }),
+            policy: Arc::new(CarryPolicy {
+                rules,
+                guards_checks: true,
+            }),
+            discovered: Arc::new(Discovered {
+                nodes,
+                ..Discovered::default()
+            }),
         };
 
         for (address, is_permitted) in [
@@ -113,7 +122,11 @@ mod tests {
             ("127.0.0.1:6379", false),
         ] {
             let address: SocketAddr = address.parse().unwrap();
-            assert_eq!(guard.check(&Host::Ip(address.ip()), address).is_ok(), is_permitted, "{address}");
+            assert_eq!(
+                guard.check(&Host::Ip(address.ip()), address).is_ok(),
+                is_permitted,
+                "{address}"
+            );
         }
     }
 }

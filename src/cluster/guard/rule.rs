@@ -52,7 +52,10 @@ impl CarryRule {
         }
 
         let (range, ports) = text.rsplit_once(':')?;
-        let range = range.strip_prefix('[').and_then(|range| range.strip_suffix(']')).unwrap_or(range);
+        let range = range
+            .strip_prefix('[')
+            .and_then(|range| range.strip_suffix(']'))
+            .unwrap_or(range);
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
         let ports: RangeInclusive<u16> = first.parse().ok()?..=last.parse().ok()?;
         if ports.is_empty() || ports.contains(&0) {
@@ -111,7 +114,14 @@ mod tests {
         for text in ["10.3.0.0/16:80", "10.3.0.0/16:80-90", "[fd00::/64]:443"] {
             assert_eq!(CarryRule::parse(text).unwrap().to_string(), text);
         }
-        for text in ["10.3.0.1:0", "10.3.0.1:90-80", "10.3.0.1:", "10.3.0.1:65536", "nas:80", "unix:app"] {
+        for text in [
+            "10.3.0.1:0",
+            "10.3.0.1:90-80",
+            "10.3.0.1:",
+            "10.3.0.1:65536",
+            "nas:80",
+            "unix:app",
+        ] {
             assert_eq!(CarryRule::parse(text), None, "{text}");
         }
     }

@@ -62,7 +62,11 @@ impl<C: PeerCall> PeerCall for Relayed<'_, C> {
 
     fn query(&self) -> serde_json::Result<Query> {
         let query = self.request.query()?.encode().map_err(serde::de::Error::custom)?;
-        Ok(Query::Relay { from: self.from.clone(), to: self.to.clone(), query })
+        Ok(Query::Relay {
+            from: self.from.clone(),
+            to: self.to.clone(),
+            query,
+        })
     }
 
     fn read_response(response: QueryResponse) -> Option<Self::Response> {
@@ -102,7 +106,10 @@ impl CallError {
         match self {
             Self::NoLeader | Self::Request(_) => true,
             Self::Link(error) => {
-                matches!(error, PeerRequestError::NotLinked | PeerRequestError::NotTaken | PeerRequestError::TooLong)
+                matches!(
+                    error,
+                    PeerRequestError::NotLinked | PeerRequestError::NotTaken | PeerRequestError::TooLong
+                )
             }
             Self::Response(_) => false,
         }
@@ -117,7 +124,9 @@ impl dyn Link + '_ {
         request: &C,
         limit: Duration,
     ) -> Result<C::Response, CallError> {
-        let query = request.query().map_err(|error| CallError::Request(WireError::Unreadable(error.to_string())))?;
+        let query = request
+            .query()
+            .map_err(|error| CallError::Request(WireError::Unreadable(error.to_string())))?;
         let bytes = Bytes::from(query.encode().map_err(CallError::Request)?);
         let response = match query {
             Query::Value(_)

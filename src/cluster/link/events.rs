@@ -90,7 +90,11 @@ impl LinkEvents {
 
     /// Returns the next event, if there is one already.
     pub fn try_next(&mut self) -> Option<LinkEvent> {
-        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.0
+            .waiting
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .pop_front()
     }
 }
 
@@ -133,7 +137,11 @@ mod tests {
     use super::*;
 
     fn lost(incarnation: u64) -> LinkEvent {
-        LinkEvent::Lost { peer: "a".parse().unwrap(), incarnation, said_goodbye: false }
+        LinkEvent::Lost {
+            peer: "a".parse().unwrap(),
+            incarnation,
+            said_goodbye: false,
+        }
     }
 
     #[tokio::test]

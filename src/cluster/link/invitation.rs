@@ -84,45 +84,80 @@ impl Invitation {
         aws_lc_rs::rand::fill(secret.as_mut_slice()).map_err(|_| TrustError::Setup("no random data".to_owned()))?;
         let mut roots = RootCertStore::empty();
         roots.add(derive_authority(key)?.der().clone())?;
-        Ok(Self { address, authority: sha256(&roots.roots[0].subject_public_key_info), secret })
+        Ok(Self {
+            address,
+            authority: sha256(&roots.roots[0].subject_public_key_info),
+            secret,
+        })
     }
 
     /// Returns the text that users paste.
     pub fn to_text(&self) -> String {
-        let bytes = [self.address.to_string().as_bytes(), &self.authority, self.secret.as_slice()].concat();
+        let bytes = [
+            self.address.to_string().as_bytes(),
+            &self.authority,
+            self.secret.as_slice(),
+        ]
+        .concat();
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(Zeroizing::new(bytes)))
     }
 
     /// Presents the invitation for the peer `id`. Returns the response, and the round-trip time.
     pub async fn present(&self, id: &PeerId) -> Result<(Admission, Duration), InvitationError> {
-        let any: IpAddr =
-            if self.address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any: IpAddr = if self.address.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         let endpoint = Endpoint::client(SocketAddr::new(any, 0)).map_err(failed)?;
         let connecting = endpoint.connect_with(self.client_config().map_err(failed)?, self.address, "invite.evenkeel");
         let exchange = async {
             let connection = connecting.map_err(failed)?.await.map_err(|error| self.explain(error))?;
             let response = async {
                 let (mut to, mut from) = connection.open_bi().await?;
-                to.write_all(&Zeroizing::new([self.secret.as_slice(), id.as_str().as_bytes()].concat())).await?;
+                to.write_all(&Zeroizing::new(
+                    [self.secret.as_slice(), id.as_str().as_bytes()].concat(),
+                ))
+                .await?;
                 to.finish()?;
-                from.read_to_end(ADMISSION_BYTES_MAX).await.map(Zeroizing::new).map_err(io::Error::other)
+                from.read_to_end(ADMISSION_BYTES_MAX)
+                    .await
+                    .map(Zeroizing::new)
+                    .map_err(io::Error::other)
             };
-            let explain = |error| connection.close_reason().map_or_else(|| failed(error), |of| self.explain(of));
+            let explain = |error| {
+                connection
+                    .close_reason()
+                    .map_or_else(|| failed(error), |of| self.explain(of))
+            };
             // The error of the parser could quote the key.
             let admission = serde_json::from_slice(&response.await.map_err(explain)?);
-            Ok((admission.map_err(|_| failed("its response cannot be read"))?, connection.stats().path.min_rtt))
+            Ok((
+                admission.map_err(|_| failed("its response cannot be read"))?,
+                connection.stats().path.min_rtt,
+            ))
         };
-        timeout(EXCHANGE_LIMIT, exchange).await.unwrap_or(Err(InvitationError::Silent(self.address)))
+        timeout(EXCHANGE_LIMIT, exchange)
+            .await
+            .unwrap_or(Err(InvitationError::Silent(self.address)))
     }
 
     fn client_config(&self) -> io::Result<quinn::ClientConfig> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = Arc::new(KnownAuthority { hash: self.authority, provider: Arc::clone(&provider) });
+        let verifier = Arc::new(KnownAuthority {
+            hash: self.authority,
+            provider: Arc::clone(&provider),
+        });
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13]);
-        let builder = builder.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(verifier);
+        let builder = builder
+            .map_err(io::Error::other)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let mut config = builder.with_no_client_auth();
         config.alpn_protocols = vec![INVITATION_ALPN.to_vec()];
-        Ok(quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).map_err(io::Error::other)?)))
+        Ok(quinn::ClientConfig::new(Arc::new(
+            QuicClientConfig::try_from(config).map_err(io::Error::other)?,
+        )))
     }
 
     fn explain(&self, error: ConnectionError) -> InvitationError {
@@ -157,12 +192,19 @@ impl FromStr for Invitation {
     fn from_str(text: &str) -> Result<Self, InvitationError> {
         let parse = || {
             let is_other = |c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c);
-            let bytes =
-                Zeroizing::new(URL_SAFE_NO_PAD.decode(text.split_once(PREFIX)?.1.split(is_other).next()?).ok()?);
+            let bytes = Zeroizing::new(
+                URL_SAFE_NO_PAD
+                    .decode(text.split_once(PREFIX)?.1.split(is_other).next()?)
+                    .ok()?,
+            );
             let (rest, secret) = bytes.split_last_chunk()?;
             let (address, authority) = rest.split_last_chunk()?;
             let address = std::str::from_utf8(address).ok()?.parse().ok()?;
-            Some(Self { address, authority: *authority, secret: Zeroizing::new(*secret) })
+            Some(Self {
+                address,
+                authority: *authority,
+                secret: Zeroizing::new(*secret),
+            })
         };
         parse().ok_or(InvitationError::Malformed)
     }
@@ -186,7 +228,9 @@ impl ServerCertVerifier for KnownAuthority {
     ) -> Result<ServerCertVerified, Error> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(intermediates.iter().cloned());
-        roots.roots.retain(|anchor| sha256(&anchor.subject_public_key_info) == self.hash);
+        roots
+            .roots
+            .retain(|anchor| sha256(&anchor.subject_public_key_info) == self.hash);
         let algorithms = self.provider.signature_verification_algorithms.all;
         let certificate = ParsedCertificate::try_from(end_entity)?;
         verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], now, algorithms)?;

@@ -115,7 +115,14 @@ pub enum Channel {
 
 impl Channel {
     /// All channels, in the order of their numbers on the wire.
-    pub const ALL: [Self; 6] = [Self::Gossip, Self::Hint, Self::Query, Self::Election, Self::Catalog, Self::Speed];
+    pub const ALL: [Self; 6] = [
+        Self::Gossip,
+        Self::Hint,
+        Self::Query,
+        Self::Election,
+        Self::Catalog,
+        Self::Speed,
+    ];
     /// The channels for messages without a response.
     pub(super) const ONE_WAY: [Self; 5] = [Self::Gossip, Self::Hint, Self::Election, Self::Catalog, Self::Speed];
 
@@ -266,8 +273,21 @@ impl InboxSenders {
         let (election_in, election) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (catalog_in, catalog) = mpsc::channel(INBOX_CATALOGS_MAX);
         let (speed_in, speed) = mpsc::channel(INBOX_MESSAGES_MAX);
-        let inbox_senders = Self { one_way: [gossip_in, hint_in, election_in, catalog_in, speed_in], query: query_in };
-        (inbox_senders, Inboxes { gossip, hint, query, election, catalog, speed })
+        let inbox_senders = Self {
+            one_way: [gossip_in, hint_in, election_in, catalog_in, speed_in],
+            query: query_in,
+        };
+        (
+            inbox_senders,
+            Inboxes {
+                gossip,
+                hint,
+                query,
+                election,
+                catalog,
+                speed,
+            },
+        )
     }
 
     /// Adds a message to its inbox. Returns false if it was dropped, because the inbox is full or closed.
@@ -279,7 +299,13 @@ impl InboxSenders {
     /// Adds a request to its inbox and returns the channel for the response; `None` if the request was dropped.
     pub(super) fn deliver_request(&self, from: PeerId, bytes: Bytes) -> Option<oneshot::Receiver<Bytes>> {
         let (sender, response) = oneshot::channel();
-        self.query.try_send(PeerRequest { from, bytes, reply: ResponseSender(sender) }).ok()?;
+        self.query
+            .try_send(PeerRequest {
+                from,
+                bytes,
+                reply: ResponseSender(sender),
+            })
+            .ok()?;
         Some(response)
     }
 }
@@ -300,8 +326,21 @@ pub struct PeerIdentity {
 impl PeerIdentity {
     /// Returns the hello of this peer with the given address, before the cluster has an id.
     pub(super) fn hello(&self, advertised: AdvertisedAddress) -> Hello {
-        let Self { cluster, id, region, incarnation } = self.clone();
-        Hello { cluster, id, region, incarnation, advertised, cluster_id: None, software: SoftwareVersion::own() }
+        let Self {
+            cluster,
+            id,
+            region,
+            incarnation,
+        } = self.clone();
+        Hello {
+            cluster,
+            id,
+            region,
+            incarnation,
+            advertised,
+            cluster_id: None,
+            software: SoftwareVersion::own(),
+        }
     }
 }
 
@@ -333,14 +372,26 @@ pub struct LinkTiming {
 
 impl LinkTiming {
     /// Timeouts for peers on one machine.
-    pub const LOCAL: Self = Self { idle: Duration::from_millis(500), keep_alive: Duration::from_millis(150) };
+    pub const LOCAL: Self = Self {
+        idle: Duration::from_millis(500),
+        keep_alive: Duration::from_millis(150),
+    };
     /// Timeouts for peers in one network.
-    pub const LAN: Self = Self { idle: Duration::from_secs(1), keep_alive: Duration::from_millis(300) };
+    pub const LAN: Self = Self {
+        idle: Duration::from_secs(1),
+        keep_alive: Duration::from_millis(300),
+    };
     /// Timeouts for peers that are far from each other. DNS answers avoid a region soon after its peers have become
     /// silent, long before their links are lost, so keep-alives are frequent.
-    pub const WAN: Self = Self { idle: Duration::from_secs(5), keep_alive: Duration::from_millis(500) };
+    pub const WAN: Self = Self {
+        idle: Duration::from_secs(5),
+        keep_alive: Duration::from_millis(500),
+    };
     /// Timeouts for a path that carries traffic, whose requests wait meanwhile.
-    pub(crate) const PATH: Self = Self { idle: Duration::from_millis(1_250), keep_alive: Duration::from_millis(300) };
+    pub(crate) const PATH: Self = Self {
+        idle: Duration::from_millis(1_250),
+        keep_alive: Duration::from_millis(300),
+    };
 
     /// Returns the time without received packets after which a link is lost.
     pub fn idle(self) -> Duration {

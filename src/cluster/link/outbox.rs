@@ -37,7 +37,11 @@ impl Outbox {
 
 /// Returns the maximum number of messages on a channel. Catalogs are large, and only the newest counts.
 fn messages_max(channel: Channel) -> usize {
-    if channel == Channel::Catalog { 1 } else { OUTBOX_MESSAGES_MAX }
+    if channel == Channel::Catalog {
+        1
+    } else {
+        OUTBOX_MESSAGES_MAX
+    }
 }
 
 #[cfg(test)]
@@ -51,7 +55,10 @@ mod tests {
         for at in 0..OUTBOX_MESSAGES_MAX {
             assert!(!outbox.push_evicting_oldest(Channel::Gossip, message(at)));
         }
-        assert!(!outbox.push_evicting_oldest(Channel::Hint, message(0)), "each channel has its own limit");
+        assert!(
+            !outbox.push_evicting_oldest(Channel::Hint, message(0)),
+            "each channel has its own limit"
+        );
         assert!(outbox.push_evicting_oldest(Channel::Gossip, message(OUTBOX_MESSAGES_MAX)));
         assert_eq!(outbox.pop(Channel::Gossip), Some(message(1)));
         assert_eq!(outbox.drain().count(), OUTBOX_MESSAGES_MAX);
@@ -63,6 +70,9 @@ mod tests {
         let mut outbox = Outbox::default();
         assert!(!outbox.push_evicting_oldest(Channel::Catalog, Bytes::from_static(b"old")));
         assert!(outbox.push_evicting_oldest(Channel::Catalog, Bytes::from_static(b"new")));
-        assert_eq!(outbox.drain().collect::<Vec<_>>(), [(Channel::Catalog, Bytes::from_static(b"new"))]);
+        assert_eq!(
+            outbox.drain().collect::<Vec<_>>(),
+            [(Channel::Catalog, Bytes::from_static(b"new"))]
+        );
     }
 }

@@ -20,12 +20,19 @@ impl Protocols {
 
     /// Returns a range that includes both versions; `None` if `oldest` is 0 or greater than `newest`.
     pub const fn new(oldest: u8, newest: u8) -> Option<Self> {
-        if 0 < oldest && oldest <= newest { Some(Self { oldest, newest }) } else { None }
+        if 0 < oldest && oldest <= newest {
+            Some(Self { oldest, newest })
+        } else {
+            None
+        }
     }
 
     /// Returns the names for ALPN, the newest first.
     pub(super) fn alpn_names(self) -> Vec<Vec<u8>> {
-        (self.oldest..=self.newest).rev().map(|version| format!("evenkeel/{version}").into_bytes()).collect()
+        (self.oldest..=self.newest)
+            .rev()
+            .map(|version| format!("evenkeel/{version}").into_bytes())
+            .collect()
     }
 }
 

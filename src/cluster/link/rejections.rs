@@ -52,7 +52,12 @@ impl Refusals {
         self.totals[reason as usize] += 1;
         let key = (reason, address.ip(), by_other);
         if let Some(entry) = self.seen.get_mut(&key) {
-            entry.seen = SeenRefusal { address, count: entry.seen.count + 1, last: now, ..entry.seen };
+            entry.seen = SeenRefusal {
+                address,
+                count: entry.seen.count + 1,
+                last: now,
+                ..entry.seen
+            };
             let again = now.duration_since(entry.reported) >= REPORT_INTERVAL;
             if again {
                 entry.reported = now;
@@ -60,18 +65,30 @@ impl Refusals {
             return again && self.count_report_if_allowed(now);
         }
         if self.seen.len() == REFUSALS_MAX {
-            let oldest = self.seen.iter().min_by_key(|(_, entry)| entry.seen.last).map(|(key, _)| *key);
+            let oldest = self
+                .seen
+                .iter()
+                .min_by_key(|(_, entry)| entry.seen.last)
+                .map(|(key, _)| *key);
             oldest.and_then(|key| self.seen.remove(&key));
         }
-        let seen = SeenRefusal { reason, address, by_other, count: 1, last: now };
+        let seen = SeenRefusal {
+            reason,
+            address,
+            by_other,
+            count: 1,
+            last: now,
+        };
         self.seen.insert(key, RefusalEntry { seen, reported: now });
         self.count_report_if_allowed(now)
     }
 
     /// Counts a report and returns true, unless there were too many reports in this minute.
     fn count_report_if_allowed(&mut self, now: Instant) -> bool {
-        let (began, times) =
-            self.reported.filter(|(began, _)| now.duration_since(*began) < REPORT_INTERVAL).unwrap_or((now, 0));
+        let (began, times) = self
+            .reported
+            .filter(|(began, _)| now.duration_since(*began) < REPORT_INTERVAL)
+            .unwrap_or((now, 0));
         let may = times < REFUSALS_MAX;
         self.reported = Some((began, times + usize::from(may)));
         may
@@ -100,15 +117,26 @@ mod tests {
         let start = sys::now();
         let mut rejections = Refusals::default();
         let mut record = |reason, address: &str, seconds| {
-            rejections.record(reason, address.parse().unwrap(), false, start + Duration::from_secs(seconds))
+            rejections.record(
+                reason,
+                address.parse().unwrap(),
+                false,
+                start + Duration::from_secs(seconds),
+            )
         };
         assert!(record(RejectReason::WrongKey, "10.0.0.1:1000", 0));
-        assert!(!record(RejectReason::WrongKey, "10.0.0.1:2000", 59), "the port of the address does not matter");
+        assert!(
+            !record(RejectReason::WrongKey, "10.0.0.1:2000", 59),
+            "the port of the address does not matter"
+        );
         assert!(record(RejectReason::IdTaken, "10.0.0.1:1000", 59));
         assert!(record(RejectReason::WrongKey, "10.0.0.2:1000", 59));
         assert!(record(RejectReason::WrongKey, "10.0.0.1:3000", 60));
         let first = rejections.recent(start + Duration::from_secs(60)).next().unwrap();
-        assert_eq!((first.count, first.address.port(), first.last), (3, 3000, start + Duration::from_secs(60)));
+        assert_eq!(
+            (first.count, first.address.port(), first.last),
+            (3, 3000, start + Duration::from_secs(60))
+        );
         assert_eq!(rejections.totals()[RejectReason::WrongKey as usize], 4);
     }
 
@@ -118,7 +146,12 @@ mod tests {
         let mut rejections = Refusals::default();
         for at in 0..1_000_u32 {
             let address = SocketAddr::new(IpAddr::V4(at.into()), 1);
-            rejections.record(RejectReason::WrongKey, address, false, start + Duration::from_millis(u64::from(at)));
+            rejections.record(
+                RejectReason::WrongKey,
+                address,
+                false,
+                start + Duration::from_millis(u64::from(at)),
+            );
         }
         let seen: Vec<_> = rejections.recent(start + Duration::from_secs(1)).collect();
         assert_eq!(seen.len(), REFUSALS_MAX);

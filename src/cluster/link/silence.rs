@@ -19,7 +19,13 @@ pub(crate) struct SilenceTimer {
 
 impl SilenceTimer {
     pub(crate) fn new(timing: LinkTiming, now: Instant) -> Self {
-        Self { timing, packets: 0, pauses: 0, lost_at: now + timing.idle, looks_at: now }
+        Self {
+            timing,
+            packets: 0,
+            pauses: 0,
+            lost_at: now + timing.idle,
+            looks_at: now,
+        }
     }
 
     /// Takes in the number of packets so far. Returns the time for the next call; `None`: the link is lost.
@@ -50,7 +56,11 @@ mod tests {
             let start = evenkeel_core::sys::now();
             let (mut timer, mut now, mut looks) = (SilenceTimer::new(LinkTiming::LAN, start), start, 0);
             while let Some(next) = timer.look(1, now) {
-                now = if looks < pauses { now + Duration::from_secs(2) } else { next };
+                now = if looks < pauses {
+                    now + Duration::from_secs(2)
+                } else {
+                    next
+                };
                 looks += 1;
             }
             assert_eq!((now - start).as_millis(), lost_after_ms, "{pauses} pauses");

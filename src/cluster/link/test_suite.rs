@@ -44,12 +44,22 @@ pub(super) trait TestNetwork {
 impl Peer {
     pub(super) fn new(id: &str, address: SocketAddr, link: Arc<dyn Link>, inboxes: Inboxes) -> Self {
         let events = link.events();
-        Self { id: id.parse().unwrap(), link, inboxes, address, events }
+        Self {
+            id: id.parse().unwrap(),
+            link,
+            inboxes,
+            address,
+            events,
+        }
     }
 
     /// Sends a message to the address of another peer, which dials it.
     pub(super) fn send_greeting(&self, other: &Self) {
-        self.link.send(MessageTarget::Address(other.address), Channel::Gossip, Bytes::from_static(b"greeting"));
+        self.link.send(
+            MessageTarget::Address(other.address),
+            Channel::Gossip,
+            Bytes::from_static(b"greeting"),
+        );
     }
 
     pub(super) async fn next(&mut self) -> LinkEvent {
@@ -71,7 +81,11 @@ impl Peer {
     /// Checks that the next event is the loss of this peer. Returns its incarnation, and whether it closed the link.
     pub(super) async fn expect_lost(&mut self, id: &str) -> (u64, bool) {
         match self.next().await {
-            LinkEvent::Lost { peer, incarnation, said_goodbye } if peer.as_str() == id => (incarnation, said_goodbye),
+            LinkEvent::Lost {
+                peer,
+                incarnation,
+                said_goodbye,
+            } if peer.as_str() == id => (incarnation, said_goodbye),
             event => panic!("{} expected to lose {id}, but received {event:?}", self.id),
         }
     }
@@ -87,7 +101,9 @@ impl Peer {
             Channel::Query => panic!("requests have their own inbox"),
         };
         let received = timeout(PATIENCE, inbox.recv()).await;
-        received.unwrap_or_else(|_| panic!("no message on {channel:?} in time: {:#?}", self.link.known())).unwrap()
+        received
+            .unwrap_or_else(|_| panic!("no message on {channel:?} in time: {:#?}", self.link.known()))
+            .unwrap()
     }
 }
 
@@ -112,22 +128,38 @@ pub(super) async fn a_message_arrives_once_with_its_channel_and_sender(network: 
     for round in 0..20_u8 {
         for channel in Channel::ONE_WAY {
             let bytes = Bytes::from(vec![round; 1 + usize::from(round) * 100]);
-            ams.link.send(MessageTarget::Peer(waw.id.clone()), channel, bytes.clone());
+            ams.link
+                .send(MessageTarget::Peer(waw.id.clone()), channel, bytes.clone());
             let received_message = waw.next_message(channel).await;
             assert_eq!(
-                (&received_message.from, received_message.address, received_message.channel),
+                (
+                    &received_message.from,
+                    received_message.address,
+                    received_message.channel
+                ),
                 (&ams.id, ams.address, channel)
             );
             assert_eq!(received_message.bytes, bytes);
         }
         // The same link carries messages in the other direction.
-        waw.link.send(MessageTarget::Address(ams.address), Channel::Gossip, Bytes::from(vec![round]));
+        waw.link.send(
+            MessageTarget::Address(ams.address),
+            Channel::Gossip,
+            Bytes::from(vec![round]),
+        );
         assert_eq!(ams.next_message(Channel::Gossip).await.bytes, [round][..]);
     }
     for channel in Channel::ONE_WAY {
-        let (sent, received) = (*ams.link.known().counts.of(channel), *waw.link.known().counts.of(channel));
+        let (sent, received) = (
+            *ams.link.known().counts.of(channel),
+            *waw.link.known().counts.of(channel),
+        );
         let greeting = u64::from(channel == Channel::Gossip);
-        assert_eq!((sent.sent, received.received, received.untaken), (20 + greeting, 20 + greeting, 0), "{channel:?}");
+        assert_eq!(
+            (sent.sent, received.received, received.untaken),
+            (20 + greeting, 20 + greeting, 0),
+            "{channel:?}"
+        );
         assert_eq!(sent.bytes_sent, received.bytes_received);
     }
     assert!(waw.inboxes.gossip.try_recv().is_err(), "no message arrives twice");
@@ -137,10 +169,16 @@ pub(super) async fn a_burst_of_messages_arrives_without_duplicates(network: &imp
     let (ams, mut waw) = pair(network).await;
     let mut received = BTreeMap::new();
     for at in 0..16_u8 {
-        ams.link.send(MessageTarget::Peer(waw.id.clone()), Channel::Election, Bytes::from(vec![at; 2_000]));
+        ams.link.send(
+            MessageTarget::Peer(waw.id.clone()),
+            Channel::Election,
+            Bytes::from(vec![at; 2_000]),
+        );
     }
     for _ in 0..16 {
-        *received.entry(waw.next_message(Channel::Election).await.bytes[0]).or_insert(0) += 1;
+        *received
+            .entry(waw.next_message(Channel::Election).await.bytes[0])
+            .or_insert(0) += 1;
     }
     assert_eq!(received, (0..16).map(|at| (at, 1)).collect());
 }
@@ -151,12 +189,20 @@ pub(super) async fn oversized_messages_are_dropped_and_counted(network: &impl Te
         let longest = Bytes::from(vec![7; channel.bytes_max()]);
         let longer = Bytes::from(vec![7; channel.bytes_max() + 1]);
         ams.link.send(MessageTarget::Peer(waw.id.clone()), channel, longer);
-        ams.link.send(MessageTarget::Peer(waw.id.clone()), channel, longest.clone());
-        assert_eq!(waw.next_message(channel).await.bytes.len(), longest.len(), "{channel:?}");
+        ams.link
+            .send(MessageTarget::Peer(waw.id.clone()), channel, longest.clone());
+        assert_eq!(
+            waw.next_message(channel).await.bytes.len(),
+            longest.len(),
+            "{channel:?}"
+        );
         assert_eq!(ams.link.known().counts.of(channel).oversized, 1);
     }
     let request = Bytes::from(vec![7; Channel::Query.bytes_max() + 1]);
-    assert_eq!(ams.link.ask(waw.id.clone(), request, PATIENCE).await, Err(PeerRequestError::TooLong));
+    assert_eq!(
+        ams.link.ask(waw.id.clone(), request, PATIENCE).await,
+        Err(PeerRequestError::TooLong)
+    );
 }
 
 pub(super) async fn a_closed_link_is_reported_at_once(network: &impl TestNetwork) {
@@ -165,7 +211,10 @@ pub(super) async fn a_closed_link_is_reported_at_once(network: &impl TestNetwork
     waw.link.close().await;
     assert_eq!(ams.expect_lost("waw").await, (1, true));
     let elapsed = sys::now() - before;
-    assert!(network.loss_limit().is_none_or(|limit| elapsed < limit / 2), "{elapsed:?}");
+    assert!(
+        network.loss_limit().is_none_or(|limit| elapsed < limit / 2),
+        "{elapsed:?}"
+    );
     assert_eq!(ams.link.known().peers[0].state, LinkState::Lost);
     assert_eq!(ams.link.known().counts.losses, 0);
     waw.send_greeting(&ams);
@@ -179,8 +228,19 @@ pub(super) async fn a_killed_peer_is_lost_within_the_idle_timeout(network: &impl
     network.kill(waw);
     assert_eq!(ams.expect_lost("waw").await, (1, false));
     let elapsed = sys::now() - before;
-    assert!(network.loss_limit().is_none_or(|limit| elapsed < limit + Duration::from_millis(500)), "{elapsed:?}");
-    assert_eq!(ams.next().await, LinkEvent::RedialFailed { peer: "waw".parse().unwrap(), incarnation: 1 });
+    assert!(
+        network
+            .loss_limit()
+            .is_none_or(|limit| elapsed < limit + Duration::from_millis(500)),
+        "{elapsed:?}"
+    );
+    assert_eq!(
+        ams.next().await,
+        LinkEvent::RedialFailed {
+            peer: "waw".parse().unwrap(),
+            incarnation: 1
+        }
+    );
     assert_eq!(ams.link.known().counts.losses, 1);
 }
 
@@ -199,7 +259,11 @@ pub(super) async fn a_restarted_peer_is_linked_with_its_new_incarnation(network:
     };
     assert_eq!(incarnation, 2);
     waw.expect_up("ams").await;
-    ams.link.send(MessageTarget::Peer(waw.id.clone()), Channel::Hint, Bytes::from_static(b"again"));
+    ams.link.send(
+        MessageTarget::Peer(waw.id.clone()),
+        Channel::Hint,
+        Bytes::from_static(b"again"),
+    );
     assert_eq!(waw.next_message(Channel::Hint).await.bytes, "again");
 }
 
@@ -207,13 +271,19 @@ pub(super) async fn an_address_is_dialed_until_a_peer_responds(network: &impl Te
     let mut ams = network.start("ams", 1, None);
     let waw = network.start("waw", 1, None);
     let address = network.kill(waw);
-    ams.link.send(MessageTarget::Address(address), Channel::Gossip, Bytes::from_static(b"anybody?"));
+    ams.link.send(
+        MessageTarget::Address(address),
+        Channel::Gossip,
+        Bytes::from_static(b"anybody?"),
+    );
     let failed = async {
         while ams.link.known().counts.dials_failed == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, failed).await.expect("the dial of a closed port fails in time");
+    timeout(PATIENCE, failed)
+        .await
+        .expect("the dial of a closed port fails in time");
     assert_eq!(ams.link.known().counts.of(Channel::Gossip).dropped, 1);
     let mut waw = network.start("waw", 2, Some(address));
     assert_eq!(ams.expect_up("waw").await, 2);
@@ -224,27 +294,55 @@ pub(super) async fn a_second_peer_with_the_same_id_is_rejected(network: &impl Te
     let (mut ams, mut waw) = pair(network).await;
     let mut duplicate = network.start("waw", 2, None);
     duplicate.send_greeting(&ams);
-    let rejected = |address, by_other| LinkEvent::Refused { reason: RejectReason::IdTaken, address, by_other };
+    let rejected = |address, by_other| LinkEvent::Refused {
+        reason: RejectReason::IdTaken,
+        address,
+        by_other,
+    };
     assert_eq!(duplicate.next().await, rejected(ams.address, true));
-    assert!(matches!(ams.next().await, LinkEvent::Refused { reason: RejectReason::IdTaken, by_other: false, .. }));
+    assert!(matches!(
+        ams.next().await,
+        LinkEvent::Refused {
+            reason: RejectReason::IdTaken,
+            by_other: false,
+            ..
+        }
+    ));
     let links = ams.link.known();
-    assert_eq!((links.peers.len(), links.peers[0].state, links.peers[0].incarnation), (1, LinkState::Up, 1));
+    assert_eq!(
+        (links.peers.len(), links.peers[0].state, links.peers[0].incarnation),
+        (1, LinkState::Up, 1)
+    );
     assert!(links.counts.refused(RejectReason::IdTaken) >= 1);
     assert!(duplicate.link.known().counts.refused(RejectReason::IdTaken) >= 1);
-    ams.link.send(MessageTarget::Peer(waw.id.clone()), Channel::Hint, Bytes::from_static(b"for the first"));
+    ams.link.send(
+        MessageTarget::Peer(waw.id.clone()),
+        Channel::Hint,
+        Bytes::from_static(b"for the first"),
+    );
     assert_eq!(waw.next_message(Channel::Hint).await.bytes, "for the first");
 }
 
 pub(super) async fn a_message_to_an_unknown_peer_is_dropped_and_counted(network: &impl TestNetwork) {
     let ams = network.start("ams", 1, None);
-    ams.link.send(MessageTarget::Peer("nobody".parse().unwrap()), Channel::Hint, Bytes::from_static(b"hello?"));
+    ams.link.send(
+        MessageTarget::Peer("nobody".parse().unwrap()),
+        Channel::Hint,
+        Bytes::from_static(b"hello?"),
+    );
     assert_eq!(ams.link.known().counts.of(Channel::Hint).dropped, 1);
     assert_eq!(ams.link.known().counts.dials, 0);
 }
 
 pub(super) async fn a_request_returns_a_response_or_an_error(network: &impl TestNetwork) {
     let (ams, mut waw) = pair(network).await;
-    let ask = |limit_ms| ams.link.ask(waw.id.clone(), Bytes::from_static(b"how"), Duration::from_millis(limit_ms));
+    let ask = |limit_ms| {
+        ams.link.ask(
+            waw.id.clone(),
+            Bytes::from_static(b"how"),
+            Duration::from_millis(limit_ms),
+        )
+    };
 
     let (response, ()) = tokio::join!(ask(10_000), async {
         let request = waw.inboxes.query.recv().await.unwrap();
@@ -260,7 +358,11 @@ pub(super) async fn a_request_returns_a_response_or_an_error(network: &impl Test
     let (response, ()) = tokio::join!(ask(10_000), async {
         drop(waw.inboxes.query.recv().await.unwrap());
     });
-    assert_eq!(response, Err(PeerRequestError::NotTaken), "the sender is notified of a dropped request");
+    assert_eq!(
+        response,
+        Err(PeerRequestError::NotTaken),
+        "the sender is notified of a dropped request"
+    );
 
     waw.inboxes.query.close();
     assert_eq!(ask(10_000).await, Err(PeerRequestError::NotTaken));
@@ -281,7 +383,9 @@ pub(super) async fn immediate_requests_do_not_wait_for_slow_ones(network: &impl 
     while pending.len() < PATIENT_QUESTIONS_PER_PEER_MAX {
         pending.push(waw.inboxes.query.recv().await.unwrap());
     }
-    let immediate = ams.link.ask_at_once(waw.id.clone(), Bytes::from_static(b"what all agree on"), PATIENCE);
+    let immediate = ams
+        .link
+        .ask_at_once(waw.id.clone(), Bytes::from_static(b"what all agree on"), PATIENCE);
     let (response, ()) = tokio::join!(immediate, async {
         loop {
             let request = waw.inboxes.query.recv().await.unwrap();
@@ -325,8 +429,9 @@ pub(super) async fn a_request_fails_when_the_link_is_lost(network: &impl TestNet
 
 pub(super) async fn simultaneous_dials_result_in_one_link(network: &impl TestNetwork) {
     // Several pairs are used because the order of events varies.
-    let mut pairs: Vec<(Peer, Peer)> =
-        (0..5).map(|_| (network.start("ams", 1, None), network.start("waw", 1, None))).collect();
+    let mut pairs: Vec<(Peer, Peer)> = (0..5)
+        .map(|_| (network.start("ams", 1, None), network.start("waw", 1, None)))
+        .collect();
     for (ams, waw) in &pairs {
         ams.send_greeting(waw);
         waw.send_greeting(ams);
@@ -340,7 +445,11 @@ pub(super) async fn simultaneous_dials_result_in_one_link(network: &impl TestNet
     // Wait until the redundant connections are closed, which must cause no events.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     for (ams, waw) in &mut pairs {
-        ams.link.send(MessageTarget::Peer(waw.id.clone()), Channel::Hint, Bytes::from_static(b"still there"));
+        ams.link.send(
+            MessageTarget::Peer(waw.id.clone()),
+            Channel::Hint,
+            Bytes::from_static(b"still there"),
+        );
         assert_eq!(waw.next_message(Channel::Hint).await.bytes, "still there");
         for peer in [ams, waw] {
             assert_eq!(peer.events.try_next(), None, "the link was never lost");
@@ -352,7 +461,11 @@ pub(super) async fn simultaneous_dials_result_in_one_link(network: &impl TestNet
 
 pub(super) async fn a_peer_may_be_one_of_its_own_seeds(network: &impl TestNetwork) {
     let (mut ams, waw) = (network.start("ams", 1, None), network.start("waw", 1, None));
-    ams.link.send(MessageTarget::Address(ams.address), Channel::Gossip, Bytes::from_static(b"me"));
+    ams.link.send(
+        MessageTarget::Address(ams.address),
+        Channel::Gossip,
+        Bytes::from_static(b"me"),
+    );
     ams.send_greeting(&waw);
     ams.expect_up("waw").await;
     let links = ams.link.known();
@@ -365,7 +478,13 @@ pub(super) async fn a_forgotten_peer_is_unknown_until_it_reconnects(network: &im
     let (mut ams, mut waw) = pair(network).await;
     ams.link.forget(&waw.id);
     assert!(ams.link.known().peers.is_empty());
-    assert_eq!(ams.next().await, LinkEvent::Closed { peer: waw.id.clone(), incarnation: 1 });
+    assert_eq!(
+        ams.next().await,
+        LinkEvent::Closed {
+            peer: waw.id.clone(),
+            incarnation: 1
+        }
+    );
     assert_eq!(waw.expect_lost("ams").await, (1, true));
     waw.send_greeting(&ams);
     waw.expect_up("ams").await;
@@ -378,7 +497,13 @@ pub(super) async fn a_peer_with_another_cluster_id_is_rejected(network: &impl Te
     waw.link.set_cluster_id(ClusterId([2; 16]));
     ams.send_greeting(&waw);
     for peer in [&mut ams, &mut waw] {
-        assert!(matches!(peer.next().await, LinkEvent::Refused { reason: RejectReason::OtherCluster, .. }));
+        assert!(matches!(
+            peer.next().await,
+            LinkEvent::Refused {
+                reason: RejectReason::OtherCluster,
+                ..
+            }
+        ));
     }
     // Both accept a peer without a cluster id.
     let mut new = network.start("new", 1, None);
@@ -389,15 +514,30 @@ pub(super) async fn a_peer_with_another_cluster_id_is_rejected(network: &impl Te
 }
 
 pub(super) async fn a_peer_that_learns_its_cluster_id_leaves_other_clusters(network: &impl TestNetwork) {
-    let (mut ams, mut waw, mut new) =
-        (network.start("ams", 1, None), network.start("waw", 1, None), network.start("new", 1, None));
+    let (mut ams, mut waw, mut new) = (
+        network.start("ams", 1, None),
+        network.start("waw", 1, None),
+        network.start("new", 1, None),
+    );
     ams.link.set_cluster_id(ClusterId([1; 16]));
     waw.link.set_cluster_id(ClusterId([2; 16]));
     link(&mut new, &mut ams).await;
     link(&mut new, &mut waw).await;
     new.link.set_cluster_id(ClusterId([1; 16]));
-    assert_eq!(new.next().await, LinkEvent::Closed { peer: waw.id.clone(), incarnation: 1 });
-    assert!(matches!(new.next().await, LinkEvent::Refused { reason: RejectReason::OtherCluster, .. }));
+    assert_eq!(
+        new.next().await,
+        LinkEvent::Closed {
+            peer: waw.id.clone(),
+            incarnation: 1
+        }
+    );
+    assert!(matches!(
+        new.next().await,
+        LinkEvent::Refused {
+            reason: RejectReason::OtherCluster,
+            ..
+        }
+    ));
     assert_eq!(waw.expect_lost("new").await, (1, false));
     let linked: Vec<PeerId> = new.link.known().peers.into_iter().map(|peer| peer.id).collect();
     assert_eq!(linked, [ams.id.clone()]);

@@ -42,7 +42,11 @@ pub(super) fn choose_connection(
     old: ConnectionInfo,
     new: ConnectionInfo,
 ) -> ConnectionChoice {
-    let preferred = if own < other { ConnectionSide::Dialed } else { ConnectionSide::Accepted };
+    let preferred = if own < other {
+        ConnectionSide::Dialed
+    } else {
+        ConnectionSide::Accepted
+    };
     if old.incarnation != new.incarnation {
         ConnectionChoice::IfOldIsDead(RejectReason::IdTaken)
     } else if new.side == old.side || new.side == preferred {
@@ -87,8 +91,10 @@ mod tests {
     fn both_peers_keep_the_same_connection() {
         let [ams, waw] = ["ams", "waw"].map(|id| id.parse::<PeerId>().unwrap());
         let connection = |side| ConnectionInfo { side, incarnation: 1 };
-        let (by_ams, by_waw) =
-            ((ConnectionSide::Dialed, ConnectionSide::Accepted), (ConnectionSide::Accepted, ConnectionSide::Dialed));
+        let (by_ams, by_waw) = (
+            (ConnectionSide::Dialed, ConnectionSide::Accepted),
+            (ConnectionSide::Accepted, ConnectionSide::Dialed),
+        );
         for (old, new, keeps_new) in [(by_ams, by_waw, false), (by_waw, by_ams, true)] {
             let at_ams = choose_connection(&ams, &waw, connection(old.0), connection(new.0));
             let at_waw = choose_connection(&waw, &ams, connection(old.1), connection(new.1));

@@ -36,8 +36,9 @@ const CLUSTER_SUFFIX: &str = ".cluster.evenkeel";
 /// Suffix of a peer's name in a certificate.
 const PEER_SUFFIX: &str = ".peer.evenkeel";
 /// Beginning of an Ed25519 key in PKCS#8 version 1, before the 32 bytes of its seed (RFC 8410 section 7).
-const ED25519_PKCS8: [u8; 16] =
-    [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
+const ED25519_PKCS8: [u8; 16] = [
+    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
+];
 
 /// The reason why the certificates cannot be set up.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -142,14 +143,25 @@ impl PeerTlsConfig {
             TrustSource::Authority(files) => LocalCertificate::read(files)?,
         };
         let names = [&id_name, &cluster_name];
-        let missing = chain.first().and_then(|leaf| names.into_iter().find(|name| !has_name(leaf, name)));
+        let missing = chain
+            .first()
+            .and_then(|leaf| names.into_iter().find(|name| !has_name(leaf, name)));
         if let Some(missing) = missing {
             let both = names.map(|name| name.to_str().into_owned());
-            return Err(TrustError::NameMissing { missing: missing.to_str().into_owned(), both });
+            return Err(TrustError::NameMissing {
+                missing: missing.to_str().into_owned(),
+                both,
+            });
         }
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         Ok(Self {
-            client: Arc::new(client_config(&provider, &roots, protocols, chain.clone(), key.clone_key())?),
+            client: Arc::new(client_config(
+                &provider,
+                &roots,
+                protocols,
+                chain.clone(),
+                key.clone_key(),
+            )?),
             server: Arc::new(server_config(&provider, clients, protocols, chain, key)?),
             cluster_name,
         })
@@ -162,7 +174,13 @@ impl PeerTlsConfig {
         local.chain.push(derive_authority(ring.issuing())?.der().clone());
         let provider = Arc::new(aws_lc_rs::default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(local.roots, Arc::clone(&provider));
-        let mut config = server_config(&provider, clients.allow_unauthenticated(), protocols, local.chain, local.key)?;
+        let mut config = server_config(
+            &provider,
+            clients.allow_unauthenticated(),
+            protocols,
+            local.chain,
+            local.key,
+        )?;
         config.alpn_protocols.push(INVITATION_ALPN.to_vec());
         self.server = Arc::new(config);
         Ok(())
@@ -170,15 +188,23 @@ impl PeerTlsConfig {
 
     /// Returns whether the other side of a connection has the certificate of the peer `id` of this cluster.
     pub(crate) fn is_connected_to(&self, connection: &quinn::Connection, id: &PeerId) -> bool {
-        let Some(identity) = connection.peer_identity() else { return false };
-        let Ok(chain) = identity.downcast::<Vec<CertificateDer<'static>>>() else { return false };
-        chain.first().is_some_and(|leaf| matches_peer(leaf, &self.cluster_name, id))
+        let Some(identity) = connection.peer_identity() else {
+            return false;
+        };
+        let Ok(chain) = identity.downcast::<Vec<CertificateDer<'static>>>() else {
+            return false;
+        };
+        chain
+            .first()
+            .is_some_and(|leaf| matches_peer(leaf, &self.cluster_name, id))
     }
 }
 
 impl fmt::Debug for PeerTlsConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerTlsConfig").field("cluster_name", &self.cluster_name).finish_non_exhaustive()
+        f.debug_struct("PeerTlsConfig")
+            .field("cluster_name", &self.cluster_name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -194,7 +220,9 @@ impl TrustSource {
         let Self::Authority(files) = self else { return [None; 2] };
         let [authorities, chain] =
             [&files.authorities, &files.certificate].map(|pem| tls::read_certificates(pem).unwrap_or_default());
-        let certificate = chain.first().and_then(|certificate| ValidityPeriod::from_certificate(certificate));
+        let certificate = chain
+            .first()
+            .and_then(|certificate| ValidityPeriod::from_certificate(certificate));
         [ValidityPeriod::latest_of(&authorities), certificate]
     }
 
@@ -256,24 +284,34 @@ impl LocalCertificate {
     fn read(files: &AuthorityFiles) -> Result<Self, TrustError> {
         let mut roots = RootCertStore::empty();
         for certificate in parse_certificates("authority_file", &files.authorities)? {
-            roots
-                .add(certificate)
-                .map_err(|error| TrustError::Pem { what: "authority_file", why: error.to_string() })?;
+            roots.add(certificate).map_err(|error| TrustError::Pem {
+                what: "authority_file",
+                why: error.to_string(),
+            })?;
         }
         let chain = parse_certificates("certificate_file", &files.certificate)?;
-        let mut keys = tls::read_private_keys(&files.key)
-            .map_err(|error| TrustError::Pem { what: "certificate_key_file", why: error.to_string() })?;
+        let mut keys = tls::read_private_keys(&files.key).map_err(|error| TrustError::Pem {
+            what: "certificate_key_file",
+            why: error.to_string(),
+        })?;
         // The file may also have keys of other certificates. If none fits, rustls returns an error.
         let provider = aws_lc_rs::default_provider();
         let fits =
             |key: &PrivateKeyDer<'static>| CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider).is_ok();
         let key = keys.swap_remove(keys.iter().position(fits).unwrap_or(0));
-        Ok(Self { roots: Arc::new(roots), chain, key })
+        Ok(Self {
+            roots: Arc::new(roots),
+            chain,
+            key,
+        })
     }
 }
 
 fn parse_certificates(setting: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TrustError> {
-    tls::read_certificates(pem).map_err(|error| TrustError::Pem { what: setting, why: error.to_string() })
+    tls::read_certificates(pem).map_err(|error| TrustError::Pem {
+        what: setting,
+        why: error.to_string(),
+    })
 }
 
 /// Returns the command with which the user's authority issues a certificate with these names.
@@ -294,7 +332,9 @@ pub(super) fn derive_authority(key: &ClusterKey) -> Result<CertifiedIssuer<'stat
     let pair = KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8.as_slice()))?;
     let mut parameters = CertificateParams::new(Vec::new())?;
     parameters.distinguished_name = DistinguishedName::new();
-    parameters.distinguished_name.push(DnType::CommonName, format!("evenkeel cluster {}", key.fingerprint()));
+    parameters
+        .distinguished_name
+        .push(DnType::CommonName, format!("evenkeel cluster {}", key.fingerprint()));
     parameters.serial_number = Some(SerialNumber::from_slice(&[1]));
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -347,13 +387,18 @@ mod tests {
 
     fn leaf(ring: &KeyRing, id: &str, cluster: &str) -> CertificateDer<'static> {
         let names = [format!("{id}{PEER_SUFFIX}"), format!("{cluster}{CLUSTER_SUFFIX}")];
-        LocalCertificate::issue(ring, [&names[0], &names[1]]).unwrap().chain.remove(0)
+        LocalCertificate::issue(ring, [&names[0], &names[1]])
+            .unwrap()
+            .chain
+            .remove(0)
     }
 
     #[test]
     fn all_peers_derive_the_same_authority_from_a_key() {
-        let (first, second) =
-            (derive_authority(ring(0).issuing()).unwrap(), derive_authority(ring(0).issuing()).unwrap());
+        let (first, second) = (
+            derive_authority(ring(0).issuing()).unwrap(),
+            derive_authority(ring(0).issuing()).unwrap(),
+        );
         assert_eq!(first.der(), second.der());
         assert_ne!(first.der(), derive_authority(ring(1).issuing()).unwrap().der());
     }
@@ -368,7 +413,10 @@ mod tests {
         assert!(matches("prod", "ams-1"));
         assert!(!matches("prod", "ams-2"));
         assert!(!matches("test", "ams-1"));
-        assert!(!matches("prod", "prod.cluster.evenkeel"), "the name of the cluster is not a peer id");
+        assert!(
+            !matches("prod", "prod.cluster.evenkeel"),
+            "the name of the cluster is not a peer id"
+        );
         assert!(!matches("ams-1.peer.evenkeel", "ams-1"));
     }
 
@@ -387,7 +435,11 @@ mod tests {
             assert_eq!(new("prod", valid), Ok(()), "{valid}");
         }
         for invalid in ["a..b", "a."] {
-            assert_eq!(new("prod", invalid), Err(TrustError::Id(invalid.parse().unwrap())), "{invalid}");
+            assert_eq!(
+                new("prod", invalid),
+                Err(TrustError::Id(invalid.parse().unwrap())),
+                "{invalid}"
+            );
         }
         assert_eq!(new("a..b", "ams-1"), Err(TrustError::Cluster("a..b".parse().unwrap())));
     }
@@ -406,7 +458,13 @@ mod tests {
             })
         };
         let new = |source: &TrustSource| {
-            PeerTlsConfig::new(source, Protocols::OWN, &"prod".parse().unwrap(), &"ams-1".parse().unwrap()).map(|_| ())
+            PeerTlsConfig::new(
+                source,
+                Protocols::OWN,
+                &"prod".parse().unwrap(),
+                &"ams-1".parse().unwrap(),
+            )
+            .map(|_| ())
         };
         let [peer, cluster] = ["ams-1.peer.evenkeel", "prod.cluster.evenkeel"];
         assert_eq!(new(&files(&[peer, cluster, "host.example"])), Ok(()));
@@ -414,14 +472,33 @@ mod tests {
             let both = [peer, cluster].map(str::to_owned);
             let error = new(&files(names)).unwrap_err();
             assert!(
-                error.to_string().contains("'subjectAltName=DNS:ams-1.peer.evenkeel,DNS:prod.cluster.evenkeel'"),
+                error
+                    .to_string()
+                    .contains("'subjectAltName=DNS:ams-1.peer.evenkeel,DNS:prod.cluster.evenkeel'"),
                 "{error}"
             );
-            assert_eq!(error, TrustError::NameMissing { missing: missing.to_owned(), both });
+            assert_eq!(
+                error,
+                TrustError::NameMissing {
+                    missing: missing.to_owned(),
+                    both
+                }
+            );
         }
-        let TrustSource::Authority(mut files) = files(&[peer, cluster]) else { unreachable!() };
+        let TrustSource::Authority(mut files) = files(&[peer, cluster]) else {
+            unreachable!()
+        };
         files.certificate = b"nothing".to_vec();
         let error = new(&TrustSource::Authority(files)).unwrap_err();
-        assert!(matches!(error, TrustError::Pem { what: "certificate_file", .. }), "{error}");
+        assert!(
+            matches!(
+                error,
+                TrustError::Pem {
+                    what: "certificate_file",
+                    ..
+                }
+            ),
+            "{error}"
+        );
     }
 }

@@ -20,7 +20,15 @@ impl<T: Send, E> Queue<E> for (mpsc::Receiver<T>, fn(T) -> E) {
     fn poll(&mut self, cx: &mut Context<'_>) -> Option<E> {
         // `poll_recv` alone would pause after 128 messages. A queue without senders stays empty.
         let waiting = self.0.try_recv().ok();
-        waiting.or_else(|| if let Poll::Ready(message) = self.0.poll_recv(cx) { message } else { None }).map(self.1)
+        waiting
+            .or_else(|| {
+                if let Poll::Ready(message) = self.0.poll_recv(cx) {
+                    message
+                } else {
+                    None
+                }
+            })
+            .map(self.1)
     }
 
     fn len(&self) -> usize {
@@ -67,7 +75,11 @@ impl<E: 'static> Inbox<E> {
     /// Returns a function that counts the waiting events. It does not keep the queues open.
     pub(super) fn counter(&self) -> impl Fn() -> usize + Send + Sync + use<E> {
         let queues = Arc::downgrade(&self.0);
-        move || queues.upgrade().map_or(0, |queues| Self(queues).lock().iter().map(|queue| queue.len()).sum())
+        move || {
+            queues
+                .upgrade()
+                .map_or(0, |queues| Self(queues).lock().iter().map(|queue| queue.len()).sum())
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Box<dyn Queue<E>>>> {

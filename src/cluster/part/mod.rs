@@ -89,7 +89,8 @@ impl<E> Step<E> {
 
     /// Runs a task like [`Step::spawn`]. It is canceled, and its event dropped, when this peer loses its current term.
     pub fn spawn_as_leader(&mut self, task: impl Future<Output = impl Into<Option<E>>> + Send + 'static) {
-        self.effects.push(Effect::LeaderTask(Box::pin(async { task.await.into() })));
+        self.effects
+            .push(Effect::LeaderTask(Box::pin(async { task.await.into() })));
     }
 
     /// Runs work that computes for long or reads from the disk on a blocking thread.

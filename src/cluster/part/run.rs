@@ -26,15 +26,34 @@ impl ChildSpec {
     /// Creates the specification of a child that is a part.
     pub fn part<P: Part>(context: &PeerContext, setup: P::Setup, inbox: Inbox<P::Event>) -> Self {
         let meter = Arc::new(ChildMeter::with_queue(inbox.counter()));
-        let state = (context.clone(), setup, inbox, Arc::new(Mutex::new(())), Arc::clone(&meter));
-        Self::metered(P::NAME, meter, state, |(context, setup, inbox, ownership, meter)| async move {
-            let ownership = Arc::new(ownership.lock_owned().await);
-            let state = context.state.clone();
-            let part = P::start(context, setup).await?;
-            let (tasks, leader_tasks) = (JoinSet::new(), JoinSet::new());
-            let runner = Runner { part, inbox, tasks, leader_tasks, term: None, meter, ownership };
-            Ok(async move { runner.run(state).await.err().unwrap_or_default() })
-        })
+        let state = (
+            context.clone(),
+            setup,
+            inbox,
+            Arc::new(Mutex::new(())),
+            Arc::clone(&meter),
+        );
+        Self::metered(
+            P::NAME,
+            meter,
+            state,
+            |(context, setup, inbox, ownership, meter)| async move {
+                let ownership = Arc::new(ownership.lock_owned().await);
+                let state = context.state.clone();
+                let part = P::start(context, setup).await?;
+                let (tasks, leader_tasks) = (JoinSet::new(), JoinSet::new());
+                let runner = Runner {
+                    part,
+                    inbox,
+                    tasks,
+                    leader_tasks,
+                    term: None,
+                    meter,
+                    ownership,
+                };
+                Ok(async move { runner.run(state).await.err().unwrap_or_default() })
+            },
+        )
     }
 }
 
@@ -84,12 +103,19 @@ impl<P: Part> Runner<P> {
         if self.term != state.election.leads() {
             (self.term, self.leader_tasks) = (state.election.leads(), JoinSet::new());
         }
-        let mut step = Step { state, now: began, effects: Vec::new(), failure: None };
+        let mut step = Step {
+            state,
+            now: began,
+            effects: Vec::new(),
+            failure: None,
+        };
         self.part.on_wake(&mut step);
         let mut events = 0;
         while events < STEP_EVENTS_MAX && step.now < began + TIME_SLICE {
             let next = || self.poll_event(&mut Context::from_waker(Waker::noop()));
-            let Poll::Ready(event) = first.take().map_or_else(next, |event| Poll::Ready(Ok(event))) else { break };
+            let Poll::Ready(event) = first.take().map_or_else(next, |event| Poll::Ready(Ok(event))) else {
+                break;
+            };
             self.part.on_event(event?, &mut step);
             (events, step.now) = (events + 1, sys::now());
         }
@@ -107,7 +133,9 @@ impl<P: Part> Runner<P> {
                 }
             }
         }
-        self.inbox.poll(cx).map_or(Poll::Pending, |event| Poll::Ready(Ok(event)))
+        self.inbox
+            .poll(cx)
+            .map_or(Poll::Pending, |event| Poll::Ready(Ok(event)))
     }
 
     fn start(&mut self, effect: Effect<P::Event>) {
@@ -129,5 +157,10 @@ impl<P: Part> Runner<P> {
 /// Begins work on a blocking thread. The returned future panics if the work does.
 fn run_blocking<E: Send + 'static>(work: impl FnOnce() -> E + Send + 'static) -> impl Future<Output = Option<E>> {
     let running = sys::spawn_blocking(work);
-    async { running.await.map_err(|error| error.try_into_panic().map(resume_unwind)).ok() }
+    async {
+        running
+            .await
+            .map_err(|error| error.try_into_panic().map(resume_unwind))
+            .ok()
+    }
 }

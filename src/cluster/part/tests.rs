@@ -52,7 +52,9 @@ impl Log {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("only {:?} has happened", self.entries()));
+        timeout(TIMEOUT, waiting)
+            .await
+            .unwrap_or_else(|_| panic!("only {:?} has happened", self.entries()));
         self.entries()
     }
 }
@@ -89,14 +91,29 @@ struct Fixture {
 
 impl Fixture {
     async fn start(capacity: usize) -> Self {
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
-        let ((context, _), log, inbox) =
-            (PeerContext::new(own, AppliedCatalog::default()), Log::default(), Inbox::default());
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let ((context, _), log, inbox) = (
+            PeerContext::new(own, AppliedCatalog::default()),
+            Log::default(),
+            Inbox::default(),
+        );
         let queues = [(); 2].map(|()| inbox.add_queue(capacity, |order| order));
         let board = ChildStatusBoard::default();
         let supervisor = Supervisor::start(board.clone(), Rng::from_seed(1)).await.unwrap();
-        supervisor.add(ChildSpec::part::<Obedient>(&context, log.clone(), inbox)).await.unwrap();
-        Self { context, log, queues, board, supervisor }
+        supervisor
+            .add(ChildSpec::part::<Obedient>(&context, log.clone(), inbox))
+            .await
+            .unwrap();
+        Self {
+            context,
+            log,
+            queues,
+            board,
+            supervisor,
+        }
     }
 
     async fn send(&self, order: Order) {
@@ -149,7 +166,10 @@ async fn no_write_of_a_killed_part_follows_the_start_of_its_successor() {
     assert_eq!(part.status().queue, Some(1));
     drop(release);
     // The result of the write is lost with the part that has made it.
-    assert_eq!(part.log.wait_for(5).await, ["started", "writing", "written", "started", "waited"]);
+    assert_eq!(
+        part.log.wait_for(5).await,
+        ["started", "writing", "written", "started", "waited"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +190,10 @@ async fn no_event_is_dropped_by_a_full_queue_or_by_restarts() {
         .await;
     }
     sleep(Duration::from_secs(5)).await;
-    assert_eq!((handled.load(SeqCst), part.status().restarts, part.status().queue), (300, 3, Some(0)));
+    assert_eq!(
+        (handled.load(SeqCst), part.status().restarts, part.status().queue),
+        (300, 3, Some(0))
+    );
 }
 
 #[tokio::test]
@@ -179,7 +202,11 @@ async fn a_flood_in_one_queue_does_not_delay_another() {
     (0..5_000).for_each(|_| assert!(part.queues[0].try_send(part.log.event("request")).is_ok()));
     assert!(part.queues[1].try_send(part.log.event("vote")).is_ok());
     let entries = part.log.wait_for(5_002).await;
-    assert!(entries[..3].contains(&"vote"), "{:?}", entries.iter().position(|entry| *entry == "vote"));
+    assert!(
+        entries[..3].contains(&"vote"),
+        "{:?}",
+        entries.iter().position(|entry| *entry == "vote")
+    );
     assert_eq!(part.status().events, Some(5_001));
 }
 
@@ -201,7 +228,10 @@ async fn a_busy_part_does_not_delay_the_timers_of_others() {
         let deadline = sys::now() + Duration::from_millis(10);
         tokio::time::sleep_until(deadline.into()).await;
         let late = begun.lock().unwrap().iter().filter(|at| **at > deadline).count();
-        assert!(late as u128 <= 3 * TIME_SLICE.as_millis(), "{late} events have gone before a timer that was due");
+        assert!(
+            late as u128 <= 3 * TIME_SLICE.as_millis(),
+            "{late} events have gone before a timer that was due"
+        );
     }
     assert!(part.status().longest_step_ms >= Some(1.0), "{:?}", part.status());
 }
@@ -212,13 +242,21 @@ async fn the_tasks_of_a_leader_end_with_its_term() {
     let lead = |term| {
         part.context.state.update(|state| {
             let status = Arc::make_mut(&mut state.election);
-            (status.leadership, status.takes_changes) =
-                (Leadership::Own { term: Term::new(term).unwrap(), first: false }, true);
+            (status.leadership, status.takes_changes) = (
+                Leadership::Own {
+                    term: Term::new(term).unwrap(),
+                    first: false,
+                },
+                true,
+            );
         });
     };
     for (term, of_leader, of_peer) in [(1, "leader 1", "peer 1"), (2, "leader 2", "peer 2")] {
         lead(term);
-        let (of_leader, of_peer) = (later_event(part.log.event(of_leader)), later_event(part.log.event(of_peer)));
+        let (of_leader, of_peer) = (
+            later_event(part.log.event(of_leader)),
+            later_event(part.log.event(of_peer)),
+        );
         part.send(order(|step| step.spawn_as_leader(of_leader))).await;
         sleep(Duration::from_millis(500)).await;
         part.send(order(|step| step.spawn(of_peer))).await;

@@ -40,7 +40,10 @@ struct Parcel {
 
 impl Parcel {
     fn sender(&self) -> Reader {
-        Reader { keeps_secrets: self.keeps_secrets, knows_origins: self.knows_origins }
+        Reader {
+            keeps_secrets: self.keeps_secrets,
+            knows_origins: self.knows_origins,
+        }
     }
 }
 
@@ -107,10 +110,20 @@ impl Secrets {
             async move { (secrets.send(&peer, &names, saves).await, peer) }
         };
         let calls: JoinSet<_> = self.other_peers().into_iter().map(send).collect();
-        let own = (Some(if saves { self.save().await } else { Ok(()) }), self.context.own.id.clone());
-        let electors = state.election.electors.iter().flat_map(|electors| electors.iter().cloned());
+        let own = (
+            Some(if saves { self.save().await } else { Ok(()) }),
+            self.context.own.id.clone(),
+        );
+        let electors = state
+            .election
+            .electors
+            .iter()
+            .flat_map(|electors| electors.iter().cloned());
         let unreached = state.lost_peers(sys::now()).into_iter().chain(electors).collect();
-        let mut delivery = Delivery { unreached, ..Delivery::default() };
+        let mut delivery = Delivery {
+            unreached,
+            ..Delivery::default()
+        };
         for (result, peer) in calls.join_all().await.into_iter().chain([own]) {
             delivery.unreached.remove(&peer);
             match result {
@@ -137,7 +150,10 @@ impl Secrets {
         self.unpack(request.parcel);
         let (table, both) = (self.table(), self.in_common_with(sender));
         SecretsResponse {
-            ranks: request.summary.filter(|summary| *summary != table.summary(both)).map(|_| table.ranks(both)),
+            ranks: request
+                .summary
+                .filter(|summary| *summary != table.summary(both))
+                .map(|_| table.ranks(both)),
             parcel: self.pack(&request.wanted, sender),
             disk_error: if request.saves { self.save().await.err() } else { None },
         }
@@ -149,7 +165,11 @@ impl Secrets {
         loop {
             let peers = self.other_peers();
             self.met.send_modify(|met| met.retain(|peer, _| peers.contains(peer)));
-            let mut due: Vec<PeerId> = peers.iter().filter(|peer| self.is_kept_by(peer).is_none()).cloned().collect();
+            let mut due: Vec<PeerId> = peers
+                .iter()
+                .filter(|peer| self.is_kept_by(peer).is_none())
+                .cloned()
+                .collect();
             if turn_at <= sys::now() {
                 (turn, turn_at) = (turn + 1, sys::now() + EXCHANGE_INTERVAL);
                 due.extend(peers.get(turn % peers.len().max(1)).cloned());
@@ -163,7 +183,12 @@ impl Secrets {
 
     fn other_peers(&self) -> Vec<PeerId> {
         let state = self.context.state.load();
-        state.members.iter().map(|member| member.id.clone()).filter(|peer| *peer != self.context.own.id).collect()
+        state
+            .members
+            .iter()
+            .map(|member| member.id.clone())
+            .filter(|peer| *peer != self.context.own.id)
+            .collect()
     }
 
     async fn exchange_with_each(&self, peers: Vec<PeerId>) {
@@ -180,7 +205,10 @@ impl Secrets {
     }
 
     fn record_peer(&self, peer: &PeerId, reader: Option<Reader>) {
-        if self.met.send_if_modified(|met| met.insert(peer.clone(), reader) != Some(reader)) {
+        if self
+            .met
+            .send_if_modified(|met| met.insert(peer.clone(), reader) != Some(reader))
+        {
             self.context.state.wake_parts();
         }
     }
@@ -191,23 +219,58 @@ impl Secrets {
 
     /// Returns the kind of reader that has what both this peer and another one may have.
     fn in_common_with(&self, other: Reader) -> Reader {
-        Reader { keeps_secrets: other.keeps_secrets && self.is_kept_here(), ..other }
+        Reader {
+            keeps_secrets: other.keeps_secrets && self.is_kept_here(),
+            ..other
+        }
     }
 
     async fn try_exchange_with(&self, peer: &PeerId) -> Option<Reader> {
-        let summary = Some(self.table().summary(self.in_common_with(self.kind_of(peer).unwrap_or(self.own_kind()))));
-        let SecretsResponse { parcel, ranks, .. } =
-            self.call(peer, SecretsRequest { summary, ..self.request() }).await?;
-        let (reader, Some(theirs)) = (parcel.sender(), ranks) else { return Some(parcel.sender()) };
+        let summary = Some(
+            self.table()
+                .summary(self.in_common_with(self.kind_of(peer).unwrap_or(self.own_kind()))),
+        );
+        let SecretsResponse { parcel, ranks, .. } = self
+            .call(
+                peer,
+                SecretsRequest {
+                    summary,
+                    ..self.request()
+                },
+            )
+            .await?;
+        let (reader, Some(theirs)) = (parcel.sender(), ranks) else {
+            return Some(parcel.sender());
+        };
         let own = || self.table().ranks(self.in_common_with(reader));
         let differing = |one: &BTreeMap<String, SecretRank>, other: &BTreeMap<String, SecretRank>| -> Vec<String> {
-            one.iter().filter(|(name, rank)| other.get(*name) != Some(rank)).map(|(name, _)| name.clone()).collect()
+            one.iter()
+                .filter(|(name, rank)| other.get(*name) != Some(rank))
+                .map(|(name, _)| name.clone())
+                .collect()
         };
         for wanted in differing(&theirs, &own()).chunks(ENTRIES_PER_MESSAGE) {
-            self.unpack(self.call(peer, SecretsRequest { wanted: wanted.to_vec(), ..self.request() }).await?.parcel);
+            self.unpack(
+                self.call(
+                    peer,
+                    SecretsRequest {
+                        wanted: wanted.to_vec(),
+                        ..self.request()
+                    },
+                )
+                .await?
+                .parcel,
+            );
         }
         for names in differing(&own(), &theirs).chunks(ENTRIES_PER_MESSAGE) {
-            self.call(peer, SecretsRequest { parcel: self.pack(names, reader), ..self.request() }).await?;
+            self.call(
+                peer,
+                SecretsRequest {
+                    parcel: self.pack(names, reader),
+                    ..self.request()
+                },
+            )
+            .await?;
         }
         Some(reader)
     }
@@ -223,7 +286,17 @@ impl Secrets {
         while let Some(names) = messages.next() {
             let (parcel, saves) = (self.pack(names, reader), saves && messages.peek().is_none());
             if !parcel.entries.is_empty() {
-                disk_error = self.call(peer, SecretsRequest { parcel, saves, ..self.request() }).await?.disk_error;
+                disk_error = self
+                    .call(
+                        peer,
+                        SecretsRequest {
+                            parcel,
+                            saves,
+                            ..self.request()
+                        },
+                    )
+                    .await?
+                    .disk_error;
             }
         }
         Some(disk_error.map_or(Ok(()), Err))
@@ -232,20 +305,39 @@ impl Secrets {
     /// Returns the entries with these names that a reader may have.
     fn pack(&self, names: &[String], reader: Reader) -> Parcel {
         let (table, now) = (self.table(), read_clocks());
-        let read =
-            names.iter().take(ENTRIES_PER_MESSAGE).filter_map(|name| Some((name, table.read(name, reader, now)?)));
-        let (entries, times_left) = read.map(|(name, (secret, left))| ((name.clone(), secret), left)).unzip();
-        Parcel { keeps_secrets: self.is_kept_here(), knows_origins: true, entries, times_left }
+        let read = names
+            .iter()
+            .take(ENTRIES_PER_MESSAGE)
+            .filter_map(|name| Some((name, table.read(name, reader, now)?)));
+        let (entries, times_left) = read
+            .map(|(name, (secret, left))| ((name.clone(), secret), left))
+            .unzip();
+        Parcel {
+            keeps_secrets: self.is_kept_here(),
+            knows_origins: true,
+            entries,
+            times_left,
+        }
     }
 
-    fn unpack(&self, Parcel { entries, times_left, .. }: Parcel) {
-        let entries = entries.into_iter().zip(times_left.into_iter().chain(std::iter::repeat(Duration::ZERO)));
+    fn unpack(
+        &self,
+        Parcel {
+            entries, times_left, ..
+        }: Parcel,
+    ) {
+        let entries = entries
+            .into_iter()
+            .zip(times_left.into_iter().chain(std::iter::repeat(Duration::ZERO)));
         self.merge(|_, _| entries.map(|((name, secret), left)| (name, secret, left)).collect());
     }
 
     /// Returns a request that says only what kind of peer this one is.
     fn request(&self) -> SecretsRequest {
-        SecretsRequest { parcel: self.pack(&[], self.own_kind()), ..SecretsRequest::default() }
+        SecretsRequest {
+            parcel: self.pack(&[], self.own_kind()),
+            ..SecretsRequest::default()
+        }
     }
 
     async fn call(&self, peer: &PeerId, request: SecretsRequest) -> Option<SecretsResponse> {
@@ -266,7 +358,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_shows_that_a_peer_has_lost_or_gained_its_listeners() {
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
         let secrets = Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true));
         let other: PeerId = "other".parse().unwrap();

@@ -58,14 +58,22 @@ pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
         }
         Some((name, secret?, KEPT_AFTER_START))
     });
-    let table = SecretTable::default().merged(entries.collect(), read_clocks()).unwrap_or_default();
-    SavedSecrets { table: Arc::new(table), folder: Some(data_folder.clone()), unreadable }
+    let table = SecretTable::default()
+        .merged(entries.collect(), read_clocks())
+        .unwrap_or_default();
+    SavedSecrets {
+        table: Arc::new(table),
+        folder: Some(data_folder.clone()),
+        unreadable,
+    }
 }
 
 impl Secrets {
     /// Saves the current entries. Callers that wait for another one share the next write.
     pub async fn save(&self) -> Result<(), String> {
-        let Some(folder) = self.folder.clone() else { return Ok(()) };
+        let Some(folder) = self.folder.clone() else {
+            return Ok(());
+        };
         let secrets = self.clone();
         let write_current = move |saved: &mut Arc<SecretTable>| {
             let table = secrets.table();
@@ -73,7 +81,10 @@ impl Secrets {
         };
         let result = write_in_turn(&self.saved, write_current).await;
         if let (None, Err(error)) = (self.disk_error.send_replace(result.clone().err()), &result) {
-            tracing::warn!(error, "Cannot save users and certificates. After a restart, this peer needs another one.");
+            tracing::warn!(
+                error,
+                "Cannot save users and certificates. After a restart, this peer needs another one."
+            );
         }
         result
     }
@@ -86,7 +97,11 @@ impl Secrets {
     pub(super) async fn keep_saving(self) {
         let mut tables = self.subscribe();
         loop {
-            if self.save().await.is_ok() { next_change(&mut tables).await } else { sleep(WRITE_AGAIN_AFTER).await }
+            if self.save().await.is_ok() {
+                next_change(&mut tables).await
+            } else {
+                sleep(WRITE_AGAIN_AFTER).await
+            }
         }
     }
 }
@@ -97,8 +112,9 @@ fn write(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Resul
         // A file that stays is deleted after the next start.
         let _ = fs::remove_file(file(&folder.path().join(FOLDER), name).path());
     }
-    let changed =
-        table.with_prefix("").filter(|(name, of)| of.scope != SecretScope::Memory && saved.get(name) != Some(of));
+    let changed = table
+        .with_prefix("")
+        .filter(|(name, of)| of.scope != SecretScope::Memory && saved.get(name) != Some(of));
     let files = changed.map(|(name, secret)| (file(&folder.create_subfolder(FOLDER), name), encode(secret)));
     DurableFile::replace_all(&files.collect::<Vec<_>>())
 }
@@ -106,7 +122,10 @@ fn write(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Resul
 /// Returns the content of a file. It lacks a withheld value, which an earlier release would take for a removal.
 fn encode(secret: &Secret) -> Zeroizing<Vec<u8>> {
     let text = Zeroizing::new(serde_json::to_string(secret).unwrap_or_default());
-    Zeroizing::new(text.replacen(r#""value":"","#, "", secret.withheld.iter().count()).into_bytes())
+    Zeroizing::new(
+        text.replacen(r#""value":"","#, "", secret.withheld.iter().count())
+            .into_bytes(),
+    )
 }
 
 fn saved_names(folder: &Path) -> impl Iterator<Item = String> + use<> {

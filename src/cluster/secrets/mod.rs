@@ -54,7 +54,9 @@ pub struct Secrets {
 
 impl std::fmt::Debug for Secrets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Secrets").field("table", &self.table).finish_non_exhaustive()
+        f.debug_struct("Secrets")
+            .field("table", &self.table)
+            .finish_non_exhaustive()
     }
 }
 
@@ -78,7 +80,10 @@ impl Secrets {
     pub fn unreadable_files(&self) -> Vec<&PathBuf> {
         let table = self.table();
         let is_replaced = |file: &PathBuf| file.file_stem().and_then(|name| table.get(name.to_str()?)).is_some();
-        self.unreadable.iter().filter(|file| !is_replaced(file) && file.try_exists().unwrap_or(true)).collect()
+        self.unreadable
+            .iter()
+            .filter(|file| !is_replaced(file) && file.try_exists().unwrap_or(true))
+            .collect()
     }
 
     /// Returns the children that save the secrets and exchange them with other peers.
@@ -105,8 +110,17 @@ impl Secrets {
     /// Returns whether a living peer keeps secrets; `None`: it has not been asked yet. Peers without listeners, those
     /// of earlier releases and those that do not respond keep none.
     pub fn is_kept_by(&self, peer: &PeerId) -> Option<bool> {
-        let of_other = || self.met.borrow().get(peer).map(|kind| kind.is_some_and(|kind| kind.keeps_secrets));
-        if *peer == self.context.own.id { Some(self.is_kept_here()) } else { of_other() }
+        let of_other = || {
+            self.met
+                .borrow()
+                .get(peer)
+                .map(|kind| kind.is_some_and(|kind| kind.keeps_secrets))
+        };
+        if *peer == self.context.own.id {
+            Some(self.is_kept_here())
+        } else {
+            of_other()
+        }
     }
 
     /// Returns the living peers that keep secrets, sorted by id; `None`: some have not been asked yet.
@@ -125,7 +139,10 @@ impl Secrets {
     }
 
     fn own_kind(&self) -> Reader {
-        Reader { keeps_secrets: self.is_kept_here(), knows_origins: true }
+        Reader {
+            keeps_secrets: self.is_kept_here(),
+            knows_origins: true,
+        }
     }
 
     /// Makes changes at this peer, and returns their names. Of several with the same name, the last one counts.
@@ -149,7 +166,10 @@ impl Secrets {
             let now = read_clocks();
             let entries = entries(current, now.1).into_iter();
             let entries = entries.filter_map(|(name, of, left)| own.read(&name, &of).map(|of| (name, of, left)));
-            current.merged(entries.collect(), now).map(|table| *current = Arc::new(table)).is_some()
+            current
+                .merged(entries.collect(), now)
+                .map(|table| *current = Arc::new(table))
+                .is_some()
         });
         if is_changed {
             self.context.state.wake_parts();

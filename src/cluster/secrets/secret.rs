@@ -50,7 +50,13 @@ pub struct SecretChange {
 impl SecretChange {
     /// Creates a change without precedence.
     pub fn new(name: String, value: String, (scope, expires_ms): (SecretScope, u64)) -> Self {
-        Self { name, value: value.into(), scope, expires_ms, precedence: 0 }
+        Self {
+            name,
+            value: value.into(),
+            scope,
+            expires_ms,
+            precedence: 0,
+        }
     }
 }
 
@@ -105,18 +111,52 @@ impl Secret {
         (peer, writer): (&PeerId, u64),
         at_ms: u64,
     ) -> Self {
-        let SecretChange { value, scope, expires_ms, precedence, .. } = change;
-        let version = at_ms.max(precedence).max(known.map_or(0, |known| known.version.saturating_add(1)));
-        let replaced = || known.into_iter().flat_map(Self::changes).filter_map(|change| change.origin.as_ref());
-        let mut seen: Vec<(u64, u64)> = replaced().flat_map(|of| of.seen.clone()).chain([(writer, version)]).collect();
-        seen.extend(known.filter(|known| known.origin.is_none()).map(|known| (EARLIER_RELEASE, known.version)));
+        let SecretChange {
+            value,
+            scope,
+            expires_ms,
+            precedence,
+            ..
+        } = change;
+        let version = at_ms
+            .max(precedence)
+            .max(known.map_or(0, |known| known.version.saturating_add(1)));
+        let replaced = || {
+            known
+                .into_iter()
+                .flat_map(Self::changes)
+                .filter_map(|change| change.origin.as_ref())
+        };
+        let mut seen: Vec<(u64, u64)> = replaced()
+            .flat_map(|of| of.seen.clone())
+            .chain([(writer, version)])
+            .collect();
+        seen.extend(
+            known
+                .filter(|known| known.origin.is_none())
+                .map(|known| (EARLIER_RELEASE, known.version)),
+        );
         seen.sort_unstable_by_key(|entry| Reverse(*entry));
         seen.dedup_by_key(|(id, _)| *id);
         // The writers of the replaced changes stay in any case.
         seen.sort_by_key(|&(id, of)| Reverse((id == writer || replaced().any(|change| change.writer == id), of)));
         seen.truncate(WRITERS_MAX);
-        let origin = Some(SecretOrigin { peer: peer.clone(), at_ms, precedence, writer, seen });
-        Self { version, expires_ms, scope, value: Arc::new(value), withheld: None, origin, losers: Vec::new() }
+        let origin = Some(SecretOrigin {
+            peer: peer.clone(),
+            at_ms,
+            precedence,
+            writer,
+            seen,
+        });
+        Self {
+            version,
+            expires_ms,
+            scope,
+            value: Arc::new(value),
+            withheld: None,
+            origin,
+            losers: Vec::new(),
+        }
     }
 
     /// Returns the time of the change, in milliseconds since 1970.
@@ -136,44 +176,86 @@ impl Secret {
 
     /// Returns the version and the hash of the value, by which earlier releases order entries.
     pub(super) fn rank(&self) -> (u64, ValueHash) {
-        (self.version, self.withheld.unwrap_or_else(|| ValueHash::of(self.value.as_bytes())))
+        (
+            self.version,
+            self.withheld.unwrap_or_else(|| ValueHash::of(self.value.as_bytes())),
+        )
     }
 
     /// Returns the entry without its values. An empty one is no secret.
     pub(super) fn withhold(&self) -> Self {
-        let withheld = if self.value.is_empty() { self.withheld } else { Some(self.rank().1) };
+        let withheld = if self.value.is_empty() {
+            self.withheld
+        } else {
+            Some(self.rank().1)
+        };
         let losers = self.losers.iter().map(Self::withhold).collect();
-        Self { value: Arc::default(), withheld, losers, ..self.clone() }
+        Self {
+            value: Arc::default(),
+            withheld,
+            losers,
+            ..self.clone()
+        }
     }
 
     /// Returns the entry that has the changes of both. The order of merges does not matter.
     pub(super) fn merge(&self, other: &Self) -> Self {
-        let mut all: Vec<(&SecretOrigin, &Self)> =
-            self.changes().chain(other.changes()).filter_map(|of| Some((of.origin.as_ref()?, of))).collect();
+        let mut all: Vec<(&SecretOrigin, &Self)> = self
+            .changes()
+            .chain(other.changes())
+            .filter_map(|of| Some((of.origin.as_ref()?, of)))
+            .collect();
         all.sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
         all.dedup_by_key(|(origin, _)| origin.id());
-        let latest = all.iter().filter(|(origin, _)| !all.iter().any(|(later, _)| later.has_seen(origin)));
+        let latest = all
+            .iter()
+            .filter(|(origin, _)| !all.iter().any(|(later, _)| later.has_seen(origin)));
         let mut bytes = 0;
         let mut changes = latest.take(CHANGES_MAX).map_while(|(origin, change)| {
             let change = change.with_value_from([self, other]);
             bytes += change.value.len();
-            (bytes <= VALUE_BYTES_MAX).then(|| Self { version: origin.id().1, losers: Vec::new(), ..change })
+            (bytes <= VALUE_BYTES_MAX).then(|| Self {
+                version: origin.id().1,
+                losers: Vec::new(),
+                ..change
+            })
         });
-        let Some(winner) = changes.next().filter(|_| self.origin.is_some() && other.origin.is_some()) else {
+        let Some(winner) = changes
+            .next()
+            .filter(|_| self.origin.is_some() && other.origin.is_some())
+        else {
             // One is from an earlier release. If both are the same change, the other one has its origin.
             let order = |of: &&Self| (of.rank(), of.origin.is_some(), of.expires_ms);
             return max_by_key(other, self, order).with_value_from([self, other]);
         };
         let losers: Vec<Self> = changes.collect();
-        let version = losers.iter().map(|loser| loser.version.saturating_add(1)).fold(winner.version, u64::max);
-        Self { version, losers, ..winner }
+        let version = losers
+            .iter()
+            .map(|loser| loser.version.saturating_add(1))
+            .fold(winner.version, u64::max);
+        Self {
+            version,
+            losers,
+            ..winner
+        }
     }
 
     /// Returns the change with its withheld value, if any change in these entries has the same one.
     fn with_value_from(&self, entries: [&Self; 2]) -> Self {
-        let has_value = |of: &&Self| self.withheld.is_some_and(|hash| of.withheld.is_none() && of.rank().1 == hash);
-        let source = entries.into_iter().flat_map(Self::changes).find(has_value).unwrap_or(self);
-        Self { value: Arc::clone(&source.value), withheld: source.withheld, ..self.clone() }
+        let has_value = |of: &&Self| {
+            self.withheld
+                .is_some_and(|hash| of.withheld.is_none() && of.rank().1 == hash)
+        };
+        let source = entries
+            .into_iter()
+            .flat_map(Self::changes)
+            .find(has_value)
+            .unwrap_or(self);
+        Self {
+            value: Arc::clone(&source.value),
+            withheld: source.withheld,
+            ..self.clone()
+        }
     }
 }
 
@@ -184,7 +266,10 @@ impl SecretOrigin {
     }
 
     fn latest_of(&self, writer: u64) -> Option<u64> {
-        self.seen.iter().find(|(id, _)| *id == writer).map(|(_, version)| *version)
+        self.seen
+            .iter()
+            .find(|(id, _)| *id == writer)
+            .map(|(_, version)| *version)
     }
 
     fn has_seen(&self, other: &Self) -> bool {
@@ -202,7 +287,10 @@ mod tests {
     /// Returns a change by this writer at this time. An empty value has precedence, like the removal of a user.
     fn change(known: Option<&Secret>, writer: u64, at_ms: u64, value: &str) -> Secret {
         let change = SecretChange::new(String::new(), value.to_owned(), (SecretScope::Saved, u64::MAX));
-        let change = SecretChange { precedence: value.is_empty().into(), ..change };
+        let change = SecretChange {
+            precedence: value.is_empty().into(),
+            ..change
+        };
         Secret::from_change(change, known, (&"peer".parse().unwrap(), writer), at_ms)
     }
 
@@ -225,7 +313,11 @@ mod tests {
         let (removal, ahead) = (change(None, 1, 10, ""), change(None, 2, 9_000, "ahead"));
         let both = ahead.merge(&removal);
         assert_eq!((values(&both), both.version), (vec!["", "ahead"], 9_001));
-        let echo = Secret { origin: None, losers: Vec::new(), ..both.clone() };
+        let echo = Secret {
+            origin: None,
+            losers: Vec::new(),
+            ..both.clone()
+        };
         assert!(echo.merge(&both) == both && ahead.merge(&echo) == echo);
         assert_eq!(values(&change(Some(&both), 3, 5, "again").merge(&removal)), ["again"]);
     }
@@ -254,10 +346,16 @@ mod tests {
     #[test]
     fn a_change_by_an_earlier_release_does_not_hide_what_it_has_replaced() {
         let removal = change(None, 1, 10, "");
-        let added = Secret { origin: None, ..change(Some(&removal), 2, 20, "added") };
+        let added = Secret {
+            origin: None,
+            ..change(Some(&removal), 2, 20, "added")
+        };
         let latest = change(Some(&change(Some(&added), 3, 30, "set")), 4, 40, "latest");
         assert_eq!(values(&removal.merge(&latest)), ["latest"]);
-        assert_eq!(values(&change(Some(&removal), 1, 25, "").merge(&latest)), ["", "latest"]);
+        assert_eq!(
+            values(&change(Some(&removal), 1, 25, "").merge(&latest)),
+            ["", "latest"]
+        );
     }
 
     #[test]

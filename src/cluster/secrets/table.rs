@@ -64,7 +64,10 @@ impl Entry {
     /// Returns the time that the entry has left by the clock that gives it more, so that no wrong clock ends it.
     fn time_left(&self, (now, now_ms): Clocks) -> Duration {
         let by_wall_clock = Duration::from_millis(self.secret.expires_ms.saturating_sub(now_ms));
-        self.lifetime.1.saturating_sub(now.saturating_duration_since(self.lifetime.0)).max(by_wall_clock)
+        self.lifetime
+            .1
+            .saturating_sub(now.saturating_duration_since(self.lifetime.0))
+            .max(by_wall_clock)
     }
 }
 
@@ -84,7 +87,10 @@ impl SecretTable {
 
     /// Returns the entries whose names begin with `prefix`.
     pub fn with_prefix<'t>(&'t self, prefix: &'t str) -> impl Iterator<Item = (&'t str, &'t Secret)> {
-        let entries = self.entries.range(prefix.to_owned()..).map(|(name, entry)| (name.as_str(), &entry.secret));
+        let entries = self
+            .entries
+            .range(prefix.to_owned()..)
+            .map(|(name, entry)| (name.as_str(), &entry.secret));
         entries.take_while(move |(name, _)| name.starts_with(prefix))
     }
 
@@ -100,7 +106,10 @@ impl SecretTable {
     /// Returns the rank of each entry that a reader may have.
     pub(super) fn ranks(&self, reader: Reader) -> BTreeMap<String, SecretRank> {
         let rank = |secret: Secret| match reader.knows_origins {
-            true => (secret.version, ValueHash::of(&Zeroizing::new(serde_json::to_vec(&secret).unwrap_or_default()))),
+            true => (
+                secret.version,
+                ValueHash::of(&Zeroizing::new(serde_json::to_vec(&secret).unwrap_or_default())),
+            ),
             false => secret.rank(),
         };
         let ranks = self.entries.iter().filter_map(|(name, entry)| {
@@ -129,11 +138,18 @@ impl SecretTable {
         if entries.is_empty() && !is_changed {
             return None;
         }
-        let mut table = Self { entries: self.entries.clone(), ..Self::default() };
+        let mut table = Self {
+            entries: self.entries.clone(),
+            ..Self::default()
+        };
         table.entries.retain(|_, entry| !entry.time_left(now).is_zero());
         let mut room = table.room();
         for (name, secret, left) in entries {
-            let new = Entry { secret, lifetime: (now.0, left), ranks: Default::default() };
+            let new = Entry {
+                secret,
+                lifetime: (now.0, left),
+                ranks: Default::default(),
+            };
             if !is_valid_name(&name) || new.secret.value.len() > VALUE_BYTES_MAX || new.time_left(now).is_zero() {
                 continue;
             }
@@ -143,15 +159,34 @@ impl SecretTable {
             if known.is_some_and(|known| known.secret == secret) || needs_room && room == 0 {
                 continue;
             }
-            let winners = known.into_iter().chain([&new]).filter(|of| of.secret.expires_ms == secret.expires_ms);
-            let lifetime = (now.0, winners.map(|entry| entry.time_left(now)).max().unwrap_or_default());
-            table.entries.insert(name, Arc::new(Entry { secret, lifetime, ..new }));
+            let winners = known
+                .into_iter()
+                .chain([&new])
+                .filter(|of| of.secret.expires_ms == secret.expires_ms);
+            let lifetime = (
+                now.0,
+                winners.map(|entry| entry.time_left(now)).max().unwrap_or_default(),
+            );
+            table.entries.insert(
+                name,
+                Arc::new(Entry {
+                    secret,
+                    lifetime,
+                    ..new
+                }),
+            );
             (room, is_changed) = (room - usize::from(needs_room), true);
         }
-        let mut deregistered: Vec<(u64, String)> =
-            table.with_prefix(DEREGISTERED_PREFIX).map(|(name, of)| (of.expires_ms, name.to_owned())).collect();
+        let mut deregistered: Vec<(u64, String)> = table
+            .with_prefix(DEREGISTERED_PREFIX)
+            .map(|(name, of)| (of.expires_ms, name.to_owned()))
+            .collect();
         deregistered.sort_unstable();
-        deregistered.iter().rev().skip(DISCOVERED_MAX).for_each(|(_, name)| drop(table.entries.remove(name)));
+        deregistered
+            .iter()
+            .rev()
+            .skip(DISCOVERED_MAX)
+            .for_each(|(_, name)| drop(table.entries.remove(name)));
         is_changed.then_some(table)
     }
 }
@@ -159,13 +194,16 @@ impl SecretTable {
 fn is_valid_name(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'))
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'))
 }
 
 impl SecretTable {
     /// Returns true if the table has an entry that outlasts a restart, such as a user or a certificate.
     pub fn has_saved_entries(&self) -> bool {
-        self.with_prefix("").any(|(_, secret)| secret.scope != SecretScope::Memory)
+        self.with_prefix("")
+            .any(|(_, secret)| secret.scope != SecretScope::Memory)
     }
 }
 
@@ -178,15 +216,30 @@ mod tests {
     /// Returns an entry of an earlier release.
     fn entry(name: &str, version: u64, expires_ms: u64, value: &str) -> (String, Secret, Duration) {
         let (value, scope) = (Arc::new(value.to_owned().into()), SecretScope::Saved);
-        let secret = Secret { version, expires_ms, scope, value, withheld: None, origin: None, losers: Vec::new() };
+        let secret = Secret {
+            version,
+            expires_ms,
+            scope,
+            value,
+            withheld: None,
+            origin: None,
+            losers: Vec::new(),
+        };
         (name.to_owned(), secret, Duration::ZERO)
     }
 
     #[test]
     fn old_expired_and_invalid_entries_change_nothing() {
         let (now, long) = (sys::now(), "x".repeat(VALUE_BYTES_MAX + 1));
-        let table = SecretTable::default().merged(vec![entry("a", 2, 9, "key")], (now, 0)).unwrap();
-        for refused in [entry("a", 1, 9, ""), entry("b", 1, 5, ""), entry("../b", 1, 9, ""), entry("b", 1, 9, &long)] {
+        let table = SecretTable::default()
+            .merged(vec![entry("a", 2, 9, "key")], (now, 0))
+            .unwrap();
+        for refused in [
+            entry("a", 1, 9, ""),
+            entry("b", 1, 5, ""),
+            entry("../b", 1, 9, ""),
+            entry("b", 1, 9, &long),
+        ] {
             assert!(table.merged(vec![refused.clone()], (now, 5)).is_none(), "{refused:?}");
         }
         assert!(!format!("{:?}", table.get("a")).contains("key"));
@@ -196,21 +249,34 @@ mod tests {
     fn an_entry_ends_only_when_both_clocks_say_so() {
         let (start, (name, secret, _)) = (sys::now(), entry("a", 1, 9_000, "key"));
         // The clock of this peer is ahead of that of the sender.
-        let table =
-            SecretTable::default().merged(vec![(name, secret, Duration::from_secs(5))], (start, 50_000)).unwrap();
+        let table = SecretTable::default()
+            .merged(vec![(name, secret, Duration::from_secs(5))], (start, 50_000))
+            .unwrap();
         for (seconds, now_ms, has_ended) in [(4, 1_000_000, false), (60, 8_999, false), (5, 9_000, true)] {
             let later = table.merged(Vec::new(), (start + Duration::from_secs(seconds), now_ms));
-            assert_eq!(later.is_some_and(|table| table.get("a").is_none()), has_ended, "{seconds} s");
+            assert_eq!(
+                later.is_some_and(|table| table.get("a").is_none()),
+                has_ended,
+                "{seconds} s"
+            );
         }
     }
 
     #[test]
     fn ended_registrations_displace_only_each_other() {
         let (now, numbers) = ((sys::now(), 0), 1..=ENTRIES_MAX as u64 + 1);
-        let ended = numbers.clone().map(|at| entry(&format!("{DEREGISTERED_PREFIX}{at}"), 1, at, "")).collect();
+        let ended = numbers
+            .clone()
+            .map(|at| entry(&format!("{DEREGISTERED_PREFIX}{at}"), 1, at, ""))
+            .collect();
         let table = SecretTable::default().merged(ended, now).unwrap();
-        let table = table.merged(numbers.map(|at| entry(&format!("user.{at}"), 1, 9, "")).collect(), now).unwrap();
-        let first_end = table.with_prefix(DEREGISTERED_PREFIX).map(|(_, secret)| secret.expires_ms).min();
+        let table = table
+            .merged(numbers.map(|at| entry(&format!("user.{at}"), 1, 9, "")).collect(), now)
+            .unwrap();
+        let first_end = table
+            .with_prefix(DEREGISTERED_PREFIX)
+            .map(|(_, secret)| secret.expires_ms)
+            .min();
         assert_eq!(first_end, Some((ENTRIES_MAX - DISCOVERED_MAX + 2) as u64));
         assert_eq!(table.with_prefix(USER_PREFIX).count(), ENTRIES_MAX);
     }
@@ -220,23 +286,40 @@ mod tests {
         let now = (sys::now(), 0);
         let (name, mut public, left) = entry("deregistered.a", 1, 9, "1");
         public.scope = SecretScope::Public;
-        let entries = vec![entry("certificate-a", 1, 9, "key"), (name, public, left), entry("user.a", 1, 9, "hash")];
+        let entries = vec![
+            entry("certificate-a", 1, 9, "key"),
+            (name, public, left),
+            entry("user.a", 1, 9, "hash"),
+        ];
         let table = SecretTable::default().merged(entries, now).unwrap();
         let read = |table: &SecretTable, keeps_secrets: bool, knows_origins: bool| {
             let read = |name: &String| {
-                let (secret, left) = table.read(name, Reader { keeps_secrets, knows_origins }, now)?;
+                let (secret, left) = table.read(
+                    name,
+                    Reader {
+                        keeps_secrets,
+                        knows_origins,
+                    },
+                    now,
+                )?;
                 Some((name.clone(), secret, left))
             };
             table.entries.keys().filter_map(read).collect::<Vec<_>>()
         };
         let values = |entries: Vec<(String, Secret, Duration)>| {
-            entries.iter().map(|(name, secret, _)| format!("{name}={}", **secret.value)).collect::<Vec<_>>()
+            entries
+                .iter()
+                .map(|(name, secret, _)| format!("{name}={}", **secret.value))
+                .collect::<Vec<_>>()
         };
         assert_eq!(values(read(&table, false, true)), ["deregistered.a=1", "user.a="]);
         assert_eq!(values(read(&table, true, false)), ["certificate-a=key", "user.a=hash"]);
         let witness = SecretTable::default().merged(read(&table, false, true), now).unwrap();
         assert!(read(&witness, true, false).is_empty() && read(&table, false, false).is_empty());
-        let both = Reader { keeps_secrets: false, knows_origins: true };
+        let both = Reader {
+            keeps_secrets: false,
+            knows_origins: true,
+        };
         assert_eq!(witness.summary(both), table.summary(both));
     }
 }

@@ -66,7 +66,10 @@ pub(crate) struct ChildMeter {
 
 impl ChildMeter {
     pub(crate) fn with_queue(count: impl Fn() -> usize + Send + Sync + 'static) -> Self {
-        Self { queue: Some(Box::new(count)), ..Self::default() }
+        Self {
+            queue: Some(Box::new(count)),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn count_events(&self, events: u64) {
@@ -74,14 +77,20 @@ impl ChildMeter {
     }
 
     pub(super) fn record_step(&self, took: Duration) {
-        self.longest_step_us.fetch_max(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
+        self.longest_step_us
+            .fetch_max(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 
     /// Returns a status with the current figures.
     fn add_to(&self, status: ChildStatus) -> ChildStatus {
         let queue = self.queue.as_ref().map(|count| count());
         let longest_step_ms = Some(self.longest_step_us.load(Relaxed) as f64 / 1e3);
-        ChildStatus { longest_step_ms, events: queue.map(|_| self.events.load(Relaxed)), queue, ..status }
+        ChildStatus {
+            longest_step_ms,
+            events: queue.map(|_| self.events.load(Relaxed)),
+            queue,
+            ..status
+        }
     }
 }
 
@@ -112,12 +121,15 @@ impl ChildStatusBoard {
     /// Returns the status of all children, in the order in which they were added.
     pub fn children(&self) -> Vec<ChildStatus> {
         let rows = self.lock().clone().into_iter();
-        rows.map(|(status, meter)| meter.iter().fold(status, |status, meter| meter.add_to(status))).collect()
+        rows.map(|(status, meter)| meter.iter().fold(status, |status, meter| meter.add_to(status)))
+            .collect()
     }
 
     /// Returns true if a critical child was given up.
     pub fn lacks_critical(&self) -> bool {
-        self.lock().iter().any(|(child, _)| child.critical && child.state == ChildState::GivenUp)
+        self.lock()
+            .iter()
+            .any(|(child, _)| child.critical && child.state == ChildState::GivenUp)
     }
 
     /// Adds the status of a child. Returns its position, which identifies the child from then on.

@@ -96,7 +96,10 @@ impl ChildSpec {
 
 impl fmt::Debug for ChildSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChildSpec").field("name", &self.name).field("critical", &self.critical).finish_non_exhaustive()
+        f.debug_struct("ChildSpec")
+            .field("name", &self.name)
+            .field("critical", &self.critical)
+            .finish_non_exhaustive()
     }
 }
 
@@ -131,7 +134,9 @@ impl Supervisor {
     /// Adds a child, and waits until its first start has succeeded or failed. The child is supervised in both cases.
     pub async fn add(&self, spec: ChildSpec) -> Result<(), AddChildError> {
         let (reply, answer) = oneshot::channel();
-        self.0.send_message(Message::Add(Box::new(spec), reply)).map_err(|_| AddChildError::Stopping)?;
+        self.0
+            .send_message(Message::Add(Box::new(spec), reply))
+            .map_err(|_| AddChildError::Stopping)?;
         answer.await.unwrap_or(Err(AddChildError::Stopping))
     }
 
@@ -204,7 +209,13 @@ impl Actor for SupervisorActor {
         _myself: ActorRef<Message>,
         (board, rng): Self::Arguments,
     ) -> Result<State, ActorProcessingErr> {
-        Ok(State { children: Vec::new(), ended_early: Vec::new(), board, rng, stopping: false })
+        Ok(State {
+            children: Vec::new(),
+            ended_early: Vec::new(),
+            board,
+            rng,
+            stopping: false,
+        })
     }
 
     async fn handle(
@@ -242,7 +253,10 @@ impl Actor for SupervisorActor {
             SupervisionEvent::ActorFailed(cell, error) => (cell, error.to_string()),
             SupervisionEvent::ActorTerminated(cell, _, reason) => (
                 cell,
-                reason.map_or_else(|| "it stopped unexpectedly".to_owned(), |reason| format!("it ended: {reason}")),
+                reason.map_or_else(
+                    || "it stopped unexpectedly".to_owned(),
+                    |reason| format!("it ended: {reason}"),
+                ),
             ),
             _ => return Ok(()),
         };
@@ -255,10 +269,17 @@ impl Actor for SupervisorActor {
 
 impl State {
     fn add(&mut self, myself: &ActorRef<Message>, spec: ChildSpec, first: oneshot::Sender<Result<(), AddChildError>>) {
-        let index = self.board.add_with_meter(ChildStatus::starting(&spec.name, spec.critical), spec.meter.clone());
+        let index = self
+            .board
+            .add_with_meter(ChildStatus::starting(&spec.name, spec.critical), spec.meter.clone());
         debug_assert_eq!(index, self.children.len(), "one board, one supervisor");
         let phase = ChildPhase::Starting(spawn_start(myself, index, &spec));
-        self.children.push(SupervisedChild { spec, restarts: RestartPolicy::default(), phase, first: Some(first) });
+        self.children.push(SupervisedChild {
+            spec,
+            restarts: RestartPolicy::default(),
+            phase,
+            first: Some(first),
+        });
     }
 
     fn restart(&mut self, myself: &ActorRef<Message>, index: usize) {
@@ -285,7 +306,11 @@ impl State {
     }
 
     fn on_child_ended(&mut self, myself: &ActorRef<Message>, cell: &ActorCell, reason: String) {
-        match self.children.iter().position(|child| matches!(&child.phase, ChildPhase::Running(of) if of == cell)) {
+        match self
+            .children
+            .iter()
+            .position(|child| matches!(&child.phase, ChildPhase::Running(of) if of == cell))
+        {
             Some(index) => self.on_child_failed(myself, index, &reason),
             None => self.ended_early.push((cell.get_id(), reason)),
         }
@@ -296,11 +321,19 @@ impl State {
         let name = child.spec.name.as_str();
         child.phase = ChildPhase::Down;
         if let Some(first) = child.first.take() {
-            let _ = first.send(Err(AddChildError::NotStarted { child: name.to_owned(), reason: reason.to_owned() }));
+            let _ = first.send(Err(AddChildError::NotStarted {
+                child: name.to_owned(),
+                reason: reason.to_owned(),
+            }));
         }
         let state = match child.restarts.on_child_failed(sys::now(), &mut self.rng) {
             RestartDecision::StartAfter(pause) => {
-                tracing::warn!(child = name, reason, ?pause, "Component failed; restarting it after a pause");
+                tracing::warn!(
+                    child = name,
+                    reason,
+                    ?pause,
+                    "Component failed; restarting it after a pause"
+                );
                 // The timer has no effect if the supervisor ends first.
                 myself.send_after(pause, move || Message::StartAgain(index));
                 ChildState::Restarting
@@ -373,14 +406,21 @@ async fn stop_child(name: &str, cell: &ActorCell, stop_timeout: Duration) {
     if cell.wait(Some(stop_timeout)).await.is_ok() {
         return;
     }
-    tracing::warn!(child = name, ?stop_timeout, "Component did not stop in time; killing it");
+    tracing::warn!(
+        child = name,
+        ?stop_timeout,
+        "Component did not stop in time; killing it"
+    );
     if cell.kill_and_wait(Some(KILL_TIMEOUT)).await.is_err() && cell.get_status() != ActorStatus::Stopped {
         tracing::error!(child = name, "Cannot kill a component, because it blocks its thread");
     }
 }
 
 pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+    let text = panic
+        .downcast_ref::<&str>()
+        .copied()
+        .or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     text.unwrap_or("it panicked without a message").to_owned()
 }
 

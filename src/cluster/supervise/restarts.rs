@@ -47,7 +47,11 @@ impl RestartPolicy {
     /// Records a failure of the child: it did not start, failed while it ran, or ended by itself. Returns the action to
     /// take.
     pub(super) fn on_child_failed(&mut self, now: Instant, rng: &mut Rng) -> RestartDecision {
-        if self.running_since.take().is_some_and(|since| now.saturating_duration_since(since) >= CALM) {
+        if self
+            .running_since
+            .take()
+            .is_some_and(|since| now.saturating_duration_since(since) >= CALM)
+        {
             self.in_a_row = 0;
         }
         self.failed.push_back(now);
@@ -85,7 +89,10 @@ mod tests {
     #[test]
     fn the_restart_pause_doubles_up_to_ten_seconds_with_jitter() {
         let (pauses, _) = fail_at_every_start(&mut Rng::from_seed(1));
-        for (pause, whole_ms) in pauses.iter().zip([100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000, 10_000]) {
+        for (pause, whole_ms) in pauses
+            .iter()
+            .zip([100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000, 10_000])
+        {
             let whole = Duration::from_millis(whole_ms);
             assert!(whole / 2 <= *pause && *pause <= whole, "{pause:?} of {whole:?}");
         }
@@ -106,7 +113,10 @@ mod tests {
     fn a_child_that_fails_ten_times_a_minute_is_never_given_up() {
         let (mut now, mut restarts, mut rng) = (evenkeel_core::sys::now(), RestartPolicy::default(), Rng::from_seed(3));
         for _ in 0..1_000 {
-            assert!(matches!(restarts.on_child_failed(now, &mut rng), RestartDecision::StartAfter(_)));
+            assert!(matches!(
+                restarts.on_child_failed(now, &mut rng),
+                RestartDecision::StartAfter(_)
+            ));
             restarts.on_child_started(now);
             now += WINDOW / 10;
         }
@@ -120,11 +130,18 @@ mod tests {
         }
         restarts.on_child_started(now);
         now += CALM - Duration::from_millis(1);
-        let RestartDecision::StartAfter(pause) = restarts.on_child_failed(now, &mut rng) else { panic!("given up") };
-        assert!(pause >= Duration::from_millis(1_600), "{pause:?} after less than a minute without failures");
+        let RestartDecision::StartAfter(pause) = restarts.on_child_failed(now, &mut rng) else {
+            panic!("given up")
+        };
+        assert!(
+            pause >= Duration::from_millis(1_600),
+            "{pause:?} after less than a minute without failures"
+        );
         restarts.on_child_started(now);
         now += CALM;
-        let RestartDecision::StartAfter(pause) = restarts.on_child_failed(now, &mut rng) else { panic!("given up") };
+        let RestartDecision::StartAfter(pause) = restarts.on_child_failed(now, &mut rng) else {
+            panic!("given up")
+        };
         assert!(pause <= PAUSE_MIN, "{pause:?} after a minute without failures");
     }
 
@@ -133,7 +150,9 @@ mod tests {
         let (mut now, mut restarts, mut rng) = (evenkeel_core::sys::now(), RestartPolicy::default(), Rng::from_seed(5));
         restarts.on_child_failed(now, &mut rng);
         now += 10 * CALM;
-        let RestartDecision::StartAfter(pause) = restarts.on_child_failed(now, &mut rng) else { panic!("given up") };
+        let RestartDecision::StartAfter(pause) = restarts.on_child_failed(now, &mut rng) else {
+            panic!("given up")
+        };
         assert!(pause >= PAUSE_MIN, "{pause:?}");
     }
 }

@@ -38,7 +38,10 @@ impl ChildSpec {
     {
         Self::new(name, move || {
             let starting = start();
-            (TaskActor, Box::pin(async { Ok(Box::pin(starting.await?) as BoxFuture<String>) }) as BoxFuture<_>)
+            (
+                TaskActor,
+                Box::pin(async { Ok(Box::pin(starting.await?) as BoxFuture<String>) }) as BoxFuture<_>,
+            )
         })
     }
 
@@ -54,7 +57,10 @@ impl ChildSpec {
             let (starting, meter) = (start(state.clone()), Arc::clone(&meter));
             async { Ok(measure_steps(starting.await?, meter)) }
         };
-        Self { meter: shown, ..Self::fallible(name, start) }
+        Self {
+            meter: shown,
+            ..Self::fallible(name, start)
+        }
     }
 }
 
@@ -141,7 +147,9 @@ mod tests {
         let (sender, receiver) = mpsc::channel(8);
         let (results, mut received) = mpsc::channel(8);
         let receiver = Arc::new(Mutex::new(receiver));
-        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
+        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1))
+            .await
+            .unwrap();
         let work = ChildSpec::task("reads", (receiver, results), |(receiver, results)| async move {
             while let Some(number) = receiver.lock().await.recv().await {
                 assert!(number != 2, "two is too much");
@@ -153,7 +161,9 @@ mod tests {
             sender.send(number).await.unwrap();
         }
         for expected in [1, 3] {
-            let number = tokio::time::timeout(Duration::from_secs(10), received.recv()).await.unwrap();
+            let number = tokio::time::timeout(Duration::from_secs(10), received.recv())
+                .await
+                .unwrap();
             assert_eq!(number, Some(expected));
         }
         supervisor.stop().await;

@@ -35,7 +35,12 @@ struct ChildLog {
 
 impl ChildLog {
     fn new(name: &'static str) -> Self {
-        Self { name, starts: Arc::default(), current: Arc::default(), stopped: Arc::default() }
+        Self {
+            name,
+            starts: Arc::default(),
+            current: Arc::default(),
+            stopped: Arc::default(),
+        }
     }
 
     fn starts(&self) -> usize {
@@ -69,7 +74,11 @@ impl Actor for TestChild {
     }
 
     async fn post_start(&self, _myself: ActorRef<Command>, _log: &mut ChildLog) -> Result<(), ActorProcessingErr> {
-        if self.0 == Behavior::FailsInPostStart { Err("not after all".into()) } else { Ok(()) }
+        if self.0 == Behavior::FailsInPostStart {
+            Err("not after all".into())
+        } else {
+            Ok(())
+        }
     }
 
     async fn handle(
@@ -128,7 +137,10 @@ async fn a_panicking_child_restarts_without_affecting_its_sibling() {
     }
 
     let wild = status(&board, "wild");
-    assert_eq!((wild.restarts, wild.last_failure.as_deref()), (3, Some("as it was told")));
+    assert_eq!(
+        (wild.restarts, wild.last_failure.as_deref()),
+        (3, Some("as it was told"))
+    );
     assert_eq!(calm.starts(), 1);
     assert_eq!(status(&board, "calm").restarts, 0);
     supervisor.stop().await;
@@ -143,33 +155,49 @@ async fn a_child_that_exits_or_is_killed_restarts() {
 
     child.send(Command::End);
     until(|| child.starts() == 2).await;
-    assert_eq!(status(&board, "child").last_failure.as_deref(), Some("it stopped unexpectedly"));
+    assert_eq!(
+        status(&board, "child").last_failure.as_deref(),
+        Some("it stopped unexpectedly")
+    );
     until(|| status(&board, "child").state == ChildState::Running).await;
 
     assert!(supervisor.kill("child").await);
     until(|| child.starts() == 3).await;
-    assert_eq!(status(&board, "child").last_failure.as_deref(), Some("it ended: killed"));
+    assert_eq!(
+        status(&board, "child").last_failure.as_deref(),
+        Some("it ended: killed")
+    );
     assert!(!supervisor.kill("nobody").await);
     supervisor.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_child_that_keeps_failing_is_given_up() {
-    for (behavior, reason) in
-        [(Behavior::PanicsInPreStart, "no start today"), (Behavior::FailsInPostStart, "not after all")]
-    {
+    for (behavior, reason) in [
+        (Behavior::PanicsInPreStart, "no start today"),
+        (Behavior::FailsInPostStart, "not after all"),
+    ] {
         let board = ChildStatusBoard::default();
         let supervisor = Supervisor::start(board.clone(), Rng::from_seed(1)).await.unwrap();
         let (calm, hopeless) = (ChildLog::new("calm"), ChildLog::new("hopeless"));
         supervisor.add(calm.spec(Behavior::Good)).await.unwrap();
         let first = supervisor.add(hopeless.spec(behavior)).await;
         if behavior == Behavior::PanicsInPreStart {
-            assert_eq!(first, Err(AddChildError::NotStarted { child: "hopeless".into(), reason: reason.into() }));
+            assert_eq!(
+                first,
+                Err(AddChildError::NotStarted {
+                    child: "hopeless".into(),
+                    reason: reason.into()
+                })
+            );
         }
         until(|| status(&board, "hopeless").state == ChildState::GivenUp).await;
         let hopeless = (hopeless.starts(), status(&board, "hopeless"));
         assert_eq!(hopeless.0, 11);
-        assert_eq!((hopeless.1.restarts, hopeless.1.last_failure.as_deref()), (10, Some(reason)));
+        assert_eq!(
+            (hopeless.1.restarts, hopeless.1.last_failure.as_deref()),
+            (10, Some(reason))
+        );
         let (reply, response) = oneshot::channel();
         calm.send(Command::Reply(reply));
         response.await.unwrap();
@@ -185,7 +213,13 @@ async fn a_panic_in_a_child_factory_affects_no_sibling() {
     let supervisor = Supervisor::start(board.clone(), Rng::from_seed(1)).await.unwrap();
     let spec = ChildSpec::new("unmade", || -> (TestChild, ChildLog) { panic!("cannot be made") });
     let reason = "cannot be made".to_owned();
-    assert_eq!(supervisor.add(spec).await, Err(AddChildError::NotStarted { child: "unmade".into(), reason }));
+    assert_eq!(
+        supervisor.add(spec).await,
+        Err(AddChildError::NotStarted {
+            child: "unmade".into(),
+            reason
+        })
+    );
     let sibling = ChildLog::new("sibling");
     supervisor.add(sibling.spec(Behavior::Good)).await.unwrap();
     supervisor.stop().await;
@@ -215,9 +249,19 @@ async fn children_stop_in_reverse_order_and_hanging_ones_are_killed() {
     let supervisor = Supervisor::start(board.clone(), Rng::from_seed(1)).await.unwrap();
     let stopped: Arc<Mutex<Vec<&'static str>>> = Arc::default();
     let mut children = Vec::new();
-    for (name, behavior) in [("first", Behavior::Good), ("second", Behavior::NeverStops), ("third", Behavior::Good)] {
-        let log = ChildLog { stopped: Arc::clone(&stopped), ..ChildLog::new(name) };
-        supervisor.add(log.spec(behavior).stop_timeout(Duration::from_secs(30))).await.unwrap();
+    for (name, behavior) in [
+        ("first", Behavior::Good),
+        ("second", Behavior::NeverStops),
+        ("third", Behavior::Good),
+    ] {
+        let log = ChildLog {
+            stopped: Arc::clone(&stopped),
+            ..ChildLog::new(name)
+        };
+        supervisor
+            .add(log.spec(behavior).stop_timeout(Duration::from_secs(30)))
+            .await
+            .unwrap();
         children.push(log);
     }
     supervisor.stop().await;
@@ -228,6 +272,9 @@ async fn children_stop_in_reverse_order_and_hanging_ones_are_killed() {
         assert_eq!(current.get_status(), ActorStatus::Stopped);
         assert_eq!(child.starts(), 1, "{} was started again", child.name);
     }
-    assert_eq!(supervisor.add(ChildLog::new("late").spec(Behavior::Good)).await, Err(AddChildError::Stopping));
+    assert_eq!(
+        supervisor.add(ChildLog::new("late").spec(Behavior::Good)).await,
+        Err(AddChildError::Stopping)
+    );
     supervisor.stop().await;
 }

@@ -36,13 +36,23 @@ pub enum WireError {
 pub fn encode<const MAX: usize>(value: &impl Serialize) -> Result<Vec<u8>, WireError> {
     let bytes = bincode::serde::encode_to_vec(value, config::standard())
         .map_err(|error| WireError::Unreadable(error.to_string()))?;
-    if bytes.len() > MAX { Err(WireError::TooLong { length: bytes.len(), max: MAX }) } else { Ok(bytes) }
+    if bytes.len() > MAX {
+        Err(WireError::TooLong {
+            length: bytes.len(),
+            max: MAX,
+        })
+    } else {
+        Ok(bytes)
+    }
 }
 
 /// Decodes a value from a message, which must contain nothing else. Its texts are borrowed from `bytes`.
 pub fn decode_borrowed<'b, T: Deserialize<'b>, const MAX: usize>(bytes: &'b [u8]) -> Result<T, WireError> {
     if bytes.len() > MAX {
-        return Err(WireError::TooLong { length: bytes.len(), max: MAX });
+        return Err(WireError::TooLong {
+            length: bytes.len(),
+            max: MAX,
+        });
     }
     let (value, read) = bincode::serde::borrow_decode_from_slice(bytes, config::standard().with_limit::<MAX>())
         .map_err(|error| WireError::Unreadable(error.to_string()))?;
@@ -54,7 +64,10 @@ pub fn decode_borrowed<'b, T: Deserialize<'b>, const MAX: usize>(bytes: &'b [u8]
 /// The length is checked first. The limit for bincode prevents large allocations for a false length inside the message.
 pub fn decode<T: DeserializeOwned, const MAX: usize>(bytes: &[u8]) -> Result<T, WireError> {
     if bytes.len() > MAX {
-        return Err(WireError::TooLong { length: bytes.len(), max: MAX });
+        return Err(WireError::TooLong {
+            length: bytes.len(),
+            max: MAX,
+        });
     }
     let (value, read) = bincode::serde::decode_from_slice(bytes, config::standard().with_limit::<MAX>())
         .map_err(|error| WireError::Unreadable(error.to_string()))?;
@@ -83,7 +96,10 @@ mod tests {
     #[test]
     fn the_maximum_length_applies_to_encoding_and_decoding() {
         assert_eq!(encode::<4>(&"abcd"), Err(WireError::TooLong { length: 5, max: 4 }));
-        assert_eq!(decode::<String, 4>(b"\x04abcd"), Err(WireError::TooLong { length: 5, max: 4 }));
+        assert_eq!(
+            decode::<String, 4>(b"\x04abcd"),
+            Err(WireError::TooLong { length: 5, max: 4 })
+        );
         assert_eq!(encode::<5>(&"abcd"), Ok(b"\x04abcd".to_vec()));
     }
 

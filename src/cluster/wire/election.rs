@@ -158,8 +158,11 @@ pub(super) mod samples {
     use super::*;
 
     fn entry_header() -> EntryHeader {
-        let ids = (0..ELECTORS_MAX)
-            .map(|at| format!("{at:0>width$}", width = ID_BYTES_MAX).parse().expect("the sample is valid"));
+        let ids = (0..ELECTORS_MAX).map(|at| {
+            format!("{at:0>width$}", width = ID_BYTES_MAX)
+                .parse()
+                .expect("the sample is valid")
+        });
         EntryHeader {
             stamp: Term::MAX,
             revision: Revision::MAX,
@@ -175,11 +178,22 @@ pub(super) mod samples {
         let min_timeout = MinElectionTimeout::new(Duration::from_millis(300)).expect("the sample is valid");
         let (accepted, committed) = (Some(entry_header()), Some(entry_header()));
         let newest = entry_header().newness();
-        let status = ElectorStatus { run_id, memory: BallotMemory::Whole, accepted, committed, min_timeout };
+        let status = ElectorStatus {
+            run_id,
+            memory: BallotMemory::Whole,
+            accepted,
+            committed,
+            min_timeout,
+        };
         let messages = [
             Message::StatusRequest { run_id },
             Message::Status(status),
-            Message::VoteRequest { run_id, phase: VotePhase::PreVote, campaign_term, newest },
+            Message::VoteRequest {
+                run_id,
+                phase: VotePhase::PreVote,
+                campaign_term,
+                newest,
+            },
             Message::VoteResponse {
                 run_id,
                 phase: VotePhase::Vote,
@@ -193,11 +207,24 @@ pub(super) mod samples {
                 proposed: Some(entry_header()),
                 committed: Some(entry_header()),
             },
-            Message::HeartbeatResponse { run_id, number, memory: BallotMemory::Lost, accepted: newest },
+            Message::HeartbeatResponse {
+                run_id,
+                number,
+                memory: BallotMemory::Lost,
+                accepted: newest,
+            },
             Message::Resign,
         ];
         let (cluster, electors) = (Some(ClusterId([7; 16])), Some(entry_header().electors.hash()));
-        messages.into_iter().map(|content| ElectionMessage { cluster, electors, term: Term::MAX, content }).collect()
+        messages
+            .into_iter()
+            .map(|content| ElectionMessage {
+                cluster,
+                electors,
+                term: Term::MAX,
+                content,
+            })
+            .collect()
     }
 }
 
@@ -213,7 +240,10 @@ mod tests {
             let bytes = message.encode().unwrap();
             assert_eq!(ElectionMessage::decode(&bytes), Ok(message.clone()));
             for cut in 0..bytes.len().min(200) {
-                assert!(ElectionMessage::decode(&bytes[..cut]).is_err(), "{message:?} cut to {cut}");
+                assert!(
+                    ElectionMessage::decode(&bytes[..cut]).is_err(),
+                    "{message:?} cut to {cut}"
+                );
             }
         }
     }
@@ -222,9 +252,18 @@ mod tests {
     #[test]
     fn the_encoding_is_the_same_in_all_versions() {
         let term = Term::new(3).unwrap();
-        let content =
-            Message::VoteRequest { run_id: 9, phase: VotePhase::Vote, campaign_term: term, newest: EntryId::default() };
-        let message = ElectionMessage { cluster: None, electors: None, term, content };
+        let content = Message::VoteRequest {
+            run_id: 9,
+            phase: VotePhase::Vote,
+            campaign_term: term,
+            newest: EntryId::default(),
+        };
+        let message = ElectionMessage {
+            cluster: None,
+            electors: None,
+            term,
+            content,
+        };
         assert_eq!(message.encode().unwrap(), [0, 4, 0, 0, 3, 2, 9, 1, 3, 0, 0]);
     }
 
@@ -241,7 +280,13 @@ mod tests {
             let heartbeat = [&[0, 4, 0, 0, 3, 4, 1, 1, 0, 1, 3, 1][..], &[0; 32], ids, &[0; 16], &[0]].concat();
             assert!(ElectionMessage::decode(&heartbeat).is_err(), "{ids:?}");
         }
-        let heartbeat = [&[0, 4, 0, 0, 3, 4, 1, 1, 0, 1, 3, 1][..], &[0; 32], &[2, 1, b'a', 1, b'b'], &[0; 16], &[0]];
+        let heartbeat = [
+            &[0, 4, 0, 0, 3, 4, 1, 1, 0, 1, 3, 1][..],
+            &[0; 32],
+            &[2, 1, b'a', 1, b'b'],
+            &[0; 16],
+            &[0],
+        ];
         assert!(ElectionMessage::decode(&heartbeat.concat()).is_ok());
     }
 

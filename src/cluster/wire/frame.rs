@@ -47,7 +47,9 @@ impl Kind {
 
     /// Splits a message into its kind and its body.
     pub fn split(message: &[u8]) -> Result<(Self, &[u8]), WireError> {
-        let (number, body) = message.split_first_chunk().ok_or(WireError::KindMissing(message.len()))?;
+        let (number, body) = message
+            .split_first_chunk()
+            .ok_or(WireError::KindMissing(message.len()))?;
         let number = u16::from_be_bytes(*number);
         let kind = Self::ALL.into_iter().find(|kind| *kind as u16 == number);
         kind.map(|kind| (kind, body)).ok_or(WireError::KindUnknown(number))
@@ -83,7 +85,10 @@ mod tests {
         assert_eq!(Kind::split(&[]), Err(WireError::KindMissing(0)));
         assert_eq!(Kind::split(&[0]), Err(WireError::KindMissing(1)));
         assert_eq!(Kind::split(&[0xff, 0xfe, 1]), Err(WireError::KindUnknown(0xfffe)));
-        assert_eq!(Kind::Hello.expect_body(&[0, 3]), Err(WireError::KindUnexpected(Kind::Hint)));
+        assert_eq!(
+            Kind::Hello.expect_body(&[0, 3]),
+            Err(WireError::KindUnexpected(Kind::Hint))
+        );
     }
 
     proptest! {

@@ -10,7 +10,10 @@ use super::{
 
 pub(crate) fn fuzz_hello(bytes: &[u8]) {
     if let Ok(hello) = Hello::decode(bytes) {
-        assert_eq!(Hello::decode(&hello.encode().expect("a decoded message can be encoded")), Ok(hello));
+        assert_eq!(
+            Hello::decode(&hello.encode().expect("a decoded message can be encoded")),
+            Ok(hello)
+        );
     }
 }
 
@@ -20,12 +23,18 @@ pub(crate) fn seed_hellos() -> Vec<Vec<u8>> {
 
 pub(crate) fn fuzz_hello_answer(bytes: &[u8]) {
     if let Ok(response) = HelloResponse::decode(bytes) {
-        assert_eq!(HelloResponse::decode(&response.encode().expect("a decoded message can be encoded")), Ok(response));
+        assert_eq!(
+            HelloResponse::decode(&response.encode().expect("a decoded message can be encoded")),
+            Ok(response)
+        );
     }
 }
 
 pub(crate) fn seed_hello_answers() -> Vec<Vec<u8>> {
-    let refused = HelloResponse::Refused { reason: RejectReason::IdTaken, by: sample_hello().id };
+    let refused = HelloResponse::Refused {
+        reason: RejectReason::IdTaken,
+        by: sample_hello().id,
+    };
     [HelloResponse::Welcome(sample_hello()), refused]
         .map(|response| response.encode().expect("the sample can be encoded"))
         .into()
@@ -33,10 +42,16 @@ pub(crate) fn seed_hello_answers() -> Vec<Vec<u8>> {
 
 pub(crate) fn fuzz_hint(bytes: &[u8]) {
     if let Ok(hint) = FailureHint::decode(bytes) {
-        assert_eq!(FailureHint::decode(&hint.encode().expect("a decoded message can be encoded")), Ok(hint));
+        assert_eq!(
+            FailureHint::decode(&hint.encode().expect("a decoded message can be encoded")),
+            Ok(hint)
+        );
     }
     if let Ok(hint) = SilenceHint::decode(bytes) {
-        assert_eq!(SilenceHint::decode(&hint.encode().expect("a decoded message can be encoded")), Ok(hint));
+        assert_eq!(
+            SilenceHint::decode(&hint.encode().expect("a decoded message can be encoded")),
+            Ok(hint)
+        );
     }
 }
 
@@ -56,42 +71,66 @@ pub(crate) fn seed_hints() -> Vec<Vec<u8>> {
 
 pub(crate) fn fuzz_election(bytes: &[u8]) {
     if let Ok(message) = ElectionMessage::decode(bytes) {
-        assert_eq!(ElectionMessage::decode(&message.encode().expect("a decoded message can be encoded")), Ok(message));
+        assert_eq!(
+            ElectionMessage::decode(&message.encode().expect("a decoded message can be encoded")),
+            Ok(message)
+        );
     }
 }
 
 pub(crate) fn seed_elections() -> Vec<Vec<u8>> {
-    samples::all().iter().map(|message| message.encode().expect("the sample can be encoded")).collect()
+    samples::all()
+        .iter()
+        .map(|message| message.encode().expect("the sample can be encoded"))
+        .collect()
 }
 
 pub(crate) fn fuzz_query(bytes: &[u8]) {
     if let Ok(query) = Query::decode(bytes) {
-        assert_eq!(Query::decode(&query.encode().expect("a decoded message can be encoded")), Ok(query));
+        assert_eq!(
+            Query::decode(&query.encode().expect("a decoded message can be encoded")),
+            Ok(query)
+        );
     }
 }
 
 pub(crate) fn seed_queries() -> Vec<Vec<u8>> {
-    query::samples::queries().iter().map(|query| query.encode().expect("the sample can be encoded")).collect()
+    query::samples::queries()
+        .iter()
+        .map(|query| query.encode().expect("the sample can be encoded"))
+        .collect()
 }
 
 pub(crate) fn fuzz_query_answer(bytes: &[u8]) {
     if let Ok(response) = QueryResponse::decode(bytes) {
-        assert_eq!(QueryResponse::decode(&response.encode().expect("a decoded message can be encoded")), Ok(response));
+        assert_eq!(
+            QueryResponse::decode(&response.encode().expect("a decoded message can be encoded")),
+            Ok(response)
+        );
     }
 }
 
 pub(crate) fn seed_query_answers() -> Vec<Vec<u8>> {
-    query::samples::answers().iter().map(|response| response.encode().expect("the sample can be encoded")).collect()
+    query::samples::answers()
+        .iter()
+        .map(|response| response.encode().expect("the sample can be encoded"))
+        .collect()
 }
 
 pub(crate) fn fuzz_speed(bytes: &[u8]) {
     if let Ok(message) = SpeedMessage::decode(bytes) {
-        assert_eq!(SpeedMessage::decode(&message.encode().expect("a decoded message can be encoded")), Ok(message));
+        assert_eq!(
+            SpeedMessage::decode(&message.encode().expect("a decoded message can be encoded")),
+            Ok(message)
+        );
     }
 }
 
 pub(crate) fn seed_speeds() -> Vec<Vec<u8>> {
-    parts::samples::messages().iter().map(|message| message.encode().expect("the sample can be encoded")).collect()
+    parts::samples::messages()
+        .iter()
+        .map(|message| message.encode().expect("the sample can be encoded"))
+        .collect()
 }
 
 fn sample_hello() -> Hello {

@@ -222,7 +222,11 @@ impl FromStr for SoftwareVersion {
 
     fn from_str(text: &str) -> Result<Self, SoftwareVersionError> {
         let plain = text.bytes().all(|b| b == b' ' || b.is_ascii_graphic());
-        if plain && text.len() <= SOFTWARE_BYTES_MAX { Ok(Self(Box::from(text))) } else { Err(SoftwareVersionError) }
+        if plain && text.len() <= SOFTWARE_BYTES_MAX {
+            Ok(Self(Box::from(text)))
+        } else {
+            Err(SoftwareVersionError)
+        }
     }
 }
 
@@ -254,8 +258,15 @@ mod tests {
     fn hellos_and_responses_survive_a_round_trip() {
         let hello = hello();
         assert_eq!(Hello::decode(&hello.encode().unwrap()), Ok(hello.clone()));
-        let rejected = |reason| HelloResponse::Refused { reason, by: "waw-1".parse().unwrap() };
-        for response in RejectReason::ALL.map(rejected).into_iter().chain([HelloResponse::Welcome(hello)]) {
+        let rejected = |reason| HelloResponse::Refused {
+            reason,
+            by: "waw-1".parse().unwrap(),
+        };
+        for response in RejectReason::ALL
+            .map(rejected)
+            .into_iter()
+            .chain([HelloResponse::Welcome(hello)])
+        {
             assert_eq!(HelloResponse::decode(&response.encode().unwrap()), Ok(response));
         }
     }
@@ -277,8 +288,14 @@ mod tests {
     fn numbers_of_rejection_reasons_never_change() {
         for (number, reason) in RejectReason::ALL.into_iter().enumerate() {
             assert_eq!(reason as usize, number);
-            let response = HelloResponse::Refused { reason, by: "a".parse().unwrap() };
-            assert_eq!(response.encode().unwrap(), [0, 2, 1, u8::try_from(number).unwrap(), 1, b'a']);
+            let response = HelloResponse::Refused {
+                reason,
+                by: "a".parse().unwrap(),
+            };
+            assert_eq!(
+                response.encode().unwrap(),
+                [0, 2, 1, u8::try_from(number).unwrap(), 1, b'a']
+            );
         }
     }
 
@@ -292,7 +309,10 @@ mod tests {
         let port = message.windows(3).position(|bytes| bytes == [251, 4, 31]).unwrap();
         message.splice(port..port + 3, [0]);
         let error = Hello::decode(&message).unwrap_err().to_string();
-        assert!(error.contains("is not an address that a peer can connect to"), "{error}");
+        assert!(
+            error.contains("is not an address that a peer can connect to"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -99,7 +99,9 @@ mod tests {
         assert_eq!(FailureHint::new(nodes(HINT_NODES_MAX + 1)), None);
         assert!(FailureHint::decode(&Kind::Hint.encode_message(&[0])).is_err());
         let many = encode::<HINT_BYTES_MAX>(&nodes(HINT_NODES_MAX + 1)).unwrap();
-        let error = FailureHint::decode(&Kind::Hint.encode_message(&many)).unwrap_err().to_string();
+        let error = FailureHint::decode(&Kind::Hint.encode_message(&many))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("1 to 128 nodes"), "{error}");
     }
 

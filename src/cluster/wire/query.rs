@@ -99,9 +99,16 @@ impl Query {
     /// Returns whether a third peer may carry the query. Secrets must not pass a witness, and most other queries are
     /// meant to fail without a link.
     pub fn may_be_relayed(&self) -> bool {
-        let is_for_operator = matches!(self, Self::Events | Self::History(_) | Self::Check(_) | Self::Rebalance(_));
+        let is_for_operator = matches!(
+            self,
+            Self::Events | Self::History(_) | Self::Check(_) | Self::Rebalance(_)
+        );
         let is_for_operator = is_for_operator || matches!(self, Self::Requests(_) | Self::Counters(_));
-        is_for_operator || matches!(self, Self::Drain(_) | Self::Traffic | Self::Discovery(_) | Self::CheckAddress(_))
+        is_for_operator
+            || matches!(
+                self,
+                Self::Drain(_) | Self::Traffic | Self::Discovery(_) | Self::CheckAddress(_)
+            )
     }
 
     /// Encodes the query.
@@ -160,7 +167,11 @@ pub(super) mod samples {
             Query::Discovery(b"{}".to_vec()),
             Query::Limits(vec![0, 0, 0, 0]),
             Query::CheckAddress(b"{}".to_vec()),
-            Query::Relay { from: peer.clone(), to: peer, query: vec![0, 5, 8] },
+            Query::Relay {
+                from: peer.clone(),
+                to: peer,
+                query: vec![0, 5, 8],
+            },
             Query::Path(b"{}".to_vec()),
             Query::Requests(b"{}".to_vec()),
             Query::Counters(b"{}".to_vec()),
@@ -216,7 +227,10 @@ mod tests {
         assert_eq!(Query::Write(b"{}".to_vec()).encode().unwrap(), [0, 5, 2, 2, b'{', b'}']);
         let add = Query::Electors(ElectorsChange::Add("a".parse().unwrap()));
         assert_eq!(add.encode().unwrap(), [0, 5, 3, 0, 1, b'a']);
-        assert_eq!(Query::History(b"{}".to_vec()).encode().unwrap(), [0, 5, 9, 2, b'{', b'}']);
+        assert_eq!(
+            Query::History(b"{}".to_vec()).encode().unwrap(),
+            [0, 5, 9, 2, b'{', b'}']
+        );
         assert_eq!(QueryResponse::Bytes(None).encode().unwrap(), [0, 6, 0, 0]);
     }
 

@@ -48,7 +48,11 @@ pub(super) mod samples {
 
     pub(crate) fn messages() -> Vec<SpeedMessage> {
         vec![
-            SpeedMessage::Part { test: 7, number: 1, filler: vec![7; 100] },
+            SpeedMessage::Part {
+                test: 7,
+                number: 1,
+                filler: vec![7; 100],
+            },
             SpeedMessage::Heard { test: 7, number: 1 },
         ]
     }
@@ -65,8 +69,15 @@ mod tests {
         for message in samples::messages() {
             assert_eq!(SpeedMessage::decode(&message.encode().unwrap()), Ok(message));
         }
-        assert_eq!(SpeedMessage::Heard { test: 7, number: 1 }.encode().unwrap(), [0, 7, 1, 7, 1]);
-        let part = SpeedMessage::Part { test: 7, number: 1, filler: vec![9] };
+        assert_eq!(
+            SpeedMessage::Heard { test: 7, number: 1 }.encode().unwrap(),
+            [0, 7, 1, 7, 1]
+        );
+        let part = SpeedMessage::Part {
+            test: 7,
+            number: 1,
+            filler: vec![9],
+        };
         assert_eq!(part.encode().unwrap(), [0, 7, 0, 7, 1, 1, 9]);
     }
 

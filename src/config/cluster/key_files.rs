@@ -64,14 +64,22 @@ impl KeyFiles {
             (Some(path), [None, None, None]) => read_key_ring(s, "key_file", path).map(TrustSource::Keys),
             (Some(_), _) => {
                 let hint = "remove key_file, or authority_file, certificate_file and certificate_key_file";
-                s.reject("key_file", "a cluster key and a certificate authority cannot be combined", hint)
+                s.reject(
+                    "key_file",
+                    "a cluster key and a certificate authority cannot be combined",
+                    hint,
+                )
             }
             (None, [Some(authority), Some(certificate), Some(key_file)]) => {
                 let [authorities, certificate, key] =
                     [authority, certificate, key_file].map(|file| file.read_secret(s));
                 key_file.warn_if_world_readable(s);
                 let (authorities, certificate) = (authorities?.to_vec(), certificate?.to_vec());
-                Some(TrustSource::Authority(AuthorityFiles { authorities, certificate, key: key? }))
+                Some(TrustSource::Authority(AuthorityFiles {
+                    authorities,
+                    certificate,
+                    key: key?,
+                }))
             }
             (None, _) => {
                 let (key, _) = self.of_authority().into_iter().find(|(_, file)| file.is_none())?;
@@ -91,7 +99,12 @@ impl KeyFiles {
         id: &PeerId,
     ) -> Option<()> {
         let Err(error) = trust.check(cluster, id) else {
-            for (file, validity) in self.of_authority().into_iter().filter_map(|(_, file)| file).zip(trust.validity()) {
+            for (file, validity) in self
+                .of_authority()
+                .into_iter()
+                .filter_map(|(_, file)| file)
+                .zip(trust.validity())
+            {
                 warn_of_expiry(s, file, validity);
             }
             return Some(());
@@ -102,9 +115,15 @@ impl KeyFiles {
                 return None;
             }
             TrustError::Cluster(_) => "name",
-            TrustError::Pem { what: "authority_file", .. } => "authority_file",
+            TrustError::Pem {
+                what: "authority_file", ..
+            } => "authority_file",
             TrustError::Setup(_) if self.authority_file.is_none() => "key_file",
-            TrustError::Pem { what: "certificate_key_file", .. } | TrustError::Setup(_) => "certificate_key_file",
+            TrustError::Pem {
+                what: "certificate_key_file",
+                ..
+            }
+            | TrustError::Setup(_) => "certificate_key_file",
             TrustError::Pem { .. } | TrustError::NameMissing { .. } => "certificate_file",
         };
         s.report(s.fault(key, error.to_string()));
@@ -113,7 +132,9 @@ impl KeyFiles {
 
     /// Reads the keys that sign session cookies, if there is a separate file for them.
     pub(super) fn read_cookie_keys(&self, s: &mut SectionReader<'_>) -> Option<Option<KeyRing>> {
-        self.cookie_key_file.as_ref().map_or(Some(None), |path| read_key_ring(s, "cookie_key_file", path).map(Some))
+        self.cookie_key_file
+            .as_ref()
+            .map_or(Some(None), |path| read_key_ring(s, "cookie_key_file", path).map(Some))
     }
 }
 
@@ -129,7 +150,10 @@ fn read_key_ring(s: &mut SectionReader<'_>, key: &'static str, path: &Path) -> O
         // The other errors say what to do.
         Ok(Err(error)) => file.reject(
             s,
-            ValueError { why: error.to_string(), hint: (error == KeyFileError::Empty).then(|| COPY.into()) },
+            ValueError {
+                why: error.to_string(),
+                hint: (error == KeyFileError::Empty).then(|| COPY.into()),
+            },
         ),
         Err(_) => file.reject(s, ValueError::new("it is not a text file in UTF-8").with_hint(COPY)),
     }

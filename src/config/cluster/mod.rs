@@ -26,8 +26,15 @@ use self::key_files::KeyFiles;
 use crate::peer::ClusterSettings;
 
 /// The keys that put a peer into a cluster, also if they come from the environment or a flag.
-pub(super) const JOINING_KEYS: [&str; 7] =
-    ["listen", "advertise", "seeds", "key_file", "authority_file", "electors", "expect"];
+pub(super) const JOINING_KEYS: [&str; 7] = [
+    "listen",
+    "advertise",
+    "seeds",
+    "key_file",
+    "authority_file",
+    "electors",
+    "expect",
+];
 
 const PRESET: Choice<Preset> = Choice::new(&[("local", Preset::Local), ("lan", Preset::Lan), ("wan", Preset::Wan)]);
 
@@ -80,14 +87,28 @@ section! {
 /// id, the peer is in no cluster, and only the keys are checked.
 pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Option<ClusterSettings> {
     let keys = ClusterKeys::read(s)?;
-    let ClusterKeys { name, listen, advertise, traffic_port, seeds, preset, election_timeout, files, .. } = keys;
+    let ClusterKeys {
+        name,
+        listen,
+        advertise,
+        traffic_port,
+        seeds,
+        preset,
+        election_timeout,
+        files,
+        ..
+    } = keys;
     let id = id?;
     let Some(listen) = listen else {
         let hint = format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine");
         return s.reject("listen", "it is missing", &hint);
     };
     if traffic_port == Some(listen.port()) {
-        return s.reject("traffic_port", "it is the port of `listen`", "write another port, or remove the key");
+        return s.reject(
+            "traffic_port",
+            "it is the port of `listen`",
+            "write another port, or remove the key",
+        );
     }
     let advertise = advertise.map(|(ip, port)| SocketAddr::new(ip, port.unwrap_or(listen.port())));
     if let Some(address) = advertise.filter(|address| address.port() == 0) {
@@ -100,7 +121,11 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
     let founders = match (keys.electors, keys.expect) {
         (None, None) if keys.existing => Founders::Nobody,
         _ if keys.existing => {
-            return s.reject("existing", "`electors` and `expect` are for a new cluster", "remove them, or this key");
+            return s.reject(
+                "existing",
+                "`electors` and `expect` are for a new cluster",
+                "remove them, or this key",
+            );
         }
         (None, None) => Founders::Seeds,
         (None, Some(expect)) => Founders::Expect(expect),
@@ -110,12 +135,16 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
         }
     };
     let is_beyond = |address: Option<SocketAddr>| address.is_some_and(|of| !of.ip().to_canonical().is_loopback());
-    let beyond = [("listen", Some(listen)), ("advertise", advertise)].into_iter().find(|(_, of)| is_beyond(*of));
+    let beyond = [("listen", Some(listen)), ("advertise", advertise)]
+        .into_iter()
+        .find(|(_, of)| is_beyond(*of));
     let trust = files.read_trust(s, &name, beyond.map(|(key, _)| key))?;
     files.check_trust(s, &trust, &name, id)?;
     let cookie_keys = files.read_cookie_keys(s)?;
     let own_address = |family| sys::outgoing_address(family).or_else(|| address_towards_seeds(family, &seeds));
-    let advertise = advertise.and_then(AdvertisedAddress::new).or_else(|| default_advertise(listen, own_address));
+    let advertise = advertise
+        .and_then(AdvertisedAddress::new)
+        .or_else(|| default_advertise(listen, own_address));
     if advertise.is_none() && listen.ip().is_unspecified() && listen.port() != 0 {
         // The network may come up later: until then the peer does not start, and its service manager starts it
         // again.
@@ -149,12 +178,16 @@ pub(crate) const PORT: u16 = 7_940;
 const ADVERTISED: Text<(IpAddr, Option<u16>)> = Text::new(
     "an IP address to which other peers can connect, \"10.0.0.1:7940\"; without a port, it has that of `listen`",
     |text| {
-        let address = text.parse().map(|address: SocketAddr| (address.ip(), Some(address.port())));
+        let address = text
+            .parse()
+            .map(|address: SocketAddr| (address.ip(), Some(address.port())));
         let address = address.or_else(|_| text.parse().map(|ip| (ip, None)));
         let (ip, port) = address.map_err(|_| ValueError::new("it is not an IP address"))?;
         match AdvertisedAddress::new(SocketAddr::new(ip, port.unwrap_or(PORT))) {
             Some(_) => Ok((ip, port)),
-            None => Err(ValueError::new("other peers cannot connect to it; write one address of this machine")),
+            None => Err(ValueError::new(
+                "other peers cannot connect to it; write one address of this machine",
+            )),
         }
     },
     |(ip, port)| port.map_or_else(|| quote(ip), |port| quote(&SocketAddr::new(*ip, port))),
@@ -195,7 +228,9 @@ fn address_towards_seeds(family: IpAddr, seeds: &[Seed]) -> Option<IpAddr> {
         Seed::Address(address) => vec![*address],
         Seed::Name(name, port) => (name.as_str(), *port).to_socket_addrs().into_iter().flatten().collect(),
     });
-    addresses.filter(|seed| seed.is_ipv4() == family.is_ipv4()).find_map(|seed| sys::source_address(seed.ip()))
+    addresses
+        .filter(|seed| seed.is_ipv4() == family.is_ipv4())
+        .find_map(|seed| sys::source_address(seed.ip()))
 }
 
 /// Returns the address to which other peers connect if the settings have none; `None` if it is known only after the

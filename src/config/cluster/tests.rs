@@ -13,7 +13,13 @@ use crate::config::{LoadedSettings, SettingsError, SettingsFlags, SettingsSource
 const POOL: &str = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
 
 fn load(cluster: &str, sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
-    read_text(crate::config::FileKind::Settings, "evenkeel.toml", &format!("{POOL}{cluster}"), None, sources)
+    read_text(
+        crate::config::FileKind::Settings,
+        "evenkeel.toml",
+        &format!("{POOL}{cluster}"),
+        None,
+        sources,
+    )
 }
 
 fn settings(cluster: &str, sources: &SettingsSources) -> ClusterSettings {
@@ -23,29 +29,49 @@ fn settings(cluster: &str, sources: &SettingsSources) -> ClusterSettings {
 
 /// Returns the errors as text, the first without the name of the file.
 fn faults(cluster: &str) -> String {
-    let faults = load(cluster, &SettingsSources::default()).expect_err("the settings are invalid").faults.to_string();
+    let faults = load(cluster, &SettingsSources::default())
+        .expect_err("the settings are invalid")
+        .faults
+        .to_string();
     faults.trim_start_matches("evenkeel.toml ").to_owned()
 }
 
 fn key_file(folder: &Path, name: &str, keys: &[&ClusterKey]) -> String {
     let path = folder.join(name);
-    let text: String = keys.iter().map(|key| format!("{}\n", key.to_text().trim_end())).collect();
+    let text: String = keys
+        .iter()
+        .map(|key| format!("{}\n", key.to_text().trim_end()))
+        .collect();
     std::fs::write(&path, text).unwrap();
     path.display().to_string()
 }
 
 #[test]
 fn the_cluster_section_is_optional_and_loopback_needs_no_key() {
-    assert_eq!(load("", &SettingsSources::default()).unwrap().settings.peer.cluster, None);
+    assert_eq!(
+        load("", &SettingsSources::default()).unwrap().settings.peer.cluster,
+        None
+    );
     let cluster = settings("[cluster]\nlisten = \"127.0.0.1:0\"", &SettingsSources::default());
-    assert_eq!((cluster.name.as_str(), cluster.preset, cluster.advertise), ("evenkeel", Preset::default(), None));
+    assert_eq!(
+        (cluster.name.as_str(), cluster.preset, cluster.advertise),
+        ("evenkeel", Preset::default(), None)
+    );
     assert_eq!(cluster.trust, TrustSource::Keys(KeyRing::of_loopback(&cluster.name)));
     let with_port = settings("[cluster]\nlisten = \"[::1]:7940\"", &SettingsSources::default());
-    assert_eq!(with_port.advertise.map(AdvertisedAddress::get), Some("[::1]:7940".parse().unwrap()));
-    for (advertise, expected) in [("::1", "[::1]:7945"), ("127.0.0.2", "127.0.0.2:7945"), ("[::1]:7941", "[::1]:7941")]
-    {
+    assert_eq!(
+        with_port.advertise.map(AdvertisedAddress::get),
+        Some("[::1]:7940".parse().unwrap())
+    );
+    for (advertise, expected) in [
+        ("::1", "[::1]:7945"),
+        ("127.0.0.2", "127.0.0.2:7945"),
+        ("[::1]:7941", "[::1]:7941"),
+    ] {
         let text = format!("[cluster]\nlisten = \"[::1]:7945\"\nadvertise = \"{advertise}\"");
-        let advertised = settings(&text, &SettingsSources::default()).advertise.map(AdvertisedAddress::get);
+        let advertised = settings(&text, &SettingsSources::default())
+            .advertise
+            .map(AdvertisedAddress::get);
         assert_eq!(advertised, Some(expected.parse().unwrap()), "{advertise}");
     }
 }
@@ -62,15 +88,24 @@ fn every_key_is_applied() {
     let cluster = settings(&text, &SettingsSources::default());
     assert_eq!((cluster.name.as_str(), cluster.preset), ("prod", Preset::Wan));
     assert_eq!(cluster.listen, "0.0.0.0:7940".parse().unwrap());
-    assert_eq!(cluster.advertise.map(AdvertisedAddress::get), Some("10.0.0.1:7940".parse().unwrap()));
+    assert_eq!(
+        cluster.advertise.map(AdvertisedAddress::get),
+        Some("10.0.0.1:7940".parse().unwrap())
+    );
     let seeds = [
         Seed::Address("10.0.0.1:7940".parse().unwrap()),
         Seed::Address("[fd00::1]:7940".parse().unwrap()),
         Seed::Name("peers.internal".into(), 7_941),
     ];
     assert_eq!(cluster.seeds, seeds);
-    let TrustSource::Keys(ring) = &cluster.trust else { panic!("keys") };
-    assert_eq!(ring.issuing().fingerprint(), first.fingerprint(), "the first key is the issuing one");
+    let TrustSource::Keys(ring) = &cluster.trust else {
+        panic!("keys")
+    };
+    assert_eq!(
+        ring.issuing().fingerprint(),
+        first.fingerprint(),
+        "the first key is the issuing one"
+    );
     assert_eq!(ring.trusted().count(), 2);
 }
 
@@ -134,7 +169,11 @@ fn invalid_seeds_are_rejected_with_the_reason() {
         let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = [\"a:1\", \"{seed}\"]");
         let error = load(&text, &SettingsSources::default()).expect_err(seed);
         let fault = &error.faults.faults[0];
-        assert_eq!((error.faults.count(), fault.key.as_str()), (1, "cluster.seeds"), "{error}");
+        assert_eq!(
+            (error.faults.count(), fault.key.as_str()),
+            (1, "cluster.seeds"),
+            "{error}"
+        );
         assert!(fault.wrong.contains(reason), "{error}");
     }
 }
@@ -142,7 +181,10 @@ fn invalid_seeds_are_rejected_with_the_reason() {
 #[test]
 fn advertising_a_non_loopback_address_requires_a_key() {
     let errors = faults("[cluster]\nlisten = \"127.0.0.1:7940\"\nadvertise = \"10.0.0.1:7940\"");
-    assert!(errors.contains("cluster.advertise") && errors.contains("need a cluster key"), "{errors}");
+    assert!(
+        errors.contains("cluster.advertise") && errors.contains("need a cluster key"),
+        "{errors}"
+    );
 }
 
 #[test]
@@ -154,17 +196,41 @@ fn errors_about_key_files_name_the_setting() {
     std::fs::write(path("empty"), "").unwrap();
     let key = key_file(folder.path(), "cluster.key", &[&ClusterKey::generate().unwrap()]);
     for (lines, key, reason, hint) in [
-        (format!("key_file = {:?}", path("missing")), "key_file", "there is no such file", "keygen"),
+        (
+            format!("key_file = {:?}", path("missing")),
+            "key_file",
+            "there is no such file",
+            "keygen",
+        ),
         (format!("key_file = {:?}", path("garbage")), "key_file", "", "keygen"),
         (format!("key_file = {:?}", path("empty")), "key_file", "", "keygen"),
-        (format!("key_file = {:?}", path("bytes")), "key_file", "it is not a text", "keygen"),
-        (format!("key_file = {key:?}\nauthority_file = {key:?}"), "key_file", "cannot be combined", "remove key_file"),
-        (format!("authority_file = {key:?}"), "certificate_file", "it is missing", "three files"),
+        (
+            format!("key_file = {:?}", path("bytes")),
+            "key_file",
+            "it is not a text",
+            "keygen",
+        ),
+        (
+            format!("key_file = {key:?}\nauthority_file = {key:?}"),
+            "key_file",
+            "cannot be combined",
+            "remove key_file",
+        ),
+        (
+            format!("authority_file = {key:?}"),
+            "certificate_file",
+            "it is missing",
+            "three files",
+        ),
     ] {
         let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}");
         let error = load(&text, &SettingsSources::default()).expect_err(&text);
         let fault = &error.faults.faults[0];
-        assert_eq!((error.faults.count(), fault.key.clone()), (1, format!("cluster.{key}")), "{error}");
+        assert_eq!(
+            (error.faults.count(), fault.key.clone()),
+            (1, format!("cluster.{key}")),
+            "{error}"
+        );
         assert!(fault.wrong.contains(reason), "{error}");
         // Some causes already say what to do.
         assert!(format!("{} {:?}", fault.wrong, fault.hint).contains(hint), "{error}");
@@ -180,7 +246,10 @@ fn keys_and_names_with_which_the_peer_cannot_start_are_errors() {
         path.display().to_string()
     };
     let issued = rcgen::generate_simple_self_signed(["waw-2.peer.evenkeel".to_owned()]).unwrap();
-    let (pem, private) = (write("a.pem", &issued.cert.pem()), write("a.key", &issued.signing_key.serialize_pem()));
+    let (pem, private) = (
+        write("a.pem", &issued.cert.pem()),
+        write("a.key", &issued.signing_key.serialize_pem()),
+    );
     let notes = write("notes.txt", "no certificate and no key");
     let cluster_key = key_file(folder.path(), "cluster.key", &[&ClusterKey::generate().unwrap()]);
     let files = |authority: &str, certificate: &str, key: &str| {
@@ -191,12 +260,24 @@ fn keys_and_names_with_which_the_peer_cannot_start_are_errors() {
     };
     let name = "must end with a letter or digit";
     for (lines, key, message) in [
-        (format!("key_file = {cluster_key:?}\n[peer]\nid = \"waw-2.\""), "peer.id", name),
-        (format!("key_file = {cluster_key:?}\nname = \"shop.\""), "cluster.name", name),
+        (
+            format!("key_file = {cluster_key:?}\n[peer]\nid = \"waw-2.\""),
+            "peer.id",
+            name,
+        ),
+        (
+            format!("key_file = {cluster_key:?}\nname = \"shop.\""),
+            "cluster.name",
+            name,
+        ),
         (files(&notes, &pem, &private), "cluster.authority_file", "PEM format"),
         (files(&pem, &notes, &private), "cluster.certificate_file", "PEM format"),
         (files(&pem, &pem, &notes), "cluster.certificate_key_file", "PEM format"),
-        (files(&pem, &pem, &private), "cluster.certificate_file", "evenkeel.cluster.evenkeel"),
+        (
+            files(&pem, &pem, &private),
+            "cluster.certificate_file",
+            "evenkeel.cluster.evenkeel",
+        ),
     ] {
         let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}");
         let error = load(&text, &SettingsSources::default()).expect_err(&text);
@@ -227,10 +308,23 @@ fn expired_certificates_of_the_cluster_get_warnings() {
         write("a.key", &key.serialize_pem())
     );
     let loaded = load(&text, &SettingsSources::default()).unwrap_or_else(|error| panic!("{error}"));
-    let expired = loaded.warnings.iter().filter(|warning| warning.message.contains("the certificate has expired"));
+    let expired = loaded
+        .warnings
+        .iter()
+        .filter(|warning| warning.message.contains("the certificate has expired"));
     let keys: Vec<&str> = expired.map(|warning| warning.key.as_str()).collect();
-    assert_eq!(keys, ["cluster.authority_file", "cluster.certificate_file"], "{:?}", loaded.warnings);
-    let certificates: Vec<String> = loaded.settings.certificates().into_iter().map(|of| of.purpose).collect();
+    assert_eq!(
+        keys,
+        ["cluster.authority_file", "cluster.certificate_file"],
+        "{:?}",
+        loaded.warnings
+    );
+    let certificates: Vec<String> = loaded
+        .settings
+        .certificates()
+        .into_iter()
+        .map(|of| of.purpose)
+        .collect();
     assert_eq!(certificates, ["cluster CA", "cluster certificate"]);
 }
 
@@ -243,25 +337,54 @@ fn a_cluster_key_that_every_user_can_read_gets_a_warning() {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
         let loaded = load(&text, &SettingsSources::default()).unwrap_or_else(|error| panic!("{error}"));
         let warning = loaded.warnings.iter().find(|warning| warning.key == "cluster.key_file");
-        assert_eq!(warning.map(|warning| warning.message.contains("chmod 0600")), is_readable.then_some(true));
+        assert_eq!(
+            warning.map(|warning| warning.message.contains("chmod 0600")),
+            is_readable.then_some(true)
+        );
     }
 }
 
 #[test]
 fn the_first_electors_come_from_electors_expect_or_seeds() {
-    let with =
-        |lines: &str| settings(&format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}"), &SettingsSources::default());
+    let with = |lines: &str| {
+        settings(
+            &format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}"),
+            &SettingsSources::default(),
+        )
+    };
     let ids = |names: &[&str]| Electors::new(names.iter().map(|name| name.parse().unwrap())).unwrap();
     assert_eq!(with("").founders, Founders::Seeds);
-    assert_eq!(with("electors = [\"b\", \"a\", \"c\"]").founders, Founders::Named(ids(&["a", "b", "c"])));
-    assert_eq!(with("expect = 3").founders, Founders::Expect(NonZeroU8::new(3).unwrap()));
-    let environment = [("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:0"), ("EVENKEEL_CLUSTER_ELECTORS", "a, b,c")];
-    let sources = SettingsSources { environment: environment.into_iter().collect(), ..SettingsSources::default() };
+    assert_eq!(
+        with("electors = [\"b\", \"a\", \"c\"]").founders,
+        Founders::Named(ids(&["a", "b", "c"]))
+    );
+    assert_eq!(
+        with("expect = 3").founders,
+        Founders::Expect(NonZeroU8::new(3).unwrap())
+    );
+    let environment = [
+        ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:0"),
+        ("EVENKEEL_CLUSTER_ELECTORS", "a, b,c"),
+    ];
+    let sources = SettingsSources {
+        environment: environment.into_iter().collect(),
+        ..SettingsSources::default()
+    };
     assert_eq!(settings("", &sources).founders, Founders::Named(ids(&["a", "b", "c"])));
 
-    let loaded =
-        load("[cluster]\nlisten = \"127.0.0.1:0\"\nelectors = [\"a\", \"b\"]", &SettingsSources::default()).unwrap();
-    assert!(loaded.warnings.iter().any(|warning| warning.message.starts_with("two electors")), "{:?}", loaded.warnings);
+    let loaded = load(
+        "[cluster]\nlisten = \"127.0.0.1:0\"\nelectors = [\"a\", \"b\"]",
+        &SettingsSources::default(),
+    )
+    .unwrap();
+    assert!(
+        loaded
+            .warnings
+            .iter()
+            .any(|warning| warning.message.starts_with("two electors")),
+        "{:?}",
+        loaded.warnings
+    );
     for (lines, key, message) in [
         ("electors = []", "electors", "at least one elector"),
         ("electors = [\"a\", \"a\"]", "electors", "elector a is listed twice"),
@@ -270,10 +393,17 @@ fn the_first_electors_come_from_electors_expect_or_seeds() {
         ("expect = 32", "expect", "more than 31"),
         ("electors = [\"a\"]\nexpect = 1", "expect", "cannot be combined"),
     ] {
-        let error = load(&format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}"), &SettingsSources::default())
-            .expect_err(lines);
+        let error = load(
+            &format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}"),
+            &SettingsSources::default(),
+        )
+        .expect_err(lines);
         let fault = &error.faults.faults[0];
-        assert_eq!((error.faults.count(), fault.key.clone()), (1, format!("cluster.{key}")), "{error}");
+        assert_eq!(
+            (error.faults.count(), fault.key.clone()),
+            (1, format!("cluster.{key}")),
+            "{error}"
+        );
         assert!(fault.wrong.contains(message), "{error}");
     }
 }
@@ -281,9 +411,15 @@ fn the_first_electors_come_from_electors_expect_or_seeds() {
 #[test]
 fn by_default_only_a_peer_without_a_cluster_follows_its_file() {
     let follows = |text: &str, variables: &[(&str, &str)]| {
-        let sources =
-            SettingsSources { environment: variables.iter().copied().collect(), ..SettingsSources::default() };
-        load(text, &sources).unwrap_or_else(|error| panic!("{error}")).settings.peer.follow_file
+        let sources = SettingsSources {
+            environment: variables.iter().copied().collect(),
+            ..SettingsSources::default()
+        };
+        load(text, &sources)
+            .unwrap_or_else(|error| panic!("{error}"))
+            .settings
+            .peer
+            .follow_file
     };
     let cluster = "[cluster]\nlisten = \"127.0.0.1:0\"\n";
     assert!(follows("", &[]) && !follows(cluster, &[]));
@@ -300,7 +436,10 @@ fn errors_about_a_key_file_do_not_contain_the_key() {
     let broken = folder.path().join("cluster.key");
     // The last character is missing.
     std::fs::write(&broken, &text[..text.len() - 1]).unwrap();
-    let errors = faults(&format!("[cluster]\nlisten = \"127.0.0.1:0\"\nkey_file = {:?}", broken.display().to_string()));
+    let errors = faults(&format!(
+        "[cluster]\nlisten = \"127.0.0.1:0\"\nkey_file = {:?}",
+        broken.display().to_string()
+    ));
     let (_, secret) = text.split_once(':').expect("a key begins with its format");
     assert!(!errors.contains(&secret[..8]), "{errors}");
 }
@@ -315,21 +454,47 @@ fn flags_and_environment_can_define_the_cluster() {
         key_file: Some(file),
         ..SettingsFlags::default()
     };
-    let environment = [("EVENKEEL_CLUSTER_SEEDS", "10.0.0.9:1"), ("EVENKEEL_CLUSTER_NAME", "prod")];
-    let sources =
-        SettingsSources { flags, environment: environment.into_iter().collect(), ..SettingsSources::default() };
+    let environment = [
+        ("EVENKEEL_CLUSTER_SEEDS", "10.0.0.9:1"),
+        ("EVENKEEL_CLUSTER_NAME", "prod"),
+    ];
+    let sources = SettingsSources {
+        flags,
+        environment: environment.into_iter().collect(),
+        ..SettingsSources::default()
+    };
     let cluster = settings("", &sources);
-    assert_eq!((cluster.name.as_str(), cluster.listen.to_string()), ("prod", "10.0.0.1:7940".to_owned()));
-    let seeds = [Seed::Address("10.0.0.1:7940".parse().unwrap()), Seed::Name("peers.internal".into(), 7_940)];
+    assert_eq!(
+        (cluster.name.as_str(), cluster.listen.to_string()),
+        ("prod", "10.0.0.1:7940".to_owned())
+    );
+    let seeds = [
+        Seed::Address("10.0.0.1:7940".parse().unwrap()),
+        Seed::Name("peers.internal".into(), 7_940),
+    ];
     assert_eq!(cluster.seeds, seeds, "flags override the environment");
 
-    let environment = [("EVENKEEL_CLUSTER_SEEDS", "10.0.0.9:1,a.b:2"), ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:0")];
-    let sources = SettingsSources { environment: environment.into_iter().collect(), ..SettingsSources::default() };
+    let environment = [
+        ("EVENKEEL_CLUSTER_SEEDS", "10.0.0.9:1,a.b:2"),
+        ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:0"),
+    ];
+    let sources = SettingsSources {
+        environment: environment.into_iter().collect(),
+        ..SettingsSources::default()
+    };
     assert_eq!(settings("", &sources).seeds.len(), 2);
     let alone = [("EVENKEEL_CLUSTER_SEEDS", "10.0.0.9:1")];
-    let sources = SettingsSources { environment: alone.into_iter().collect(), ..SettingsSources::default() };
-    let error = load("", &sources).expect_err("the listen address is missing").to_string();
-    assert!(error.contains("cluster.listen") && error.contains("it is missing"), "{error}");
+    let sources = SettingsSources {
+        environment: alone.into_iter().collect(),
+        ..SettingsSources::default()
+    };
+    let error = load("", &sources)
+        .expect_err("the listen address is missing")
+        .to_string();
+    assert!(
+        error.contains("cluster.listen") && error.contains("it is missing"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -15,9 +15,15 @@ pub(super) fn complete_checks(pool: &mut DocumentTable, site: &Site, keys: &Pass
         return;
     }
 
-    let exact_host = site.hosts.iter().map(HostPattern::as_str).find(|host| !host.contains('*'));
+    let exact_host = site
+        .hosts
+        .iter()
+        .map(HostPattern::as_str)
+        .find(|host| !host.contains('*'));
     let own_scheme = if site.https { "https" } else { "http" };
-    let scheme = written_scheme(keys).or_else(|| written_scheme(&site.keys)).unwrap_or(own_scheme);
+    let scheme = written_scheme(keys)
+        .or_else(|| written_scheme(&site.keys))
+        .unwrap_or(own_scheme);
 
     for check in pool.tables_mut("health") {
         if check.text("type") != Some("http") {
@@ -38,7 +44,13 @@ pub(super) fn complete_checks(pool: &mut DocumentTable, site: &Site, keys: &Pass
 /// Returns the scheme that `request_headers` gives all requests, as behind a proxy that ends TLS.
 fn written_scheme(keys: &PassedKeys) -> Option<&str> {
     let headers = keys.table.get("request_headers")?.as_table()?.get("set")?.as_table()?;
-    let (_, value) = headers.0.iter().find(|(name, _)| name.eq_ignore_ascii_case("x-forwarded-proto"))?;
+    let (_, value) = headers
+        .0
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case("x-forwarded-proto"))?;
 
-    value.content.as_text().filter(|scheme| matches!(*scheme, "http" | "https"))
+    value
+        .content
+        .as_text()
+        .filter(|scheme| matches!(*scheme, "http" | "https"))
 }

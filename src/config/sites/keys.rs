@@ -28,27 +28,54 @@ pub(super) enum KeyUse {
 
 /// The keys that a site and a path both have, with their texts in the reference.
 const KEYS: [(&str, KeyUse, &str); 16] = [
-    ("nodes", Destination, "Addresses of the nodes, which get a pool of their own."),
-    ("pool", Destination, "A `[[pool]]` that gets the requests, for the keys of a pool that a site lacks."),
-    ("files", Destination, "Responds with files. The name of a `[[files]]` is short for `{ folder = NAME }`."),
-    ("redirect", Destination, "Redirects the client. A URL is short for `{ to = URL }`."),
+    (
+        "nodes",
+        Destination,
+        "Addresses of the nodes, which get a pool of their own.",
+    ),
+    (
+        "pool",
+        Destination,
+        "A `[[pool]]` that gets the requests, for the keys of a pool that a site lacks.",
+    ),
+    (
+        "files",
+        Destination,
+        "Responds with files. The name of a `[[files]]` is short for `{ folder = NAME }`.",
+    ),
+    (
+        "redirect",
+        Destination,
+        "Redirects the client. A URL is short for `{ to = URL }`.",
+    ),
     ("rewrite", Rewrite, "Changes the beginning of the path."),
     ("health", Pool, "Health checks of the nodes."),
     ("sticky", Pool, "Keeps a session on its node."),
     ("strategy", Pool, "Strategy that selects a node."),
     ("http2", Pool, "Sends requests to the nodes over HTTP/2."),
-    ("login", Protection, "Lets only users pass who have logged in. Needs HTTPS."),
+    (
+        "login",
+        Protection,
+        "Lets only users pass who have logged in. Needs HTTPS.",
+    ),
     ("check", Protection, "Asks an authorization server about each request."),
     ("rate_limit", Protection, "Limits the number of requests in a period."),
-    ("connection_limit", Protection, "Limits the number of concurrent requests."),
+    (
+        "connection_limit",
+        Protection,
+        "Limits the number of concurrent requests.",
+    ),
     ("max_body", Protection, "Maximum size of a request body."),
     ("request_headers", Headers, "Changes headers of the request."),
     ("answer_headers", Headers, "Changes headers of the response."),
 ];
 const DESTINATIONS: &[&str] = &["nodes", "pool", "files", "redirect"];
 
-const HOST: Text<HostPattern> =
-    Text::new("host names, \"shop.example.com\", and wildcards, \"*.example.com\"", parse_typed_host, quote);
+const HOST: Text<HostPattern> = Text::new(
+    "host names, \"shop.example.com\", and wildcards, \"*.example.com\"",
+    parse_typed_host,
+    quote,
+);
 
 const PATH: Text<PathPattern> = Text::new(
     "the beginning of a path, \"/api\"",
@@ -76,16 +103,31 @@ impl PassedKeys {
                 (_, Protection) => || "as in `[route.then]`, or false".to_owned(),
                 _ => || "as in `[route.then]`".to_owned(),
             };
-            let field = Custom { allowed, parse: |_| Ok(()), show: |()| "...".to_owned() }.optional("none");
-            let field = if key_use == Pool { field.only_with_keys("`nodes`", &["nodes"]) } else { field };
+            let field = Custom {
+                allowed,
+                parse: |_| Ok(()),
+                show: |()| "...".to_owned(),
+            }
+            .optional("none");
+            let field = if key_use == Pool {
+                field.only_with_keys("`nodes`", &["nodes"])
+            } else {
+                field
+            };
             field.read(s, Declaration { name, doc });
         }
         if let [first, second, ..] = Vec::from_iter(DESTINATIONS.iter().filter(|key| s.is_set(key)))[..] {
             let hint = "keep one of them, or give the other one a [[site.path]]";
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
         }
-        let table = KEYS.iter().filter_map(|(name, ..)| Some((*name, s.get(name)?.clone()))).collect();
-        Some(Self { table, origin: s.key_origin("") })
+        let table = KEYS
+            .iter()
+            .filter_map(|(name, ..)| Some((*name, s.get(name)?.clone())))
+            .collect();
+        Some(Self {
+            table,
+            origin: s.key_origin(""),
+        })
     }
 
     /// Returns the keys for one place, without those that a path switches off with `false`.
@@ -104,8 +146,11 @@ impl PassedKeys {
 fn read_dashboard(s: &mut SectionReader<'_>) -> Option<Option<DocumentValue>> {
     let doc = "Shows the dashboard at the whole host, to the users of `login` who have a role: \
         `{ admins = [\"ada\"], viewers = [\"*\"] }`. The site then has no destination and no paths.";
-    let field =
-        Custom { allowed: || "as in `[route.then]`".to_owned(), parse: |_| Ok(()), show: |()| "...".to_owned() };
+    let field = Custom {
+        allowed: || "as in `[route.then]`".to_owned(),
+        parse: |_| Ok(()),
+        show: |()| "...".to_owned(),
+    };
     field.optional("none").read(s, Declaration { name: "dashboard", doc });
     Some(s.get("dashboard").cloned())
 }
@@ -150,20 +195,36 @@ impl Site {
     fn check(&self, s: &mut SectionReader<'_>) {
         let serves = !self.paths.is_empty() || self.keys.used_for(Destination).next().is_some();
         if self.dashboard.is_some() && serves {
-            s.error("dashboard", "it takes the whole host", "give the paths or the destination another site");
+            s.error(
+                "dashboard",
+                "it takes the whole host",
+                "give the paths or the destination another site",
+            );
         } else if self.dashboard.is_some() && !self.keys.has_login() {
-            s.error("dashboard", "it needs a login", "add login = { users = \"*\" }, or login = { oidc = \"NAME\" }");
+            s.error(
+                "dashboard",
+                "it needs a login",
+                "add login = { users = \"*\" }, or login = { oidc = \"NAME\" }",
+            );
         } else if self.dashboard.is_none() && !serves {
             let hint = "add nodes = [\"10.0.1.10:8000\"], or one of pool, files and redirect";
             s.error("", "it does not say where its requests go", hint);
         }
         if !self.https && (self.keys.has_login() || self.paths.iter().any(|path| path.keys.has_login())) {
             let hint = "add [acme] and remove https = false, or write https = true if the listener has certificates";
-            s.error("login", "passwords and sessions need HTTPS, which this site does not have", hint);
+            s.error(
+                "login",
+                "passwords and sessions need HTTPS, which this site does not have",
+                hint,
+            );
         }
         for host in self.hosts.iter().filter(|_| self.orders_certificate) {
             if host.as_str().parse::<SiteName>().is_err() {
-                s.error("host", format!("no certificate can be ordered for {host}"), "write https = false");
+                s.error(
+                    "host",
+                    format!("no certificate can be ordered for {host}"),
+                    "write https = false",
+                );
             }
         }
         let mut origins = HashMap::new();
@@ -191,10 +252,18 @@ section! {
 impl Sites {
     fn check(&self, s: &mut SectionReader<'_>) {
         let mut owners = HashMap::new();
-        for (site, host) in self.list.iter().flat_map(|site| site.hosts.iter().map(move |host| (site, host))) {
+        for (site, host) in self
+            .list
+            .iter()
+            .flat_map(|site| site.hosts.iter().map(move |host| (site, host)))
+        {
             if let Some(first) = owners.insert(host, &site.keys.origin) {
                 let why = format!("{host} is also a host of the site at {first}");
-                s.reader.error(&format!("site \"{}\" host", site.hosts[0]), why, "remove it in one place");
+                s.reader.error(
+                    &format!("site \"{}\" host", site.hosts[0]),
+                    why,
+                    "remove it in one place",
+                );
             }
         }
     }

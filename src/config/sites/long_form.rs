@@ -43,14 +43,22 @@ impl Scope<'_> {
     fn name(&self, purpose: &str) -> String {
         let (host, separator) = (self.site.hosts[0].as_str(), if purpose.is_empty() { "" } else { "__" });
         let place = format!("{host}{}", self.path);
-        let is_plain = place.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'/'));
+        let is_plain = place
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'/'));
         let readable = place.replace('*', "any").replace('/', "_").replace(['[', ']'], "0");
-        generated_name(&format!("{readable}{separator}{purpose}"), &format!("{place} {purpose}"), !is_plain)
+        generated_name(
+            &format!("{readable}{separator}{purpose}"),
+            &format!("{place} {purpose}"),
+            !is_plain,
+        )
     }
 
     /// Returns a table with the keys of a JSON object, followed by written ones.
     fn table(&self, made: &Value, written: impl IntoIterator<Item = (&'static str, DocumentValue)>) -> DocumentValue {
-        let made = made.as_object().map(|made| DocumentTable::from_json(made, &self.keys.origin));
+        let made = made
+            .as_object()
+            .map(|made| DocumentTable::from_json(made, &self.keys.origin));
         let mut table = made.unwrap_or_default();
         written.into_iter().for_each(|(key, value)| table.set(key, value));
         ValueContent::Table(table).at(&self.keys.origin)
@@ -70,9 +78,19 @@ impl LongForm {
         let paths = site.paths.iter().map(|of| {
             let mut when = of_hosts.clone();
             when["path"] = json!(path_patterns(of.path.as_str()));
-            Scope { site, path: of.path.as_str(), keys: &of.keys, when }
+            Scope {
+                site,
+                path: of.path.as_str(),
+                keys: &of.keys,
+                when,
+            }
         });
-        let whole = Scope { site, path: "", keys: &site.keys, when: of_hosts.clone() };
+        let whole = Scope {
+            site,
+            path: "",
+            keys: &site.keys,
+            when: of_hosts.clone(),
+        };
         let mut scopes: Vec<Scope<'_>> = paths.chain([whole]).collect();
         scopes.sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
 
@@ -99,23 +117,47 @@ impl LongForm {
         let then = whole.table(&json!({ "redirect": { "to": url, "status": 308 } }), []);
         self.add_route(whole, "https", &when, then);
 
-        let is_covered = |name: SiteName| name.covering_wildcard().iter().chain([&name]).any(|of| covered.contains(of));
+        let is_covered = |name: SiteName| {
+            name.covering_wildcard()
+                .iter()
+                .chain([&name])
+                .any(|of| covered.contains(of))
+        };
         let hosts = whole.site.hosts.iter().map(HostPattern::as_str);
         let names: Vec<&str> = hosts.filter(|host| !host.parse().is_ok_and(is_covered)).collect();
         if whole.site.orders_certificate && !names.is_empty() {
-            self.certificates.push(whole.table(&json!({ "names": names, "site": whole.site.hosts[0].as_str() }), []));
+            self.certificates
+                .push(whole.table(&json!({ "names": names, "site": whole.site.hosts[0].as_str() }), []));
         }
     }
 
     /// Adds a route for each login and limit, which leaves out the longer paths that have the same key.
     fn add_protections(&mut self, scope: &Scope<'_>, all: &[Scope<'_>]) {
-        let is_below = |other: &&Scope<'_>| other.path.strip_prefix(scope.path).is_some_and(|of| of.starts_with('/'));
+        let is_below = |other: &&Scope<'_>| {
+            other
+                .path
+                .strip_prefix(scope.path)
+                .is_some_and(|of| of.starts_with('/'))
+        };
         for (key, value) in scope.keys.used_for(KeyUse::Protection) {
-            let replacing = all.iter().filter(is_below).filter(|other| other.keys.table.get(key).is_some());
+            let replacing = all
+                .iter()
+                .filter(is_below)
+                .filter(|other| other.keys.table.get(key).is_some());
             let left_out: Vec<String> = replacing.flat_map(|other| path_patterns(other.path)).collect();
             let when = without(scope.when.clone(), "path", &left_out);
-            let dashboard = scope.site.dashboard.clone().filter(|_| key == "login").map(|roles| ("dashboard", roles));
-            self.add_route(scope, key, &when, scope.table(&json!({}), [(key, value)].into_iter().chain(dashboard)));
+            let dashboard = scope
+                .site
+                .dashboard
+                .clone()
+                .filter(|_| key == "login")
+                .map(|roles| ("dashboard", roles));
+            self.add_route(
+                scope,
+                key,
+                &when,
+                scope.table(&json!({}), [(key, value)].into_iter().chain(dashboard)),
+            );
         }
         if scope.keys.used_for(KeyUse::Headers).next().is_some() {
             let then = scope.table(&json!({}), scope.keys.used_for(KeyUse::Headers));
@@ -129,22 +171,33 @@ impl LongForm {
             None => scope.table(&json!({}), [(key, value)]),
         };
         // The pool of the listener is not meant for the rest of a site that consists of paths.
-        let rest = scope.path.is_empty().then(|| ("refuse", ValueContent::from(404).at(&scope.keys.origin)));
-        let destination = scope.keys.used_for(KeyUse::Destination).next().or(rest).map(|written| match written {
-            nodes @ ("nodes", _) => {
-                let keys = scope.keys.used_for(KeyUse::Pool).chain([nodes]);
-                let mut pool = scope.table(&self.name_keys(scope, "pool", ""), keys);
-                if let ValueContent::Table(pool) = &mut pool.content {
-                    complete_checks(pool, scope.site, scope.keys);
+        let rest = scope
+            .path
+            .is_empty()
+            .then(|| ("refuse", ValueContent::from(404).at(&scope.keys.origin)));
+        let destination = scope
+            .keys
+            .used_for(KeyUse::Destination)
+            .next()
+            .or(rest)
+            .map(|written| match written {
+                nodes @ ("nodes", _) => {
+                    let keys = scope.keys.used_for(KeyUse::Pool).chain([nodes]);
+                    let mut pool = scope.table(&self.name_keys(scope, "pool", ""), keys);
+                    if let ValueContent::Table(pool) = &mut pool.content {
+                        complete_checks(pool, scope.site, scope.keys);
+                    }
+                    self.pools.push(pool);
+                    ("pool", ValueContent::Text(scope.name("")).at(&scope.keys.origin))
                 }
-                self.pools.push(pool);
-                ("pool", ValueContent::Text(scope.name("")).at(&scope.keys.origin))
-            }
-            ("files", value) => ("files", long("folder", value)),
-            ("redirect", value) => ("redirect", long("to", value)),
-            other => other,
-        });
-        let then: Vec<_> = destination.into_iter().chain(scope.keys.used_for(KeyUse::Rewrite)).collect();
+                ("files", value) => ("files", long("folder", value)),
+                ("redirect", value) => ("redirect", long("to", value)),
+                other => other,
+            });
+        let then: Vec<_> = destination
+            .into_iter()
+            .chain(scope.keys.used_for(KeyUse::Rewrite))
+            .collect();
         if !then.is_empty() {
             self.add_route(scope, "", &scope.when, scope.table(&json!({}), then));
         }
@@ -152,7 +205,9 @@ impl LongForm {
 
     /// Lets a request for `/api` meet the rewrite of `/api/`, because both belong to the path `/api`.
     fn add_last_slash(&mut self, scope: &Scope<'_>, written_routes: &[DocumentValue]) {
-        let Some(prefix) = prefix_to_complete(scope.path, scope.keys, written_routes) else { return };
+        let Some(prefix) = prefix_to_complete(scope.path, scope.keys, written_routes) else {
+            return;
+        };
         let without_slash = prefix.trim_end_matches('/');
 
         let mut when = scope.when.clone();
@@ -175,8 +230,13 @@ impl LongForm {
     /// Returns the keys `name` and `site` of a pool or route, and records what it was made for.
     fn name_keys(&mut self, scope: &Scope<'_>, kind: &str, purpose: &str) -> Value {
         let (name, host) = (scope.name(purpose), scope.site.hosts[0].as_str());
-        let path = if scope.path.is_empty() { String::new() } else { format!(" path \"{}\"", scope.path) };
-        self.labels.push((format!("{kind} \"{name}\""), format!("site \"{host}\"{path}")));
+        let path = if scope.path.is_empty() {
+            String::new()
+        } else {
+            format!(" path \"{}\"", scope.path)
+        };
+        self.labels
+            .push((format!("{kind} \"{name}\""), format!("site \"{host}\"{path}")));
         json!({ "name": name, "site": host })
     }
 }
@@ -189,9 +249,14 @@ fn path_patterns(path: &str) -> [String; 2] {
 fn host_conditions(site: &Site, all: &[Site]) -> Value {
     let of_host = |host: &HostPattern| {
         let ending = host.as_str().strip_prefix('*');
-        let others = ending.iter().flat_map(|_| all).filter(|other| other.hosts != site.hosts);
+        let others = ending
+            .iter()
+            .flat_map(|_| all)
+            .filter(|other| other.hosts != site.hosts);
         let others = others.flat_map(|other| &other.hosts).map(HostPattern::to_string);
-        let narrower: Vec<String> = others.filter(|of| ending.is_some_and(|ending| of.ends_with(ending))).collect();
+        let narrower: Vec<String> = others
+            .filter(|of| ending.is_some_and(|ending| of.ends_with(ending)))
+            .collect();
         without(json!({ "host": host.as_str() }), "host", &narrower)
     };
     let mut when = json!({ "host": Vec::from_iter(site.hosts.iter().map(HostPattern::as_str)) });
@@ -205,7 +270,10 @@ fn host_conditions(site: &Site, all: &[Site]) -> Value {
 /// Adds to conditions that a request has none of these hosts or paths.
 fn without(mut when: Value, key: &str, values: &[String]) -> Value {
     if !values.is_empty() {
-        when["not"] = values.chunks(ROUTE_VALUES_MAX).map(|some| json!({ key: some })).collect();
+        when["not"] = values
+            .chunks(ROUTE_VALUES_MAX)
+            .map(|some| json!({ key: some }))
+            .collect();
     }
     when
 }

@@ -39,7 +39,9 @@ pub(super) fn describe(s: &mut SectionReader<'_>) {
 /// Replaces the sites in a document by their long forms. If one has errors, they are reported, and none is added.
 pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> SitePlaces {
     let written = DocumentTable(root.0.extract_if(.., |(key, _)| key == "site").collect());
-    let Some(origin) = written.get("site").map(|sites| sites.origin.clone()) else { return SitePlaces::default() };
+    let Some(origin) = written.get("site").map(|sites| sites.origin.clone()) else {
+        return SitePlaces::default();
+    };
     let (has_acme, listed) = (root.get("acme").is_some(), reader.settings.len());
     let sites = reader.read(&written, origin.clone(), |s| Sites::read(s, has_acme));
     // The list of settings shows the long form.
@@ -49,7 +51,9 @@ pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> S
     sites.sort_by(|one, other| one.hosts.cmp(&other.hosts));
 
     let certificates = root.get("certificate").into_iter().flat_map(DocumentValue::elements);
-    let names = certificates.filter_map(|of| of.as_table()?.get("names")).flat_map(DocumentValue::elements);
+    let names = certificates
+        .filter_map(|of| of.as_table()?.get("names"))
+        .flat_map(DocumentValue::elements);
     let covered: Vec<_> = names.filter_map(|name| name.content.as_text()?.parse().ok()).collect();
     let written_routes = root.get("route").map(DocumentValue::elements).unwrap_or_default();
 
@@ -74,8 +78,14 @@ pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> S
     add("pool", Vec::new(), made.pools);
     add("route", made.first_routes, made.last_routes);
     add("certificate", Vec::new(), made.certificates);
-    let origins = sites.into_iter().map(|site| (site.hosts[0].to_string(), site.keys.origin)).collect();
-    SitePlaces { origins, labels: made.labels.into_iter().collect() }
+    let origins = sites
+        .into_iter()
+        .map(|site| (site.hosts[0].to_string(), site.keys.origin))
+        .collect();
+    SitePlaces {
+        origins,
+        labels: made.labels.into_iter().collect(),
+    }
 }
 
 /// Reports the first limit of a catalog that its sites exceed. Returns true if there is none.
@@ -88,8 +98,18 @@ fn check_limits(reader: &mut DocumentReader, root: &DocumentTable, made: &LongFo
             ORDERED_CERTIFICATES_MAX,
             "cover them with a wildcard [[certificate]]",
         ),
-        ("pool", made.pools.len(), POOLS_MAX, "let sites with the same nodes share one [[pool]]"),
-        ("route", routes, ROUTES_MAX, "remove paths, logins or limits, each of which is a route"),
+        (
+            "pool",
+            made.pools.len(),
+            POOLS_MAX,
+            "let sites with the same nodes share one [[pool]]",
+        ),
+        (
+            "route",
+            routes,
+            ROUTES_MAX,
+            "remove paths, logins or limits, each of which is a route",
+        ),
     ];
 
     for (kind, needed, limit, advice) in limits {
@@ -97,7 +117,11 @@ fn check_limits(reader: &mut DocumentReader, root: &DocumentTable, made: &LongFo
         let room = limit.saturating_sub(written);
         if needed > room {
             let why = format!("{sites} sites need {needed} {kind}s, but the catalog has room for {room}");
-            reader.error("site", why, &format!("join sites, each of which can have several hosts, or {advice}"));
+            reader.error(
+                "site",
+                why,
+                &format!("join sites, each of which can have several hosts, or {advice}"),
+            );
             return false;
         }
     }
@@ -113,14 +137,22 @@ impl SitePlaces {
 
     /// Returns a message with the sites in place of the pools and routes that were made for them.
     pub(crate) fn reword(&self, text: &str) -> String {
-        let names = text.split('"').flat_map(|name| ["pool", "route"].map(|kind| format!("{kind} \"{name}\"")));
-        names.filter_map(|long| self.labels.get_key_value(&long)).fold(text.to_owned(), |text, (long, site)| {
-            text.replace(&format!("{long} then."), &format!("{site} ")).replace(long, site)
-        })
+        let names = text
+            .split('"')
+            .flat_map(|name| ["pool", "route"].map(|kind| format!("{kind} \"{name}\"")));
+        names
+            .filter_map(|long| self.labels.get_key_value(&long))
+            .fold(text.to_owned(), |text, (long, site)| {
+                text.replace(&format!("{long} then."), &format!("{site} "))
+                    .replace(long, site)
+            })
     }
 
     /// Names the sites in errors.
     pub(super) fn reword_errors(&self, errors: &mut DocumentError) {
-        errors.faults.iter_mut().for_each(|fault| fault.key = self.reword(&fault.key));
+        errors
+            .faults
+            .iter_mut()
+            .for_each(|fault| fault.key = self.reword(&fault.key));
     }
 }

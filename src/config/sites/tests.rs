@@ -14,11 +14,21 @@ const ACME: &str = "[acme]\n";
 const SHOP: &str = "[[site]]\nhost = 'shop.example.com'\nnodes = ['10.0.1.10:8000']\n";
 
 fn load(text: &str) -> Result<LoadedSettings, SettingsError> {
-    read_text(FileKind::Catalog, "catalog.toml", text, None, &SettingsSources::default())
+    read_text(
+        FileKind::Catalog,
+        "catalog.toml",
+        text,
+        None,
+        &SettingsSources::default(),
+    )
 }
 
 fn catalog(text: &str) -> Catalog {
-    load(text).unwrap_or_else(|error| panic!("{error}\n{text}")).settings.peer.catalog
+    load(text)
+        .unwrap_or_else(|error| panic!("{error}\n{text}"))
+        .settings
+        .peer
+        .catalog
 }
 
 struct Request<'r> {
@@ -51,7 +61,12 @@ impl RequestFacts for Request<'_> {
 
     fn head(&self) -> Option<RequestTarget<'_>> {
         let path = self.path.as_bytes();
-        Some(RequestTarget { method: b"GET", authority: self.host.as_bytes(), target: path, path })
+        Some(RequestTarget {
+            method: b"GET",
+            authority: self.host.as_bytes(),
+            target: path,
+            path,
+        })
     }
 
     fn has_field(&self, _: &str, _: &mut dyn FnMut(&[u8]) -> bool) -> bool {
@@ -60,7 +75,17 @@ impl RequestFacts for Request<'_> {
 }
 
 fn decide(table: &Table, scheme: Scheme, host: &str, path: &str) -> RouteDecision {
-    table.find(&Request { listener: "web".parse().unwrap(), scheme, host, path }, &mut Rng::from_seed(1)).decision()
+    table
+        .find(
+            &Request {
+                listener: "web".parse().unwrap(),
+                scheme,
+                host,
+                path,
+            },
+            &mut Rng::from_seed(1),
+        )
+        .decision()
 }
 
 fn route_names(catalog: &Catalog, host: &str, path: &str) -> Vec<String> {
@@ -90,7 +115,10 @@ fn a_site_becomes_a_pool_routes_and_a_certificate() {
         ],
         "certificate": [{ "names": hosts, "site": site }],
     });
-    assert_eq!((json!(*loaded.settings.peer.desired), loaded.warnings), (expected, Vec::new()));
+    assert_eq!(
+        (json!(*loaded.settings.peer.desired), loaded.warnings),
+        (expected, Vec::new())
+    );
 }
 
 #[test]
@@ -98,7 +126,10 @@ fn only_hosts_with_https_and_without_a_written_certificate_get_one() {
     let names = |text: &str| Vec::from_iter(catalog(text).certificates().iter().map(|of| of.name().to_owned()));
     assert_eq!(names(&format!("{ACME}{SHOP}https = false")), [""; 0]);
     assert_eq!(names(&format!("{SHOP}https = true")), [""; 0]);
-    assert_eq!(names(&format!("{ACME}{SHOP}[[certificate]]\nnames = ['*.example.com']")), ["*.example.com"]);
+    assert_eq!(
+        names(&format!("{ACME}{SHOP}[[certificate]]\nnames = ['*.example.com']")),
+        ["*.example.com"]
+    );
     assert_eq!(catalog(&format!("{ACME}{SHOP}https = false")).routes().len(), 1);
 }
 
@@ -113,9 +144,18 @@ fn the_longest_path_wins_and_inherits_what_it_does_not_replace() {
     assert_eq!(warnings, []);
     let (limit, headers) = ("a.test__rate_limit", "a.test__headers");
     assert_eq!(route_names(&catalog, "a.test", "/apis"), [limit, headers, "a.test"]);
-    assert_eq!(route_names(&catalog, "a.test", "/api"), [limit, headers, "a.test_api__max_body", "a.test_api"]);
-    assert_eq!(route_names(&catalog, "a.test", "/api/bulk/1"), [headers, "a.test_api__max_body", "a.test_api"]);
-    assert_eq!(route_names(&catalog, "a.test", "/v1/x"), [limit, headers, "a.test_v1", "a.test"]);
+    assert_eq!(
+        route_names(&catalog, "a.test", "/api"),
+        [limit, headers, "a.test_api__max_body", "a.test_api"]
+    );
+    assert_eq!(
+        route_names(&catalog, "a.test", "/api/bulk/1"),
+        [headers, "a.test_api__max_body", "a.test_api"]
+    );
+    assert_eq!(
+        route_names(&catalog, "a.test", "/v1/x"),
+        [limit, headers, "a.test_v1", "a.test"]
+    );
     assert!(route_names(&catalog, "a.test", "/Old/x")[2].starts_with("a.test_old-"));
 }
 
@@ -133,21 +173,71 @@ fn names_stay_valid_and_distinct_for_similar_and_long_places() {
 fn errors_name_the_site_and_its_line_also_for_apply() {
     let folder = tempfile::tempdir().unwrap();
     for (more, line, key, wrong) in [
-        ("login = { users = ['ada'] }", 4, "site \"shop.example.com\" login", "need HTTPS"),
-        ("[[site.path]]\npath = '/a'\nlogin.users = '*'", 1, "site \"shop.example.com\" login", "need HTTPS"),
+        (
+            "login = { users = ['ada'] }",
+            4,
+            "site \"shop.example.com\" login",
+            "need HTTPS",
+        ),
+        (
+            "[[site.path]]\npath = '/a'\nlogin.users = '*'",
+            1,
+            "site \"shop.example.com\" login",
+            "need HTTPS",
+        ),
         ("helth = {}", 4, "site \"shop.example.com\" helth", "no such key"),
-        ("health = { type = 'htp' }", 4, "site \"shop.example.com\" health.type", "not one of"),
-        ("pool = 'web'", 4, "site \"shop.example.com\" pool", "cannot be combined"),
-        ("[[site.path]]\npath = '/a'\npool = 'x'", 6, "site \"shop.example.com\" path \"/a\" pool", "no such pool"),
-        ("[[site.path]]\npath = '/a'\n[[site.path]]\npath = '/a/'", 6, "site \"shop.example.com\" path", "twice"),
-        ("[[site]]\nhost = ['b.test', 'SHOP.example.com']\nfiles = 'f'", 5, "site \"b.test\" host", "line 1"),
-        ("[[site]]\nhost = 'b.test'", 4, "site \"b.test\"", "where its requests go"),
-        ("[[site]]\nhost = '10.0.0.1'\nfiles = 'f'\n[acme]", 5, "site \"10.0.0.1\" host", "no certificate"),
+        (
+            "health = { type = 'htp' }",
+            4,
+            "site \"shop.example.com\" health.type",
+            "not one of",
+        ),
+        (
+            "pool = 'web'",
+            4,
+            "site \"shop.example.com\" pool",
+            "cannot be combined",
+        ),
+        (
+            "[[site.path]]\npath = '/a'\npool = 'x'",
+            6,
+            "site \"shop.example.com\" path \"/a\" pool",
+            "no such pool",
+        ),
+        (
+            "[[site.path]]\npath = '/a'\n[[site.path]]\npath = '/a/'",
+            6,
+            "site \"shop.example.com\" path",
+            "twice",
+        ),
+        (
+            "[[site]]\nhost = ['b.test', 'SHOP.example.com']\nfiles = 'f'",
+            5,
+            "site \"b.test\" host",
+            "line 1",
+        ),
+        (
+            "[[site]]\nhost = 'b.test'",
+            4,
+            "site \"b.test\"",
+            "where its requests go",
+        ),
+        (
+            "[[site]]\nhost = '10.0.0.1'\nfiles = 'f'\n[acme]",
+            5,
+            "site \"10.0.0.1\" host",
+            "no certificate",
+        ),
     ] {
         let (text, file) = (format!("{SHOP}{more}\n"), folder.path().join("catalog.toml"));
         std::fs::write(&file, &text).unwrap();
-        for errors in [load(&text).unwrap_err().faults, read_catalog_sections(&file).unwrap_err()] {
-            let [fault] = &errors.faults[..] else { panic!("{errors}") };
+        for errors in [
+            load(&text).unwrap_err().faults,
+            read_catalog_sections(&file).unwrap_err(),
+        ] {
+            let [fault] = &errors.faults[..] else {
+                panic!("{errors}")
+            };
             let is_right = fault.origin.to_string().ends_with(&format!("line {line}")) && fault.wrong.contains(wrong);
             assert!(is_right && fault.key == key, "{more}: {fault}");
         }
@@ -176,7 +266,9 @@ struct RandomSite {
 impl RandomSite {
     /// Returns the only user of a part, which is also the address of its node.
     fn label(&self, part: &Part) -> String {
-        format!("u{}{}", self.hosts[0], part.path).replace(['*', '/'], "-").replace("-.", "any.")
+        format!("u{}{}", self.hosts[0], part.path)
+            .replace(['*', '/'], "-")
+            .replace("-.", "any.")
     }
 
     fn text(&self, is_reversed: bool) -> String {
@@ -186,15 +278,26 @@ impl RandomSite {
                 Some(false) => "login = false\n".to_owned(),
                 None => String::new(),
             };
-            if part.has_nodes { format!("{login}nodes = ['{}:80']\n", self.label(part)) } else { login }
+            if part.has_nodes {
+                format!("{login}nodes = ['{}:80']\n", self.label(part))
+            } else {
+                login
+            }
         };
         let mut paths = Vec::from_iter(
-            self.parts[1..].iter().map(|of| format!("[[site.path]]\npath = '{}'\n{}", of.path, keys(of))),
+            self.parts[1..]
+                .iter()
+                .map(|of| format!("[[site.path]]\npath = '{}'\n{}", of.path, keys(of))),
         );
         if is_reversed {
             paths.reverse();
         }
-        format!("[[site]]\nhost = {:?}\n{}{}", self.hosts, keys(&self.parts[0]), paths.concat())
+        format!(
+            "[[site]]\nhost = {:?}\n{}{}",
+            self.hosts,
+            keys(&self.parts[0]),
+            paths.concat()
+        )
     }
 
     /// Returns the part with the longest path for a request, of those for which `counts` returns true.
@@ -205,21 +308,50 @@ impl RandomSite {
 }
 
 fn random_sites() -> impl Strategy<Value = Vec<RandomSite>> {
-    let parts = (subsequence(&PATHS, 0..=5).prop_shuffle(), any::<[(Option<bool>, bool); 6]>());
+    let parts = (
+        subsequence(&PATHS, 0..=5).prop_shuffle(),
+        any::<[(Option<bool>, bool); 6]>(),
+    );
     let parts = parts.prop_map(|(paths, keys)| {
-        let part = |(path, (login, has_nodes))| Part { path, login, has_nodes: has_nodes || str::is_empty(path) };
+        let part = |(path, (login, has_nodes))| Part {
+            path,
+            login,
+            has_nodes: has_nodes || str::is_empty(path),
+        };
         Vec::from_iter([""].into_iter().chain(paths).zip(keys).map(part))
     });
-    (subsequence(&HOSTS, 1..=6).prop_shuffle(), 1..=3_usize, prop::collection::vec(parts, 6)).prop_map(
-        |(hosts, size, parts)| {
-            hosts.chunks(size).zip(parts).map(|(hosts, parts)| RandomSite { hosts: hosts.to_vec(), parts }).collect()
-        },
+    (
+        subsequence(&HOSTS, 1..=6).prop_shuffle(),
+        1..=3_usize,
+        prop::collection::vec(parts, 6),
     )
+        .prop_map(|(hosts, size, parts)| {
+            hosts
+                .chunks(size)
+                .zip(parts)
+                .map(|(hosts, parts)| RandomSite {
+                    hosts: hosts.to_vec(),
+                    parts,
+                })
+                .collect()
+        })
 }
 
 fn random_routes() -> impl Strategy<Value = Vec<String>> {
-    let when = select(&["", "host = 'a.test'", "host = '*.test'", "path = '/a/*'", "scheme = 'http'", "path = '/b'"]);
-    let then = select(&["pool = 'written'", "answer.body = 'open'", "files.folder = 'f'", "max_body = 1"]);
+    let when = select(&[
+        "",
+        "host = 'a.test'",
+        "host = '*.test'",
+        "path = '/a/*'",
+        "scheme = 'http'",
+        "path = '/b'",
+    ]);
+    let then = select(&[
+        "pool = 'written'",
+        "answer.body = 'open'",
+        "files.folder = 'f'",
+        "max_body = 1",
+    ]);
     let route = (select(&[0, 1, 100, 65_534, 65_535]), when, then);
     prop::collection::vec(
         route.prop_map(|(priority, when, then)| format!("priority = {priority}\nwhen = {{ {when} }}\nthen.{then}\n")),

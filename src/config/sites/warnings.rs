@@ -10,8 +10,16 @@ use crate::peer::PeerSettings;
 /// Domains of public authorities. Any other authority may be a private one, which certifies private names.
 const PUBLIC_AUTHORITIES: [&str; 4] = [".letsencrypt.org/", ".zerossl.com/", ".pki.goog/", ".ssl.com/"];
 /// Endings of names that exist only in private networks.
-const PRIVATE_ENDINGS: [&str; 8] =
-    [".corp", ".home", ".home.arpa", ".internal", ".lan", ".local", ".localdomain", ".localhost"];
+const PRIVATE_ENDINGS: [&str; 8] = [
+    ".corp",
+    ".home",
+    ".home.arpa",
+    ".internal",
+    ".lan",
+    ".local",
+    ".localdomain",
+    ".localhost",
+];
 
 /// Warns of redirects that lead nowhere, and of certificates that no authority issues.
 pub(in crate::config) fn warn_of_sites(reader: &mut DocumentReader, peer: &PeerSettings) {
@@ -23,7 +31,10 @@ pub(in crate::config) fn warn_of_sites(reader: &mut DocumentReader, peer: &PeerS
         let key = format!("route \"{}\" then.redirect", route.name);
 
         if lacks_scheme(&url) {
-            reader.warn(&key, format!("it has no scheme, so browsers take it for a path; write \"https://{url}\""));
+            reader.warn(
+                &key,
+                format!("it has no scheme, so browsers take it for a path; write \"https://{url}\""),
+            );
         } else if leads_to_itself(route, &url, &peer.catalog) {
             let message = "it redirects to itself, so clients never get a page; give the target a site or a path of \
                            its own; https = true already redirects to HTTPS";
@@ -36,7 +47,10 @@ pub(in crate::config) fn warn_of_sites(reader: &mut DocumentReader, peer: &PeerS
 fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners: &[ListenerSettings]) {
     let mut tls_ports = Vec::new();
     let mut redirects_clients = false;
-    for listener in listeners.iter().filter(|listener| matches!(listener.protocol, Protocol::Http(_))) {
+    for listener in listeners
+        .iter()
+        .filter(|listener| matches!(listener.protocol, Protocol::Http(_)))
+    {
         if listener.tls.is_some() {
             tls_ports.push(listener.address.port());
         } else if listener.trusted_proxies.is_empty() {
@@ -46,13 +60,20 @@ fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners:
     }
 
     // Port 0 stands for any free port, which no site can name.
-    let Some(port) = tls_ports.iter().find(|port| **port != 0) else { return };
+    let Some(port) = tls_ports.iter().find(|port| **port != 0) else {
+        return;
+    };
     if !redirects_clients || tls_ports.contains(&443) {
         return;
     }
 
     let has_no_port = |route: &&Route| redirect_url(route).is_some_and(|url| url == "https://{host}{target}");
-    if let Some(site) = catalog.routes().iter().filter(has_no_port).find_map(|route| route.site.as_ref()) {
+    if let Some(site) = catalog
+        .routes()
+        .iter()
+        .filter(has_no_port)
+        .find_map(|route| route.site.as_ref())
+    {
         let message = format!(
             "clients are redirected to port 443, but this peer has HTTPS at port {port}; write https_port = {port} in \
              each site, or https_port = 443 if that port is forwarded"
@@ -100,7 +121,9 @@ fn lacks_scheme(url: &str) -> bool {
 
 /// Returns true if a client that follows the redirect of a site meets the same redirect again.
 fn leads_to_itself(route: &Route, url: &str, catalog: &Catalog) -> bool {
-    let Some(target) = target_in_own_site(route, url) else { return false };
+    let Some(target) = target_in_own_site(route, url) else {
+        return false;
+    };
     let path = target.split(['?', '#']).next().unwrap_or_default();
     if matches!(path, "{target}" | "{path}") {
         return true;
@@ -110,14 +133,19 @@ fn leads_to_itself(route: &Route, url: &str, catalog: &Catalog) -> bool {
     let path = if path.is_empty() { "/" } else { path };
     let may_serve = |other: &&Route| {
         let patterns = &other.when.paths;
-        let has_path =
-            patterns.iter().any(|pattern| matches_pattern(pattern.as_str().as_bytes(), path.as_bytes(), false));
+        let has_path = patterns
+            .iter()
+            .any(|pattern| matches_pattern(pattern.as_str().as_bytes(), path.as_bytes(), false));
         let is_written = other.site.is_none() && other.then.end.is_some();
         let is_of_site = other.site == route.site && is_destination(other);
 
         (is_written || is_of_site) && (patterns.is_empty() || has_path)
     };
-    let first = catalog.routes().iter().filter(may_serve).min_by_key(|other| other.priority);
+    let first = catalog
+        .routes()
+        .iter()
+        .filter(may_serve)
+        .min_by_key(|other| other.priority);
 
     first.is_some_and(|first| first.name == route.name)
 }
@@ -130,6 +158,13 @@ fn target_in_own_site<'u>(route: &Route, url: &'u str) -> Option<&'u str> {
         return is_target(url).then_some(url);
     };
 
-    let own_hosts = route.when.hosts.iter().map(HostPattern::as_str).chain(["{host}", "{authority}"]);
-    own_hosts.filter_map(|host| rest.strip_prefix(host)).find(|target| is_target(target))
+    let own_hosts = route
+        .when
+        .hosts
+        .iter()
+        .map(HostPattern::as_str)
+        .chain(["{host}", "{authority}"]);
+    own_hosts
+        .filter_map(|host| rest.strip_prefix(host))
+        .find(|target| is_target(target))
 }

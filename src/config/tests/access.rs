@@ -13,9 +13,18 @@ fn an_api_beyond_loopback_requires_a_user_and_tls() {
         "{without_user}"
     );
     let without_tls = errors(&format!("listen = \"10.0.0.1:8080\"\n{user}"));
-    assert!(without_tls.contains("TLS is not configured") && without_tls.contains("[api.tls]"), "{without_tls}");
-    assert!(!without_tls.contains("argon2id"), "errors do not contain the hash: {without_tls}");
-    for api in [format!("listen = \"127.0.0.1:0\"\n{user}"), "listen = \"unix:/run/evenkeel/api.sock\"".to_owned()] {
+    assert!(
+        without_tls.contains("TLS is not configured") && without_tls.contains("[api.tls]"),
+        "{without_tls}"
+    );
+    assert!(
+        !without_tls.contains("argon2id"),
+        "errors do not contain the hash: {without_tls}"
+    );
+    for api in [
+        format!("listen = \"127.0.0.1:0\"\n{user}"),
+        "listen = \"unix:/run/evenkeel/api.sock\"".to_owned(),
+    ] {
         of_text(&format!("{GOOD}[api]\n{api}")).unwrap_or_else(|error| panic!("{error}"));
     }
 }
@@ -31,7 +40,10 @@ fn syntax_errors_within_secret_text_do_not_show_the_line() {
         let webhook =
             format!("[[webhook]]\nname = \"x\"\nformat = \"template\"\ntemplate = \"\"\"\n{{\n{lines}\n}}\"\"\"\n");
         let errors = faults(of_text(&format!("{GOOD}{webhook}"))).to_string();
-        assert!(errors.contains("an error in column") && !errors.contains("hunter"), "{lines}: {errors}");
+        assert!(
+            errors.contains("an error in column") && !errors.contains("hunter"),
+            "{lines}: {errors}"
+        );
     }
 }
 
@@ -43,12 +55,30 @@ fn errors_about_users_name_the_cause_and_show_no_secret() {
         ("role = \"admin\"", "name"),
         ("name = \"ada\"\nrole = \"root\"", "\"viewer\", \"operator\", \"admin\""),
         ("name = \"ada\"\nrole = \"admin\"", "evenkeel passwd"),
-        ("name = \"ada\"\nrole = \"admin\"\npassword_hash = \"hunter2\"", "it is not a password hash"),
-        ("name = \"ci\"\nrole = \"viewer\"\ntoken_sha256 = \"hunter2\"", "it is not the SHA-256 of a token"),
-        ("name = \"ada\"\nrole = \"admin\"\npassword_hash = hunter2", "write it in quotes"),
-        (&format!("name = \"ada\"\nrole = \"admin\"\n{twice}"), "more than one password or token"),
-        ("name = \"ada\"\nrole = \"admin\"\npasword = \"hunter2\"", "there is no such key"),
-        ("name = \"ci\"\nrole = \"viewer\"\nexpires = \"soon\"", "neither a date nor a time"),
+        (
+            "name = \"ada\"\nrole = \"admin\"\npassword_hash = \"hunter2\"",
+            "it is not a password hash",
+        ),
+        (
+            "name = \"ci\"\nrole = \"viewer\"\ntoken_sha256 = \"hunter2\"",
+            "it is not the SHA-256 of a token",
+        ),
+        (
+            "name = \"ada\"\nrole = \"admin\"\npassword_hash = hunter2",
+            "write it in quotes",
+        ),
+        (
+            &format!("name = \"ada\"\nrole = \"admin\"\n{twice}"),
+            "more than one password or token",
+        ),
+        (
+            "name = \"ada\"\nrole = \"admin\"\npasword = \"hunter2\"",
+            "there is no such key",
+        ),
+        (
+            "name = \"ci\"\nrole = \"viewer\"\nexpires = \"soon\"",
+            "neither a date nor a time",
+        ),
     ] {
         let errors = errors(user);
         assert!(errors.contains(expected), "{user}: {errors}");

@@ -17,10 +17,16 @@ fn desired(loaded: &LoadedSettings) -> Value {
 
 #[test]
 fn variables_of_the_failover_section_are_in_the_document() {
-    let environment = [("EVENKEEL_FAILOVER_AFTER", "90s"), ("EVENKEEL_FAILOVER_ERRORS_PERCENT", "7.5")];
+    let environment = [
+        ("EVENKEEL_FAILOVER_AFTER", "90s"),
+        ("EVENKEEL_FAILOVER_ERRORS_PERCENT", "7.5"),
+    ];
     let loaded = with_environment(&format!("{GOOD}[failover]\nstep = \"2m\"\n"), &environment)
         .unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(desired(&loaded)["failover"], json!({"step": "2m", "after": "90s", "errors_percent": 7.5}));
+    assert_eq!(
+        desired(&loaded)["failover"],
+        json!({"step": "2m", "after": "90s", "errors_percent": 7.5})
+    );
 }
 
 #[test]
@@ -113,7 +119,10 @@ fn variables_of_other_systems_are_in_the_document() {
 
     let alone = desired(&of_environment(&[("REGIONAL_ENDPOINTS", "us:us.example:80")]).unwrap());
     let node = json!({"id": "us-1", "address": "us.example:80", "region": "us"});
-    assert_eq!(alone, json!({"pool": [{"name": "regions", "host": "node", "node": [node]}]}));
+    assert_eq!(
+        alone,
+        json!({"pool": [{"name": "regions", "host": "node", "node": [node]}]})
+    );
 }
 
 #[test]
@@ -129,13 +138,19 @@ fn variables_for_checks_do_not_apply_to_pools_without_checks() {
 #[test]
 fn the_sample_file_gives_a_valid_document() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/evenkeel.toml");
-    let loaded = load(&SettingsSources { file: Some(path.into()), ..SettingsSources::default() }).unwrap();
+    let loaded = load(&SettingsSources {
+        file: Some(path.into()),
+        ..SettingsSources::default()
+    })
+    .unwrap();
     assert_eq!(desired(&loaded)["pool"].as_array().map(Vec::len), Some(2));
     // The examples in comments are valid too.
     let text = std::fs::read_to_string(path).unwrap();
     let start = text.find("# [[region]]").expect("the sample shows a region");
-    let examples: String =
-        text[start..].lines().map(|line| format!("{}\n", line.trim_start_matches(['#', ' ']))).collect();
+    let examples: String = text[start..]
+        .lines()
+        .map(|line| format!("{}\n", line.trim_start_matches(['#', ' '])))
+        .collect();
     let loaded = of_text(&format!("{}{examples}", &text[..start])).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(desired(&loaded)["route"].as_array().map(Vec::len), Some(10));
     // The sample shows these parts before the text that is used here.
@@ -156,7 +171,10 @@ fn the_sample_file_gives_a_valid_document() {
     ];
     let warnings: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
     let is_expected = |warning: &String| expected.iter().any(|known| warning.contains(known));
-    assert!(warnings.len() == expected.len() && warnings.iter().all(is_expected), "{warnings:?}");
+    assert!(
+        warnings.len() == expected.len() && warnings.iter().all(is_expected),
+        "{warnings:?}"
+    );
 }
 
 /// Returns a strategy for the line or an empty text.
@@ -204,14 +222,16 @@ fn pool(number: usize) -> impl Strategy<Value = String> {
         proptest::collection::vec(Just(()), 0..4),
     );
     lines
-        .prop_flat_map(move |(strategy, hash, slow, retries, silent, failing, invalid, host, health, nodes)| {
-            let nodes: Vec<_> = (0..nodes.len()).map(|at| node(number * 10 + at)).collect();
-            let head = format!(
-                "[[pool]]\nname = \
+        .prop_flat_map(
+            move |(strategy, hash, slow, retries, silent, failing, invalid, host, health, nodes)| {
+                let nodes: Vec<_> = (0..nodes.len()).map(|at| node(number * 10 + at)).collect();
+                let head = format!(
+                    "[[pool]]\nname = \
                     \"p{number}\"\n{strategy}{hash}{slow}{retries}{silent}{failing}{invalid}{host}{health}"
-            );
-            nodes.prop_map(move |nodes| format!("{head}{}", nodes.concat()))
-        })
+                );
+                nodes.prop_map(move |nodes| format!("{head}{}", nodes.concat()))
+            },
+        )
         .boxed()
 }
 

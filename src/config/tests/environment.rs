@@ -19,14 +19,24 @@ fn the_environment_overrides_the_file_and_flags_override_both() {
     sources.flags.id = Some("of-flag".to_owned());
     let loaded = read_text(FileKind::Settings, "evenkeel.toml", &text, None, &sources).unwrap();
     let value = |key: &str| {
-        let setting = loaded.values.iter().find(|setting| setting.key == key).unwrap_or_else(|| panic!("{key}"));
+        let setting = loaded
+            .values
+            .iter()
+            .find(|setting| setting.key == key)
+            .unwrap_or_else(|| panic!("{key}"));
         (setting.value.as_str(), setting.origin.to_string())
     };
     assert_eq!(value("peer.id"), ("\"of-flag\"", "flag --id".to_owned()));
-    assert_eq!(value("peer.region"), ("\"of-environment\"", "environment EVENKEEL_PEER_REGION".to_owned()));
+    assert_eq!(
+        value("peer.region"),
+        ("\"of-environment\"", "environment EVENKEEL_PEER_REGION".to_owned())
+    );
     assert_eq!(value("log.level"), ("\"error\"", "environment LOG_LEVEL".to_owned()));
     assert_eq!(value("log.format"), ("\"json\"", "evenkeel.toml line 6".to_owned()));
-    assert_eq!(value("upstream.idle_timeout"), ("\"9s\"", "environment EVENKEEL_UPSTREAM_IDLE_TIMEOUT".to_owned()));
+    assert_eq!(
+        value("upstream.idle_timeout"),
+        ("\"9s\"", "environment EVENKEEL_UPSTREAM_IDLE_TIMEOUT".to_owned())
+    );
     assert_eq!(value("upstream.age_max"), ("\"1h\"", "default".to_owned()));
     assert_eq!(value("peer.workers"), ("1", "this machine".to_owned()));
     assert_eq!(
@@ -45,10 +55,16 @@ fn the_environment_overrides_the_file_and_flags_override_both() {
 #[test]
 fn overridden_values_must_be_valid_too() {
     let text = format!("[peer]\nregion = 5\n{GOOD}");
-    let environment =
-        [("EVENKEEL_PEER_REGION", "eu"), ("EVENKEEL_PEER_WORKERS", "all"), ("EVENKEEL_API_LISTEN", "localhost:80")];
+    let environment = [
+        ("EVENKEEL_PEER_REGION", "eu"),
+        ("EVENKEEL_PEER_WORKERS", "all"),
+        ("EVENKEEL_API_LISTEN", "localhost:80"),
+    ];
     let errors = faults(with_environment(&text, &environment)).faults;
-    let found: Vec<String> = errors.iter().map(|of| format!("{} {} {:?}", of.origin, of.key, of.found)).collect();
+    let found: Vec<String> = errors
+        .iter()
+        .map(|of| format!("{} {} {:?}", of.origin, of.key, of.found))
+        .collect();
     let expected = [
         r#"evenkeel.toml line 2 peer.region Some("5")"#,
         r#"environment EVENKEEL_PEER_WORKERS peer.workers Some("all")"#,
@@ -59,15 +75,28 @@ fn overridden_values_must_be_valid_too() {
 
 #[test]
 fn regional_endpoints_are_enough_to_run_a_peer() {
-    let endpoints = ("REGIONAL_ENDPOINTS", "us-east:https://us.example.com, eu-west:https://eu.example.com");
+    let endpoints = (
+        "REGIONAL_ENDPOINTS",
+        "us-east:https://us.example.com, eu-west:https://eu.example.com",
+    );
     let loaded = of_environment(&[endpoints]).unwrap();
     assert_eq!(loaded.warnings, []);
     let peer = loaded.settings.peer;
-    let [listener] = &peer.proxy.listeners[..] else { panic!("one listener") };
-    assert_eq!((listener.name.as_str(), listener.address.to_string()), ("regions", "127.0.0.1:8000".to_owned()));
+    let [listener] = &peer.proxy.listeners[..] else {
+        panic!("one listener")
+    };
+    assert_eq!(
+        (listener.name.as_str(), listener.address.to_string()),
+        ("regions", "127.0.0.1:8000".to_owned())
+    );
     assert!(matches!(listener.protocol, Protocol::Http(_)));
-    let [pool] = peer.catalog.pools() else { panic!("one pool") };
-    assert_eq!((pool.name.as_str(), pool.host_sent), ("regions", HostHeaderSource::Node));
+    let [pool] = peer.catalog.pools() else {
+        panic!("one pool")
+    };
+    assert_eq!(
+        (pool.name.as_str(), pool.host_sent),
+        ("regions", HostHeaderSource::Node)
+    );
     let nodes: Vec<(String, String, String)> = pool
         .nodes
         .iter()
@@ -82,8 +111,16 @@ fn regional_endpoints_are_enough_to_run_a_peer() {
     assert_eq!(
         nodes,
         [
-            ("us-east-1".into(), "us-east".into(), "https://us.example.com:443".into()),
-            ("eu-west-1".into(), "eu-west".into(), "https://eu.example.com:443".into()),
+            (
+                "us-east-1".into(),
+                "us-east".into(),
+                "https://us.example.com:443".into()
+            ),
+            (
+                "eu-west-1".into(),
+                "eu-west".into(),
+                "https://eu.example.com:443".into()
+            ),
         ]
     );
 
@@ -92,9 +129,16 @@ fn regional_endpoints_are_enough_to_run_a_peer() {
         let pool = &settings.peer.catalog.pools()[0];
         (pool.strategy, pool.region_strategy)
     };
-    assert_eq!(strategies(&[endpoints]), (Strategy::HealthScore, RegionStrategy::Nearest));
     assert_eq!(
-        strategies(&[endpoints, ("LOAD_BALANCER_STRATEGY", "random"), ("LOAD_BALANCING_STRATEGY", "least_latency")]),
+        strategies(&[endpoints]),
+        (Strategy::HealthScore, RegionStrategy::Nearest)
+    );
+    assert_eq!(
+        strategies(&[
+            endpoints,
+            ("LOAD_BALANCER_STRATEGY", "random"),
+            ("LOAD_BALANCING_STRATEGY", "least_latency")
+        ]),
         (Strategy::Random, RegionStrategy::LeastLatency)
     );
 
@@ -117,19 +161,31 @@ fn each_invalid_regional_endpoint_has_its_own_error() {
         "https://us.example.com,us-east,US:https://us.example.com,eu:ftp://eu,as:https://a.example/x,ok:https://o.example,ok:1.2.3.4:5",
     )];
     let found = faults(of_environment(&environment));
-    let errors: Vec<(&str, &str)> =
-        found.faults.iter().map(|fault| (fault.found.as_deref().unwrap_or(""), fault.wrong.as_str())).collect();
+    let errors: Vec<(&str, &str)> = found
+        .faults
+        .iter()
+        .map(|fault| (fault.found.as_deref().unwrap_or(""), fault.wrong.as_str()))
+        .collect();
     assert_eq!(
         errors,
         [
-            ("https://us.example.com", "it is not a region and an address with a colon between them"),
+            (
+                "https://us.example.com",
+                "it is not a region and an address with a colon between them"
+            ),
             ("us-east", "it is not a region and an address with a colon between them"),
             (
                 "US:https://us.example.com",
                 "the region: 'U' is not allowed in a name; use lower-case letters (a-z), digits, and after the first character also . _ and -"
             ),
-            ("eu:ftp://eu", "the address: unknown scheme \"ftp\"; use host:port, http://host or https://host"),
-            ("as:https://a.example/x", "the address: nothing may follow the port of an address; remove \"/x\""),
+            (
+                "eu:ftp://eu",
+                "the address: unknown scheme \"ftp\"; use host:port, http://host or https://host"
+            ),
+            (
+                "as:https://a.example/x",
+                "the address: nothing may follow the port of an address; remove \"/x\""
+            ),
             ("ok:1.2.3.4:5", "it contains this region twice"),
         ]
     );
@@ -152,7 +208,10 @@ fn variables_of_other_systems_apply_to_all_pools() {
         assert_eq!(pools[0].checks.first().interval.as_secs(), seconds);
         assert!(pools.iter().all(|pool| pool.strategy == Strategy::PowerOfTwo));
         assert!(
-            !loaded.values.iter().any(|setting| setting.key == "pool \"b\" health.interval"),
+            !loaded
+                .values
+                .iter()
+                .any(|setting| setting.key == "pool \"b\" health.interval"),
             "the interval has no effect on a pool without checks"
         );
     }
@@ -185,12 +244,18 @@ fn variables_of_other_systems_apply_to_all_pools() {
     let loaded = with_environment(&text, &[("EVENKEEL_FAILOVER_ERRORS_PERCENT", "2.5")]).unwrap();
     assert!((loaded.settings.peer.catalog.region_failover_policy().errors_percent - 2.5).abs() < f64::EPSILON);
     let loaded = with_environment(&text, &[("LOAD_BALANCING_STRATEGY", "weighted")]).unwrap();
-    assert_eq!(loaded.settings.peer.catalog.pools()[0].region_strategy, RegionStrategy::Weighted);
+    assert_eq!(
+        loaded.settings.peer.catalog.pools()[0].region_strategy,
+        RegionStrategy::Weighted
+    );
 }
 
 #[test]
 fn comments_after_values_of_other_systems_are_ignored() {
-    let endpoints = ("REGIONAL_ENDPOINTS", "us:us.example:80,eu:eu.example:80  # both regions");
+    let endpoints = (
+        "REGIONAL_ENDPOINTS",
+        "us:us.example:80,eu:eu.example:80  # both regions",
+    );
     let environment = [
         endpoints,
         ("HEALTH_CHECK_INTERVAL", "30 # seconds"),
@@ -200,7 +265,10 @@ fn comments_after_values_of_other_systems_are_ignored() {
     let settings = of_environment(&environment).unwrap().settings;
     let pool = &settings.peer.catalog.pools()[0];
     let check = pool.checks.first();
-    assert_eq!((pool.nodes.len(), check.interval.as_secs(), check.fall.get()), (2, 30, 5));
+    assert_eq!(
+        (pool.nodes.len(), check.interval.as_secs(), check.fall.get()),
+        (2, 30, 5)
+    );
     assert_eq!(pool.region_strategy, RegionStrategy::Weighted);
     let found = faults(of_environment(&[endpoints, ("HEALTH_CHECK_INTERVAL", "30#")]));
     assert_eq!(found.faults[0].found.as_deref(), Some("30#"), "{found}");
@@ -212,10 +280,18 @@ fn the_two_variables_for_strategies_are_not_confused() {
     let hint = "LOAD_BALANCER_STRATEGY selects a node, and LOAD_BALANCING_STRATEGY a region";
     for (name, value) in [(of_nodes, "nearest"), (of_regions, "Least_Connections")] {
         let found = faults(with_environment(GOOD, &[(name, value)]));
-        assert_eq!((found.count(), found.faults[0].hint.as_deref()), (1, Some(hint)), "{found}");
+        assert_eq!(
+            (found.count(), found.faults[0].hint.as_deref()),
+            (1, Some(hint)),
+            "{found}"
+        );
     }
     let warnings = |text: &str, environment: &[(&str, &str)]| {
-        let loaded = if text.is_empty() { of_environment(environment) } else { with_environment(text, environment) };
+        let loaded = if text.is_empty() {
+            of_environment(environment)
+        } else {
+            with_environment(text, environment)
+        };
         let loaded = loaded.unwrap_or_else(|error| panic!("{error}"));
         loaded.warnings.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
@@ -223,13 +299,25 @@ fn the_two_variables_for_strategies_are_not_confused() {
     let file = format!("{GOOD}region = \"us\"\n[[pool.node]]\nid = \"web-2\"\naddress = \"a:1\"\nregion = \"eu\"\n");
     let file = file.as_str();
     for (text, environment, expected) in [
-        (GOOD, &[(of_regions, "round_robin")][..], Some("to select a node, set LOAD_BALANCER_STRATEGY")),
-        ("", &[endpoints, (of_nodes, "round_robin")][..], Some("to select a region, set LOAD_BALANCING_STRATEGY")),
+        (
+            GOOD,
+            &[(of_regions, "round_robin")][..],
+            Some("to select a node, set LOAD_BALANCER_STRATEGY"),
+        ),
+        (
+            "",
+            &[endpoints, (of_nodes, "round_robin")][..],
+            Some("to select a region, set LOAD_BALANCING_STRATEGY"),
+        ),
         (file, &[(of_nodes, "random"), (of_regions, "weighted")][..], None),
         (GOOD, &[(of_nodes, "round_robin")][..], None),
         ("", &[endpoints, (of_regions, "round_robin")][..], None),
         (file, &[(of_nodes, "round_robin")][..], None),
-        (file, &[(of_nodes, "round_robin"), (of_regions, "round_robin")][..], None),
+        (
+            file,
+            &[(of_nodes, "round_robin"), (of_regions, "round_robin")][..],
+            None,
+        ),
     ] {
         let found = warnings(text, environment);
         let is_expected = match expected {
@@ -242,7 +330,10 @@ fn the_two_variables_for_strategies_are_not_confused() {
 
 #[test]
 fn unknown_evenkeel_variables_are_rejected_and_others_ignored() {
-    let found = faults(with_environment(GOOD, &[("EVENKEEL_LOG_LEVLE", "info"), ("EVENKEEL_POOL_WEB", "x")]));
+    let found = faults(with_environment(
+        GOOD,
+        &[("EVENKEEL_LOG_LEVLE", "info"), ("EVENKEEL_POOL_WEB", "x")],
+    ));
     assert_eq!(
         found.to_string(),
         r#"environment EVENKEEL_LOG_LEVLE

@@ -22,14 +22,20 @@ evenkeel.toml line 15: upstream.idle_timeout
     hint:    write "5m", in quotes
 
 2 errors"#;
-    assert_eq!(faults(of_text(&format!("{GOOD}weigth = 3\n[upstream]\nidle_timeout = 5m"))).to_string(), expected);
+    assert_eq!(
+        faults(of_text(&format!("{GOOD}weigth = 3\n[upstream]\nidle_timeout = 5m"))).to_string(),
+        expected
+    );
     let expected = "evenkeel.toml line 13
     found:   an error in column 6
     wrong:   it is neither a [section] nor a setting
     hint:    write key = value, put # before a comment, or remove the line
 
 1 error; the rest of the file is checked once the syntax is correct";
-    assert_eq!(faults(of_text(&format!("{GOOD}peer workers\nweight = 0"))).to_string(), expected);
+    assert_eq!(
+        faults(of_text(&format!("{GOOD}peer workers\nweight = 0"))).to_string(),
+        expected
+    );
 }
 
 #[test]
@@ -80,12 +86,17 @@ max_connections = 0
         .collect();
     assert_eq!(
         lines,
-        [2, 3, 4, 5, 7, 9, 10, 11, 14, 16, 17, 18, 19, 20, 23, 24, 25, 26, 26, 26, 26, 27, 29, 30, 31, 32, 33, 34],
+        [
+            2, 3, 4, 5, 7, 9, 10, 11, 14, 16, 17, 18, 19, 20, 23, 24, 25, 26, 26, 26, 26, 27, 29, 30, 31, 32, 33, 34
+        ],
         "{found}"
     );
     assert!(found.to_string().ends_with("\n\n28 errors"));
     let json = serde_json::to_value(&found).unwrap();
-    assert_eq!(json["faults"][0]["origin"], serde_json::json!({"from": "file", "path": "evenkeel.toml", "line": 2}));
+    assert_eq!(
+        json["faults"][0]["origin"],
+        serde_json::json!({"from": "file", "path": "evenkeel.toml", "line": 2})
+    );
     assert_eq!(json["faults"][0]["key"], "peer.id");
 }
 
@@ -103,22 +114,43 @@ fn a_listener_cannot_use_the_address_of_the_api() {
         let text = format!("api.listen = \"{api}\"\n{GOOD}").replace("127.0.0.1:8000", address);
         assert_eq!(of_text(&text).is_err(), is_error, "{text}");
     }
-    let environment = [("REGIONAL_ENDPOINTS", "us:us.example:80"), ("EVENKEEL_API_LISTEN", "127.0.0.1:8000")];
-    assert_eq!(faults(of_environment(&environment)).faults[0].wrong, "the API (api.listen) already uses this address");
+    let environment = [
+        ("REGIONAL_ENDPOINTS", "us:us.example:80"),
+        ("EVENKEEL_API_LISTEN", "127.0.0.1:8000"),
+    ];
+    assert_eq!(
+        faults(of_environment(&environment)).faults[0].wrong,
+        "the API (api.listen) already uses this address"
+    );
 }
 
 #[test]
 fn warnings_are_shown_with_errors_unless_an_error_causes_them() {
-    let output = of_text(&format!("{GOOD}[[pool]]\nname = \"b\"\n[log]\nlevel = 7")).unwrap_err().to_string();
+    let output = of_text(&format!("{GOOD}[[pool]]\nname = \"b\"\n[log]\nlevel = 7"))
+        .unwrap_err()
+        .to_string();
     let warning = "warning: evenkeel.toml line 14: pool \"b\": it has no nodes";
-    assert!(output.starts_with(warning) && output.ends_with("\n\n1 error"), "{output}");
+    assert!(
+        output.starts_with(warning) && output.ends_with("\n\n1 error"),
+        "{output}"
+    );
     let misspelled = GOOD.replacen("pool = \"web\"", "pool = \"wep\"", 1);
-    assert_eq!(of_text(&misspelled).unwrap_err().warnings, [], "the listener refers to this pool");
+    assert_eq!(
+        of_text(&misspelled).unwrap_err().warnings,
+        [],
+        "the listener refers to this pool"
+    );
 
     let many_pools: String = (0..2_000).map(|n| format!("[[pool]]\nname = \"p{n}\"\n")).collect();
     let warnings = of_text(&many_pools).unwrap_err().warnings;
     assert_eq!(warnings.len(), evenkeel_core::settings::FAULTS_MAX + 1);
-    assert!(warnings.last().unwrap().message.ends_with(" more warnings are not listed"));
+    assert!(
+        warnings
+            .last()
+            .unwrap()
+            .message
+            .ends_with(" more warnings are not listed")
+    );
 }
 
 #[test]
@@ -135,20 +167,40 @@ fn http_settings_of_a_pool_with_only_tcp_listeners_get_warnings() {
     let tcp_only = format!("{pool}{}{}", listener("a", "tcp", 1_000), listener("b", "tcp", 1_001));
     let messages: Vec<String> = warnings(&tcp_only).iter().map(ToString::to_string).collect();
     let reason = "it has no effect: it applies to HTTP requests, but only tcp listeners use this pool";
-    let expected = [(4, "hash"), (5, "host"), (6, "response_timeout"), (7, "accept_invalid_responses")];
-    assert_eq!(messages, expected.map(|(line, key)| format!("evenkeel.toml line {line}: pool \"db\" {key}: {reason}")));
+    let expected = [
+        (4, "hash"),
+        (5, "host"),
+        (6, "response_timeout"),
+        (7, "accept_invalid_responses"),
+    ];
+    assert_eq!(
+        messages,
+        expected.map(|(line, key)| format!("evenkeel.toml line {line}: pool \"db\" {key}: {reason}"))
+    );
     assert_eq!(
         warnings(&tcp_only.replace("header:x-user", "client_ip")).len(),
         3,
         "a TCP connection has a client address"
     );
-    assert_eq!(warnings(&format!("{pool}{}{}", listener("a", "tcp", 1_000), listener("b", "http", 1_001))), []);
+    assert_eq!(
+        warnings(&format!(
+            "{pool}{}{}",
+            listener("a", "tcp", 1_000),
+            listener("b", "http", 1_001)
+        )),
+        []
+    );
 }
 
 #[test]
 fn settings_without_effect_get_warnings() {
     let text = "[[pool]]\nname = \"a\"\nhash = \"uri\"\nexact = true\nstrategy = \"random\"\n";
-    let messages: Vec<String> = of_text(text).unwrap().warnings.iter().map(ToString::to_string).collect();
+    let messages: Vec<String> = of_text(text)
+        .unwrap()
+        .warnings
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     assert_eq!(
         messages,
         [
@@ -166,16 +218,25 @@ fn errors_about_unreadable_files_name_the_cause() {
     let folder = std::env::temp_dir().join(format!("evenkeel-settings-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
     let path = folder.join("evenkeel.toml");
-    let sources = SettingsSources { file: Some(path.clone()), ..SettingsSources::default() };
-    let errors =
-        |sources: &SettingsSources| faults(load(sources)).to_string().replace(&folder.display().to_string(), "DIR");
+    let sources = SettingsSources {
+        file: Some(path.clone()),
+        ..SettingsSources::default()
+    };
+    let errors = |sources: &SettingsSources| {
+        faults(load(sources))
+            .to_string()
+            .replace(&folder.display().to_string(), "DIR")
+    };
 
     let error = errors(&sources);
     assert!(
         error.starts_with("DIR/evenkeel.toml\n    wrong:   there is no such file\n    hint:    check the path"),
         "{error}"
     );
-    assert!(error.contains("create the file; a minimal file for `evenkeel run --config FILE` is:\n"), "{error}");
+    assert!(
+        error.contains("create the file; a minimal file for `evenkeel run --config FILE` is:\n"),
+        "{error}"
+    );
     let by_environment = self::sources(&[("EVENKEEL_CONFIG", &path.display().to_string())]);
     assert!(errors(&by_environment).contains("hint:    EVENKEEL_CONFIG is set to this path; check the path"));
     std::fs::write(folder.join("evenkel.toml"), GOOD).unwrap();
@@ -183,8 +244,15 @@ fn errors_about_unreadable_files_name_the_cause() {
         errors(&sources),
         "DIR/evenkeel.toml\n    wrong:   there is no such file\n    hint:    did you mean evenkel.toml?\n\n1 error"
     );
-    let nowhere = SettingsSources { file: Some(folder.join("none/evenkeel.toml")), ..SettingsSources::default() };
-    assert!(errors(&nowhere).contains("hint:    the folder DIR/none does not exist either"), "{}", errors(&nowhere));
+    let nowhere = SettingsSources {
+        file: Some(folder.join("none/evenkeel.toml")),
+        ..SettingsSources::default()
+    };
+    assert!(
+        errors(&nowhere).contains("hint:    the folder DIR/none does not exist either"),
+        "{}",
+        errors(&nowhere)
+    );
     std::fs::write(&path, b"# one\n# two \xff\n").unwrap();
     assert_eq!(
         errors(&sources),
@@ -200,7 +268,10 @@ fn errors_about_unreadable_files_name_the_cause() {
     std::fs::write(&path, GOOD).unwrap();
     assert!(load(&sources).is_ok());
     assert!(load(&by_environment).is_ok());
-    let directory = SettingsSources { file: Some(folder.clone()), ..SettingsSources::default() };
+    let directory = SettingsSources {
+        file: Some(folder.clone()),
+        ..SettingsSources::default()
+    };
     assert!(errors(&directory).contains("it is a directory"));
     std::fs::remove_dir_all(&folder).unwrap();
 }
@@ -243,24 +314,39 @@ fn errors_about_forbidden_files_name_what_is_closed() {
         format!("[geoip]\nfile = {file:?}\n"),
     ];
     let settings = settings.map(|text| GOOD.replacen("\n[[pool]]", &format!("{text}\n[[pool]]"), 1));
-    let itself = SettingsSources { file: Some(file.clone()), ..SettingsSources::default() };
-    let site = format!("{GOOD}[[files]]\nname = \"site\"\nroot = \"{}\"\n", secret.join("site").display());
+    let itself = SettingsSources {
+        file: Some(file.clone()),
+        ..SettingsSources::default()
+    };
+    let site = format!(
+        "{GOOD}[[files]]\nname = \"site\"\nroot = \"{}\"\n",
+        secret.join("site").display()
+    );
     let hint_for = |closed: &Path, hint: &str| {
         set_mode(closed, 0);
         for text in &settings {
             let error = without_privileges(|| faults(of_text(text)).to_string());
-            assert!(error.contains("wrong:   permission denied") && error.contains(hint), "{hint}: {error}");
+            assert!(
+                error.contains("wrong:   permission denied") && error.contains(hint),
+                "{hint}: {error}"
+            );
         }
         let error = without_privileges(|| faults(load(&itself)).to_string());
         assert!(error.contains(hint), "{hint}: {error}");
     };
-    hint_for(&file, "hint:    give it the group of the user that runs evenkeel, with mode 0640");
+    hint_for(
+        &file,
+        "hint:    give it the group of the user that runs evenkeel, with mode 0640",
+    );
     let closed = format!("the folder {} is closed; open it for the user", secret.display());
     hint_for(&secret, &closed);
     let warnings = without_privileges(|| of_text(&site).unwrap().warnings);
     set_mode(&secret, 0o700);
     let warning = format!("this user may not open files in {}, so", secret.display());
-    assert!(warnings.iter().any(|found| found.to_string().contains(&warning)), "{warnings:?}");
+    assert!(
+        warnings.iter().any(|found| found.to_string().contains(&warning)),
+        "{warnings:?}"
+    );
 }
 
 #[test]
@@ -270,14 +356,28 @@ fn a_pool_with_an_undefined_driver_gets_a_warning() {
     let driver_warnings = |text: &str| {
         let loaded = of_text(text).unwrap();
         let messages: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
-        messages.into_iter().filter(|message| message.contains("[[driver]]")).collect::<Vec<_>>()
+        messages
+            .into_iter()
+            .filter(|message| message.contains("[[driver]]"))
+            .collect::<Vec<_>>()
     };
-    let [warning] = &driver_warnings(&format!("{GOOD}{pool}{driver}"))[..] else { panic!() };
-    assert!(warning.contains("pool \"vpn\" failover.driver") && warning.contains("\"vnp\""), "{warning}");
+    let [warning] = &driver_warnings(&format!("{GOOD}{pool}{driver}"))[..] else {
+        panic!()
+    };
+    assert!(
+        warning.contains("pool \"vpn\" failover.driver") && warning.contains("\"vnp\""),
+        "{warning}"
+    );
     assert!(warning.contains("no node is moved"), "{warning}");
     assert_eq!(driver_warnings(&format!("{GOOD}{pool}")).len(), 2);
     let cluster = "[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = [\"127.0.0.1:7940\"]\n";
-    assert_eq!(driver_warnings(&format!("{GOOD}{pool}{cluster}")), [""; 0], "other peers may define these drivers");
-    let [warning] = &driver_warnings(&format!("{GOOD}{pool}{driver}{cluster}"))[..] else { panic!() };
+    assert_eq!(
+        driver_warnings(&format!("{GOOD}{pool}{cluster}")),
+        [""; 0],
+        "other peers may define these drivers"
+    );
+    let [warning] = &driver_warnings(&format!("{GOOD}{pool}{driver}{cluster}"))[..] else {
+        panic!()
+    };
     assert!(warning.contains("another peer"), "{warning}");
 }

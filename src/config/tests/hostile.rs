@@ -7,11 +7,15 @@ use super::*;
 #[test]
 fn ten_thousand_nodes_are_accepted_and_one_more_is_rejected() {
     let file = |nodes: usize| {
-        let nodes: String =
-            (0..nodes).map(|n| format!("[[pool.node]]\nid = \"n-{n}\"\naddress = \"10.0.0.1:{}\"\n", n + 1)).collect();
+        let nodes: String = (0..nodes)
+            .map(|n| format!("[[pool.node]]\nid = \"n-{n}\"\naddress = \"10.0.0.1:{}\"\n", n + 1))
+            .collect();
         format!("[[pool]]\nname = \"web\"\n{nodes}")
     };
-    assert_eq!(of_text(&file(10_000)).unwrap().settings.peer.catalog.nodes().count(), 10_000);
+    assert_eq!(
+        of_text(&file(10_000)).unwrap().settings.peer.catalog.nodes().count(),
+        10_000
+    );
     let found = faults(of_text(&file(10_001)));
     assert_eq!(found.faults[0].wrong, "10001 nodes exceed the limit of 10000");
 }
@@ -21,17 +25,32 @@ fn error_output_is_bounded_for_files_with_many_errors() {
     let count: usize = evenkeel_testing::size(2_000, 10_000);
     let unknown: String = (0..5 * count).map(|n| format!("k{n} = 1\n")).collect();
     let found = faults(of_text(&format!("[peer]\n{unknown}")));
-    assert_eq!(found.count(), 5 * count + 1, "one error per key, and one for the missing listeners and pools");
+    assert_eq!(
+        found.count(),
+        5 * count + 1,
+        "one error per key, and one for the missing listeners and pools"
+    );
     let found = faults(of_text(&format!("[[pool]]\nname = \"{}\"\n", "x y".repeat(1_000_000))));
     assert!(found.to_string().len() < 2_000, "{}", found.to_string().len());
     let broken: String = (0..count).map(|n| format!("k{n} = [1 2]\n")).collect();
-    assert_eq!(faults(of_text(&broken)).count(), 1, "only the first syntax error is certain");
+    assert_eq!(
+        faults(of_text(&broken)).count(),
+        1,
+        "only the first syntax error is certain"
+    );
     let listener_and_pool = |n| {
         format!("[[listener]]\nname = \"l{n}\"\nlisten = \"[::1]:0\"\npool = \"p{n}\"\n[[pool]]\nname = \"q{n}\"\n")
     };
     let many_sections: String = (0..count).map(listener_and_pool).collect();
-    let messages: Vec<String> = faults(of_text(&many_sections)).faults.into_iter().map(|fault| fault.wrong).collect();
-    assert_eq!(messages[..1], [format!("there are {count}, but at most 256 are allowed")]);
+    let messages: Vec<String> = faults(of_text(&many_sections))
+        .faults
+        .into_iter()
+        .map(|fault| fault.wrong)
+        .collect();
+    assert_eq!(
+        messages[..1],
+        [format!("there are {count}, but at most 256 are allowed")]
+    );
     let [listeners, routes] = ["{},", "{then.region='a'},"].map(|element| element.repeat(count));
     assert!(faults(of_text(&format!("listener = [{listeners}]\nroute = [{routes}]"))).unlisted > count);
     let found = faults(of_text(&"[[".repeat(100_000)));

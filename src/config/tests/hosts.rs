@@ -17,25 +17,45 @@ fn warnings_with(phrase: &str, sections: &str, routes: &[(&str, &str)]) -> Vec<S
     });
     let text = format!("{POOLS}{}{sections}", routes.collect::<String>());
     let loaded = of_text(&text).unwrap_or_else(|error| panic!("{error}\n{text}"));
-    let found = loaded.warnings.iter().filter(|warning| warning.message.contains(phrase));
-    found.map(|warning| format!("{}: {}", warning.key, warning.message.split(';').next().unwrap())).collect()
+    let found = loaded
+        .warnings
+        .iter()
+        .filter(|warning| warning.message.contains(phrase));
+    found
+        .map(|warning| format!("{}: {}", warning.key, warning.message.split(';').next().unwrap()))
+        .collect()
 }
 
 #[test]
 fn a_protected_pool_that_another_host_reaches_gets_a_warning() {
     let (host, other) = ("host = 'crm.test'", "host = 'old.test'");
-    let (admin, own) = ("host = 'crm.test', path = '/admin/*'", "pool = 'crm', login = { users = 'eve' }");
+    let (admin, own) = (
+        "host = 'crm.test', path = '/admin/*'",
+        "pool = 'crm', login = { users = 'eve' }",
+    );
     let by_listener = "any other host reach pool \"main\" without this login, as the pool of listener \"plain\"";
     let by_route = "old.test reach pool \"crm\" without this login, by route \"r1\"";
     let by_any = "any other host reach pool \"crm\" without this login, by route \"r1\"";
     let open: [(&[(&str, &str)], &str); 9] = [
         (&[(host, LOGIN)], by_listener),
         (&[(admin, LOGIN)], by_listener),
-        (&[("host = '*.crm.test'", "check = { pool = 'crm', path = '/ok' }")], by_listener),
-        (&[("any = [{ host = 'a.test' }, { host = 'b.test' }]", LOGIN)], by_listener),
+        (
+            &[("host = '*.crm.test'", "check = { pool = 'crm', path = '/ok' }")],
+            by_listener,
+        ),
+        (
+            &[("any = [{ host = 'a.test' }, { host = 'b.test' }]", LOGIN)],
+            by_listener,
+        ),
         (&[(host, own), (other, "pool = 'crm'")], by_route),
         (&[(host, own), (other, "node = 'crm-1'")], by_route),
-        (&[(admin, own), ("host = 'old.test', path = '/admin/users'", "pool = 'crm'")], by_route),
+        (
+            &[
+                (admin, own),
+                ("host = 'old.test', path = '/admin/users'", "pool = 'crm'"),
+            ],
+            by_route,
+        ),
         (&[(host, own), ("path = '/crm/*'", "pool = 'crm'")], by_any),
         (&[(host, LOGIN), ("", "pool = 'crm'")], by_any),
     ];
@@ -51,13 +71,21 @@ fn a_protected_pool_that_another_host_reaches_gets_a_warning() {
         &[(host, LOGIN), ("not = { host = 'crm.test' }", "refuse = 404")],
         &[(host, LOGIN), (host, "pool = 'main'"), ("", "refuse = 404")],
         &[(host, own), (other, own)],
-        &[(host, own), ("path = '/crm/*'", LOGIN), ("path = '/crm/*'", "pool = 'crm'")],
+        &[
+            (host, own),
+            ("path = '/crm/*'", LOGIN),
+            ("path = '/crm/*'", "pool = 'crm'"),
+        ],
         &[(admin, own), ("host = 'old.test', path = '/hooks/*'", "pool = 'crm'")],
         // The exception is for the same host, and its pool is not behind the login.
         &[("host = 'crm.test', path = '/public/*'", "pool = 'main'"), (host, own)],
     ];
     for routes in closed {
-        assert_eq!(warnings_with("without this login", PLAIN, routes), [""; 0], "{routes:?}");
+        assert_eq!(
+            warnings_with("without this login", PLAIN, routes),
+            [""; 0],
+            "{routes:?}"
+        );
     }
 }
 
@@ -65,14 +93,23 @@ fn a_protected_pool_that_another_host_reaches_gets_a_warning() {
 fn a_login_for_a_host_is_checked_at_every_listener_and_without_any() {
     let routes = [TO_HTTPS, ("host = 'crm.test'", LOGIN)];
     let found = warnings_with("without this login", &format!("{PLAIN}{SECURE}"), &routes);
-    assert!(found.len() == 1 && found[0].ends_with("as the pool of listener \"secure\""), "{found:?}");
+    assert!(
+        found.len() == 1 && found[0].ends_with("as the pool of listener \"secure\""),
+        "{found:?}"
+    );
     let found = warnings_with("without this login", "", &routes);
     assert!(found.len() == 1 && found[0].ends_with("its pool without this login, as the pool of the listener"));
     // One listener has the pool that the route of another protects.
     let inner = "[[listener]]\nname = 'inner'\nlisten = '127.0.0.1:8001'\npool = 'crm'\n";
-    let routes = [("listener = 'plain', host = 'crm.test'", "pool = 'crm', login = { users = 'eve' }")];
+    let routes = [(
+        "listener = 'plain', host = 'crm.test'",
+        "pool = 'crm', login = { users = 'eve' }",
+    )];
     let found = warnings_with("without this login", &format!("{PLAIN}{inner}"), &routes);
-    assert!(found.len() == 1 && found[0].ends_with("as the pool of listener \"inner\""), "{found:?}");
+    assert!(
+        found.len() == 1 && found[0].ends_with("as the pool of listener \"inner\""),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -107,7 +144,11 @@ fn an_earlier_route_that_serves_protected_requests_gets_a_warning() {
             assert_eq!(find(&[protected, earlier]), [""; 0], "{protected:?} {earlier:?}");
         }
     }
-    assert_eq!(find(&[(site, "pool = 'crm', login.users = '*'"), (admin, LOGIN)]), [expected], "other users");
+    assert_eq!(
+        find(&[(site, "pool = 'crm', login.users = '*'"), (admin, LOGIN)]),
+        [expected],
+        "other users"
+    );
     assert_eq!(find(&[TO_HTTPS, (admin, LOGIN)]), [""; 0]);
 }
 
@@ -118,13 +159,21 @@ fn a_host_that_is_redirected_to_https_needs_a_certificate() {
     let both = format!("{PLAIN}{SECURE}");
     let find = |sections: &str, routes: &[(&str, &str)]| warnings_with("no certificate for", sections, routes);
     let expected = ["route \"r1\": clients are redirected to HTTPS, but there is no certificate for crm.example.org"];
-    for sections in [both.clone() + &ordered("example.org"), ordered("*.crm.example.org"), PLAIN.to_owned()] {
+    for sections in [
+        both.clone() + &ordered("example.org"),
+        ordered("*.crm.example.org"),
+        PLAIN.to_owned(),
+    ] {
         assert_eq!(find(&sections, &[TO_HTTPS, site]), expected, "{sections}");
         assert_eq!(find(&sections, &[site]), [""; 0], "{sections}");
         assert_eq!(find(&sections, &[site, TO_HTTPS]), [""; 0], "{sections}");
     }
     let behind_proxy = format!("{PLAIN}trusted_proxies = ['10.0.0.0/8']\n");
-    for sections in [both.clone() + &ordered("crm.example.org"), both + &ordered("*.example.org"), behind_proxy] {
+    for sections in [
+        both.clone() + &ordered("crm.example.org"),
+        both + &ordered("*.example.org"),
+        behind_proxy,
+    ] {
         assert_eq!(find(&sections, &[TO_HTTPS, site]), [""; 0], "{sections}");
     }
 }
@@ -132,8 +181,12 @@ fn a_host_that_is_redirected_to_https_needs_a_certificate() {
 #[test]
 fn more_certificates_for_a_domain_than_lets_encrypt_issues_get_a_warning() {
     let find = |directory: &str, count: usize| {
-        let names = (0..count).map(|number| format!("n{number}.shop.co.uk")).chain(["blog.co.uk".to_owned()]);
-        let certificates: String = names.map(|name| format!("[[certificate]]\nnames = ['{name}']\n")).collect();
+        let names = (0..count)
+            .map(|number| format!("n{number}.shop.co.uk"))
+            .chain(["blog.co.uk".to_owned()]);
+        let certificates: String = names
+            .map(|name| format!("[[certificate]]\nnames = ['{name}']\n"))
+            .collect();
         warnings_with("*.shop.co.uk", &format!("[acme]\n{directory}\n{certificates}"), &[])
     };
 
@@ -166,6 +219,10 @@ fn only_a_route_with_the_same_list_ends_the_warning_about_an_open_listener() {
     for (list, count) in [("bots", 0), ("guests", 1)] {
         let at_relay = format!("listener = 'mqtt', client = '@{list}'");
         let routes = [("client = '@bots'", "refuse = 403"), (&at_relay, "refuse = 403")];
-        assert_eq!(warnings_with("blocks nobody", &sections, &routes).len(), count, "{list}");
+        assert_eq!(
+            warnings_with("blocks nobody", &sections, &routes).len(),
+            count,
+            "{list}"
+        );
     }
 }

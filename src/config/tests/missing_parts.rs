@@ -24,7 +24,10 @@ fn assert_corrected(cases: &[(Lines, &str, Lines)]) {
     for (lines, expected, corrected) in cases {
         let (text, expected) = (file(*lines), format!("evenkeel.toml line {expected}"));
         let found = warnings(&text);
-        assert!(found.len() == 1 && found[0].starts_with(&expected), "{expected}: {found:#?}\n{text}");
+        assert!(
+            found.len() == 1 && found[0].starts_with(&expected),
+            "{expected}: {found:#?}\n{text}"
+        );
         assert_eq!(warnings(&file(*corrected)), [""; 0], "{expected}");
     }
 }
@@ -40,18 +43,25 @@ fn a_route_for_a_region_without_clients_never_matches() {
     let clients = "clients = [\"192.0.2.0/24\"]";
     assert_eq!(
         warnings(&text("")),
-        [format!("{reason} add a [[region]] with name = \"eu\" and {clients}, with the addresses of the clients")]
+        [format!(
+            "{reason} add a [[region]] with name = \"eu\" and {clients}, with the addresses of the clients"
+        )]
     );
     assert_eq!(
         warnings(&text(REGION)),
-        [format!("{reason} write {clients} in its [[region]], with the addresses of the clients")]
+        [format!(
+            "{reason} write {clients} in its [[region]], with the addresses of the clients"
+        )]
     );
     for sections in [format!("{REGION}\n{clients}").as_str(), "[peer]\nregion = \"eu\""] {
         assert_eq!(warnings(&text(sections)), [""; 0], "{sections}");
     }
     // Other peers, or a proxy, may have clients there.
     let cluster = warnings(&text("[cluster]\nlisten = \"127.0.0.1:0\""));
-    assert!(!cluster.iter().any(|warning| warning.contains("no client")), "{cluster:?}");
+    assert!(
+        !cluster.iter().any(|warning| warning.contains("no client")),
+        "{cluster:?}"
+    );
     let proxy = "region_header = \"x-region\"\ntrusted_proxies = [\"10.0.0.0/8\"]";
     assert_eq!(warnings(&(file([proxy, "", "", ""]) + ROUTE)), [""; 0]);
 }
@@ -69,7 +79,10 @@ fn countries_need_a_geoip_file() {
         );
         assert!(found.len() == 1 && found[0].starts_with(&expected), "{found:?}");
         assert!(found[0].ends_with("/GeoIP/GeoLite2-Country.mmdb\""), "{found:?}");
-        assert_eq!(warnings(&text(&format!("{located}[geoip]\nfile = {FIXTURE:?}\n"))), [""; 0]);
+        assert_eq!(
+            warnings(&text(&format!("{located}[geoip]\nfile = {FIXTURE:?}\n"))),
+            [""; 0]
+        );
     }
     // The peers that answer DNS queries locate the clients.
     let answers = "[dns]\nlisten = []\npublic_addresses = \"203.0.113.10\"\n[cluster]\nlisten = \"127.0.0.1:0\"\n";
@@ -87,7 +100,12 @@ fn settings_for_regions_need_nodes_or_proxies_there() {
             ["region_header = \"x-region\"", "", "", ""],
             "5: listener \"web\" region_header: it has no effect, because only trusted proxies may send it; write \
              trusted_proxies = [\"10.0.0.0/8\"]",
-            ["region_header = \"x-region\"\ntrusted_proxies = [\"10.0.0.0/8\"]", "", "", ""],
+            [
+                "region_header = \"x-region\"\ntrusted_proxies = [\"10.0.0.0/8\"]",
+                "",
+                "",
+                "",
+            ],
         ),
         (
             ["", "", "", preferred],
@@ -108,7 +126,12 @@ fn settings_for_regions_need_nodes_or_proxies_there() {
         (
             ["", "", "", "[[region]]\nname = \"eu\"\nweight = 2"],
             "15: region \"eu\" weight: it has no effect, because no pool uses it; write region_strategy = \"weighted\"",
-            ["", "region_strategy = \"weighted\"", "", "[[region]]\nname = \"eu\"\nweight = 2"],
+            [
+                "",
+                "region_strategy = \"weighted\"",
+                "",
+                "[[region]]\nname = \"eu\"\nweight = 2",
+            ],
         ),
     ]);
 }
@@ -130,7 +153,12 @@ fn settings_that_need_another_section_get_warnings() {
         (
             ["", "failover = {}", "", ""],
             "8: pool \"web\" failover: no node can be moved, because there is no [[server]]; add one",
-            ["", "failover = {}", "", "[[server]]\nid = \"s\"\nregion = \"eu\"\naddress = \"10.0.0.1\""],
+            [
+                "",
+                "failover = {}",
+                "",
+                "[[server]]\nid = \"s\"\nregion = \"eu\"\naddress = \"10.0.0.1\"",
+            ],
         ),
         (
             ["", "", "", scale],
@@ -183,7 +211,12 @@ fn settings_that_need_another_section_get_warnings() {
             ["", "health = { type = \"http\", tls = \"inner\" }", "", ""],
             "8: pool \"web\" health.tls: this file has no [[tls]] with the name \"inner\", so this peer cannot check \
              the nodes",
-            ["", "health = { type = \"http\", tls = \"inner\" }", "", "[[tls]]\nname = \"inner\""],
+            [
+                "",
+                "health = { type = \"http\", tls = \"inner\" }",
+                "",
+                "[[tls]]\nname = \"inner\"",
+            ],
         ),
     ]);
 }
@@ -216,7 +249,12 @@ fn names_of_missing_sections_get_warnings_with_their_lines() {
         ),
     ]);
     let misspelled = warnings(&file(["", "", "", webhook]).replace("[\"ops\"]", "[\"opps\"]"));
-    assert!(misspelled.iter().any(|warning| warning.ends_with("; did you mean \"ops\"?")), "{misspelled:?}");
+    assert!(
+        misspelled
+            .iter()
+            .any(|warning| warning.ends_with("; did you mean \"ops\"?")),
+        "{misspelled:?}"
+    );
 }
 
 #[test]
@@ -224,9 +262,10 @@ fn weights_also_count_for_sessions_without_cookies_and_in_dns_answers() {
     let random = |pool, sections| file(["", pool, "weight = 5", sections]);
     let dns = "[dns]\nlisten = \"127.0.0.1:5353\"\npublic_addresses = \"203.0.113.10\"\n[[dns.name]]\n\
                name = \"www.example.com\"\npool = \"web\"";
-    for text in
-        [random("strategy = \"random\"\nsticky = { by = \"client_ip\" }", ""), random("strategy = \"random\"", dns)]
-    {
+    for text in [
+        random("strategy = \"random\"\nsticky = { by = \"client_ip\" }", ""),
+        random("strategy = \"random\"", dns),
+    ] {
         assert_eq!(warnings(&text), [""; 0], "{text}");
     }
 }
@@ -241,19 +280,31 @@ fn sections_that_nothing_uses_get_warnings() {
     let served = "[[files]]\nname = \"site\"\nroot = \"/\"\n[[route]]\nname = \"site\"\nwhen.path = \"/site/*\"\n\
                   then.files.folder = \"site\"";
     assert_corrected(&[
-        (["", "", "", webhook], "14: webhook \"ops\": no alert is sent to it", ["", "", "", notified]),
+        (
+            ["", "", "", webhook],
+            "14: webhook \"ops\": no alert is sent to it",
+            ["", "", "", notified],
+        ),
         (
             ["", "", "", command],
             "14: command \"ask\": nothing runs it",
             ["", "health = { type = \"exec\", command = \"ask\" }", "", command],
         ),
-        (["", "", "", driver], "14: driver \"vpn\": no pool uses it", ["", "failover.driver = \"vpn\"", "", driver]),
+        (
+            ["", "", "", driver],
+            "14: driver \"vpn\": no pool uses it",
+            ["", "failover.driver = \"vpn\"", "", driver],
+        ),
         (
             ["", "", "", "[[tls]]\nname = \"inner\""],
             "14: tls \"inner\": no pool uses it",
             ["", "tls = \"inner\"", "", "[[tls]]\nname = \"inner\""],
         ),
-        (["", "", "", folder], "14: files \"site\": its files are not served", ["", "", "", served]),
+        (
+            ["", "", "", folder],
+            "14: files \"site\": its files are not served",
+            ["", "", "", served],
+        ),
     ]);
     // The driver writes new addresses of its nodes to the catalog, whoever has started them.
     assert_eq!(warnings(&(file(["", "", "", driver]) + "locates = true\n")), [""; 0]);
@@ -287,5 +338,8 @@ fn a_missing_file_for_other_files_and_a_health_path_without_nodes_get_warnings()
                     and then.answer.status = 200, before the other routes";
     assert_eq!(warnings(without_nodes), [expected]);
     // The catalog of the cluster may have nodes.
-    assert_eq!(warnings(&format!("{without_nodes}[catalog]\nfollow_file = false\n")), [""; 0]);
+    assert_eq!(
+        warnings(&format!("{without_nodes}[catalog]\nfollow_file = false\n")),
+        [""; 0]
+    );
 }

@@ -19,8 +19,10 @@ fn file_with(place: &str, lines: &str) -> String {
 
 #[test]
 fn each_mistake_gives_one_message_that_names_the_cause() {
-    for (table, count_min) in [(include_str!("mistakes_of_other_programs.txt"), 60), (include_str!("mistakes.txt"), 50)]
-    {
+    for (table, count_min) in [
+        (include_str!("mistakes_of_other_programs.txt"), 60),
+        (include_str!("mistakes.txt"), 50),
+    ] {
         let cases: Vec<&str> = table.split("\n== ").skip(1).collect();
         assert!(cases.len() >= count_min);
         for case in cases {
@@ -30,9 +32,15 @@ fn each_mistake_gives_one_message_that_names_the_cause() {
                 Ok(loaded) => (Vec::new(), loaded.warnings),
                 Err(error) => (error.faults.faults, error.warnings),
             };
-            let messages: Vec<String> =
-                errors.iter().map(ToString::to_string).chain(warnings.iter().map(ToString::to_string)).collect();
-            assert!(messages.len() == 1 && messages[0].contains(expected), "{case}\n{messages:#?}");
+            let messages: Vec<String> = errors
+                .iter()
+                .map(ToString::to_string)
+                .chain(warnings.iter().map(ToString::to_string))
+                .collect();
+            assert!(
+                messages.len() == 1 && messages[0].contains(expected),
+                "{case}\n{messages:#?}"
+            );
         }
     }
 }

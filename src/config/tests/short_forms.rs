@@ -11,10 +11,18 @@ fn with_pool(lines: &str) -> String {
 /// Asserts that a peer and `evenkeel apply` read the short form as the long one.
 fn assert_same(short: &str, long: &str) {
     let expected = of_text(long).unwrap().settings;
-    assert_eq!(of_text(short).unwrap_or_else(|error| panic!("{error}")).settings, expected, "{short}");
+    assert_eq!(
+        of_text(short).unwrap_or_else(|error| panic!("{error}")).settings,
+        expected,
+        "{short}"
+    );
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, short).unwrap();
-    assert_eq!(read_catalog_sections(file.path()).unwrap().desired, *expected.peer.desired, "{short}");
+    assert_eq!(
+        read_catalog_sections(file.path()).unwrap().desired,
+        *expected.peer.desired,
+        "{short}"
+    );
 }
 
 #[test]
@@ -27,8 +35,14 @@ fn the_id_of_a_node_is_made_of_its_pool_and_its_address() {
         ("[2001:db8:0::1]:80", "web-2001-db8--1-80"),
         ("unix:/run/app.sock", "web-run-app.sock"),
         ("_http._tcp.example", "web-_http._tcp.example"),
-        (&format!("{long_name}:80"), "web-shop-0.shop-headless.production-europe-west.svc.cl-de881561"),
-        (&format!("{long_name}:81"), "web-shop-0.shop-headless.production-europe-west.svc.cl-50a9b36f"),
+        (
+            &format!("{long_name}:80"),
+            "web-shop-0.shop-headless.production-europe-west.svc.cl-de881561",
+        ),
+        (
+            &format!("{long_name}:81"),
+            "web-shop-0.shop-headless.production-europe-west.svc.cl-50a9b36f",
+        ),
     ] {
         let long = with_pool(&format!("node = [{{ id = \"{id}\", address = \"{address}\" }}]"));
         assert_same(&with_pool(&format!("nodes = [\"{address}\"]")), &long);
@@ -68,9 +82,15 @@ fn a_route_with_only_regions_uses_the_pool_of_its_listeners() {
 #[test]
 fn a_relative_path_is_in_the_working_directory_or_else_beside_the_settings_file() {
     let folder = tempfile::tempdir().unwrap();
-    let sources = SettingsSources { file: Some(folder.path().join("evenkeel.toml")), ..SettingsSources::default() };
+    let sources = SettingsSources {
+        file: Some(folder.path().join("evenkeel.toml")),
+        ..SettingsSources::default()
+    };
     // Tests run in the folder of the package, which has a README.
-    for (name, expected) in [("page.html", folder.path().join("page.html")), ("README.md", "README.md".into())] {
+    for (name, expected) in [
+        ("page.html", folder.path().join("page.html")),
+        ("README.md", "README.md".into()),
+    ] {
         std::fs::write(folder.path().join(name), "beside").unwrap();
         let page =
             format!("error_pages.page = {{ status = 404, file = '{name}', content_type = 'text/plain' }}\n[[pool]]");
@@ -88,11 +108,16 @@ fn regions_may_have_the_same_address_if_both_are_private() {
     let node = |region| format!("{{ id = 'web-{region}-10.0.0.1-80', address = '10.0.0.1:80', region = '{region}' }}");
     assert_same(&short, &with_pool(&format!("node = [{}, {}]", node("eu"), node("us"))));
     for (private, is_warned) in [(&[][..], true), (&["eu"], true), (&["eu", "us"], false)] {
-        let regions: String =
-            private.iter().map(|name| format!("\n[[region]]\nname = '{name}'\nprivate = true")).collect();
+        let regions: String = private
+            .iter()
+            .map(|name| format!("\n[[region]]\nname = '{name}'\nprivate = true"))
+            .collect();
         let warnings = of_text(&(short.clone() + &regions)).unwrap().warnings;
-        let found: Vec<String> =
-            warnings.iter().map(ToString::to_string).filter(|of| of.contains("same address")).collect();
+        let found: Vec<String> = warnings
+            .iter()
+            .map(ToString::to_string)
+            .filter(|of| of.contains("same address"))
+            .collect();
         assert_eq!(found.len(), usize::from(is_warned), "{found:?}");
         assert!(found.iter().all(|warning| warning.contains("private = true")));
     }

@@ -49,11 +49,20 @@ fn listener(text: &str) -> evenkeel_proxy::ListenerSettings {
 #[test]
 fn certificates_may_be_a_list_or_a_table_and_all_files_are_listed() {
     let files = Files::new();
-    let ((shop, shop_key), (blog, blog_key)) =
-        (files.certificate("shop", &["shop.test"], 2090), files.certificate("blog", &["blog.test"], 2090));
+    let ((shop, shop_key), (blog, blog_key)) = (
+        files.certificate("shop", &["shop.test"], 2090),
+        files.certificate("blog", &["blog.test"], 2090),
+    );
     let certificate = format!("{{ certificate_file = {shop:?}, key_file = {shop_key:?} }}");
-    let single = listener(&format!("[listener.tls]\ncertificates = {certificate}")).tls.expect("TLS");
-    assert_eq!(single, listener(&format!("[listener.tls]\ncertificates = [{certificate}]")).tls.expect("TLS"));
+    let single = listener(&format!("[listener.tls]\ncertificates = {certificate}"))
+        .tls
+        .expect("TLS");
+    assert_eq!(
+        single,
+        listener(&format!("[listener.tls]\ncertificates = [{certificate}]"))
+            .tls
+            .expect("TLS")
+    );
     assert_eq!(single.handshake_timeout.as_secs(), 10);
 
     let text = format!(
@@ -91,7 +100,11 @@ fn all_errors_about_certificate_files_are_reported_at_once() {
          ]\n"
     );
     let found = faults(of_text(&format!("{FRONT}{text}")));
-    let errors: Vec<_> = found.faults.iter().map(|fault| (fault.wrong.as_str(), fault.found.clone())).collect();
+    let errors: Vec<_> = found
+        .faults
+        .iter()
+        .map(|fault| (fault.wrong.as_str(), fault.found.clone()))
+        .collect();
     let shown = |file: &PathBuf| Some(format!("\"{}\"", file.display()));
     assert_eq!(
         errors,
@@ -104,7 +117,10 @@ fn all_errors_about_certificate_files_are_reported_at_once() {
         ]
     );
     let secret = std::fs::read_to_string(&other_key).unwrap();
-    assert!(!found.to_string().contains(secret.lines().nth(1).unwrap()), "errors contain no private key");
+    assert!(
+        !found.to_string().contains(secret.lines().nth(1).unwrap()),
+        "errors contain no private key"
+    );
 }
 
 #[test]
@@ -136,7 +152,11 @@ fn missing_and_unknown_tls_values_are_rejected() {
     ] {
         let found = faults(of_text(&format!("{FRONT}{text}")));
         let fault = &found.faults[0];
-        assert_eq!((found.count(), fault.key.as_str()), (1, format!("listener \"web\" {key}").as_str()), "{found}");
+        assert_eq!(
+            (found.count(), fault.key.as_str()),
+            (1, format!("listener \"web\" {key}").as_str()),
+            "{found}"
+        );
         assert_eq!(fault.wrong, wrong, "{found}");
     }
 }
@@ -149,9 +169,16 @@ fn expired_certificates_and_readable_keys_get_warnings() {
     let text = format!("{FRONT}[listener.tls]\ncertificates = {{ certificate_file = {old:?}, key_file = {key:?} }}");
     let warnings = of_text(&text).unwrap_or_else(|error| panic!("{error}")).warnings;
     let messages: Vec<&str> = warnings.iter().map(|warning| warning.message.as_str()).collect();
-    assert!(messages.iter().any(|message| message.contains("the certificate has expired")), "{messages:?}");
     assert!(
-        messages.iter().any(|message| message.contains("every user of this machine can read the private key")),
+        messages
+            .iter()
+            .any(|message| message.contains("the certificate has expired")),
+        "{messages:?}"
+    );
+    assert!(
+        messages
+            .iter()
+            .any(|message| message.contains("every user of this machine can read the private key")),
         "{messages:?}"
     );
 }
@@ -161,12 +188,21 @@ fn certificates_joined_without_newlines_are_all_read() {
     let files = Files::new();
     let read = |file: &PathBuf| std::fs::read_to_string(file).unwrap().trim_end().to_owned();
     let parts = ["shop", "blog"].map(|name| files.certificate(name, &[&format!("{name}.test")], 2090));
-    let texts = parts.each_ref().map(|(certificate, key)| format!("{}{}", read(certificate), read(key)));
+    let texts = parts
+        .each_ref()
+        .map(|(certificate, key)| format!("{}{}", read(certificate), read(key)));
     let joined = files.write("joined.pem", &texts.concat().replace('\n', "\r\n"), 0o600);
-    let all =
-        listener(&format!("[listener.tls]\ncertificates = {{ certificate_file = {joined:?} }}")).tls.expect("TLS");
-    let names: Vec<String> =
-        all.server.certificates().flat_map(evenkeel_core::tls::Certificate::names).map(ToString::to_string).collect();
+    let all = listener(&format!(
+        "[listener.tls]\ncertificates = {{ certificate_file = {joined:?} }}"
+    ))
+    .tls
+    .expect("TLS");
+    let names: Vec<String> = all
+        .server
+        .certificates()
+        .flat_map(evenkeel_core::tls::Certificate::names)
+        .map(ToString::to_string)
+        .collect();
     assert_eq!(names, ["shop.test", "blog.test"]);
 
     // The second certificate is not used without its key.
@@ -175,12 +211,20 @@ fn certificates_joined_without_newlines_are_all_read() {
     let text = format!("{FRONT}[listener.tls]\ncertificates = {{ certificate_file = {joined:?}, key_file = {key:?} }}");
     let warnings = of_text(&text).unwrap_or_else(|error| panic!("{error}")).warnings;
     assert!(
-        warnings.iter().any(|warning| warning.message.contains("certificate for blog.test is not used")),
+        warnings
+            .iter()
+            .any(|warning| warning.message.contains("certificate for blog.test is not used")),
         "{warnings:?}"
     );
 
-    let damaged = files.write("damaged.pem", &format!("{}\n{}", read(shop), read(blog).replace("-----END", "")), 0o644);
-    let found = faults(of_text(&format!("{FRONT}[[tls]]\nname = \"inner\"\nca_file = {damaged:?}\n")));
+    let damaged = files.write(
+        "damaged.pem",
+        &format!("{}\n{}", read(shop), read(blog).replace("-----END", "")),
+        0o644,
+    );
+    let found = faults(of_text(&format!(
+        "{FRONT}[[tls]]\nname = \"inner\"\nca_file = {damaged:?}\n"
+    )));
     assert!(found.faults[0].wrong.contains("has no END"), "{found}");
 }
 
@@ -207,9 +251,20 @@ fn errors_about_missing_certificate_names_show_the_openssl_command() {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.distinguished_name.push(rcgen::DnType::CommonName, "old.test");
     let certificate = params.self_signed(&key).unwrap();
-    let file = files.write("old.pem", &format!("{}{}", certificate.pem(), key.serialize_pem()), 0o600);
-    let hint = |text: &str| faults(of_text(&format!("{FRONT}{text}"))).faults[0].hint.clone().expect("a hint");
-    let without_names = hint(&format!("[listener.tls]\ncertificates = {{ certificate_file = {file:?} }}"));
+    let file = files.write(
+        "old.pem",
+        &format!("{}{}", certificate.pem(), key.serialize_pem()),
+        0o600,
+    );
+    let hint = |text: &str| {
+        faults(of_text(&format!("{FRONT}{text}"))).faults[0]
+            .hint
+            .clone()
+            .expect("a hint")
+    };
+    let without_names = hint(&format!(
+        "[listener.tls]\ncertificates = {{ certificate_file = {file:?} }}"
+    ));
     assert!(
         without_names.contains("`openssl req -x509 ") && without_names.contains("'subjectAltName=DNS:old.test'"),
         "{without_names}"
@@ -221,7 +276,15 @@ fn errors_about_missing_certificate_names_show_the_openssl_command() {
 
     // A client certificate, which this peer sends to nodes, needs no name.
     let profile = format!("{FRONT}[[tls]]\nname = \"inner\"\ncertificate_file = {file:?}\n");
-    assert_eq!(of_text(&profile).unwrap_or_else(|error| panic!("{error}")).settings.peer.tls.len(), 1);
+    assert_eq!(
+        of_text(&profile)
+            .unwrap_or_else(|error| panic!("{error}"))
+            .settings
+            .peer
+            .tls
+            .len(),
+        1
+    );
 }
 
 #[test]
@@ -242,8 +305,14 @@ fn an_old_certificate_in_a_ca_file_gets_a_warning_with_the_openssl_command() {
     for text in [of_nodes(&old), of_clients] {
         let found = warnings(&text);
         let [warning] = &found[..] else { panic!("{found:?}") };
-        assert!(warning.message.contains("the certificate has version 1 of X.509"), "{warning:?}");
-        assert!(warning.message.ends_with("-addext 'subjectAltName=DNS:db.example'`"), "{warning:?}");
+        assert!(
+            warning.message.contains("the certificate has version 1 of X.509"),
+            "{warning:?}"
+        );
+        assert!(
+            warning.message.ends_with("-addext 'subjectAltName=DNS:db.example'`"),
+            "{warning:?}"
+        );
     }
     assert!(warnings(&of_nodes(&shop)).is_empty());
 }
@@ -263,14 +332,26 @@ fn grpc_behind_a_tcp_listener_with_tls_gets_a_warning() {
     };
     let route = "[[route]]\nname = \"all\"\nwhen = { listener = \"calls\" }\nthen = { pool = \"calls\" }\n";
     for (text, expected) in [
-        (file("grpc", "tcp", &tls, ""), Some(("listener \"calls\" pool", "remove [listener.tls]"))),
-        (file("grpc", "tcp", &tls, route), Some(("route \"all\" then.pool", "remove [listener.tls]"))),
-        (file("grpc", "http", &tls, ""), Some(("listener \"calls\" pool", "add http2 = true to the pool"))),
+        (
+            file("grpc", "tcp", &tls, ""),
+            Some(("listener \"calls\" pool", "remove [listener.tls]")),
+        ),
+        (
+            file("grpc", "tcp", &tls, route),
+            Some(("route \"all\" then.pool", "remove [listener.tls]")),
+        ),
+        (
+            file("grpc", "http", &tls, ""),
+            Some(("listener \"calls\" pool", "add http2 = true to the pool")),
+        ),
         (file("grpc", "tcp", "", ""), None),
         (file("tcp", "tcp", &tls, ""), None),
     ] {
         let warnings = of_text(&text).unwrap_or_else(|error| panic!("{error}")).warnings;
-        let found: Vec<_> = warnings.iter().map(|warning| (warning.key.as_str(), warning.message.as_str())).collect();
+        let found: Vec<_> = warnings
+            .iter()
+            .map(|warning| (warning.key.as_str(), warning.message.as_str()))
+            .collect();
         match (expected, &found[..]) {
             (None, []) => {}
             (Some((key, advice)), [(found_key, message)]) if key == *found_key && message.contains(advice) => {}
@@ -290,18 +371,30 @@ fn tls_that_postgresql_clients_do_not_expect_gets_a_warning() {
              [[listener]]\nname = \"db\"\nlisten = \"127.0.0.1:5433\"\nprotocol = \"tcp\"\npool = \"db\"\n{listener}"
         )
     };
-    let (check, check_with_tls) = ("health = { type = \"postgres\" }", "health = { type = \"postgres\", tls = true }");
+    let (check, check_with_tls) = (
+        "health = { type = \"postgres\" }",
+        "health = { type = \"postgres\", tls = true }",
+    );
     let profile = "[[tls]]\nname = \"inner\"\n";
     let (plain, https) = ("127.0.0.1:5432", "https://127.0.0.1:5432");
     let address = "pool \"db\" node \"pg-1\" address";
     for (text, expected) in [
-        (file(check, https, ""), Some((4, address, "set `tls` in the health check"))),
-        (file(check_with_tls, https, ""), Some((4, address, "set `tls` in the health check"))),
+        (
+            file(check, https, ""),
+            Some((4, address, "set `tls` in the health check")),
+        ),
+        (
+            file(check_with_tls, https, ""),
+            Some((4, address, "set `tls` in the health check")),
+        ),
         (
             file(&format!("{check}\ntls = \"inner\""), plain, profile),
             Some((4, "pool \"db\" tls", "set `tls` in the health check")),
         ),
-        (file(check, plain, &tls), Some((9, "listener \"db\" pool", "set up TLS on the nodes of pool \"db\""))),
+        (
+            file(check, plain, &tls),
+            Some((9, "listener \"db\" pool", "set up TLS on the nodes of pool \"db\"")),
+        ),
         (file(check_with_tls, plain, ""), None),
         // These listeners forward the data as it is.
         (file(check, https, "role = \"writer\"\n"), None),
@@ -327,22 +420,40 @@ fn a_pool_refers_to_a_tls_profile_of_the_file() {
     let loaded = of_text(&format!("{front}{profile}")).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(loaded.settings.peer.tls.len(), 1);
     assert_eq!(
-        loaded.settings.peer.catalog.pools()[0].tls.as_ref().map(evenkeel_core::model::TlsName::as_str),
+        loaded.settings.peer.catalog.pools()[0]
+            .tls
+            .as_ref()
+            .map(evenkeel_core::model::TlsName::as_str),
         Some("inner")
     );
 
     let found = faults(of_text(&front));
-    assert_eq!((found.count(), found.faults[0].key.as_str()), (1, "pool \"web\" tls"), "{found}");
+    assert_eq!(
+        (found.count(), found.faults[0].key.as_str()),
+        (1, "pool \"web\" tls"),
+        "{found}"
+    );
     let cluster = "[cluster]\nlisten = \"127.0.0.1:0\"\n";
     let loaded = of_text(&format!("{front}{cluster}")).unwrap_or_else(|error| panic!("{error}"));
     assert!(
-        loaded.warnings.iter().any(|warning| warning.message.contains("does not use the nodes")),
+        loaded
+            .warnings
+            .iter()
+            .any(|warning| warning.message.contains("does not use the nodes")),
         "{:?}",
         loaded.warnings
     );
 
     let twice = faults(of_text(&format!("{front}{profile}{profile}")));
-    assert_eq!((twice.count(), twice.faults[0].wrong.as_str()), (1, "tls inner is defined twice"));
-    let keyless = faults(of_text(&format!("{front}[[tls]]\nname = \"inner\"\nkey_file = {ca:?}\n")));
-    assert_eq!(keyless.faults[0].wrong, "there is no certificate for this key", "{keyless}");
+    assert_eq!(
+        (twice.count(), twice.faults[0].wrong.as_str()),
+        (1, "tls inner is defined twice")
+    );
+    let keyless = faults(of_text(&format!(
+        "{front}[[tls]]\nname = \"inner\"\nkey_file = {ca:?}\n"
+    )));
+    assert_eq!(
+        keyless.faults[0].wrong, "there is no certificate for this key",
+        "{keyless}"
+    );
 }

@@ -49,8 +49,16 @@ fn warnings_about_missing_folders_name_the_line_and_the_key() {
             "listener \"d\" access_log.to",
             format!("there is no socket {outer}/log; lines are lost until a syslog server creates it"),
         ),
-        (34, "api.listen", format!("there is no folder {outer}/run, so the peer does not start; create it")),
-        (36, "peer.data_dir", format!("{file} is not a folder, so the peer does not start; name another one")),
+        (
+            34,
+            "api.listen",
+            format!("there is no folder {outer}/run, so the peer does not start; create it"),
+        ),
+        (
+            36,
+            "peer.data_dir",
+            format!("{file} is not a folder, so the peer does not start; name another one"),
+        ),
         (
             39,
             "files \"site\" root",
@@ -73,19 +81,32 @@ fn a_route_that_never_matches_gets_a_warning_with_the_reason() {
             route("shop", "path = \"/shop/*\""),
             route("cart", "path = \"/shop/cart\", method = \"POST\"")
         ]),
-        ["evenkeel.toml line 18: route \"cart\": it never matches: route \"shop\" (evenkeel.toml line 14) comes \
-                first and takes all of its requests; write it before that route"]
+        [
+            "evenkeel.toml line 18: route \"cart\": it never matches: route \"shop\" (evenkeel.toml line 14) comes \
+                first and takes all of its requests; write it before that route"
+        ]
     );
     assert_eq!(
-        route_warnings(&[route("blog", "host = \"blog.example\""), route("all", "") + "priority = 7\n"]),
-        ["evenkeel.toml line 14: route \"blog\": it never matches: route \"all\" (evenkeel.toml line 18) comes \
-                first and takes all of its requests; give it a lower `priority` than that route"]
+        route_warnings(&[
+            route("blog", "host = \"blog.example\""),
+            route("all", "") + "priority = 7\n"
+        ]),
+        [
+            "evenkeel.toml line 14: route \"blog\": it never matches: route \"all\" (evenkeel.toml line 18) comes \
+                first and takes all of its requests; give it a lower `priority` than that route"
+        ]
     );
     for (when, reason) in [
-        ("path = \"/a/b\", not = { path = \"/a/*\" }", "its conditions exclude each other"),
+        (
+            "path = \"/a/b\", not = { path = \"/a/*\" }",
+            "its conditions exclude each other",
+        ),
         ("scheme = \"https\"", "none of its listeners has TLS"),
         ("method = [\"TRACE\", \"CONNECT\"]", "get 405 before they are routed"),
-        ("listener = \"db\", path = \"/a\"", "a tcp listener has only connections"),
+        (
+            "listener = \"db\", path = \"/a\"",
+            "a tcp listener has only connections",
+        ),
     ] {
         let tcp_listener =
             "[[listener]]\nname = \"db\"\nlisten = \"127.0.0.1:5432\"\nprotocol = \"tcp\"\npool = \"web\"\n";
@@ -101,10 +122,17 @@ fn a_route_that_never_matches_gets_a_warning_with_the_reason() {
         "listener = \"web\", path = \"/a\"",
         "share = { percent = 0 }",
     ] {
-        assert_eq!(route_warnings(&[route("it", when), route("rest", "")]), [""; 0], "{when}");
+        assert_eq!(
+            route_warnings(&[route("it", when), route("rest", "")]),
+            [""; 0],
+            "{when}"
+        );
     }
     let behind_proxy = GOOD.replace("[[listener]]", "[[listener]]\ntrusted_proxies = [\"10.0.0.0/8\"]");
-    assert_eq!(warnings(&format!("{behind_proxy}{}", route("it", "scheme = \"https\""))), [""; 0]);
+    assert_eq!(
+        warnings(&format!("{behind_proxy}{}", route("it", "scheme = \"https\""))),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -122,9 +150,12 @@ fn a_path_that_is_meant_with_all_paths_below_it_gets_a_warning() {
         );
         assert_eq!(warnings(&file(when)), [expected], "{when}");
     }
-    for when in
-        ["path = \"/\"", "path = \"/shop\"", "path = [\"/shop\", \"/shop/\"]", "path = [\"/shop/\", \"/shop/*\"]"]
-    {
+    for when in [
+        "path = \"/\"",
+        "path = \"/shop\"",
+        "path = [\"/shop\", \"/shop/\"]",
+        "path = [\"/shop/\", \"/shop/*\"]",
+    ] {
         assert_eq!(warnings(&file(when)), [""; 0], "{when}");
     }
 }
@@ -138,7 +169,11 @@ fn a_route_for_the_health_path_of_all_its_listeners_gets_a_warning() {
     let file = |other: &str, when: &str| {
         let pool = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
         let route = format!("[[route]]\nname = \"health\"\nwhen = {{ {when} }}\nthen = {{ answer.status = 200 }}\n");
-        format!("{}{}{pool}{route}", listener("web", 1, same), listener("other", 2, other))
+        format!(
+            "{}{}{pool}{route}",
+            listener("web", 1, same),
+            listener("other", 2, other)
+        )
     };
     let expected = "evenkeel.toml line 15: route \"health\": it gets no GET and HEAD requests: its listeners have \
                     health_path = \"/health\", so they respond to these themselves; remove the route, or change \
@@ -193,10 +228,18 @@ fn a_route_for_tcp_listeners_that_names_none_gets_a_warning() {
     };
     for when in ["", "client = \"203.0.113.0/24\"", "path = \"/admin\""] {
         let messages = warnings(&text(when));
-        let [message] = &messages[..] else { panic!("{when}: {messages:?}") };
-        assert!(message.contains("route \"block\"") && message.ends_with("add `listener`"), "{when}: {message}");
+        let [message] = &messages[..] else {
+            panic!("{when}: {messages:?}")
+        };
+        assert!(
+            message.contains("route \"block\"") && message.ends_with("add `listener`"),
+            "{when}: {message}"
+        );
     }
-    assert_eq!(warnings(&text("listener = \"web\", client = \"203.0.113.0/24\"")), [""; 0]);
+    assert_eq!(
+        warnings(&text("listener = \"web\", client = \"203.0.113.0/24\"")),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -206,13 +249,22 @@ fn a_cluster_with_limits_of_each_peer_gets_one_suggestion() {
     };
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("cluster.key");
-    std::fs::write(&key, format!("{}\n", *evenkeel_core::keys::ClusterKey::generate().unwrap().to_text())).unwrap();
+    std::fs::write(
+        &key,
+        format!("{}\n", *evenkeel_core::keys::ClusterKey::generate().unwrap().to_text()),
+    )
+    .unwrap();
     let cluster = format!("[cluster]\nlisten = \"127.0.0.1:7946\"\nkey_file = {key:?}\n");
-    for (cluster, count, expected) in
-        [("", "", 0), (&cluster, "", 1), (&cluster, ", count = \"peer\"", 0), (&cluster, ", count = \"cluster\"", 0)]
-    {
+    for (cluster, count, expected) in [
+        ("", "", 0),
+        (&cluster, "", 1),
+        (&cluster, ", count = \"peer\"", 0),
+        (&cluster, ", count = \"cluster\"", 0),
+    ] {
         let messages = warnings(&format!("{GOOD}{cluster}{}{}", route("a", count), route("b", count)));
-        let suggestions = messages.iter().filter(|message| message.contains("add count = \"cluster\""));
+        let suggestions = messages
+            .iter()
+            .filter(|message| message.contains("add count = \"cluster\""));
         assert_eq!(suggestions.count(), expected, "{count}: {messages:?}");
     }
 }
@@ -250,21 +302,56 @@ fn http_requests_to_nodes_with_another_protocol_get_warnings() {
     let grpc = "{ type = \"grpc\" }";
     for (health, sections, key) in [
         (grpc, listener("http"), Some("line 21: listener \"other\" pool")),
-        ("{ type = \"mqtt\" }", listener("http"), Some("line 21: listener \"other\" pool")),
-        ("{ type = \"mysql\" }", listener("http"), Some("line 21: listener \"other\" pool")),
+        (
+            "{ type = \"mqtt\" }",
+            listener("http"),
+            Some("line 21: listener \"other\" pool"),
+        ),
+        (
+            "{ type = \"mysql\" }",
+            listener("http"),
+            Some("line 21: listener \"other\" pool"),
+        ),
         (grpc, listener("tcp"), None),
         ("{ type = \"grpc\", port = 9000 }", listener("http"), None),
         ("[{ type = \"grpc\" }, { type = \"http\" }]", listener("http"), None),
-        (grpc, route("path = \"/shop.Cart/*\"", "pool = \"other\""), Some("line 20: route \"r\" then.pool")),
-        (grpc, route("", "mirror = { pool = \"other\" }"), Some("line 20: route \"r\" then.mirror.pool")),
-        (grpc, route("", "node = \"o-1\""), Some("line 20: route \"r\" then.node")),
-        (grpc, listener("http") + &route("listener = \"other\"", "refuse = 404"), None),
-        (grpc, listener("tcp") + &route("listener = \"other\"", "pool = \"other\""), None),
+        (
+            grpc,
+            route("path = \"/shop.Cart/*\"", "pool = \"other\""),
+            Some("line 20: route \"r\" then.pool"),
+        ),
+        (
+            grpc,
+            route("", "mirror = { pool = \"other\" }"),
+            Some("line 20: route \"r\" then.mirror.pool"),
+        ),
+        (
+            grpc,
+            route("", "node = \"o-1\""),
+            Some("line 20: route \"r\" then.node"),
+        ),
+        (
+            grpc,
+            listener("http") + &route("listener = \"other\"", "refuse = 404"),
+            None,
+        ),
+        (
+            grpc,
+            listener("tcp") + &route("listener = \"other\"", "pool = \"other\""),
+            None,
+        ),
     ] {
         let messages = warnings(&format!("{GOOD}{}{sections}", pool(health)));
         let messages: Vec<&String> = messages.iter().filter(|message| message.contains("HTTP/1.1")).collect();
-        assert_eq!(messages.len(), usize::from(key.is_some()), "{health} {sections}: {messages:?}");
-        assert!(key.is_none_or(|key| messages[0].contains(key)), "{health} {sections}: {messages:?}");
+        assert_eq!(
+            messages.len(),
+            usize::from(key.is_some()),
+            "{health} {sections}: {messages:?}"
+        );
+        assert!(
+            key.is_none_or(|key| messages[0].contains(key)),
+            "{health} {sections}: {messages:?}"
+        );
     }
 }
 
@@ -279,7 +366,9 @@ fn a_check_that_only_connects_to_mysql_gets_a_warning() {
     ] {
         let text = format!("{health}[[pool.node]]\nid = \"db\"\naddress = \"10.0.0.7:{port}\"\n[[pool.node]]");
         let messages = warnings(&GOOD.replacen("[[pool.node]]", &text, 1));
-        let is_named = messages.iter().any(|message| message.contains("add health = { type = \"mysql\" } to the pool"));
+        let is_named = messages
+            .iter()
+            .any(|message| message.contains("add health = { type = \"mysql\" } to the pool"));
         assert_eq!(is_named, is_warned, "{port} {health}: {messages:?}");
     }
 }
@@ -347,26 +436,58 @@ fn a_strict_region_needs_a_check_that_compares_node_ids() {
     let compared = "health = { type = \"http\", header = \"x-node: {node}\" }\nfailover.driver = \"exits\"";
     let (literal, host_name) = ("192.0.2.1:80", "http://fr.example:80");
     for (driver, pool, address, strict, reason) in [
-        (exec, failover, literal, true, Some("the program of driver \"exits\" sets the addresses")),
-        (exec, scaling, literal, true, Some("the program of driver \"exits\" sets the addresses")),
-        (exec, "", host_name, true, Some("the address of node \"fr\" is a host name")),
+        (
+            exec,
+            failover,
+            literal,
+            true,
+            Some("the program of driver \"exits\" sets the addresses"),
+        ),
+        (
+            exec,
+            scaling,
+            literal,
+            true,
+            Some("the program of driver \"exits\" sets the addresses"),
+        ),
+        (
+            exec,
+            "",
+            host_name,
+            true,
+            Some("the address of node \"fr\" is a host name"),
+        ),
         (exec, "", "https://fr.example:80", true, None),
         (exec, "", literal, true, None),
         (exec, failover, literal, false, None),
         (exec, compared, literal, true, None),
         (docker, failover, literal, true, None),
         (locating, failover, literal, true, None),
-        (locating, failover, host_name, true, Some("the address of node \"fr\" is a host name")),
+        (
+            locating,
+            failover,
+            host_name,
+            true,
+            Some("the address of node \"fr\" is a host name"),
+        ),
     ] {
         if driver == docker && !cfg!(feature = "docker") {
             continue;
         }
         let all = warnings(&file(driver, pool, address, strict));
         let found: Vec<&String> = all.iter().filter(|warning| warning.contains("wrong region")).collect();
-        assert_eq!(found.len(), usize::from(reason.is_some()), "one for each pool: {driver} {pool} {address}: {all:?}");
+        assert_eq!(
+            found.len(),
+            usize::from(reason.is_some()),
+            "one for each pool: {driver} {pool} {address}: {all:?}"
+        );
         assert!(reason.is_none_or(|reason| found[0].contains(reason)), "{found:?}");
         let is_by_program = reason.is_some_and(|reason| reason.contains("program"));
-        assert_eq!(found.iter().any(|warning| warning.contains("locates = true")), is_by_program, "{found:?}");
+        assert_eq!(
+            found.iter().any(|warning| warning.contains("locates = true")),
+            is_by_program,
+            "{found:?}"
+        );
     }
 }
 
@@ -383,7 +504,9 @@ fn pools_of_different_countries_need_a_driver_that_locates_its_nodes() {
     };
     let found = |driver: &str, second_region: &str| {
         let all = warnings(&file(driver, second_region));
-        all.into_iter().filter(|warning| warning.contains("wrong region")).collect::<Vec<_>>()
+        all.into_iter()
+            .filter(|warning| warning.contains("wrong region"))
+            .collect::<Vec<_>>()
     };
     let both = found("", "is");
     assert_eq!(both.len(), 2, "{both:?}");
@@ -402,6 +525,10 @@ fn texts_that_only_resemble_variables_and_regular_expressions_get_no_warning() {
         "then.redirect.to = 'https://shop.example/odata?$top=5'",
         "then.answer_headers.set = { X-Price = '$5' }",
     ] {
-        assert_eq!(warnings(&format!("{GOOD}[[route]]\nname = 'r'\n{lines}")), [""; 0], "{lines}");
+        assert_eq!(
+            warnings(&format!("{GOOD}[[route]]\nname = 'r'\n{lines}")),
+            [""; 0],
+            "{lines}"
+        );
     }
 }

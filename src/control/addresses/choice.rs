@@ -59,18 +59,28 @@ impl<'a> LivingPeers<'a> {
 
     /// Returns the peer to which an operator can move an address that this one holds. `wanted`: the operator's choice.
     pub(super) fn check_move(&self, own: &Claim, wanted: Option<&PeerId>) -> Result<&'a PeerId, MoveError> {
-        let fit = self.successors(own.address).filter(|(_, claim)| claim.usable_pools >= own.usable_pools);
-        let chosen = best(fit.filter(|(peer, _)| wanted.is_none_or(|to| to == *peer)), &self.count_addresses());
+        let fit = self
+            .successors(own.address)
+            .filter(|(_, claim)| claim.usable_pools >= own.usable_pools);
+        let chosen = best(
+            fit.filter(|(peer, _)| wanted.is_none_or(|to| to == *peer)),
+            &self.count_addresses(),
+        );
         let (peer, chosen) = chosen.ok_or_else(|| wanted.cloned().map_or(MoveError::NoSuccessor, MoveError::Unfit))?;
         let takes_back = |claim: &Claim| claim.is_preferred && claim.usable_pools >= chosen.usable_pools;
-        match self.candidates(own.address).find(|(_, claim)| !chosen.is_preferred && takes_back(claim)) {
+        match self
+            .candidates(own.address)
+            .find(|(_, claim)| !chosen.is_preferred && takes_back(claim))
+        {
             Some((preferred, _)) => Err(MoveError::Preferred(preferred.clone())),
             None => Ok(peer),
         }
     }
 
     fn all_claims(&self) -> impl Iterator<Item = (&'a PeerId, &'a Claim)> {
-        self.reports.iter().flat_map(|(peer, report)| report.claims.iter().map(|claim| (*peer, claim)))
+        self.reports
+            .iter()
+            .flat_map(|(peer, report)| report.claims.iter().map(|claim| (*peer, claim)))
     }
 
     fn claims(&self, address: IpAddr) -> impl Iterator<Item = (&'a PeerId, &'a Claim)> {
@@ -78,7 +88,8 @@ impl<'a> LivingPeers<'a> {
     }
 
     fn candidates(&self, address: IpAddr) -> impl Iterator<Item = (&'a PeerId, &'a Claim)> {
-        self.claims(address).filter(|(peer, claim)| claim.usable_pools.is_some() && !self.reports[peer].is_restarting)
+        self.claims(address)
+            .filter(|(peer, claim)| claim.usable_pools.is_some() && !self.reports[peer].is_restarting)
     }
 
     /// Counts the addresses that each peer holds when all handovers have ended.
@@ -99,8 +110,9 @@ impl<'a> LivingPeers<'a> {
     fn is_undisturbed(&self) -> bool {
         let mut holdings = self.all_claims().filter_map(|(_, claim)| claim.holding.as_ref());
         holdings.all(|holding| {
-            let mut causes =
-                [holding.cause].into_iter().chain(holding.handover.as_ref().map(|handover| handover.cause));
+            let mut causes = [holding.cause]
+                .into_iter()
+                .chain(holding.handover.as_ref().map(|handover| handover.cause));
             causes.all(|cause| matches!(cause, MoveCause::Start | MoveCause::Spread | MoveCause::Prefer))
         })
     }
@@ -112,6 +124,11 @@ fn best<'a>(
     counts: &BTreeMap<&PeerId, usize>,
 ) -> Option<(&'a PeerId, &'a Claim)> {
     candidates.max_by_key(|(peer, claim)| {
-        (claim.usable_pools, claim.is_preferred, Reverse(counts.get(peer).copied().unwrap_or(0)), Reverse(*peer))
+        (
+            claim.usable_pools,
+            claim.is_preferred,
+            Reverse(counts.get(peer).copied().unwrap_or(0)),
+            Reverse(*peer),
+        )
     })
 }

@@ -53,7 +53,11 @@ impl Claim {
         let tie_break = xxhash_rust::xxh3::xxh3_64(peer.as_str().as_bytes());
         let fitness = self.usable_pools.map_or(0, |pools| pools.saturating_add(1));
         let is_doubtful = self.holding.as_ref().is_some_and(|holding| holding.is_doubtful);
-        Priority { fitness, term: if is_doubtful { 0 } else { self.term }, tie_break }
+        Priority {
+            fitness,
+            term: if is_doubtful { 0 } else { self.term },
+            tie_break,
+        }
     }
 }
 
@@ -140,7 +144,13 @@ mod tests {
             "term":7,"hardware":[2,0,0,0,0,1],"holding":{"since_ms":5,"cause":"failure","is_routing":false,
             "is_doubtful":false,"handover":{"to":"lb-2","cause":"operator","is_offered":true}},"obstacle":null}]}"#;
         let report: AddressReport = serde_json::from_str(json).unwrap();
-        assert_eq!(serde_json::to_string(&report).unwrap(), json.split_whitespace().collect::<String>());
-        assert_eq!(serde_json::from_str::<MoveCause>("\"later\"").unwrap(), MoveCause::Unknown);
+        assert_eq!(
+            serde_json::to_string(&report).unwrap(),
+            json.split_whitespace().collect::<String>()
+        );
+        assert_eq!(
+            serde_json::from_str::<MoveCause>("\"later\"").unwrap(),
+            MoveCause::Unknown
+        );
     }
 }

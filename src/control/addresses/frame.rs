@@ -42,11 +42,18 @@ pub(super) fn ether_type(address: IpAddr) -> u16 {
 
 /// Returns the conditions that frames of this type meet if their sender has the address.
 pub(super) fn sighting_filter(address: IpAddr) -> Vec<PacketWord> {
-    let byte = |offset: u32, value: u8| PacketWord { offset, mask: 0xff << 24, value: u32::from(value) << 24 };
+    let byte = |offset: u32, value: u8| PacketWord {
+        offset,
+        mask: 0xff << 24,
+        value: u32::from(value) << 24,
+    };
     if address.is_ipv4() {
         return PacketWord::for_address(ARP_SENDER, address);
     }
-    let advertisement = vec![byte(IPV6_NEXT_HEADER, ICMPV6), byte(ICMPV6_TYPE, NEIGHBOR_ADVERTISEMENT)];
+    let advertisement = vec![
+        byte(IPV6_NEXT_HEADER, ICMPV6),
+        byte(ICMPV6_TYPE, NEIGHBOR_ADVERTISEMENT),
+    ];
     [advertisement, PacketWord::for_address(ICMPV6_TARGET, address)].concat()
 }
 
@@ -61,7 +68,10 @@ pub(super) fn read_sighting(frame: &[u8], address: IpAddr) -> Option<FrameSighti
     }
     let priority_at = if address.is_ipv4() { 42 } else { 86 };
     let priority = frame.get(priority_at..).and_then(decode_priority);
-    Some(FrameSighting { from: HardwareAddress(*frame[6..].first_chunk()?), priority })
+    Some(FrameSighting {
+        from: HardwareAddress(*frame[6..].first_chunk()?),
+        priority,
+    })
 }
 
 /// Builds the question whether a machine has the address. It changes nothing at its receivers.
@@ -93,17 +103,38 @@ pub(super) fn announcement(from: HardwareAddress, address: IpAddr, priority: Pri
 fn arp_request(from: HardwareAddress, sender: Ipv4Addr, target: Ipv4Addr, padding: [u8; 16]) -> Vec<u8> {
     let request_for_ipv4 = [0, 1, 8, 0, 6, 4, 0, 1];
     let ethernet = [&[0xff; 6][..], &from.0, &ARP.to_be_bytes()].concat();
-    [&ethernet[..], &request_for_ipv4, &from.0, &sender.octets(), &[0; 6], &target.octets(), &padding, &[0; 2]].concat()
+    [
+        &ethernet[..],
+        &request_for_ipv4,
+        &from.0,
+        &sender.octets(),
+        &[0; 6],
+        &target.octets(),
+        &padding,
+        &[0; 2],
+    ]
+    .concat()
 }
 
 fn icmpv6(from: HardwareAddress, source: Ipv6Addr, group: Ipv6Addr, mut message: Vec<u8>) -> Vec<u8> {
-    let length = u16::try_from(message.len()).expect("the message is short").to_be_bytes();
+    let length = u16::try_from(message.len())
+        .expect("the message is short")
+        .to_be_bytes();
     let (source, group) = (source.octets(), group.octets());
     let sum = checksum(&[&source[..], &group, &length, &[0, ICMPV6], &message].concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
     let ethernet = [&[0x33, 0x33][..], &group[12..], &from.0, &IPV6.to_be_bytes()].concat();
     // Receivers require the hop limit 255, which shows that no router has forwarded the message.
-    [&ethernet[..], &[0x60, 0, 0, 0], &length, &[ICMPV6, 255], &source, &group, &message].concat()
+    [
+        &ethernet[..],
+        &[0x60, 0, 0, 0],
+        &length,
+        &[ICMPV6, 255],
+        &source,
+        &group,
+        &message,
+    ]
+    .concat()
 }
 
 /// Returns the checksum of an even number of bytes (RFC 1071).
@@ -115,8 +146,20 @@ fn checksum(bytes: &[u8]) -> u16 {
     !bytes.as_chunks().0.iter().fold(0, add)
 }
 
-fn encode_priority(Priority { fitness, term, tie_break }: Priority) -> [u8; 16] {
-    let bytes = [&PRIORITY_OPTION[..], &fitness.to_be_bytes(), &term.to_be_bytes(), &tie_break.to_be_bytes()].concat();
+fn encode_priority(
+    Priority {
+        fitness,
+        term,
+        tie_break,
+    }: Priority,
+) -> [u8; 16] {
+    let bytes = [
+        &PRIORITY_OPTION[..],
+        &fitness.to_be_bytes(),
+        &term.to_be_bytes(),
+        &tie_break.to_be_bytes(),
+    ]
+    .concat();
     bytes.try_into().expect("the fields have 16 bytes")
 }
 
@@ -136,17 +179,33 @@ mod tests {
 
     #[test]
     fn only_announcements_of_the_address_are_sightings() {
-        let (from, priority) = (HardwareAddress([2, 0, 0, 0, 0, 1]), Priority { fitness: 2, term: 7, tie_break: 9 });
+        let (from, priority) = (
+            HardwareAddress([2, 0, 0, 0, 0, 1]),
+            Priority {
+                fitness: 2,
+                term: 7,
+                tie_break: 9,
+            },
+        );
         for (address, other, length) in [("192.0.2.10", "192.0.2.11", 60), ("2001:db8::10", "2001:db9::10", 102)] {
             let (address, other) = (address.parse().unwrap(), other.parse().unwrap());
             let frame = announcement(from, address, priority);
             assert_eq!(frame.len(), length);
-            assert_eq!(read_sighting(&frame, address), Some(FrameSighting { from, priority: Some(priority) }));
+            assert_eq!(
+                read_sighting(&frame, address),
+                Some(FrameSighting {
+                    from,
+                    priority: Some(priority)
+                })
+            );
             assert_eq!(read_sighting(&frame, other), None);
             assert_eq!(read_sighting(&probe(from, address), address), None);
             // A kernel sends no priority.
             for cut in 0..length - 2 {
-                assert_eq!(read_sighting(&frame[..cut], address).and_then(|sighting| sighting.priority), None);
+                assert_eq!(
+                    read_sighting(&frame[..cut], address).and_then(|sighting| sighting.priority),
+                    None
+                );
             }
         }
     }
@@ -154,7 +213,11 @@ mod tests {
     /// Peers of different versions read each other's announcements.
     #[test]
     fn the_encoding_of_a_priority_is_the_same_in_all_versions() {
-        let bytes = encode_priority(Priority { fitness: 2, term: 7, tie_break: 9 });
+        let bytes = encode_priority(Priority {
+            fitness: 2,
+            term: 7,
+            tie_break: 9,
+        });
         assert_eq!(bytes, [253, 2, 0, 2, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 9]);
     }
 }

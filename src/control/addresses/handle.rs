@@ -93,7 +93,9 @@ pub struct AddressHandle {
 
 impl std::fmt::Debug for AddressHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AddressHandle").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("AddressHandle")
+            .field("settings", &self.settings)
+            .finish_non_exhaustive()
     }
 }
 
@@ -102,7 +104,15 @@ impl AddressHandle {
     pub fn new(own: PeerId, settings: &[FloatingAddress], commands: Commands) -> Self {
         let (inbox, kernel) = (Inbox::default(), Arc::new(Mutex::new(Kernel::new(settings))));
         let events = inbox.add_queue(PEERS_MAX, |event| event);
-        Self { settings: settings.into(), commands, status: watch::Sender::default(), own, kernel, inbox, events }
+        Self {
+            settings: settings.into(),
+            commands,
+            status: watch::Sender::default(),
+            own,
+            kernel,
+            inbox,
+            events,
+        }
     }
 
     /// Returns the part; `None`: the peer has no floating addresses.
@@ -120,7 +130,10 @@ impl AddressHandle {
     pub fn list(&self) -> Vec<(IpAddr, bool)> {
         let claims = self.report().claims;
         let is_routed = |address| claims.iter().any(|claim| claim.address == address && claim.is_routed());
-        self.settings.iter().map(|own| (own.ip(), is_routed(own.ip()))).collect()
+        self.settings
+            .iter()
+            .map(|own| (own.ip(), is_routed(own.ip())))
+            .collect()
     }
 
     /// Returns the state of the addresses at this peer.
@@ -142,12 +155,20 @@ impl AddressHandle {
                 if !self.settings.is_empty() {
                     self.events.try_send(Event::Report(from, report)).ok()?;
                 }
-                Some(if is_shared { AddressResponse::Received } else { AddressResponse::Ignored })
+                Some(if is_shared {
+                    AddressResponse::Received
+                } else {
+                    AddressResponse::Ignored
+                })
             }
             AddressRequest::Move { address, to } => {
                 let (reply, result) = oneshot::channel();
                 self.events.try_send(Event::Move(address, to, reply)).ok()?;
-                timeout(CALL_TIMEOUT, result).await.ok()?.ok().map(AddressResponse::Move)
+                timeout(CALL_TIMEOUT, result)
+                    .await
+                    .ok()?
+                    .ok()
+                    .map(AddressResponse::Move)
             }
         }
     }
@@ -155,7 +176,9 @@ impl AddressHandle {
     /// Returns the reports of all peers.
     pub async fn read_all(&self, context: &PeerContext) -> Responses<AddressReport> {
         let own = self.handle_request(self.own.clone(), AddressRequest::Read);
-        let (responses, missing) = context.call_all(&AddressRequest::Read, |_| true, CALL_TIMEOUT, own).await;
+        let (responses, missing) = context
+            .call_all(&AddressRequest::Read, |_| true, CALL_TIMEOUT, own)
+            .await;
         let reports = responses.into_iter().filter_map(|(peer, response)| match response {
             AddressResponse::Report(report) => Some((peer, report)),
             _ => None,
@@ -175,7 +198,11 @@ impl AddressHandle {
             true => self.handle_request(self.own.clone(), request).await,
             false => context.call(holder, request, CALL_TIMEOUT).await,
         };
-        if let Some(AddressResponse::Move(result)) = response { result } else { Err(MoveError::NotHeld) }
+        if let Some(AddressResponse::Move(result)) = response {
+            result
+        } else {
+            Err(MoveError::NotHeld)
+        }
     }
 
     /// Waits until other peers have taken the addresses of this one, which is shutting down, as far as they can.
@@ -191,8 +218,11 @@ impl AddressHandle {
     pub async fn keep_held(self) {
         while !self.settings.is_empty() {
             let keep = |claim: Claim| {
-                [KernelOperation::Set, KernelOperation::Announce(claim.priority(&self.own))]
-                    .map(|step| (claim.address, step))
+                [
+                    KernelOperation::Set,
+                    KernelOperation::Announce(claim.priority(&self.own)),
+                ]
+                .map(|step| (claim.address, step))
             };
             let (handle, operations) = (self.clone(), self.held().into_iter().flat_map(keep).collect::<Vec<_>>());
             // After a failure, the address expires, and another peer takes it.
@@ -212,7 +242,11 @@ impl AddressHandle {
     }
 
     fn held(&self) -> Vec<Claim> {
-        self.report().claims.into_iter().filter(|claim| claim.holding.is_some()).collect()
+        self.report()
+            .claims
+            .into_iter()
+            .filter(|claim| claim.holding.is_some())
+            .collect()
     }
 
     pub(super) fn lock_kernel(&self) -> MutexGuard<'_, Kernel> {

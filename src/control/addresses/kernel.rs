@@ -68,7 +68,10 @@ pub(super) enum KernelOperation {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum KernelObservation {
     /// The interface works. `has_address`: this process or an earlier one has set the address there.
-    Interface { hardware: Option<HardwareAddress>, has_address: bool },
+    Interface {
+        hardware: Option<HardwareAddress>,
+        has_address: bool,
+    },
     /// There is no interface that could get the address.
     NoInterface(HoldError),
     /// The address could not be set.
@@ -105,19 +108,37 @@ struct ListedInterface {
 
 impl Kernel {
     pub(super) fn new(addresses: &[FloatingAddress]) -> Self {
-        Self(addresses.iter().map(|settings| KernelAddress { settings: settings.clone(), interface: None }).collect())
+        Self(
+            addresses
+                .iter()
+                .map(|settings| KernelAddress {
+                    settings: settings.clone(),
+                    interface: None,
+                })
+                .collect(),
+        )
     }
 
     /// Finds the interface of each address.
     pub(super) fn inspect(&mut self) -> Vec<(IpAddr, KernelObservation)> {
         if let Some(interface) = simulated::<Arc<dyn SimulatedInterface>>() {
-            return self.0.iter().map(|of| (of.settings.ip(), interface.inspect())).collect();
+            return self
+                .0
+                .iter()
+                .map(|of| (of.settings.ip(), interface.inspect()))
+                .collect();
         }
         let listed = list_interfaces().and_then(|interfaces| Ok((interfaces, netlink::list_addresses()?)));
         // The lists are incomplete if they change while they are read. The last result stays valid then.
-        let Ok((interfaces, addresses)) = listed else { return Vec::new() };
+        let Ok((interfaces, addresses)) = listed else {
+            return Vec::new();
+        };
         let inspect = |of: &mut KernelAddress| {
-            (of.settings.ip(), of.inspect(&interfaces, &addresses).unwrap_or_else(KernelObservation::NoInterface))
+            (
+                of.settings.ip(),
+                of.inspect(&interfaces, &addresses)
+                    .unwrap_or_else(KernelObservation::NoInterface),
+            )
         };
         self.0.iter_mut().map(inspect).collect()
     }
@@ -125,26 +146,39 @@ impl Kernel {
     /// Carries out operations, and then reads the frames that have arrived.
     pub(super) fn apply(&mut self, operations: &[(IpAddr, KernelOperation)]) -> Vec<(IpAddr, KernelObservation)> {
         if let Some(interface) = simulated::<Arc<dyn SimulatedInterface>>() {
-            return self.0.iter().flat_map(|of| interface.apply(of.settings.ip(), operations)).collect();
+            return self
+                .0
+                .iter()
+                .flat_map(|of| interface.apply(of.settings.ip(), operations))
+                .collect();
         }
         let mut observed = Vec::new();
         for KernelAddress { settings, interface } in &self.0 {
-            let (address, Some(interface)) = (settings.ip(), interface) else { continue };
+            let (address, Some(interface)) = (settings.ip(), interface) else {
+                continue;
+            };
             for (_, operation) in operations.iter().filter(|(of, _)| *of == address) {
                 // An address that cannot be removed expires, and frames are repeated.
                 if let (Err(error), KernelOperation::Set) = (interface.apply(address, *operation), operation) {
                     observed.push((address, KernelObservation::Failed(HoldError::Kernel(error.to_string()))));
                 }
             }
-            observed
-                .extend(interface.read_frames(address).map(|sighting| (address, KernelObservation::Frame(sighting))));
+            observed.extend(
+                interface
+                    .read_frames(address)
+                    .map(|sighting| (address, KernelObservation::Frame(sighting))),
+            );
         }
         observed
     }
 
     /// Removes these addresses. All later calls do nothing.
     pub(super) fn close(&mut self, held: impl Iterator<Item = IpAddr>) {
-        self.apply(&held.map(|address| (address, KernelOperation::Remove)).collect::<Vec<_>>());
+        self.apply(
+            &held
+                .map(|address| (address, KernelOperation::Remove))
+                .collect::<Vec<_>>(),
+        );
         self.0.clear();
     }
 }
@@ -161,17 +195,32 @@ impl KernelAddress {
             return Err(HoldError::Configured);
         }
         let found = find_interface(&self.settings, all, addresses)?;
-        if !found.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING) {
+        if !found
+            .flags
+            .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING)
+        {
             return Err(HoldError::InterfaceDown(found.name.clone()));
         }
         let ethernet = self.settings.command.is_none().then(|| found.ethernet()).transpose()?;
         let hardware = ethernet.map(|(hardware, _)| hardware);
-        if self.interface.as_ref().is_none_or(|known| (known.index, known.hardware()) != (found.index, hardware)) {
+        if self
+            .interface
+            .as_ref()
+            .is_none_or(|known| (known.index, known.hardware()) != (found.index, hardware))
+        {
             let ethernet = ethernet.map(|(hardware, link)| io::Result::Ok((hardware, open_frame_socket(ip, &link)?)));
-            let ethernet = ethernet.transpose().map_err(|error| HoldError::Kernel(error.to_string()))?;
-            self.interface = Some(Interface { index: found.index, ethernet });
+            let ethernet = ethernet
+                .transpose()
+                .map_err(|error| HoldError::Kernel(error.to_string()))?;
+            self.interface = Some(Interface {
+                index: found.index,
+                ethernet,
+            });
         }
-        Ok(KernelObservation::Interface { hardware, has_address: same().any(|of| of.interface == found.index) })
+        Ok(KernelObservation::Interface {
+            hardware,
+            has_address: same().any(|of| of.interface == found.index),
+        })
     }
 }
 
@@ -199,7 +248,10 @@ impl Interface {
             Some(frame::read_sighting(&frame[..length], address))
         };
         // Some switches send a broadcast back to its sender.
-        std::iter::from_fn(read).take(FRAMES_MAX).flatten().filter(|sighting| Some(sighting.from) != self.hardware())
+        std::iter::from_fn(read)
+            .take(FRAMES_MAX)
+            .flatten()
+            .filter(|sighting| Some(sighting.from) != self.hardware())
     }
 }
 
@@ -208,7 +260,10 @@ impl ListedInterface {
     fn ethernet(&self) -> Result<(HardwareAddress, LinkAddr), HoldError> {
         let uses_arp =
             |link: &LinkAddr| link.hatype() == ARPHRD_ETHER && !self.flags.contains(InterfaceFlags::IFF_NOARP);
-        let found = self.link.filter(uses_arp).and_then(|link| Some((HardwareAddress(link.addr()?), link)));
+        let found = self
+            .link
+            .filter(uses_arp)
+            .and_then(|link| Some((HardwareAddress(link.addr()?), link)));
         found.ok_or_else(|| HoldError::NoArp(self.name.clone()))
     }
 }
@@ -224,7 +279,12 @@ fn list_interfaces() -> io::Result<Vec<ListedInterface>> {
             Some(link) => u32::try_from(link.ifindex()).ok()?,
             None => nix::net::if_::if_nametoindex(entry.interface_name.as_str()).ok()?,
         };
-        Some(ListedInterface { index, name: entry.interface_name, flags: entry.flags, link })
+        Some(ListedInterface {
+            index,
+            name: entry.interface_name,
+            flags: entry.flags,
+            link,
+        })
     });
     Ok(listed.collect())
 }
@@ -248,7 +308,11 @@ fn find_interface<'a>(
     let candidates = addresses.iter().filter(fits).filter_map(|own| {
         let interface = all.iter().find(|interface| interface.index == own.interface)?;
         let is_usable = !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
-        is_usable.then_some((own.address.contains(settings.ip()), own.address.prefix_bits(), interface))
+        is_usable.then_some((
+            own.address.contains(settings.ip()),
+            own.address.prefix_bits(),
+            interface,
+        ))
     });
     let best = candidates.max_by_key(|(contains, prefix_bits, _)| (*contains, *prefix_bits));
     best.map(|(.., interface)| interface).ok_or(HoldError::NoNetwork)

@@ -71,7 +71,14 @@ fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     let length = u32::try_from(HEADER_BYTES + body.len()).expect("the request is short");
     let mut socket = open()?;
     socket.send(
-        &[&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &(REQUEST | flags).to_ne_bytes(), &[0; 8], body].concat(),
+        &[
+            &length.to_ne_bytes()[..],
+            &kind.to_ne_bytes(),
+            &(REQUEST | flags).to_ne_bytes(),
+            &[0; 8],
+            body,
+        ]
+        .concat(),
     )?;
     let (mut bodies, mut datagram) = (Vec::new(), vec![0; DATAGRAM_BYTES_MAX]);
     loop {
@@ -93,7 +100,10 @@ fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<Vec<u8>>> {
 /// Takes the first message, and returns its kind and body.
 fn take_message<'a>(bytes: &mut &'a [u8]) -> Option<(u16, &'a [u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
-    let (length, kind) = (u32::from_ne_bytes(*length) as usize, u16::from_ne_bytes(*rest.first_chunk()?));
+    let (length, kind) = (
+        u32::from_ne_bytes(*length) as usize,
+        u16::from_ne_bytes(*rest.first_chunk()?),
+    );
     Some((kind, take_padded(bytes, length)?.get(HEADER_BYTES..)?))
 }
 
@@ -117,7 +127,12 @@ fn encode_address(interface: u32, address: IpAddr) -> Vec<u8> {
         IpAddr::V6(address) => (10, 128, address.octets().to_vec()),
     };
     let attributes = [libc::IFA_LOCAL, libc::IFA_ADDRESS].map(|kind| encode_attribute(kind, &octets));
-    [&[family, prefix_bits, 0, 0][..], &interface.to_ne_bytes(), &attributes.concat()].concat()
+    [
+        &[family, prefix_bits, 0, 0][..],
+        &interface.to_ne_bytes(),
+        &attributes.concat(),
+    ]
+    .concat()
 }
 
 /// Encodes an attribute whose value needs no padding.
@@ -129,9 +144,16 @@ fn encode_attribute(kind: u16, value: &[u8]) -> Vec<u8> {
 fn decode_address(message: &[u8]) -> Option<InterfaceAddress> {
     let (fields, mut rest) = message.split_first_chunk::<ADDRESS_BYTES>()?;
     let attributes: Vec<_> = std::iter::from_fn(|| take_attribute(&mut rest)).collect();
-    let find = |wanted: u16| attributes.iter().find(|(kind, _)| *kind == wanted).map(|(_, value)| *value);
+    let find = |wanted: u16| {
+        attributes
+            .iter()
+            .find(|(kind, _)| *kind == wanted)
+            .map(|(_, value)| *value)
+    };
     let octets = find(libc::IFA_LOCAL).or_else(|| find(libc::IFA_ADDRESS))?;
-    let ip = <[u8; 4]>::try_from(octets).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
+    let ip = <[u8; 4]>::try_from(octets)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
     let valid = find(libc::IFA_CACHEINFO).and_then(|lifetimes| lifetimes.get(4..)?.first_chunk().copied());
     Some(InterfaceAddress {
         interface: u32::from_ne_bytes(*fields.last_chunk()?),

@@ -44,7 +44,10 @@ impl HoldError {
             Self::Kernel(_) => "Check the permissions of the service. The peer tries again.",
         };
         let message = format!("This peer cannot use the floating address {address}: {self}.");
-        Problem { name: address.to_string(), ..Problem::new(ProblemCode::AddressUnusable, message, advice) }
+        Problem {
+            name: address.to_string(),
+            ..Problem::new(ProblemCode::AddressUnusable, message, advice)
+        }
     }
 }
 
@@ -52,7 +55,10 @@ impl HoldError {
 pub(super) fn not_held(address: IpAddr) -> Problem {
     let message = format!("No peer holds the floating address {address}.");
     let advice = "`evenkeel addresses` shows the reason of each peer.";
-    Problem { name: address.to_string(), ..Problem::new(ProblemCode::AddressNotHeld, message, advice) }
+    Problem {
+        name: address.to_string(),
+        ..Problem::new(ProblemCode::AddressNotHeld, message, advice)
+    }
 }
 
 /// The reason why an address cannot be moved by hand.

@@ -80,7 +80,16 @@ impl Part for AddressPart {
         let now = evenkeel_core::sys::now();
         let machine = PeerMachine::new(context.own.id.clone(), &handle.settings, context.link.is_none(), now);
         let (vacating, sent) = Default::default();
-        Ok(Self { context, handle, traffic, machine, vacating, polls_at: Some(now), inspects_at: now, sent })
+        Ok(Self {
+            context,
+            handle,
+            traffic,
+            machine,
+            vacating,
+            polls_at: Some(now),
+            inspects_at: now,
+            sent,
+        })
     }
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
@@ -98,7 +107,9 @@ impl Part for AddressPart {
                 let _ = reply.send(result);
             }
             Event::Sent(peer, is_ignored) => {
-                self.sent.entry(peer).and_modify(|sent| (sent.is_in_flight, sent.is_ignored) = (false, is_ignored));
+                self.sent
+                    .entry(peer)
+                    .and_modify(|sent| (sent.is_in_flight, sent.is_ignored) = (false, is_ignored));
             }
             Event::Observed(observations) => self.decide(observations, step),
             Event::Routed(address, result) => self.machine.on_routed(address, result, step.now),
@@ -117,7 +128,10 @@ impl Part for AddressPart {
 impl AddressPart {
     /// Lets the machine decide. It does so only after a call to the kernel, so that it knows the latest frames.
     fn decide(&mut self, observations: Vec<(IpAddr, KernelObservation)>, step: &mut Step<Event>) {
-        let now = Now { at: step.now, ..Now::read() };
+        let now = Now {
+            at: step.now,
+            ..Now::read()
+        };
         for (address, observation) in observations {
             self.machine.on_observation(address, observation, now);
         }
@@ -161,8 +175,16 @@ impl AddressPart {
     fn publish(&self, now: Instant) {
         let (report, problems) = (self.machine.report(), self.machine.problems(now));
         let is_leaving = self.context.readiness.check() == Err(NotReadyError::Draining);
-        let status = Status { report, problems, is_handed_over: is_leaving && !self.machine.can_hand_over() };
-        log_changes(&self.context, &self.handle.status.send_replace(status), &self.handle.status.borrow());
+        let status = Status {
+            report,
+            problems,
+            is_handed_over: is_leaving && !self.machine.can_hand_over(),
+        };
+        log_changes(
+            &self.context,
+            &self.handle.status.send_replace(status),
+            &self.handle.status.borrow(),
+        );
     }
 
     /// Sends the report of this peer to the others, at an interval and when it has changed.
@@ -177,9 +199,16 @@ impl AddressPart {
                 _ => step.now + POLL_INTERVAL >= sent.at + REPORT_INTERVAL || sent.report != report,
             });
             if is_due {
-                let sent = SentReport { report: report.clone(), at: step.now, is_in_flight: true, is_ignored: false };
+                let sent = SentReport {
+                    report: report.clone(),
+                    at: step.now,
+                    is_in_flight: true,
+                    is_ignored: false,
+                };
                 self.sent.insert(peer.clone(), sent);
-                let response = self.context.call(peer, AddressRequest::Report(report.clone()), REPORT_TIMEOUT);
+                let response = self
+                    .context
+                    .call(peer, AddressRequest::Report(report.clone()), REPORT_TIMEOUT);
                 let peer = peer.clone();
                 step.spawn(async { Event::Sent(peer, response.await == Some(AddressResponse::Ignored)) });
             }
@@ -198,17 +227,33 @@ impl Drop for AddressPart {
 
 /// Runs the command that routes an address to this machine.
 async fn route(commands: Commands, name: CommandName, address: IpAddr, peer: PeerId) -> Result<(), String> {
-    let program = commands.get(name.as_str()).ok_or_else(|| format!("the settings have no [[command]] {name}"))?;
-    let variables = [("EVENKEEL_ADDRESS", &*address.to_string()), ("EVENKEEL_PEER", peer.as_str())];
+    let program = commands
+        .get(name.as_str())
+        .ok_or_else(|| format!("the settings have no [[command]] {name}"))?;
+    let variables = [
+        ("EVENKEEL_ADDRESS", &*address.to_string()),
+        ("EVENKEEL_PEER", peer.as_str()),
+    ];
     let result = program.run_with(Vec::new(), &variables).await?;
-    if result.status.success() { Ok(()) } else { Err(format!("{}; {}", result.status, result.last_stderr_line())) }
+    if result.status.success() {
+        Ok(())
+    } else {
+        Err(format!("{}; {}", result.status, result.last_stderr_line()))
+    }
 }
 
 /// Records that this peer has taken an address, unless it only continues after a restart.
 fn record_move(context: &PeerContext, address: IpAddr, &Holding { since_ms, cause, .. }: &Holding) {
     if cause != MoveCause::Restart {
-        let (peer, cause) = (context.own.id.clone(), json!(cause).as_str().unwrap_or_default().to_owned());
-        let happened = EventKind::AddressMoved { address, holder: peer.clone(), cause };
+        let (peer, cause) = (
+            context.own.id.clone(),
+            json!(cause).as_str().unwrap_or_default().to_owned(),
+        );
+        let happened = EventKind::AddressMoved {
+            address,
+            holder: peer.clone(),
+            cause,
+        };
         context.events.keep(model::Event {
             id: format!("address-{address}-{peer}-{since_ms}"),
             at_ms: since_ms,
@@ -221,7 +266,10 @@ fn record_move(context: &PeerContext, address: IpAddr, &Holding { since_ms, caus
 fn log_changes(context: &PeerContext, before: &Status, after: &Status) {
     for claim in &after.report.claims {
         let address = claim.address;
-        match (before.report.claim(address).and_then(|claim| claim.holding.as_ref()), &claim.holding) {
+        match (
+            before.report.claim(address).and_then(|claim| claim.holding.as_ref()),
+            &claim.holding,
+        ) {
             (None, Some(holding)) => {
                 tracing::info!(%address, cause = ?holding.cause, "Took a floating address");
                 record_move(context, address, holding);
@@ -239,7 +287,11 @@ fn log_changes(context: &PeerContext, before: &Status, after: &Status) {
             (None, None) => {}
         }
     }
-    for problem in after.problems.iter().filter(|problem| !before.problems.contains(problem)) {
+    for problem in after
+        .problems
+        .iter()
+        .filter(|problem| !before.problems.contains(problem))
+    {
         tracing::warn!("{}", Problem::summary(problem));
     }
 }

@@ -5,11 +5,17 @@ use std::net::IpAddr;
 use evenkeel_core::model::{Cidr, CommandName};
 use evenkeel_core::settings::{Bool, SettingType, Text, ValueError, check_length, quote, section};
 
-const ADDRESS: Text<Cidr> =
-    Text::new("an IP address with the prefix length of its network, \"192.0.2.10/24\"", parse_address, quote);
+const ADDRESS: Text<Cidr> = Text::new(
+    "an IP address with the prefix length of its network, \"192.0.2.10/24\"",
+    parse_address,
+    quote,
+);
 
-const INTERFACE: Text<String> =
-    Text::new("the name of a network interface, \"eth0\"", |text| Ok(check_length(text, 1, 15)?.to_owned()), quote);
+const INTERFACE: Text<String> = Text::new(
+    "the name of a network interface, \"eth0\"",
+    |text| Ok(check_length(text, 1, 15)?.to_owned()),
+    quote,
+);
 
 section! {
     /// A floating address in the settings of a peer.
@@ -60,7 +66,14 @@ mod tests {
 
     #[test]
     fn only_addresses_of_machines_are_accepted() {
-        for text in ["192.0.2.10/24", "192.0.2.0", "192.0.2.0/31", "192.0.3.0/23", "2001:db8::10/64", "2001:db8::"] {
+        for text in [
+            "192.0.2.10/24",
+            "192.0.2.0",
+            "192.0.2.0/31",
+            "192.0.3.0/23",
+            "2001:db8::10/64",
+            "2001:db8::",
+        ] {
             assert_eq!(parse_address(text).unwrap().to_string(), text);
         }
         for text in [

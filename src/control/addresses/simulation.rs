@@ -24,7 +24,10 @@ pub trait SimulatedInterface: Send + Sync {
 impl dyn SimulatedInterface {
     pub(super) fn inspect(&self) -> KernelObservation {
         let hardware = Some(HardwareAddress(self.hardware()));
-        KernelObservation::Interface { hardware, has_address: self.has_address() }
+        KernelObservation::Interface {
+            hardware,
+            has_address: self.has_address(),
+        }
     }
 
     pub(super) fn apply(
@@ -41,7 +44,12 @@ impl dyn SimulatedInterface {
                 KernelOperation::Announce(priority) => self.send(&frame::announcement(from, address, priority)),
             }
         }
-        let sightings = self.receive().into_iter().filter_map(|frame| frame::read_sighting(&frame, address));
-        sightings.map(|sighting| (address, KernelObservation::Frame(sighting))).collect()
+        let sightings = self
+            .receive()
+            .into_iter()
+            .filter_map(|frame| frame::read_sighting(&frame, address));
+        sightings
+            .map(|sighting| (address, KernelObservation::Frame(sighting)))
+            .collect()
     }
 }

@@ -40,8 +40,9 @@ fn find_changes(
     let clear_after = |subject: &AlertSubject| clear_after(subject, inputs);
     let transitions = machine.find_transitions(observed, alerts, clear_after, inputs.now.at);
     let mut room = ALERTS_MAX.saturating_sub(alerts.len());
-    let (mut raises, other_transitions): (Vec<_>, Vec<_>) =
-        transitions.into_iter().partition(|transition| matches!(transition, AlertTransition::Raise { .. }));
+    let (mut raises, other_transitions): (Vec<_>, Vec<_>) = transitions
+        .into_iter()
+        .partition(|transition| matches!(transition, AlertTransition::Raise { .. }));
     raises.sort_by_key(|raise| {
         !matches!(raise, AlertTransition::Raise { subject, .. } if subject.condition.level() == AlertLevel::Critical)
     });
@@ -54,7 +55,9 @@ fn find_changes(
         has_room
     });
     let transitions = other_transitions.into_iter().chain(raises);
-    transitions.flat_map(|transition| catalog_changes(transition, inputs)).collect()
+    transitions
+        .flat_map(|transition| catalog_changes(transition, inputs))
+        .collect()
 }
 
 /// Returns the time for which a problem must be gone before its alert ends. Without the remedy `switch_strategy`,
@@ -81,7 +84,12 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
                 strategy: switches.then(|| policy.strategy.name().to_owned()),
             }]
         }
-        AlertTransition::Change { name, begun, subject, of } => {
+        AlertTransition::Change {
+            name,
+            begun,
+            subject,
+            of,
+        } => {
             let alert = build_alert(&subject, of, inputs);
             let before = inputs.managed.alerts.get(&name);
             let must_notify = before.is_none_or(|before| needs_new_notification(before, &alert));
@@ -93,14 +101,32 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
             }]
         }
         AlertTransition::Clear { name, begun } => {
-            let Some(ManagedAlert { alert, untold, .. }) = inputs.managed.alerts.get(&name) else { return Vec::new() };
+            let Some(ManagedAlert { alert, untold, .. }) = inputs.managed.alerts.get(&name) else {
+                return Vec::new();
+            };
             // Messages about the end have the last text, which must not describe an active problem.
-            let ended = Alert { summary: summarize_end(alert), ..alert.clone() };
-            let change = AlertChange::Change { name: name.clone(), begun, alert: ended, notify: Vec::new() };
+            let ended = Alert {
+                summary: summarize_end(alert),
+                ..alert.clone()
+            };
+            let change = AlertChange::Change {
+                name: name.clone(),
+                begun,
+                alert: ended,
+                notify: Vec::new(),
+            };
             // The alerts of a pool that was removed may have had other receivers than those of the whole cluster. Those
             // that know the alert are notified in any case.
-            let is_removed = alert.subject.pool.as_ref().is_some_and(|pool| inputs.catalog.pool(pool).is_none());
-            let notify = if is_removed { untold.clone() } else { notify(&alert.subject) };
+            let is_removed = alert
+                .subject
+                .pool
+                .as_ref()
+                .is_some_and(|pool| inputs.catalog.pool(pool).is_none());
+            let notify = if is_removed {
+                untold.clone()
+            } else {
+                notify(&alert.subject)
+            };
             vec![change, AlertChange::Clear { notify, name, begun }]
         }
     }
@@ -117,7 +143,11 @@ fn needs_new_notification(notified: &ManagedAlert, current: &Alert) -> bool {
         count.saturating_sub(notified_count)
     } else {
         // Alerts that an earlier release has raised do not record the names in notifications.
-        let named = if notified.named.is_empty() { &notified.alert.of } else { &notified.named };
+        let named = if notified.named.is_empty() {
+            &notified.alert.of
+        } else {
+            &notified.named
+        };
         current.of.iter().filter(|name| !includes(named, name)).count()
     };
     new > 0 && new.saturating_mul(4) >= count
@@ -140,17 +170,34 @@ mod tests {
     fn an_alert_that_returned_lasts_longer_until_its_remedy_is_removed() {
         let subject: AlertSubject =
             serde_json::from_value(json!({ "condition": "response_time", "pool": "web" })).unwrap();
-        let switch = StrategySwitch { returns: 3, ended_ms: 1 };
-        let managed =
-            ManagedState { strategy_switches: [(subject.to_string(), switch)].into(), ..ManagedState::default() };
+        let switch = StrategySwitch {
+            returns: 3,
+            ended_ms: 1,
+        };
+        let managed = ManagedState {
+            strategy_switches: [(subject.to_string(), switch)].into(),
+            ..ManagedState::default()
+        };
         for (remedy, minutes) in [(Some(Remedy::SwitchStrategy), 8), (Some(Remedy::Scale), 1), (None, 1)] {
             let remedies = remedy.map(|remedy| (subject.condition, remedy)).into_iter().collect();
-            let policy = AlertPolicy { remedies, ..AlertPolicy::default() };
-            let pool = Pool { alerts: Some(Arc::new(policy)), ..Pool::new("web".parse().unwrap()) };
+            let policy = AlertPolicy {
+                remedies,
+                ..AlertPolicy::default()
+            };
+            let pool = Pool {
+                alerts: Some(Arc::new(policy)),
+                ..Pool::new("web".parse().unwrap())
+            };
             let (now, catalog) = (sys::now(), Catalog::new(vec![pool]).unwrap());
             let view = first_view_of(&catalog, now);
             let found = with_inputs(&view, &catalog, &ClusterReport::default(), now, |inputs| {
-                clear_after(&subject, &AlertInputs { managed: &managed, ..*inputs })
+                clear_after(
+                    &subject,
+                    &AlertInputs {
+                        managed: &managed,
+                        ..*inputs
+                    },
+                )
             });
             assert_eq!(found, Duration::from_secs(60 * minutes), "{remedy:?}");
         }
@@ -161,7 +208,11 @@ mod tests {
         let (now, catalog) = (sys::now(), Catalog::new(Vec::new()).unwrap());
         let view = first_view_of(&catalog, now);
         let changes = with_inputs(&view, &catalog, &ClusterReport::default(), now, |inputs| {
-            find_changes(&mut AlertMachine::default(), observed, &AlertInputs { managed, ..*inputs })
+            find_changes(
+                &mut AlertMachine::default(),
+                observed,
+                &AlertInputs { managed, ..*inputs },
+            )
         });
         let raised = changes.iter().map(|change| match change {
             AlertChange::Raise { alert, .. } => alert.subject.to_string(),
@@ -181,9 +232,15 @@ mod tests {
             });
             let cleared_ms = (number == 7).then_some(2);
             let managed = json!({ "alert": alert, "begun": 1, "at_ms": 1, "cleared_ms": cleared_ms, "untold": ["am"] });
-            (subject(&format!("web-{number}")).to_string(), serde_json::from_value(managed).unwrap())
+            (
+                subject(&format!("web-{number}")).to_string(),
+                serde_json::from_value(managed).unwrap(),
+            )
         };
-        let managed = ManagedState { alerts: (0..ALERTS_MAX).map(managed).collect(), ..ManagedState::default() };
+        let managed = ManagedState {
+            alerts: (0..ALERTS_MAX).map(managed).collect(),
+            ..ManagedState::default()
+        };
         let observed = ["new", "web-7"].map(|pool| ObservedCondition {
             subject: subject(pool),
             affected: "node-1".to_owned(),
@@ -203,7 +260,10 @@ mod tests {
             let managed = json!({ "alert": alert, "begun": 1, "at_ms": 1 });
             (format!("node_down:{name}"), serde_json::from_value(managed).unwrap())
         };
-        let managed = ManagedState { alerts: (1..ALERTS_MAX).map(managed).collect(), ..ManagedState::default() };
+        let managed = ManagedState {
+            alerts: (1..ALERTS_MAX).map(managed).collect(),
+            ..ManagedState::default()
+        };
         let observed = ["node_down", "pool_down"].map(|condition| ObservedCondition {
             subject: serde_json::from_value(json!({ "condition": condition, "pool": "shop" })).unwrap(),
             affected: String::new(),
@@ -219,26 +279,50 @@ mod tests {
     fn the_end_of_an_alert_of_a_removed_pool_is_sent_only_to_receivers_of_that_alert() {
         let [ops, chat] = ["ops", "chat"].map(|receiver| receiver.parse::<ReceiverName>().unwrap());
         let policy = |receiver: &ReceiverName| {
-            Arc::new(AlertPolicy { notify: vec![receiver.clone()], ..AlertPolicy::default() })
+            Arc::new(AlertPolicy {
+                notify: vec![receiver.clone()],
+                ..AlertPolicy::default()
+            })
         };
         let alert = json!({ "condition": "cpu", "pool": "web", "level": "warning", "summary": "hot" });
         let alert = json!({ "cpu:web": { "alert": alert, "begun": 1, "at_ms": 1, "told": ["chat"] } });
-        let managed = ManagedState { alerts: serde_json::from_value(alert).unwrap(), ..ManagedState::default() };
+        let managed = ManagedState {
+            alerts: serde_json::from_value(alert).unwrap(),
+            ..ManagedState::default()
+        };
         let now = sys::now();
         let notified = |pools: Vec<Pool>| {
-            let parts = CatalogParts { pools, alerts: policy(&ops), ..CatalogParts::default() };
+            let parts = CatalogParts {
+                pools,
+                alerts: policy(&ops),
+                ..CatalogParts::default()
+            };
             let catalog = Catalog::of(parts).unwrap();
             let view = first_view_of(&catalog, now);
             let changes = with_inputs(&view, &catalog, &ClusterReport::default(), now, |inputs| {
-                let clear = AlertTransition::Clear { name: "cpu:web".to_owned(), begun: 1 };
-                catalog_changes(clear, &AlertInputs { managed: &managed, ..*inputs })
+                let clear = AlertTransition::Clear {
+                    name: "cpu:web".to_owned(),
+                    begun: 1,
+                };
+                catalog_changes(
+                    clear,
+                    &AlertInputs {
+                        managed: &managed,
+                        ..*inputs
+                    },
+                )
             });
-            let Some(AlertChange::Clear { notify, .. }) = changes.last() else { panic!("{changes:?}") };
+            let Some(AlertChange::Clear { notify, .. }) = changes.last() else {
+                panic!("{changes:?}")
+            };
             let mut ended = managed.alerts["cpu:web"].clone();
             ended.end(2, notify, false);
             ended.untold
         };
-        let pool = Pool { alerts: Some(policy(&chat)), ..Pool::new("web".parse().unwrap()) };
+        let pool = Pool {
+            alerts: Some(policy(&chat)),
+            ..Pool::new("web".parse().unwrap())
+        };
         assert_eq!(notified(vec![pool]), std::slice::from_ref(&chat));
         assert_eq!(notified(Vec::new()), [chat]);
     }
@@ -258,13 +342,20 @@ mod tests {
         assert!(needs_another(&one, &both));
         assert!(needs_another(&both, &["web"]));
         assert!(!needs_another(&["web"], &both), "a part of the node is back");
-        assert!(needs_another(&["web"], &["web-2 at 10.0.0.1:80"]), "this is another node");
+        assert!(
+            needs_another(&["web"], &["web-2 at 10.0.0.1:80"]),
+            "this is another node"
+        );
     }
 
     #[test]
     fn receivers_are_notified_again_of_many_nodes_that_they_do_not_know() {
         let alert = |nodes: &[usize]| -> Alert {
-            let of: Vec<String> = nodes.iter().take(ALERT_NAMES_MAX).map(|node| format!("web-{node}")).collect();
+            let of: Vec<String> = nodes
+                .iter()
+                .take(ALERT_NAMES_MAX)
+                .map(|node| format!("web-{node}"))
+                .collect();
             let alert =
                 json!({ "condition": "cpu", "level": "warning", "of": of, "count": nodes.len(), "summary": "" });
             serde_json::from_value(alert).unwrap()

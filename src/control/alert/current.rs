@@ -35,7 +35,14 @@ impl CurrentAlerts {
         let pairs = measured.into_iter().filter_map(|now| {
             let name = now.subject.to_string();
             let ManagedAlert { begun, alert, .. } = committed.get(&name)?;
-            Some((name, MeasuredAlert { begun: *begun, committed: alert.clone(), now }))
+            Some((
+                name,
+                MeasuredAlert {
+                    begun: *begun,
+                    committed: alert.clone(),
+                    now,
+                },
+            ))
         });
         self.0.store(pairs.collect::<BTreeMap<_, _>>().into());
     }
@@ -48,7 +55,10 @@ impl CurrentAlerts {
             managed.cleared_ms.is_none() && measured.begun == managed.begun && measured.committed == managed.alert
         });
         let alert = measured.map_or_else(|| managed.alert.clone(), |measured| measured.now.clone());
-        ManagedAlert { alert, ..managed.clone() }
+        ManagedAlert {
+            alert,
+            ..managed.clone()
+        }
     }
 
     /// Returns the active alerts with their current values.
@@ -60,18 +70,29 @@ impl CurrentAlerts {
 /// Returns the active alerts of the catalog with values measured now. Alerts whose conditions this peer cannot evaluate
 /// are left out.
 pub(super) fn refresh_active_alerts(observed: &[ObservedCondition], inputs: &AlertInputs<'_>) -> Vec<Alert> {
-    let active = inputs.managed.alerts.values().filter(|managed| managed.cleared_ms.is_none());
-    active.filter_map(|managed| refresh_alert(&managed.alert, observed, inputs)).collect()
+    let active = inputs
+        .managed
+        .alerts
+        .values()
+        .filter(|managed| managed.cleared_ms.is_none());
+    active
+        .filter_map(|managed| refresh_alert(&managed.alert, observed, inputs))
+        .collect()
 }
 
 fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertInputs<'_>) -> Option<Alert> {
     if alert.subject.condition == AlertCondition::Unknown {
         return None;
     }
-    let observed: Vec<_> = observed.iter().filter(|observed| observed.subject == alert.subject).collect();
+    let observed: Vec<_> = observed
+        .iter()
+        .filter(|observed| observed.subject == alert.subject)
+        .collect();
     let affected = |is_affected: fn(&ObservedCondition) -> bool| -> Vec<Affected> {
         let affected = observed.iter().filter(|observed| is_affected(observed));
-        affected.map(|observed| (observed.affected.clone(), observed.value)).collect()
+        affected
+            .map(|observed| (observed.affected.clone(), observed.value))
+            .collect()
     };
     let over = affected(|observed| observed.is_over);
     if !over.is_empty() {
@@ -80,11 +101,18 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
     // The alert continues for a while after its condition has ended, because the condition may return.
     if observed.is_empty() {
         let summary = format!("{RECOVERING}{}", summarize_end(alert));
-        return Some(Alert { value: None, summary, ..alert.clone() });
+        return Some(Alert {
+            value: None,
+            summary,
+            ..alert.clone()
+        });
     }
     let near = affected(|observed| observed.value.is_some());
     let now = (!near.is_empty()).then(|| build_alert(&alert.subject, near, inputs))?;
-    Some(Alert { summary: format!("{RECOVERING}{}", now.summary), ..now })
+    Some(Alert {
+        summary: format!("{RECOVERING}{}", now.summary),
+        ..now
+    })
 }
 
 #[cfg(test)]
@@ -102,7 +130,11 @@ mod tests {
 
     fn catalog(nodes: usize) -> Catalog {
         let node = |at: usize| Node::new(format!("web-{at}").parse().unwrap(), "192.0.2.1:80".parse().unwrap());
-        Catalog::new(vec![Pool { nodes: (0..nodes).map(node).collect(), ..Pool::new("web".parse().unwrap()) }]).unwrap()
+        Catalog::new(vec![Pool {
+            nodes: (0..nodes).map(node).collect(),
+            ..Pool::new("web".parse().unwrap())
+        }])
+        .unwrap()
     }
 
     fn committed(condition: &str, of: &[&str], value: Option<f64>) -> ManagedAlert {
@@ -125,11 +157,25 @@ mod tests {
         });
         let (now, catalog, observed) = (sys::now(), catalog(nodes), observed.collect::<Vec<_>>());
         let alerts: ManagedAlerts = [(managed.alert.subject.to_string(), managed.clone())].into();
-        let state = ManagedState { alerts, ..ManagedState::default() };
-        let measured =
-            with_inputs(&view_of_outage(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
-                refresh_active_alerts(&observed, &AlertInputs { managed: &state, ..*inputs })
-            });
+        let state = ManagedState {
+            alerts,
+            ..ManagedState::default()
+        };
+        let measured = with_inputs(
+            &view_of_outage(&catalog, now),
+            &catalog,
+            &ClusterReport::default(),
+            now,
+            |inputs| {
+                refresh_active_alerts(
+                    &observed,
+                    &AlertInputs {
+                        managed: &state,
+                        ..*inputs
+                    },
+                )
+            },
+        );
         let current = CurrentAlerts::default();
         current.set(measured, &state.alerts);
         current.with_current_values(managed).alert
@@ -140,22 +186,43 @@ mod tests {
         let managed = committed("node_down", &["web-0"], None);
         let down = |node| (node, None, true);
         let now = shown(4, &managed, &[down("web-0"), down("web-1"), down("web-3")]);
-        assert!(now.summary.starts_with("3 of 4 nodes of pool web are down: web-0, web-1, web-3."), "{}", now.summary);
+        assert!(
+            now.summary
+                .starts_with("3 of 4 nodes of pool web are down: web-0, web-1, web-3."),
+            "{}",
+            now.summary
+        );
         assert_eq!((now.count, now.of.len()), (3, 3));
         let now = shown(5, &managed, &[down("web-0")]);
-        assert!(now.summary.starts_with("1 of 5 nodes of pool web is down: web-0."), "{}", now.summary);
+        assert!(
+            now.summary.starts_with("1 of 5 nodes of pool web is down: web-0."),
+            "{}",
+            now.summary
+        );
         let now = shown(4, &managed, &[]);
-        assert_eq!(now.summary, "recovering: node web-0 of pool web is up again, or no longer in use");
+        assert_eq!(
+            now.summary,
+            "recovering: node web-0 of pool web is up again, or no longer in use"
+        );
     }
 
     #[test]
     fn an_active_alert_shows_the_value_that_is_measured_now() {
         let managed = committed("cpu", &["web-0"], Some(81.0));
         let now = shown(1, &managed, &[("web-0", Some(99.0), true)]);
-        assert!(now.summary.contains("CPU usage is 99 %; the limit is 80 %"), "{}", now.summary);
+        assert!(
+            now.summary.contains("CPU usage is 99 %; the limit is 80 %"),
+            "{}",
+            now.summary
+        );
         assert_eq!(now.value, Some(99.0));
         let now = shown(1, &managed, &[("web-0", Some(75.0), false)]);
-        assert!(now.summary.starts_with("recovering: Node web-0 of pool web: CPU usage is 75 %"), "{}", now.summary);
+        assert!(
+            now.summary
+                .starts_with("recovering: Node web-0 of pool web: CPU usage is 75 %"),
+            "{}",
+            now.summary
+        );
         let now = shown(1, &managed, &[("web-0", None, false)]);
         assert_eq!(now, managed.alert, "the value is unknown");
     }
@@ -164,12 +231,18 @@ mod tests {
     fn a_change_of_the_catalog_replaces_earlier_values() {
         let before = committed("cpu", &["web-0"], Some(81.0));
         let current = CurrentAlerts::default();
-        let measured = Alert { value: Some(90.0), ..before.alert.clone() };
+        let measured = Alert {
+            value: Some(90.0),
+            ..before.alert.clone()
+        };
         current.set(vec![measured.clone()], &[("cpu:web".to_owned(), before.clone())].into());
         assert_eq!(current.with_current_values(&before).alert, measured);
         let changed = committed("cpu", &["web-0", "web-1"], Some(91.0));
         assert_eq!(current.with_current_values(&changed).alert, changed.alert);
-        let cleared = ManagedAlert { cleared_ms: Some(5), ..before };
+        let cleared = ManagedAlert {
+            cleared_ms: Some(5),
+            ..before
+        };
         assert_eq!(current.with_current_values(&cleared).alert, cleared.alert);
     }
 
@@ -178,10 +251,19 @@ mod tests {
     fn an_alert_that_returns_is_not_shown_as_recovering() {
         let first = committed("node_down", &["web-0"], None);
         let current = CurrentAlerts::default();
-        let recovering = Alert { summary: "recovering: node web-0 is up again".to_owned(), ..first.alert.clone() };
-        current.set(vec![recovering.clone()], &[("node_down:web".to_owned(), first.clone())].into());
+        let recovering = Alert {
+            summary: "recovering: node web-0 is up again".to_owned(),
+            ..first.alert.clone()
+        };
+        current.set(
+            vec![recovering.clone()],
+            &[("node_down:web".to_owned(), first.clone())].into(),
+        );
         assert_eq!(current.with_current_values(&first).alert, recovering);
         let second = ManagedAlert { begun: 9, ..first };
-        assert_eq!(current.with_current_values(&second).alert.summary, "as it was when it began");
+        assert_eq!(
+            current.with_current_values(&second).alert.summary,
+            "as it was when it began"
+        );
     }
 }

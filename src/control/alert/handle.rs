@@ -49,7 +49,10 @@ pub struct AlertHandle {
 
 impl std::fmt::Debug for AlertHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AlertHandle").field("own", &self.own).field("notifier", &self.notifier).finish_non_exhaustive()
+        f.debug_struct("AlertHandle")
+            .field("own", &self.own)
+            .field("notifier", &self.notifier)
+            .finish_non_exhaustive()
     }
 }
 
@@ -67,14 +70,22 @@ pub struct ActiveAlert {
 impl ActiveAlert {
     /// Notes this alert in the problems that it reports. Returns false if there are none.
     pub fn mark_reported(&self, problems: &mut [Problem]) -> bool {
-        let reported = problems.iter_mut().filter(|problem| problem.is_reported_by(&self.alert.alert.subject));
+        let reported = problems
+            .iter_mut()
+            .filter(|problem| problem.is_reported_by(&self.alert.alert.subject));
         reported.map(|problem| problem.alert = Some(self.to_raised())).count() > 0
     }
 
     /// Returns the alert as a problem that this peer has seen since the alert was raised, or since its own start at
     /// `started_ms`. Returns `None` if the condition is over, and the alert ends soon.
     pub fn to_problem(&self, started_ms: u64) -> Option<Problem> {
-        let Alert { subject, level, of, summary, .. } = &self.alert.alert;
+        let Alert {
+            subject,
+            level,
+            of,
+            summary,
+            ..
+        } = &self.alert.alert;
         let severity = match level {
             _ if summary.starts_with(RECOVERING) => return None,
             _ if self.silence.is_some() => Severity::Notice,
@@ -95,7 +106,11 @@ impl ActiveAlert {
     }
 
     fn to_raised(&self) -> RaisedAlert {
-        RaisedAlert { name: self.name.clone(), at_ms: self.alert.at_ms, is_silenced: self.silence.is_some() }
+        RaisedAlert {
+            name: self.name.clone(),
+            at_ms: self.alert.at_ms,
+            is_silenced: self.silence.is_some(),
+        }
     }
 }
 
@@ -164,7 +179,11 @@ impl AlertHandle {
         let raised = holding.map(|(name, alert)| {
             let silence = managed.and_then(|managed| managed.active_silence_for(&alert.alert.subject, now_ms));
             let silence = silence.map(|(id, silence)| (id.to_owned(), silence.clone()));
-            ActiveAlert { name: name.clone(), alert: self.current.with_current_values(alert), silence }
+            ActiveAlert {
+                name: name.clone(),
+                alert: self.current.with_current_values(alert),
+                silence,
+            }
         });
         raised.collect()
     }
@@ -172,9 +191,14 @@ impl AlertHandle {
     /// Returns this peer's report: its traffic, whether its history works, its certificates that expire soon, and the
     /// current alerts: those of the cluster if it leads, otherwise those that it raised itself.
     pub fn status_report(&self) -> PeerStatusReport {
-        let PeerContext { view, state, traffic, .. } = self.context();
+        let PeerContext {
+            view, state, traffic, ..
+        } = self.context();
         let (view, leads) = (view.load(), state.load().election.leads().is_some());
-        let history_failing = self.history.counts().is_some_and(|counts| counts.state() == history::State::Failing);
+        let history_failing = self
+            .history
+            .counts()
+            .is_some_and(|counts| counts.state() == history::State::Failing);
         let report = PeerStatusReport::new(&view, traffic.count(&view), history_failing, (self.writer_pools)());
         let raised = || {
             let own = Arc::clone(&self.own.borrow());
@@ -207,7 +231,11 @@ impl AlertHandle {
     /// Sends a notice for another peer, if this peer's file has the receiver.
     pub async fn send_notice_for_peer(
         &self,
-        NoticeRequest { receiver, notice, wants_reply }: NoticeRequest,
+        NoticeRequest {
+            receiver,
+            notice,
+            wants_reply,
+        }: NoticeRequest,
     ) -> NoticeOutcome {
         if !self.notifier.has(&receiver) {
             return NoticeOutcome::NotHere;
@@ -215,6 +243,9 @@ impl AlertHandle {
         if wants_reply {
             return NoticeOutcome::Answered(self.notifier.send_test_message(&receiver, &notice).await);
         }
-        self.notifier.notify(&receiver, &notice).await.map_or_else(NoticeOutcome::Refused, |()| NoticeOutcome::Taken)
+        self.notifier
+            .notify(&receiver, &notice)
+            .await
+            .map_or_else(NoticeOutcome::Refused, |()| NoticeOutcome::Taken)
     }
 }

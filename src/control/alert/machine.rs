@@ -14,9 +14,17 @@ use crate::problems::address_name::{includes, is_address_of, split_address_name}
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum AlertTransition {
     /// An alert begins. `of` has the affected nodes or peers, each with its measured value.
-    Raise { subject: AlertSubject, of: Vec<(String, Option<f64>)> },
+    Raise {
+        subject: AlertSubject,
+        of: Vec<(String, Option<f64>)>,
+    },
     /// An active alert affects other nodes or peers than recorded in the catalog.
-    Change { name: String, begun: u64, subject: AlertSubject, of: Vec<(String, Option<f64>)> },
+    Change {
+        name: String,
+        begun: u64,
+        subject: AlertSubject,
+        of: Vec<(String, Option<f64>)>,
+    },
     /// An alert ends.
     Clear { name: String, begun: u64 },
 }
@@ -45,14 +53,16 @@ impl AlertMachine {
         now: Instant,
     ) -> Vec<AlertTransition> {
         let over = observed.iter().filter(|observed| observed.is_over);
-        let over: BTreeMap<(AlertSubject, String), &ObservedCondition> =
-            over.map(|observed| ((observed.subject.clone(), observed.affected.clone()), observed)).collect();
+        let over: BTreeMap<(AlertSubject, String), &ObservedCondition> = over
+            .map(|observed| ((observed.subject.clone(), observed.affected.clone()), observed))
+            .collect();
         // While a whole node is down, its addresses are down too, and their time goes on. So one that stays down causes
         // an alert even if the others fail again and again.
         let is_included = |(subject, affected): &(AlertSubject, String)| {
             split_address_name(affected).is_some_and(|(node, _)| over.contains_key(&(subject.clone(), node.to_owned())))
         };
-        self.over_since.retain(|key, _| over.contains_key(key) || is_included(key));
+        self.over_since
+            .retain(|key, _| over.contains_key(key) || is_included(key));
         let mut lasting = BTreeSet::new();
         for (key, observed) in &over {
             let since = *self.over_since.entry(key.clone()).or_insert(now);
@@ -60,16 +70,25 @@ impl AlertMachine {
                 lasting.insert(&observed.subject);
             }
         }
-        let is_raised =
-            |subject: &AlertSubject| alerts.get(&subject.to_string()).is_some_and(|alert| alert.cleared_ms.is_none());
-        let raised = lasting.into_iter().filter(|subject| !is_raised(subject)).map(|subject| {
-            // The alert includes the nodes whose condition has not lasted that long yet.
-            let of = over
-                .values()
-                .filter(|observed| observed.subject == *subject)
-                .map(|observed| (observed.affected.clone(), observed.value));
-            AlertTransition::Raise { subject: subject.clone(), of: of.collect() }
-        });
+        let is_raised = |subject: &AlertSubject| {
+            alerts
+                .get(&subject.to_string())
+                .is_some_and(|alert| alert.cleared_ms.is_none())
+        };
+        let raised = lasting
+            .into_iter()
+            .filter(|subject| !is_raised(subject))
+            .map(|subject| {
+                // The alert includes the nodes whose condition has not lasted that long yet.
+                let of = over
+                    .values()
+                    .filter(|observed| observed.subject == *subject)
+                    .map(|observed| (observed.affected.clone(), observed.value));
+                AlertTransition::Raise {
+                    subject: subject.clone(),
+                    of: of.collect(),
+                }
+            });
         let mut transitions: Vec<AlertTransition> = raised.collect();
 
         let mut changed = BTreeMap::new();
@@ -84,7 +103,10 @@ impl AlertMachine {
                 changed.insert(name.clone(), since);
                 continue;
             }
-            let of = of.into_iter().map(|observed| (observed.affected.clone(), observed.value)).collect();
+            let of = of
+                .into_iter()
+                .map(|observed| (observed.affected.clone(), observed.value))
+                .collect();
             transitions.push(AlertTransition::Change {
                 name: name.clone(),
                 begun: alert.begun,
@@ -95,12 +117,18 @@ impl AlertMachine {
         self.changed = changed;
 
         let named: BTreeSet<String> = observed.iter().map(|observed| observed.subject.to_string()).collect();
-        self.fine_since.retain(|name, _| alerts.contains_key(name) && !named.contains(name));
-        for (name, alert) in alerts.iter().filter(|(name, alert)| alert.cleared_ms.is_none() && !named.contains(*name))
+        self.fine_since
+            .retain(|name, _| alerts.contains_key(name) && !named.contains(name));
+        for (name, alert) in alerts
+            .iter()
+            .filter(|(name, alert)| alert.cleared_ms.is_none() && !named.contains(*name))
         {
             let since = *self.fine_since.entry(name.clone()).or_insert(now);
             if now.saturating_duration_since(since) >= clear_after(&alert.alert.subject) {
-                transitions.push(AlertTransition::Clear { name: name.clone(), begun: alert.begun });
+                transitions.push(AlertTransition::Clear {
+                    name: name.clone(),
+                    begun: alert.begun,
+                });
             }
         }
         transitions
@@ -110,7 +138,10 @@ impl AlertMachine {
 /// Returns whether the catalog names the nodes that an alert affects now. Also true if no node is over its limit any
 /// more: the alert is about to end, and keeps its last text.
 fn is_up_to_date(alert: &Alert, conditions: &[&&ObservedCondition]) -> bool {
-    let affected = conditions.iter().map(|observed| observed.affected.as_str()).filter(|affected| !affected.is_empty());
+    let affected = conditions
+        .iter()
+        .map(|observed| observed.affected.as_str())
+        .filter(|affected| !affected.is_empty());
     let affected: BTreeSet<&str> = affected.collect();
     let is_all_written = alert.of.len() == alert.count as usize;
     affected.is_empty()
@@ -141,7 +172,13 @@ mod tests {
             pool: Some("web".parse().unwrap()),
             region: Some("eu".parse().unwrap()),
         };
-        ObservedCondition { subject, affected: node.to_owned(), value: None, is_over, lasts: Duration::from_secs(5) }
+        ObservedCondition {
+            subject,
+            affected: node.to_owned(),
+            value: None,
+            is_over,
+            lasts: Duration::from_secs(5),
+        }
     }
 
     /// A leader with its catalog. Every transition is committed at once.
@@ -154,12 +191,19 @@ mod tests {
 
     impl TestLeader {
         fn new() -> Self {
-            Self { machine: AlertMachine::default(), alerts: ManagedAlerts::new(), begin: sys::now(), revision: 1 }
+            Self {
+                machine: AlertMachine::default(),
+                alerts: ManagedAlerts::new(),
+                begin: sys::now(),
+                revision: 1,
+            }
         }
 
         fn update_at(&mut self, second: u64, observed: &[ObservedCondition]) -> Vec<String> {
             let now = self.begin + Duration::from_secs(second);
-            let transitions = self.machine.find_transitions(observed, &self.alerts, |_| Duration::from_secs(60), now);
+            let transitions = self
+                .machine
+                .find_transitions(observed, &self.alerts, |_| Duration::from_secs(60), now);
             let mut output = Vec::new();
             for transition in transitions {
                 self.revision += 1;
@@ -201,7 +245,10 @@ mod tests {
         let no_changes: Vec<String> = Vec::new();
         assert_eq!(leader.update_at(0, std::slice::from_ref(&web_1)), no_changes);
         assert_eq!(leader.update_at(4, &[web_2.clone(), web_1.clone()]), no_changes);
-        assert_eq!(leader.update_at(5, &[web_2.clone(), web_1.clone()]), ["raise node_down:web:eu of 2"]);
+        assert_eq!(
+            leader.update_at(5, &[web_2.clone(), web_1.clone()]),
+            ["raise node_down:web:eu of 2"]
+        );
         assert_eq!(leader.update_at(60, std::slice::from_ref(&web_2)), no_changes);
         assert_eq!(leader.update_at(70, &[]), no_changes);
         assert_eq!(leader.update_at(129, &[]), no_changes);
@@ -216,7 +263,11 @@ mod tests {
     fn short_failures_and_values_near_the_limit_cause_no_transition() {
         let mut leader = TestLeader::new();
         for second in 0..20 {
-            let observed = if second % 4 == 3 { vec![] } else { vec![down("web-1", true)] };
+            let observed = if second % 4 == 3 {
+                vec![]
+            } else {
+                vec![down("web-1", true)]
+            };
             assert!(leader.update_at(second, &observed).is_empty(), "{second}");
         }
         (20..40).for_each(|second| assert!(leader.update_at(second, &[down("web-1", false)]).is_empty()));
@@ -237,7 +288,10 @@ mod tests {
         assert!(leader.update_at(60, std::slice::from_ref(&web_2)).is_empty());
         assert!(leader.update_at(65, &all).is_empty(), "the recovery was too short");
         assert!(leader.update_at(69, std::slice::from_ref(&web_2)).is_empty());
-        assert_eq!(leader.update_at(79, std::slice::from_ref(&web_2)), ["change node_down:web:eu to 1"]);
+        assert_eq!(
+            leader.update_at(79, std::slice::from_ref(&web_2)),
+            ["change node_down:web:eu to 1"]
+        );
     }
 
     /// The name of node `web` leads to two servers. One is down, and the other one fails every few seconds.

@@ -52,7 +52,11 @@ impl Notice {
     /// Creates the notification for an alert. `at_ms` and `cleared_ms` are its begin and its end in milliseconds since
     /// 1970; `begun` distinguishes it from earlier alerts with the same subject.
     pub fn new(alert: &Alert, begun: &str, at_ms: u64, cleared_ms: Option<u64>, peer: &PeerId) -> Self {
-        let state = if cleared_ms.is_some() { NoticeState::Cleared } else { NoticeState::Raised };
+        let state = if cleared_ms.is_some() {
+            NoticeState::Cleared
+        } else {
+            NoticeState::Raised
+        };
         let text = match cleared_ms {
             None => format!("{}: {}", alert.level.name(), alert.summary),
             Some(cleared_ms) => {
@@ -86,7 +90,9 @@ impl Notice {
         }
         let parse = |time: &str| time.parse::<jiff::Timestamp>().ok();
         let ended = self.cleared_at.as_deref().and_then(parse);
-        let seconds = parse(&self.raised_at).zip(ended).map(|(began, ended)| ended.duration_since(began).as_secs());
+        let seconds = parse(&self.raised_at)
+            .zip(ended)
+            .map(|(began, ended)| ended.duration_since(began).as_secs());
         match seconds {
             Some(seconds @ 1..) => format!("Resolved after {}", format_duration(seconds)),
             _ => "Resolved".to_owned(),
@@ -102,7 +108,11 @@ impl Notice {
     /// Creates a test message, which only shows whether a receiver accepts messages. `cleared`: it ends the alert of
     /// the previous test message.
     pub fn new_test(peer: &PeerId, now_ms: u64, cleared: bool) -> Self {
-        let subject = AlertSubject { condition: AlertCondition::Test, pool: None, region: None };
+        let subject = AlertSubject {
+            condition: AlertCondition::Test,
+            pool: None,
+            region: None,
+        };
         let alert = Alert {
             level: subject.condition.level(),
             of: Vec::new(),
@@ -124,7 +134,10 @@ fn format_duration(seconds: i64) -> String {
         (0, ..) => [(hours, "h"), (minutes % 60, "min")],
         _ => [(days, "d"), (hours % 24, "h")],
     };
-    let units = units.into_iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count} {unit}"));
+    let units = units
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, unit)| format!("{count} {unit}"));
     units.collect::<Vec<_>>().join(" ")
 }
 

@@ -39,7 +39,9 @@ pub struct Notifier {
 
 impl std::fmt::Debug for Notifier {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Notifier").field("webhooks", &self.webhooks).finish_non_exhaustive()
+        f.debug_struct("Notifier")
+            .field("webhooks", &self.webhooks)
+            .finish_non_exhaustive()
     }
 }
 
@@ -47,14 +49,23 @@ impl Notifier {
     /// Creates a sender for these receivers.
     pub fn new(receivers: Receivers, tls: NodeTlsCell) -> Self {
         let (webhooks, commands, names) = (Arc::default(), Commands::default(), NameResolver::from_system_files());
-        let notifier = Self { webhooks, commands, names, tls, cluster: "evenkeel".into() };
+        let notifier = Self {
+            webhooks,
+            commands,
+            names,
+            tls,
+            cluster: "evenkeel".into(),
+        };
         notifier.set(receivers);
         notifier
     }
 
     /// Sets the name of the cluster in notifications. All peers of a cluster must use the same name.
     pub fn with_cluster_name(self, name: &str) -> Self {
-        Self { cluster: name.into(), ..self }
+        Self {
+            cluster: name.into(),
+            ..self
+        }
     }
 
     /// Replaces the receivers.
@@ -87,7 +98,9 @@ impl Notifier {
                 "the settings of this peer have no [[webhook]] or [[command]] named \"{receiver}\""
             ));
         };
-        self.run_command(&program, notice).await.unwrap_or_else(ReceiverReply::failed)
+        self.run_command(&program, notice)
+            .await
+            .unwrap_or_else(ReceiverReply::failed)
     }
 
     /// Returns the webhooks in this peer's file whose services resolve alerts that are not sent again.
@@ -107,18 +120,26 @@ impl Notifier {
             .as_ref()
             .and_then(|webhook| webhook.format.body_of_repeated_alerts(notices, self.message_context()));
         // A reload has replaced the webhook in the meantime.
-        let (Some(webhook), Some(body)) = (webhook, body) else { return Ok(()) };
+        let (Some(webhook), Some(body)) = (webhook, body) else {
+            return Ok(());
+        };
         let id = format!("repeated-{}", sys::wall_now_ms());
         self.post(&webhook, &id, body).await.into_result()
     }
 
     /// Returns whether a test message to the receiver opens an incident that somebody would have to close.
     pub(super) fn test_opens_incident(&self, receiver: &ReceiverName) -> bool {
-        self.webhooks.load().get(receiver).is_some_and(|webhook| webhook.format.test_opens_incident())
+        self.webhooks
+            .load()
+            .get(receiver)
+            .is_some_and(|webhook| webhook.format.test_opens_incident())
     }
 
     fn message_context(&self) -> MessageContext<'_> {
-        MessageContext { cluster: &self.cluster, now_ms: sys::wall_now_ms() }
+        MessageContext {
+            cluster: &self.cluster,
+            now_ms: sys::wall_now_ms(),
+        }
     }
 
     async fn post(&self, webhook: &Webhook, id: &str, body: Vec<u8>) -> ReceiverReply {
@@ -136,9 +157,20 @@ impl Notifier {
         ];
         let ended = program.run_with(json, &variables).await?;
         let is_taken = ended.status.success();
-        let line = if is_taken { ended.first_stdout_line() } else { ended.last_stderr_line() };
-        let text =
-            if is_taken && line.is_empty() { ended.status.to_string() } else { format!("{}: {line}", ended.status) };
-        Ok(ReceiverReply { is_taken, status: None, text })
+        let line = if is_taken {
+            ended.first_stdout_line()
+        } else {
+            ended.last_stderr_line()
+        };
+        let text = if is_taken && line.is_empty() {
+            ended.status.to_string()
+        } else {
+            format!("{}: {line}", ended.status)
+        };
+        Ok(ReceiverReply {
+            is_taken,
+            status: None,
+            text,
+        })
     }
 }

@@ -18,7 +18,11 @@ pub struct ReceiverReply {
 impl ReceiverReply {
     /// Creates the result of an attempt without a response.
     pub(super) fn failed(why: impl AsRef<str>) -> Self {
-        Self { is_taken: false, status: None, text: sanitize_line(why.as_ref()) }
+        Self {
+            is_taken: false,
+            status: None,
+            text: sanitize_line(why.as_ref()),
+        }
     }
 
     /// Returns an error with the reason if the receiver did not accept the message.

@@ -49,23 +49,31 @@ impl KnownAlerts {
             !alert.untold.contains(receiver) && (self.holding.contains_key(name) || gets_messages(alert))
         };
         let knows = |name: &String, alert: &ManagedAlert| alert.told.contains(receiver) || is_new(name, alert);
-        let holding = alerts.iter().filter(|(name, alert)| alert.cleared_ms.is_none() && knows(name, alert));
+        let holding = alerts
+            .iter()
+            .filter(|(name, alert)| alert.cleared_ms.is_none() && knows(name, alert));
         let holding: ManagedAlerts = holding.map(|(name, alert)| (name.clone(), alert.clone())).collect();
         for (name, mut alert) in std::mem::replace(&mut self.holding, holding) {
             if !self.holding.contains_key(&name) {
-                let cleared = alerts.get(&name).filter(|now| now.begun == alert.begun).and_then(|now| now.cleared_ms);
+                let cleared = alerts
+                    .get(&name)
+                    .filter(|now| now.begun == alert.begun)
+                    .and_then(|now| now.cleared_ms);
                 alert.cleared_ms = Some(cleared.unwrap_or(now_ms));
                 self.resolved.insert(name, (alert, now));
             }
         }
         // If an alert is active again and the leader still has to notify the receiver, its end must not be sent.
         let holds = |name: &String| alerts.get(name).is_some_and(|alert| alert.cleared_ms.is_none());
-        self.resolved.retain(|name, (_, since)| !holds(name) && now.saturating_duration_since(*since) < RESOLVED_FOR);
+        self.resolved
+            .retain(|name, (_, since)| !holds(name) && now.saturating_duration_since(*since) < RESOLVED_FOR);
     }
 
     /// Returns the alerts to send again. Silences do not matter, because the receiver knows all of these alerts.
     fn alerts_to_repeat(&self) -> impl Iterator<Item = &ManagedAlert> {
-        self.holding.values().chain(self.resolved.values().map(|(alert, _)| alert))
+        self.holding
+            .values()
+            .chain(self.resolved.values().map(|(alert, _)| alert))
     }
 }
 
@@ -93,19 +101,37 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
         } else if now >= send_at
             && let Some(alerts) = request_raised_alerts(&handle, &state.members).await
         {
-            let alert = alerts.into_iter().find(|alert| alert.subject.condition == AlertCondition::NoLeader);
+            let alert = alerts
+                .into_iter()
+                .find(|alert| alert.subject.condition == AlertCondition::NoLeader);
             no_leader = alert.and_then(|alert| {
                 let is_silenced = committed.is_silenced(&alert.subject, now_ms);
-                adopt_alert(&alert, no_leader.as_ref(), &committed.catalog.alerts(None).notify, is_silenced, now_ms)
+                adopt_alert(
+                    &alert,
+                    no_leader.as_ref(),
+                    &committed.catalog.alerts(None).notify,
+                    is_silenced,
+                    now_ms,
+                )
             });
         }
-        let mut alerts = committed.managed().map(|managed| managed.alerts.clone()).unwrap_or_default();
-        alerts.extend(no_leader.iter().map(|alert| (alert.alert.subject.to_string(), alert.clone())));
+        let mut alerts = committed
+            .managed()
+            .map(|managed| managed.alerts.clone())
+            .unwrap_or_default();
+        alerts.extend(
+            no_leader
+                .iter()
+                .map(|alert| (alert.alert.subject.to_string(), alert.clone())),
+        );
         alerts.extend(ManagedAlerts::clone(&of_peer.borrow_and_update()));
         by_receiver.retain(|receiver, _| receivers.contains(receiver));
         for receiver in receivers {
             let is_notified = |alert: &ManagedAlert| gets_messages(&receiver, alert, committed, now_ms);
-            by_receiver.entry(receiver.clone()).or_default().update(&receiver, &alerts, is_notified, now, now_ms);
+            by_receiver
+                .entry(receiver.clone())
+                .or_default()
+                .update(&receiver, &alerts, is_notified, now, now_ms);
         }
         if now < send_at {
             continue;
@@ -114,7 +140,13 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
         for (receiver, alerts_of_receiver) in &by_receiver {
             let notice = |alert: &ManagedAlert| {
                 let alert = handle.current.with_current_values(alert);
-                Notice::new(&alert.alert, &alert.begun.to_string(), alert.at_ms, alert.cleared_ms, own)
+                Notice::new(
+                    &alert.alert,
+                    &alert.begun.to_string(),
+                    alert.at_ms,
+                    alert.cleared_ms,
+                    own,
+                )
             };
             let notices: Vec<Notice> = alerts_of_receiver.alerts_to_repeat().map(notice).collect();
             if !notices.is_empty()
@@ -153,7 +185,11 @@ fn adopt_alert(
     is_silenced: bool,
     now_ms: u64,
 ) -> Option<ManagedAlert> {
-    let told = if is_silenced { known.map(|known| known.told.clone()).unwrap_or_default() } else { notify.to_vec() };
+    let told = if is_silenced {
+        known.map(|known| known.told.clone()).unwrap_or_default()
+    } else {
+        notify.to_vec()
+    };
     let at_ms = known.map_or(now_ms, |known| known.at_ms);
     let managed = serde_json::json!({ "alert": alert, "begun": at_ms, "at_ms": at_ms, "told": told });
     serde_json::from_value(managed).ok()
@@ -179,9 +215,16 @@ mod tests {
         let mut sent = |second: u64, alerts: &ManagedAlerts| {
             let now = begin + Duration::from_secs(second);
             alerts_of_receiver.update(&receiver, alerts, |_| false, now, 1_000 * second);
-            alerts_of_receiver.alerts_to_repeat().map(|alert| alert.cleared_ms).collect::<Vec<_>>()
+            alerts_of_receiver
+                .alerts_to_repeat()
+                .map(|alert| alert.cleared_ms)
+                .collect::<Vec<_>>()
         };
-        assert_eq!(sent(0, &alerts(None, &["chat"])), [], "this receiver has not been notified yet");
+        assert_eq!(
+            sent(0, &alerts(None, &["chat"])),
+            [],
+            "this receiver has not been notified yet"
+        );
         assert_eq!(sent(1, &alerts(None, &["am"])), [None]);
         assert_eq!(sent(600, &alerts(None, &["am"])), [None]);
         assert_eq!(sent(601, &alerts(Some(600_500), &["am"])), [Some(600_500)]);
@@ -203,16 +246,27 @@ mod tests {
         let mut active = alerts(None, &["am"]);
         let mut sent = |alerts: &ManagedAlerts, is_silenced: bool| {
             alerts_of_receiver.update(&receiver, alerts, |_| !is_silenced, sys::now(), 1_000);
-            alerts_of_receiver.alerts_to_repeat().map(|alert| alert.cleared_ms).collect::<Vec<_>>()
+            alerts_of_receiver
+                .alerts_to_repeat()
+                .map(|alert| alert.cleared_ms)
+                .collect::<Vec<_>>()
         };
         assert_eq!(sent(&active, true), []);
         assert_eq!(sent(&active, false), [None]);
-        assert_eq!(sent(&active, true), [None], "the service must not resolve the alert because a silence has begun");
+        assert_eq!(
+            sent(&active, true),
+            [None],
+            "the service must not resolve the alert because a silence has begun"
+        );
         active.get_mut("node_down:web").unwrap().cleared_ms = Some(500);
         assert_eq!(sent(&active, false), [Some(500)]);
         let another = active.get_mut("node_down:web").unwrap();
         (another.cleared_ms, another.untold) = (None, vec!["alertmanager".parse().unwrap()]);
-        assert_eq!(sent(&active, false), [], "the leader still has to notify the receiver of the next alert");
+        assert_eq!(
+            sent(&active, false),
+            [],
+            "the leader still has to notify the receiver of the next alert"
+        );
     }
 
     /// The pool had receivers of its own. `am` gets the alerts of the other pools.
@@ -220,10 +274,19 @@ mod tests {
     fn an_alert_of_a_removed_pool_is_not_repeated_to_receivers_that_do_not_know_it() {
         let (am, alerts) = ("am".parse::<ReceiverName>().unwrap(), alerts(None, &["chat"]));
         let gets_messages_with = |pools: Vec<Pool>| {
-            let policy = AlertPolicy { notify: vec![am.clone()], ..AlertPolicy::default() };
-            let parts = CatalogParts { pools, alerts: Arc::new(policy), ..CatalogParts::default() };
+            let policy = AlertPolicy {
+                notify: vec![am.clone()],
+                ..AlertPolicy::default()
+            };
+            let parts = CatalogParts {
+                pools,
+                alerts: Arc::new(policy),
+                ..CatalogParts::default()
+            };
             let applied = AppliedCatalog {
-                source: CatalogSource::File { desired: Arc::default() },
+                source: CatalogSource::File {
+                    desired: Arc::default(),
+                },
                 catalog: Arc::new(Catalog::of(parts).unwrap()),
                 warnings: Arc::default(),
                 behind: None,

@@ -48,7 +48,12 @@ impl Redactor {
                 let text = text.to_ascii_lowercase();
                 let parts = text.split(|c: char| c.is_whitespace() || matches!(c, '/' | '?' | '&' | '='));
                 let runs = text.split(|c: char| !c.is_alphanumeric());
-                words.extend(parts.chain(runs).filter(|part| part.len() >= WORD_BYTES_MIN).map(str::to_owned));
+                words.extend(
+                    parts
+                        .chain(runs)
+                        .filter(|part| part.len() >= WORD_BYTES_MIN)
+                        .map(str::to_owned),
+                );
                 words.push(text);
             }
         }
@@ -56,12 +61,16 @@ impl Redactor {
         words.retain(|word| word.chars().any(char::is_alphanumeric));
         words.sort_unstable_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
         words.dedup();
-        Self { words, places: Vec::new() }
+        Self {
+            words,
+            places: Vec::new(),
+        }
     }
 
     /// Redacts this host name or address, too.
     pub(super) fn with_host(mut self, host: &str) -> Self {
-        self.places.extend((!host.is_empty()).then(|| host.to_ascii_lowercase()));
+        self.places
+            .extend((!host.is_empty()).then(|| host.to_ascii_lowercase()));
         self.places.sort_unstable_by_key(|place| std::cmp::Reverse(place.len()));
         self
     }
@@ -107,7 +116,10 @@ fn can_precede_host(text: &str) -> bool {
 fn percent_decoded(text: &str) -> String {
     let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
     while let [first, after @ ..] = rest {
-        let hex = after.get(..2).filter(|_| *first == b'%').and_then(|hex| std::str::from_utf8(hex).ok());
+        let hex = after
+            .get(..2)
+            .filter(|_| *first == b'%')
+            .and_then(|hex| std::str::from_utf8(hex).ok());
         match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
             Some(byte) => {
                 bytes.push(byte);
@@ -128,10 +140,21 @@ mod tests {
 
     #[test]
     fn secrets_are_redacted_in_every_encoding() {
-        let redactor = Redactor::new(["/services/T024/B-1%2FsEcRet?sig=a%2Bbcde", "Bearer k-1", "Basic ab-cd-ef", "/"]);
+        let redactor = Redactor::new([
+            "/services/T024/B-1%2FsEcRet?sig=a%2Bbcde",
+            "Bearer k-1",
+            "Basic ab-cd-ef",
+            "/",
+        ]);
         for (text, redacted) in [
-            ("no route /services/T024/B-1%2FsEcRet?sig=a%2Bbcde here", "no route *** here"),
-            ("no route /services/T024/B-1/sEcRet?sig=a+bcde here", "no route *** here"),
+            (
+                "no route /services/T024/B-1%2FsEcRet?sig=a%2Bbcde here",
+                "no route *** here",
+            ),
+            (
+                "no route /services/T024/B-1/sEcRet?sig=a+bcde here",
+                "no route *** here",
+            ),
             (r#"{"path":"\/SERVICES\/t024\/x"}"#, r#"{"path":"\/***\/***\/x"}"#),
             ("token bearer K-1 is wrong", "token *** is wrong"),
             ("no B-1/sEcRet", "no B-1/***"),
@@ -146,7 +169,10 @@ mod tests {
 
     #[test]
     fn hosts_are_redacted_only_as_whole_words() {
-        let redactor = Redactor::new(["/"]).with_host("am").with_host("AM:9093").with_host("10.0.0.1");
+        let redactor = Redactor::new(["/"])
+            .with_host("am")
+            .with_host("AM:9093")
+            .with_host("10.0.0.1");
         for (text, redacted) in [
             ("I am the program at AM:9093.", "I *** the program at ***."),
             ("example amber 110.0.0.1 10.0.0.10", "example amber 110.0.0.1 10.0.0.10"),

@@ -49,7 +49,9 @@ impl Notifier {
         if !reply.is_taken || !self.test_opens_incident(receiver) {
             return reply;
         }
-        let closed = self.send(receiver, &Notice::new_test(&notice.peer, sys::wall_now_ms(), true)).await;
+        let closed = self
+            .send(receiver, &Notice::new_test(&notice.peer, sys::wall_now_ms(), true))
+            .await;
         if closed.is_taken { reply } else { closed }
     }
 }
@@ -67,20 +69,29 @@ impl AlertHandle {
             });
         }
         let unknown = || UnknownReceiverError(receiver.clone());
-        let request = NoticeRequest { receiver: receiver.clone(), notice, wants_reply: true };
+        let request = NoticeRequest {
+            receiver: receiver.clone(),
+            notice,
+            wants_reply: true,
+        };
         let link = context.link.as_ref().ok_or_else(unknown)?;
         let members = Arc::clone(&context.state.load().members);
         for peer in members.iter().map(|member| &member.id).filter(|id| *id != own) {
             let reply = match link.call(peer, &request, PEER_TIMEOUT).await {
                 Ok(NoticeOutcome::Answered(reply)) => reply,
                 // Peers of the first release return no response text.
-                Ok(NoticeOutcome::Taken) => {
-                    ReceiverReply { is_taken: true, status: None, text: "message accepted".to_owned() }
-                }
+                Ok(NoticeOutcome::Taken) => ReceiverReply {
+                    is_taken: true,
+                    status: None,
+                    text: "message accepted".to_owned(),
+                },
                 Ok(NoticeOutcome::Refused(why)) => ReceiverReply::failed(why),
                 Ok(NoticeOutcome::NotHere) | Err(_) => continue,
             };
-            return Ok(ReceiverTest { peer: peer.clone(), reply });
+            return Ok(ReceiverTest {
+                peer: peer.clone(),
+                reply,
+            });
         }
         Err(unknown())
     }

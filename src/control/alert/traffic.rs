@@ -95,9 +95,11 @@ impl RejectionCauses {
 
 impl Counters for RejectionCauses {
     fn add_increase(&mut self, before: &Self, now: &Self) {
-        self.over_capacity.add_increase(&before.over_capacity, &now.over_capacity);
+        self.over_capacity
+            .add_increase(&before.over_capacity, &now.over_capacity);
         self.queue_full.add_increase(&before.queue_full, &now.queue_full);
-        self.queue_timeout.add_increase(&before.queue_timeout, &now.queue_timeout);
+        self.queue_timeout
+            .add_increase(&before.queue_timeout, &now.queue_timeout);
         self.no_primary.add_increase(&before.no_primary, &now.no_primary);
     }
 }
@@ -125,7 +127,12 @@ impl PeerStatusReport {
                 traffic.times = pool.live.times.counts().to_vec();
             }
         }
-        Self { pools, history_failing, writer_pools, ..Self::default() }
+        Self {
+            pools,
+            history_failing,
+            writer_pools,
+            ..Self::default()
+        }
     }
 }
 
@@ -133,7 +140,8 @@ impl Counters for PoolTraffic {
     fn add_increase(&mut self, before: &Self, now: &Self) {
         self.regions.add_increase(&before.regions, &now.regions);
         self.turned_away.add_increase(&before.turned_away, &now.turned_away);
-        self.turned_away_by.add_increase(&before.turned_away_by, &now.turned_away_by);
+        self.turned_away_by
+            .add_increase(&before.turned_away_by, &now.turned_away_by);
         // After a restart, some buckets may already have more responses than before, but not all together.
         let is_restarted = now.times.iter().sum::<u64>() < before.times.iter().sum::<u64>();
         let before: &[u64] = if is_restarted { &[] } else { &before.times };
@@ -181,7 +189,11 @@ impl TrafficWindow {
         let before = self.reports.insert(peer.clone(), (now, report));
         let before = before.filter(|(at, _)| now.saturating_duration_since(*at) <= WINDOW);
         let Some((_, before)) = before else { return };
-        if self.parts.back().is_none_or(|(started, _)| now.saturating_duration_since(*started) >= PART) {
+        if self
+            .parts
+            .back()
+            .is_none_or(|(started, _)| now.saturating_duration_since(*started) >= PART)
+        {
             self.parts.push_back((now, BTreeMap::new()));
         }
         if let Some((_, part)) = self.parts.back_mut() {
@@ -196,26 +208,46 @@ impl TrafficWindow {
 
     /// Merges the latest reports, and adds up the traffic of the last minute.
     pub(super) fn cluster_report(&mut self, now: Instant) -> ClusterReport {
-        while self.parts.front().is_some_and(|(started, _)| now.saturating_duration_since(*started) > WINDOW) {
+        while self
+            .parts
+            .front()
+            .is_some_and(|(started, _)| now.saturating_duration_since(*started) > WINDOW)
+        {
             self.parts.pop_front();
         }
         let mut pools: BTreeMap<PoolName, PoolTraffic> = BTreeMap::new();
-        self.parts.iter().for_each(|(_, part)| pools.add_increase(&BTreeMap::new(), part));
-        let recent = self.parts.iter().filter(|(started, _)| now.saturating_duration_since(*started) <= ROOM_AFTER);
+        self.parts
+            .iter()
+            .for_each(|(_, part)| pools.add_increase(&BTreeMap::new(), part));
+        let recent = self
+            .parts
+            .iter()
+            .filter(|(started, _)| now.saturating_duration_since(*started) <= ROOM_AFTER);
         for (name, traffic) in &mut pools {
-            if recent.clone().filter_map(|(_, part)| part.get(name)).all(|traffic| traffic.turned_away == 0) {
+            if recent
+                .clone()
+                .filter_map(|(_, part)| part.get(name))
+                .all(|traffic| traffic.turned_away == 0)
+            {
                 (traffic.turned_away, traffic.turned_away_by) = Default::default();
             }
         }
         let reports = self.reports.iter().map(|(peer, (_, report))| (peer, report));
         let failing = reports.clone().filter(|(_, report)| report.history_failing);
         let writer_pools = reports.clone().flat_map(|(_, report)| &report.writer_pools);
-        let late_certificates = reports.clone().flat_map(|(_, report)| report.late_certificates.clone()).collect();
-        let sources = reports.clone().filter_map(|(peer, of)| Some((peer.clone(), of.failing_source.clone()?)));
+        let late_certificates = reports
+            .clone()
+            .flat_map(|(_, report)| report.late_certificates.clone())
+            .collect();
+        let sources = reports
+            .clone()
+            .filter_map(|(peer, of)| Some((peer.clone(), of.failing_source.clone()?)));
         let expiring = reports.map(|(peer, report)| (peer.clone(), report.expiring_certificates.clone()));
         ClusterReport {
             pools,
-            is_partial: self.began.is_none_or(|began| now.saturating_duration_since(began) <= WINDOW),
+            is_partial: self
+                .began
+                .is_none_or(|began| now.saturating_duration_since(began) <= WINDOW),
             history_failing: failing.map(|(peer, _)| peer.clone()).collect(),
             late_certificates,
             failing_sources: sources.collect(),
@@ -236,9 +268,15 @@ mod tests {
             regions: [("eu".parse().unwrap(), Traffic { tries, errors })].into(),
             times: vec![tries],
             turned_away: tries,
-            turned_away_by: RejectionCauses { queue_full: errors, ..RejectionCauses::default() },
+            turned_away_by: RejectionCauses {
+                queue_full: errors,
+                ..RejectionCauses::default()
+            },
         };
-        PeerStatusReport { pools: [("web".parse().unwrap(), traffic)].into(), ..PeerStatusReport::default() }
+        PeerStatusReport {
+            pools: [("web".parse().unwrap(), traffic)].into(),
+            ..PeerStatusReport::default()
+        }
     }
 
     #[test]
@@ -259,9 +297,21 @@ mod tests {
         assert_eq!(at("p1", 10, (1_010, 901)), (10, 1, 10));
         assert_eq!(at("p2", 11, (5_000, 0)), (10, 1, 10));
         assert_eq!(at("p2", 20, (5_100, 2)), (110, 3, 110));
-        assert_eq!(at("p1", 30, (30, 0)), (140, 3, 140), "the peer restarted, so its counters begin at 0");
-        assert_eq!(at("p1", 75, (35, 1)), (135, 3, 135), "the report of second 10 is older than a minute");
-        assert_eq!(at("p1", 200, (9_000, 8_000)), (0, 0, 0), "these errors may be two minutes old");
+        assert_eq!(
+            at("p1", 30, (30, 0)),
+            (140, 3, 140),
+            "the peer restarted, so its counters begin at 0"
+        );
+        assert_eq!(
+            at("p1", 75, (35, 1)),
+            (135, 3, 135),
+            "the report of second 10 is older than a minute"
+        );
+        assert_eq!(
+            at("p1", 200, (9_000, 8_000)),
+            (0, 0, 0),
+            "these errors may be two minutes old"
+        );
         assert_eq!(at("p1", 205, (9_001, 8_000)), (1, 0, 1));
     }
 
@@ -272,8 +322,15 @@ mod tests {
             let now = begin + Duration::from_secs(second);
             window.add_report(&"p1".parse().unwrap(), report(rejected, rejected), now);
             let traffic = window.cluster_report(now).pools.remove("web").unwrap_or_default();
-            assert_eq!([traffic.turned_away, traffic.turned_away_by.queue_full], [expected; 2], "second {second}");
-            assert_eq!(traffic.regions.values().map(|region| region.errors).sum::<u64>(), rejected);
+            assert_eq!(
+                [traffic.turned_away, traffic.turned_away_by.queue_full],
+                [expected; 2],
+                "second {second}"
+            );
+            assert_eq!(
+                traffic.regions.values().map(|region| region.errors).sum::<u64>(),
+                rejected
+            );
         }
     }
 }

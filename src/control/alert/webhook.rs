@@ -43,7 +43,13 @@ pub struct Webhook {
 /// Prints the names of the headers without their values.
 impl fmt::Debug for Webhook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { url, headers, tls, timeout, format } = self;
+        let Self {
+            url,
+            headers,
+            tls,
+            timeout,
+            format,
+        } = self;
         f.debug_struct("Webhook")
             .field("url", url)
             .field("headers", &headers.iter().map(|(name, _)| name).collect::<Vec<_>>())
@@ -84,17 +90,29 @@ impl Webhook {
         let is_taken = status.is_success() && !self.format.is_error_text(&text);
         let separator = if text.is_empty() { "" } else { ": " };
         // The words of this message may occur in the URL too, so only the response is redacted.
-        let text = format!("the service responded with {status}{separator}{}", redactor.redact(&text));
-        ReceiverReply { is_taken, status: Some(status.as_u16()), text: sanitize_line(&text) }
+        let text = format!(
+            "the service responded with {status}{separator}{}",
+            redactor.redact(&text)
+        );
+        ReceiverReply {
+            is_taken,
+            status: Some(status.as_u16()),
+            text: sanitize_line(&text),
+        }
     }
 
     /// Returns a redactor for the secrets of this webhook.
     fn redactor(&self) -> Redactor {
         let headers = self.headers.iter().filter_map(|(_, value)| value.to_str().ok());
         let address = &self.url.address;
-        Redactor::new([&*self.url.path].into_iter().chain(headers).chain(self.format.secrets()))
-            .with_host(&address.authority())
-            .with_host(&address.host.to_string())
+        Redactor::new(
+            [&*self.url.path]
+                .into_iter()
+                .chain(headers)
+                .chain(self.format.secrets()),
+        )
+        .with_host(&address.authority())
+        .with_host(&address.host.to_string())
     }
 
     /// Returns the response, and the IP address from which it came.
@@ -120,7 +138,10 @@ impl Webhook {
             Some(_) => PostError::Connect(describe(&error)),
             None => PostError::Resolve(describe(&error)),
         })?;
-        let ip = stream.peer_addr().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
+        let ip = stream
+            .peer_addr()
+            .map(|peer| peer.ip().to_canonical().to_string())
+            .unwrap_or_default();
         let stream: BoxedStream = match tls {
             None => Box::new(stream),
             Some((config, name)) => {
@@ -130,7 +151,11 @@ impl Webhook {
                     // This error lists the names in the certificate, which are similar to the host name.
                     let is_other_name = error.advice().is_some();
                     let text = "its certificate is not valid for the host name in the URL";
-                    PostError::Tls(if is_other_name { text.to_owned() } else { describe(error.error()) })
+                    PostError::Tls(if is_other_name {
+                        text.to_owned()
+                    } else {
+                        describe(error.error())
+                    })
                 });
                 Box::new(stream?)
             }
@@ -146,9 +171,13 @@ impl Webhook {
                 headers.insert(name, value.clone());
             }
         }
-        let request = request.body(Full::new(body)).map_err(|error| PostError::Exchange(describe(&error)))?;
+        let request = request
+            .body(Full::new(body))
+            .map_err(|error| PostError::Exchange(describe(&error)))?;
         let response = http_client::send_request(stream, request).await;
-        response.map(|response| (response, ip)).map_err(|error| PostError::Exchange(describe(&error)))
+        response
+            .map(|response| (response, ip))
+            .map_err(|error| PostError::Exchange(describe(&error)))
     }
 }
 
@@ -167,7 +196,11 @@ async fn read_response_text(mut body: ResponseBody) -> String {
     let is_whole = matches!(timeout(BODY_TIMEOUT, reading).await, Ok(Ok(true)));
     let text = String::from_utf8_lossy(&body.buffer).into_owned();
     // A secret that is cut in two would not be recognized, so an incomplete last word is dropped.
-    if is_whole { text } else { text.trim_end_matches(|c: char| !c.is_whitespace()).to_owned() }
+    if is_whole {
+        text
+    } else {
+        text.trim_end_matches(|c: char| !c.is_whitespace()).to_owned()
+    }
 }
 
 #[cfg(test)]
@@ -181,10 +214,20 @@ mod tests {
     #[test]
     fn the_path_of_a_url_is_parsed_and_never_displayed() {
         let url: SecretUrl = "https://hooks.example/services/T0/B0/secret?x=1".parse().unwrap();
-        assert_eq!((url.to_string().as_str(), &*url.path), ("https://hooks.example/...", "/services/T0/B0/secret?x=1"));
+        assert_eq!(
+            (url.to_string().as_str(), &*url.path),
+            ("https://hooks.example/...", "/services/T0/B0/secret?x=1")
+        );
         assert_eq!(format!("{url:?}"), "SecretUrl(***)");
         assert_eq!(&*"http://10.0.0.1:9".parse::<SecretUrl>().unwrap().path, "/");
-        for invalid in ["", "hooks.example/x", "ftp://a/x", "http://", "http://a/b c", "http://a/#b"] {
+        for invalid in [
+            "",
+            "hooks.example/x",
+            "ftp://a/x",
+            "http://",
+            "http://a/b c",
+            "http://a/#b",
+        ] {
             assert!(invalid.parse::<SecretUrl>().is_err(), "{invalid}");
         }
     }
@@ -194,17 +237,31 @@ mod tests {
     fn webhook(scheme: &str, authority: &str) -> Webhook {
         let header = format!("Bearer {}", SECRETS[2]);
         Webhook {
-            url: format!("{scheme}://{authority}/hook/{}?sig={}", SECRETS[0], SECRETS[1]).parse().unwrap(),
-            headers: vec![(HeaderName::from_static("x-token"), HeaderValue::try_from(header).unwrap())],
+            url: format!("{scheme}://{authority}/hook/{}?sig={}", SECRETS[0], SECRETS[1])
+                .parse()
+                .unwrap(),
+            headers: vec![(
+                HeaderName::from_static("x-token"),
+                HeaderValue::try_from(header).unwrap(),
+            )],
             tls: None,
             timeout: Duration::from_secs(60),
-            format: MessageFormat::PagerDuty { routing_key: "R0ut1ngK3y".into() },
+            format: MessageFormat::PagerDuty {
+                routing_key: "R0ut1ngK3y".into(),
+            },
         }
     }
 
     async fn post(webhook: &Webhook) -> ReceiverReply {
         let tls = NodeTls::from(ClientConfigs::trusting([]).unwrap());
-        webhook.post("id-7", Bytes::from_static(b"{}"), &NameResolver::from_system_files(), &tls).await
+        webhook
+            .post(
+                "id-7",
+                Bytes::from_static(b"{}"),
+                &NameResolver::from_system_files(),
+                &tls,
+            )
+            .await
     }
 
     /// Starts a server that sends `response` to one client, and returns its address and the request.
@@ -232,7 +289,10 @@ mod tests {
             (true, Some(204), "the service responded with 204 No Content")
         );
         let request = request.await.unwrap();
-        assert!(request.starts_with("POST /hook/T0K3Npath?sig=S1GNature HTTP/1.1\r\n"), "{request}");
+        assert!(
+            request.starts_with("POST /hook/T0K3Npath?sig=S1GNature HTTP/1.1\r\n"),
+            "{request}"
+        );
         assert!(request.contains("x-token: Bearer B34rer-of-n3ws\r\n"), "{request}");
         assert!(request.contains("idempotency-key: id-7\r\n"), "{request}");
         let (authority, _) = start_server("HTTP/1.1 500 Oh\r\ncontent-length: 6\r\n\r\nbroken".into()).await;
@@ -243,9 +303,16 @@ mod tests {
     #[tokio::test]
     async fn headers_of_the_webhook_replace_the_usual_ones() {
         let (authority, request) = start_server("HTTP/1.1 204 No Content\r\n\r\n".into()).await;
-        let headers = [("host", "alerts.internal"), ("content-type", "application/vnd.alerts+json")];
+        let headers = [
+            ("host", "alerts.internal"),
+            ("content-type", "application/vnd.alerts+json"),
+        ];
         let headers = headers.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
-        let reply = post(&Webhook { headers: headers.to_vec(), ..webhook("http", &authority) }).await;
+        let reply = post(&Webhook {
+            headers: headers.to_vec(),
+            ..webhook("http", &authority)
+        })
+        .await;
         assert!(reply.is_taken, "{reply:?}");
         let request = request.await.unwrap();
         for (name, value) in headers {
@@ -260,7 +327,10 @@ mod tests {
     async fn an_incomplete_response_body_is_not_an_error() {
         let (authority, _) = start_server("HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\ntaken and".into()).await;
         let reply = post(&webhook("http", &authority)).await;
-        assert_eq!((reply.is_taken, reply.text.as_str()), (true, "the service responded with 200 OK: taken"));
+        assert_eq!(
+            (reply.is_taken, reply.text.as_str()),
+            (true, "the service responded with 200 OK: taken")
+        );
     }
 
     #[tokio::test]
@@ -277,16 +347,27 @@ mod tests {
         for response in [
             format!("HTTP/1.1 404 Not Found\r\ncontent-length: {}\r\n\r\n{echo}", echo.len()),
             format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{long}", long.len()),
-            format!("HTTP/1.1 302 Found\r\nlocation: /hook/{}\r\ncontent-length: 0\r\n\r\n", SECRETS[0]),
+            format!(
+                "HTTP/1.1 302 Found\r\nlocation: /hook/{}\r\ncontent-length: 0\r\n\r\n",
+                SECRETS[0]
+            ),
             format!("no HTTP, but {echo}\r\n\r\n"),
             String::new(),
         ] {
             replies.push(post(&webhook("http", &start_server(response).await.0)).await);
         }
-        assert_eq!(replies[0].text, "the service responded with 404 Not Found: no *** at *** for *** and ***");
+        assert_eq!(
+            replies[0].text,
+            "the service responded with 404 Not Found: no *** at *** for *** and ***"
+        );
         // A server without TLS, a port without a listener, and a server that does not respond in time.
         replies.push(post(&webhook("https", &start_server("no TLS".into()).await.0)).await);
-        let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
+        let unused = TcpListener::bind("127.0.0.1:0")
+            .await
+            .unwrap()
+            .local_addr()
+            .unwrap()
+            .to_string();
         replies.push(post(&webhook("http", &unused)).await);
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let with_short_timeout = Webhook {
@@ -315,17 +396,26 @@ mod tests {
     #[tokio::test]
     async fn a_response_does_not_reveal_the_host() {
         let text = "nginx at LOCALHOST, 127.0.0.1";
-        let response = format!("HTTP/1.1 502 Bad Gateway\r\ncontent-length: {}\r\n\r\n{text}", text.len());
+        let response = format!(
+            "HTTP/1.1 502 Bad Gateway\r\ncontent-length: {}\r\n\r\n{text}",
+            text.len()
+        );
         let (authority, _) = start_server(response).await;
         let reply = post(&webhook("http", &authority.replace("127.0.0.1", "localhost"))).await;
-        assert_eq!(reply.text, "the service responded with 502 Bad Gateway: nginx at ***, ***");
+        assert_eq!(
+            reply.text,
+            "the service responded with 502 Bad Gateway: nginx at ***, ***"
+        );
     }
 
     #[test]
     fn errors_about_urls_contain_no_password() {
-        for url in
-            ["https://ada:S3cret@hooks.example/x", "https://S3cret secret/x", "https://a:S3cret/x", "https://S3cret"]
-        {
+        for url in [
+            "https://ada:S3cret@hooks.example/x",
+            "https://S3cret secret/x",
+            "https://a:S3cret/x",
+            "https://S3cret",
+        ] {
             if let Err(error) = url.parse::<SecretUrl>() {
                 assert!(!format!("{error} {error:?}").contains("S3cret"), "{error:?}");
             }
@@ -335,7 +425,13 @@ mod tests {
 
     #[test]
     fn the_api_path_is_added_if_it_is_missing() {
-        let path = |url: &str| url.parse::<SecretUrl>().unwrap().with_api("/api/v2/alerts").path.to_string();
+        let path = |url: &str| {
+            url.parse::<SecretUrl>()
+                .unwrap()
+                .with_api("/api/v2/alerts")
+                .path
+                .to_string()
+        };
         assert_eq!(path("http://am:9093"), "/api/v2/alerts");
         assert_eq!(path("http://am:9093/am/"), "/am/api/v2/alerts");
         assert_eq!(path("http://am:9093/am?x=1"), "/am/api/v2/alerts?x=1");

@@ -82,12 +82,18 @@ impl AuthorityClient {
 
         let contact = self.acme.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = Vec::from_iter(contact.as_deref());
-        let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+        let new = NewAccount {
+            contact: &contact,
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
         // The key belongs to one authority, and another one may refuse it.
         let needs_binding = self.description().await?["externalAccountRequired"] == true;
         let binding = store::read::<AccountBinding>(&table, store::BINDING).filter(|_| needs_binding);
         let binding = binding.map(|binding| ExternalAccountKey::new(binding.key_id, &binding.key));
-        let (account, credentials) = builder.create(&new, self.acme.directory.to_string(), binding.as_ref()).await?;
+        let (account, credentials) = builder
+            .create(&new, self.acme.directory.to_string(), binding.as_ref())
+            .await?;
         store::write(secrets, &name, &credentials, (SecretScope::Saved, u64::MAX)).await;
         Ok(account)
     }
@@ -106,7 +112,9 @@ impl AuthorityClient {
 
     /// Closes an account at the authority, which ends its proofs of names too (RFC 8555 section 7.3.6).
     pub(super) async fn deactivate(&self, credentials: AccountCredentials) -> Result<(), Error> {
-        let account = Account::builder_with_http(Box::new(self.clone())).from_credentials(credentials).await?;
+        let account = Account::builder_with_http(Box::new(self.clone()))
+            .from_credentials(credentials)
+            .await?;
         account.deactivate().await?;
 
         // `instant_acme` does not look at the status of this response.
@@ -118,9 +126,14 @@ impl AuthorityClient {
 
     /// Returns what the authority says about itself: `meta` of its directory.
     pub(super) async fn description(&self) -> Result<Value, Error> {
-        let response =
-            self.send(Request::get(&*self.acme.directory).body(Bytes::new())?).await.map_err(Error::Other)?;
-        Ok(serde_json::from_slice::<Value>(response.body())?.get("meta").cloned().unwrap_or_default())
+        let response = self
+            .send(Request::get(&*self.acme.directory).body(Bytes::new())?)
+            .await
+            .map_err(Error::Other)?;
+        Ok(serde_json::from_slice::<Value>(response.body())?
+            .get("meta")
+            .cloned()
+            .unwrap_or_default())
     }
 
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
@@ -129,7 +142,10 @@ impl AuthorityClient {
         let status = response.status();
         self.last_problem.store(None);
         if status.is_client_error() || status.is_server_error() {
-            let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+            let retry_after = response
+                .headers()
+                .get(RETRY_AFTER)
+                .and_then(|value| value.to_str().ok());
             let not_before_ms = retry_after.and_then(|text| parse_retry_after(text, sys::wall_now_ms()));
             self.not_before_ms.store(not_before_ms.unwrap_or_default(), Relaxed);
             // Errors of ACME are JSON. This one is from a proxy, or from another server.
@@ -149,11 +165,15 @@ impl AuthorityClient {
         let authority = head.uri.authority().filter(|_| head.uri.scheme_str() == Some("https"));
         let address: NodeAddress =
             format!("https://{}", authority.ok_or("it names a URL without https://")?).parse()?;
-        head.headers.insert(HOST, authority.map_or("", |authority| authority.as_str()).try_into()?);
+        head.headers
+            .insert(HOST, authority.map_or("", |authority| authority.as_str()).try_into()?);
         head.headers.insert(USER_AGENT, http_client::USER_AGENT.try_into()?);
         head.uri = head.uri.path_and_query().map_or("/", |path| path.as_str()).try_into()?;
         let transport = self.acme.tls.clone().map_or(Transport::Tls, Transport::Profile);
-        let (config, name) = self.tls.of(&transport, InnerProtocol::Http, &address.host)?.ok_or("it has no TLS")?;
+        let (config, name) = self
+            .tls
+            .of(&transport, InnerProtocol::Http, &address.host)?
+            .ok_or("it has no TLS")?;
         let stream = http_client::connect(&address.host, address.port, &self.names).await?;
         let stream = TlsConnector::from(config).connect(name, stream).await?;
         let response = http_client::send_request(Box::new(stream), Request::from_parts(head, Full::new(body))).await?;
@@ -171,17 +191,34 @@ impl HttpClient for AuthorityClient {
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
-            let response = client.send(Request::from_parts(head, body.to_bytes())).await.map_err(Error::Other)?;
+            let response = client
+                .send(Request::from_parts(head, body.to_bytes()))
+                .await
+                .map_err(Error::Other)?;
             let (parts, body) = response.into_parts();
-            Ok(BytesResponse { parts, body: Box::new(body) })
+            Ok(BytesResponse {
+                parts,
+                body: Box::new(body),
+            })
         })
     }
 }
 
 /// Parses a number of seconds or a date (RFC 9110 section 10.2.3) as milliseconds since 1970.
 fn parse_retry_after(text: &str, now_ms: u64) -> Option<u64> {
-    let after = text.trim().parse::<u64>().ok().map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1_000)));
-    after.or_else(|| jiff::fmt::rfc2822::parse(text).ok()?.timestamp().as_millisecond().try_into().ok())
+    let after = text
+        .trim()
+        .parse::<u64>()
+        .ok()
+        .map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1_000)));
+    after.or_else(|| {
+        jiff::fmt::rfc2822::parse(text)
+            .ok()?
+            .timestamp()
+            .as_millisecond()
+            .try_into()
+            .ok()
+    })
 }
 
 #[cfg(test)]
@@ -190,9 +227,11 @@ mod tests {
 
     #[test]
     fn an_authority_names_a_duration_or_a_date() {
-        for (text, expected) in
-            [("120", Some(120_005)), ("Thu, 01 Jan 1970 00:01:00 GMT", Some(60_000)), ("soon", None)]
-        {
+        for (text, expected) in [
+            ("120", Some(120_005)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", Some(60_000)),
+            ("soon", None),
+        ] {
             assert_eq!(parse_retry_after(text, 5), expected, "{text}");
         }
     }

@@ -32,7 +32,13 @@ pub(super) struct Authorizer<'a> {
 
 impl<'a> Authorizer<'a> {
     pub(super) fn new(wanted: &'a WantedCertificate, listeners: ListenerFacts, failures: u32) -> Self {
-        Self { wanted, listeners, failures, failed_names: Vec::new(), first_error: None }
+        Self {
+            wanted,
+            listeners,
+            failures,
+            failed_names: Vec::new(),
+            first_error: None,
+        }
     }
 
     /// Returns true if this name could not be proved.
@@ -95,7 +101,11 @@ impl<'a> Authorizer<'a> {
             match authorization.challenge(challenge_type(kind)) {
                 Some(challenge) => {
                     let key_authorization = challenge.key_authorization().as_str().to_owned();
-                    challenges.push(Challenge { kind, host, key_authorization });
+                    challenges.push(Challenge {
+                        kind,
+                        host,
+                        key_authorization,
+                    });
                 }
                 None => self.record_failure(name.clone(), OrderError::NotOffered(name)),
             }
@@ -115,10 +125,16 @@ impl<'a> Authorizer<'a> {
 
             let name = authorization.identifier().to_string();
             let kind = self.kind_for(&authorization);
-            let Some(mut challenge) = authorization.challenge(challenge_type(kind)) else { continue };
+            let Some(mut challenge) = authorization.challenge(challenge_type(kind)) else {
+                continue;
+            };
 
             // Some authorities validate before they respond.
-            match challenge.set_ready().await.map_err(|error| challenge_error(kind, error)) {
+            match challenge
+                .set_ready()
+                .await
+                .map_err(|error| challenge_error(kind, error))
+            {
                 Ok(()) => {}
                 Err(error) if error.is_refusal() => self.record_failure(name, error),
                 Err(error) => return Err(error),
@@ -143,7 +159,10 @@ impl<'a> Authorizer<'a> {
                 }
 
                 if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
-                    self.record_failure(name.clone(), OrderError::Challenge(self.kind_for(state), problem.into()));
+                    self.record_failure(
+                        name.clone(),
+                        OrderError::Challenge(self.kind_for(state), problem.into()),
+                    );
                 } else if state.status == AuthorizationStatus::Pending && sys::now() < deadline {
                     sleep(SETTLE_PAUSE).await;
                 } else {
@@ -172,8 +191,18 @@ impl<'a> Authorizer<'a> {
             return ChallengeKind::Dns;
         }
 
-        let is_offered = |kind| state.challenges.iter().any(|offered| offered.r#type == challenge_type(kind));
-        let by_turn = choose_challenge(self.listeners.has_http, self.listeners.has_tls, self.failures, is_offered);
+        let is_offered = |kind| {
+            state
+                .challenges
+                .iter()
+                .any(|offered| offered.r#type == challenge_type(kind))
+        };
+        let by_turn = choose_challenge(
+            self.listeners.has_http,
+            self.listeners.has_tls,
+            self.failures,
+            is_offered,
+        );
         self.wanted.challenge.unwrap_or(by_turn)
     }
 }
@@ -188,5 +217,9 @@ fn challenge_type(kind: ChallengeKind) -> ChallengeType {
 
 /// Classifies an error of the request that starts a validation.
 fn challenge_error(kind: ChallengeKind, error: Error) -> OrderError {
-    if matches!(error, Error::Api(_)) { OrderError::Challenge(kind, error) } else { error.into() }
+    if matches!(error, Error::Api(_)) {
+        OrderError::Challenge(kind, error)
+    } else {
+        error.into()
+    }
 }

@@ -35,7 +35,13 @@ impl<'h> PublishedAnswers<'h> {
     /// Begins without answers. `purpose` tells them from those of other work of this peer.
     pub(super) fn new(handle: &'h CertificateHandle, dns_command: Option<&'h CommandName>, purpose: &str) -> Self {
         let name = format!("{CHALLENGES_PREFIX}{purpose}-{}", handle.secrets.context().own.id);
-        Self { handle, dns_command, name, challenges: Vec::new(), failed_hosts: Vec::new() }
+        Self {
+            handle,
+            dns_command,
+            name,
+            challenges: Vec::new(),
+            failed_hosts: Vec::new(),
+        }
     }
 
     /// Returns when all living peers give these answers, because the authority may ask any of them.
@@ -46,7 +52,9 @@ impl<'h> PublishedAnswers<'h> {
         let until = (SecretScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
         let end = sys::now() + CONFIRMED_WITHIN;
         loop {
-            let silent = store::write(&self.handle.secrets, &self.name, &self.challenges, until).await.silent;
+            let silent = store::write(&self.handle.secrets, &self.name, &self.challenges, until)
+                .await
+                .silent;
             sleep(INSTALLED_WITHIN).await;
             let state = self.handle.secrets.context().state.load();
             match silent.into_iter().find(|peer| state.members.contains(peer)) {
@@ -85,13 +93,26 @@ impl<'h> PublishedAnswers<'h> {
     }
 
     async fn run_dns_command(&self, action: &str, challenge: &Challenge) -> Result<(), OrderError> {
-        let Some(name) = self.dns_command.filter(|_| challenge.kind == ChallengeKind::Dns) else { return Ok(()) };
+        let Some(name) = self.dns_command.filter(|_| challenge.kind == ChallengeKind::Dns) else {
+            return Ok(());
+        };
         let failed = |why: String| OrderError::DnsCommand(name.clone(), why);
-        let command = self.handle.commands.get(name.as_str()).ok_or_else(|| failed("this peer has none".to_owned()))?;
+        let command = self
+            .handle
+            .commands
+            .get(name.as_str())
+            .ok_or_else(|| failed("this peer has none".to_owned()))?;
         let (record, value) = (format!("_acme-challenge.{}", challenge.host), challenge.dns_value());
         let input = json!({ "action": action, "name": record, "value": value }).to_string();
-        let variables = [("EVENKEEL_ACTION", action), ("EVENKEEL_NAME", &record), ("EVENKEEL_VALUE", &value)];
-        let result = command.run_with(input.into(), &variables).await.map_err(|error| failed(error.to_string()))?;
+        let variables = [
+            ("EVENKEEL_ACTION", action),
+            ("EVENKEEL_NAME", &record),
+            ("EVENKEEL_VALUE", &value),
+        ];
+        let result = command
+            .run_with(input.into(), &variables)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
         if !result.status.success() {
             // The output may contain secrets, and the error of an order goes to all users and to receivers of alerts.
             tracing::warn!(command = %name, output = result.last_stderr_line(), "The command for DNS records failed");

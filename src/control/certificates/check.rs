@@ -41,10 +41,16 @@ fn finding(ok: bool, message: String) -> CheckFinding {
 pub async fn check_name(handle: &CertificateHandle, name: &SiteName) -> Vec<CheckFinding> {
     let (state, resolver) = (handle.secrets.context().state.load(), NameResolver::from_system_files());
     let (acme, certificates) = (state.applied.catalog.acme(), state.applied.catalog.certificates());
-    let uses_dns = name.is_wildcard() || certificates.iter().any(|of| of.names.contains(name) && of.uses_dns(name));
+    let uses_dns = name.is_wildcard()
+        || certificates
+            .iter()
+            .any(|of| of.names.contains(name) && of.uses_dns(name));
     let reaching = async {
         match acme.and_then(|acme| acme.dns_command.as_ref()).filter(|_| uses_dns) {
-            Some(command) => vec![finding(true, format!("Command {command} writes the TXT record; it was not run."))],
+            Some(command) => vec![finding(
+                true,
+                format!("Command {command} writes the TXT record; it was not run."),
+            )],
             None => check_challenge(handle, name, uses_dns, &resolver).await,
         }
     };
@@ -60,12 +66,23 @@ async fn check_challenge(
     resolver: &NameResolver,
 ) -> Vec<CheckFinding> {
     let token = format!("{:016x}", Rng::new().bits());
-    let kind = if uses_dns { ChallengeKind::Dns } else { ChallengeKind::Http };
-    let challenge = Challenge { kind, host: name.host().to_owned(), key_authorization: format!("{token}.check") };
+    let kind = if uses_dns {
+        ChallengeKind::Dns
+    } else {
+        ChallengeKind::Http
+    };
+    let challenge = Challenge {
+        kind,
+        host: name.host().to_owned(),
+        key_authorization: format!("{token}.check"),
+    };
     // Checks at the same time rarely get the same entry, and the number of entries has a limit.
     let mut answers = PublishedAnswers::new(handle, None, &format!("check{}", &token[..1]));
     let findings = match answers.publish(vec![challenge.clone()]).await {
-        Err(error) => vec![finding(false, format!("The check cannot begin: {error}. {}", error.advice()))],
+        Err(error) => vec![finding(
+            false,
+            format!("The check cannot begin: {error}. {}", error.advice()),
+        )],
         Ok(()) if uses_dns => vec![check_txt_record(name, &challenge, resolver).await],
         Ok(()) => check_addresses(&challenge, &token, resolver).await,
     };
@@ -98,10 +115,15 @@ async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameReso
     let addresses = match resolver.resolve_uncached(&format!("{host}.")).await {
         Ok(resolved) => resolved.addresses,
         Err(error) => {
-            return vec![finding(false, format!("{error}. Add A or AAAA records with the addresses of your peers."))];
+            return vec![finding(
+                false,
+                format!("{error}. Add A or AAAA records with the addresses of your peers."),
+            )];
         }
     };
-    let checks = addresses.into_iter().map(|address| check_address(address, challenge.clone(), token.to_owned()));
+    let checks = addresses
+        .into_iter()
+        .map(|address| check_address(address, challenge.clone(), token.to_owned()));
     let mut findings = checks.collect::<JoinSet<_>>().join_all().await;
     findings.sort_by(|a, b| a.message.cmp(&b.message));
     findings
@@ -109,12 +131,19 @@ async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameReso
 
 async fn check_address(
     address: IpAddr,
-    Challenge { host, key_authorization, .. }: Challenge,
+    Challenge {
+        host,
+        key_authorization,
+        ..
+    }: Challenge,
     token: String,
 ) -> CheckFinding {
     let Ok(Ok(stream)) = timeout(REQUEST_TIMEOUT, TcpStream::connect(SocketAddr::new(address, 80))).await else {
         let advice = "Check that a peer runs there, with a listener on this port, and that no firewall blocks it";
-        return finding(false, format!("{host} leads to {address}, where port 80 is closed for this peer. {advice}."));
+        return finding(
+            false,
+            format!("{host} leads to {address}, where port 80 is closed for this peer. {advice}."),
+        );
     };
     let request = async {
         let request = Request::get(format!("{CHALLENGE_PATH}{token}"))
@@ -124,10 +153,14 @@ async fn check_address(
         Ok::<_, BoxError>(response.into_body().read_to_end(1_024).await? == key_authorization)
     };
     match timeout(REQUEST_TIMEOUT, request).await {
-        Ok(Ok(true)) => finding(true, format!("{host} leads to {address}, where a peer of this cluster answers.")),
-        _ => {
-            finding(false, format!("{host} leads to {address}, where another server answers. Correct its DNS record."))
-        }
+        Ok(Ok(true)) => finding(
+            true,
+            format!("{host} leads to {address}, where a peer of this cluster answers."),
+        ),
+        _ => finding(
+            false,
+            format!("{host} leads to {address}, where another server answers. Correct its DNS record."),
+        ),
     }
 }
 
@@ -144,25 +177,47 @@ async fn check_authority(
         );
     };
     let client = AuthorityClient::new(handle, acme);
-    let (description, allowed) =
-        tokio::join!(timeout(REQUEST_TIMEOUT, client.description()), allowed_authorities(name, resolver));
+    let (description, allowed) = tokio::join!(
+        timeout(REQUEST_TIMEOUT, client.description()),
+        allowed_authorities(name, resolver)
+    );
     let description = match description
         .map_err(|_| "no response".to_owned())
         .and_then(|of| of.map_err(|error| error.to_string()))
     {
         Ok(description) => description,
-        Err(error) => return finding(false, format!("The authority {} cannot be reached: {error}.", acme.directory)),
-    };
-    let own: Vec<&str> =
-        description["caaIdentities"].as_array().into_iter().flatten().filter_map(|id| id.as_str()).collect();
-    match (allowed, own.first()) {
-        (Err(error), _) => finding(false, format!("The CAA records of {} cannot be read: {error}.", name.host())),
-        (Ok(Some((domain, allowed))), Some(id))
-            if !allowed.iter().any(|allowed| own.iter().any(|id| id.eq_ignore_ascii_case(allowed))) =>
-        {
-            finding(false, format!("The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."))
+        Err(error) => {
+            return finding(
+                false,
+                format!("The authority {} cannot be reached: {error}.", acme.directory),
+            );
         }
-        (Ok(_), _) => finding(true, "The authority responds, and no CAA record is known to forbid it.".to_owned()),
+    };
+    let own: Vec<&str> = description["caaIdentities"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|id| id.as_str())
+        .collect();
+    match (allowed, own.first()) {
+        (Err(error), _) => finding(
+            false,
+            format!("The CAA records of {} cannot be read: {error}.", name.host()),
+        ),
+        (Ok(Some((domain, allowed))), Some(id))
+            if !allowed
+                .iter()
+                .any(|allowed| own.iter().any(|id| id.eq_ignore_ascii_case(allowed))) =>
+        {
+            finding(
+                false,
+                format!("The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."),
+            )
+        }
+        (Ok(_), _) => finding(
+            true,
+            "The authority responds, and no CAA record is known to forbid it.".to_owned(),
+        ),
     }
 }
 
@@ -176,9 +231,15 @@ async fn allowed_authorities(
         if records.is_empty() {
             continue;
         }
-        let tag =
-            if name.is_wildcard() && records.iter().any(|(tag, _)| tag == "issuewild") { "issuewild" } else { "issue" };
-        let values = records.iter().filter(|(of, _)| of == tag).filter_map(|(_, value)| value.split(';').next());
+        let tag = if name.is_wildcard() && records.iter().any(|(tag, _)| tag == "issuewild") {
+            "issuewild"
+        } else {
+            "issue"
+        };
+        let values = records
+            .iter()
+            .filter(|(of, _)| of == tag)
+            .filter_map(|(_, value)| value.split(';').next());
         let allowed: Vec<String> = values.map(|value| value.trim().to_owned()).collect();
         return Ok((!allowed.is_empty()).then(|| (domain.to_owned(), allowed)));
     }

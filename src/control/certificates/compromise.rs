@@ -82,7 +82,11 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
 
     // An open account would let the thief order certificates for the names that it has proved.
     if let Some(credentials) = store::read::<AccountCredentials>(&secrets.table(), &account) {
-        match AuthorityClient::new(handle, &acme).deactivate(credentials).await.map_err(OrderError::from) {
+        match AuthorityClient::new(handle, &acme)
+            .deactivate(credentials)
+            .await
+            .map_err(OrderError::from)
+        {
             Ok(()) => {}
             Err(error) if error.is_refusal() => warnings.push(format!(
                 "The old account could not be closed: {error}. Unless it is closed already, tell the authority."
@@ -92,7 +96,11 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
     }
 
     let mut changes = retire_certificates(&secrets.table(), &acme.directory, sys::wall_now_ms());
-    changes.push(SecretChange::new(account, "null".to_owned(), (SecretScope::Saved, u64::MAX)));
+    changes.push(SecretChange::new(
+        account,
+        "null".to_owned(),
+        (SecretScope::Saved, u64::MAX),
+    ));
     let delivery = secrets.share(changes).await;
 
     if !secrets.table().has_room() {
@@ -125,7 +133,11 @@ fn retire_certificates(table: &SecretTable, directory: &str, now_ms: u64) -> Vec
 
         let pem = Zeroizing::clone(&secret.value);
         let name = compromised_name(&pem);
-        let copy = CompromisedCertificate { entry: entry.to_owned(), directory: directory.to_owned(), pem };
+        let copy = CompromisedCertificate {
+            entry: entry.to_owned(),
+            directory: directory.to_owned(),
+            pem,
+        };
         let value = serde_json::to_string(&copy).unwrap_or_default();
         changes.push(SecretChange::new(name, value, (SecretScope::Saved, issued.expires_ms)));
     }
@@ -166,12 +178,18 @@ pub async fn revoke_replaced(handle: &CertificateHandle) -> Result<RevocationPro
 
     match refusal {
         Some(error) if revoked == 0 => Err(CompromiseError::Authority(error.to_string())),
-        _ => Ok(RevocationProgress { revoked, remaining: waiting.len() - revoked }),
+        _ => Ok(RevocationProgress {
+            revoked,
+            remaining: waiting.len() - revoked,
+        }),
     }
 }
 
 fn waiting_certificates(table: &SecretTable) -> Vec<CompromisedCertificate> {
-    table.with_prefix(COMPROMISED_PREFIX).filter_map(|(name, _)| store::read(table, name)).collect()
+    table
+        .with_prefix(COMPROMISED_PREFIX)
+        .filter_map(|(name, _)| store::read(table, name))
+        .collect()
 }
 
 /// Checks that no compromised certificate serves a name, and that all peers have saved the certificates that do.
@@ -184,7 +202,9 @@ async fn confirm_replacements(handle: &CertificateHandle, table: &SecretTable) -
     let mut entries = Vec::new();
     let mut not_replaced = Vec::new();
     for (entry, certificate) in in_use {
-        let copy = table.get(&entry).and_then(|secret| table.get(&compromised_name(&secret.value)));
+        let copy = table
+            .get(&entry)
+            .and_then(|secret| table.get(&compromised_name(&secret.value)));
         if copy.is_some() {
             not_replaced.extend(certificate.names().iter().map(ToString::to_string));
         }
@@ -200,7 +220,11 @@ async fn confirm_replacements(handle: &CertificateHandle, table: &SecretTable) -
 
     let mut unconfirmed = delivery.unreached;
     unconfirmed.extend(delivery.unsaved.into_keys());
-    if unconfirmed.is_empty() { Ok(()) } else { Err(CompromiseError::NotConfirmed(unconfirmed)) }
+    if unconfirmed.is_empty() {
+        Ok(())
+    } else {
+        Err(CompromiseError::NotConfirmed(unconfirmed))
+    }
 }
 
 /// Returns the changes that remove a revoked certificate.
@@ -227,5 +251,10 @@ fn compromised_name(pem: &str) -> String {
 
 fn current_authority(handle: &CertificateHandle) -> Result<AcmeAuthority, CompromiseError> {
     let state = handle.secrets.context().state.load();
-    state.applied.catalog.acme().cloned().ok_or(CompromiseError::NoAuthority)
+    state
+        .applied
+        .catalog
+        .acme()
+        .cloned()
+        .ok_or(CompromiseError::NoAuthority)
 }

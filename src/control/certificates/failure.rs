@@ -30,7 +30,10 @@ pub(super) enum OrderError {
 fn describe(error: &Error) -> String {
     let text = match error {
         Error::Api(problem) => {
-            format!("the authority says: {}", problem.detail.as_deref().or(problem.r#type.as_deref()).unwrap_or("no"))
+            format!(
+                "the authority says: {}",
+                problem.detail.as_deref().or(problem.r#type.as_deref()).unwrap_or("no")
+            )
         }
         error => format!("the request to the authority failed: {error}"),
     };
@@ -62,7 +65,9 @@ impl OrderError {
 
     /// Returns true if the authority has refused an order because it issues no certificate for this name.
     pub(super) fn rejects_name(&self, name: &str) -> bool {
-        let Self::Authority(Error::Api(problem)) = self else { return false };
+        let Self::Authority(Error::Api(problem)) = self else {
+            return false;
+        };
         let detail = problem.detail.as_deref().unwrap_or_default();
 
         let is_about_names = match self.acme_type() {
@@ -75,7 +80,10 @@ impl OrderError {
         }
 
         if !problem.subproblems.is_empty() {
-            let mut rejected = problem.subproblems.iter().filter_map(|subproblem| subproblem.identifier.as_ref());
+            let mut rejected = problem
+                .subproblems
+                .iter()
+                .filter_map(|subproblem| subproblem.identifier.as_ref());
             return rejected.any(|identifier| matches!(identifier, Identifier::Dns(other) if other == name));
         }
 
@@ -127,10 +135,19 @@ mod tests {
             ("rateLimited", "50 certificates for 'a.test'", [false, false]),
         ] {
             let r#type = Some(format!("urn:ietf:params:acme:error:{kind}"));
-            let problem = Problem { r#type, detail: Some(detail.to_owned()), status: None, subproblems: Vec::new() };
+            let problem = Problem {
+                r#type,
+                detail: Some(detail.to_owned()),
+                status: None,
+                subproblems: Vec::new(),
+            };
             let error = OrderError::Authority(problem.into());
 
-            assert_eq!(["a.test", "www.a.test"].map(|name| error.rejects_name(name)), expected, "{detail}");
+            assert_eq!(
+                ["a.test", "www.a.test"].map(|name| error.rejects_name(name)),
+                expected,
+                "{detail}"
+            );
         }
     }
 }

@@ -43,7 +43,9 @@ pub struct CertificateHandle {
 
 impl std::fmt::Debug for CertificateHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CertificateHandle").field("secrets", &self.secrets).finish_non_exhaustive()
+        f.debug_struct("CertificateHandle")
+            .field("secrets", &self.secrets)
+            .finish_non_exhaustive()
     }
 }
 
@@ -55,7 +57,14 @@ impl CertificateHandle {
         commands: Commands,
         listeners: Arc<dyn Fn() -> ListenerFacts + Send + Sync>,
     ) -> Self {
-        Self { secrets, tls, commands, listeners, installer: Installer::default(), account_lock: Arc::default() }
+        Self {
+            secrets,
+            tls,
+            commands,
+            listeners,
+            installer: Installer::default(),
+            account_lock: Arc::default(),
+        }
     }
 
     /// Lists the certificates of the catalog, except those that imported ones replace.
@@ -78,7 +87,11 @@ impl CertificateHandle {
             Problem::new(ProblemCode::CertificateLate, message.to_owned(), advice.to_owned())
         });
 
-        let mut problems: Vec<Problem> = self.list().iter().flat_map(|ordered| ordered.problems(now_ms)).collect();
+        let mut problems: Vec<Problem> = self
+            .list()
+            .iter()
+            .flat_map(|ordered| ordered.problems(now_ms))
+            .collect();
         problems.extend(no_room);
         problems.extend(self.imports().problems(now_ms));
         problems.extend(self.expired_files(now_ms));
@@ -95,7 +108,10 @@ impl CertificateHandle {
         let of_cluster = self.secrets.context().tls.certificates();
         let mut names = BTreeSet::new();
         for name in expired.flat_map(Certificate::names) {
-            let served = of_cluster.iter().chain(&files).find(|certificate| certificate.names().contains(name));
+            let served = of_cluster
+                .iter()
+                .chain(&files)
+                .find(|certificate| certificate.names().contains(name));
             if served.is_some_and(has_expired) {
                 names.insert(name.to_string());
             }
@@ -121,14 +137,21 @@ impl CertificateHandle {
             store::write_status(&self.secrets, &certificate.wanted, &certificate.status).await;
 
             // Another attempt for a refused name must not issue the other names again.
-            next = certificate.reduced.as_deref_mut().filter(|reduced| reduced.failure().is_some());
+            next = certificate
+                .reduced
+                .as_deref_mut()
+                .filter(|reduced| reduced.failure().is_some());
         }
     }
 
     /// Shares the key for new accounts, and repeats the orders that have failed.
     pub async fn bind_account(&self, binding: &AccountBinding) -> Delivery {
         let delivery = store::write(&self.secrets, store::BINDING, binding, (SecretScope::Saved, u64::MAX)).await;
-        for mut certificate in self.list().into_iter().filter(|certificate| certificate.failure().is_some()) {
+        for mut certificate in self
+            .list()
+            .into_iter()
+            .filter(|certificate| certificate.failure().is_some())
+        {
             self.hurry(&mut certificate).await;
         }
         delivery
@@ -152,7 +175,10 @@ impl CertificateHandle {
         }
         self.installer.install(&self.secrets).await;
         // The leader can be known before gossip has made it a member.
-        context.state.wait_for(|state| state.leader().is_none_or(|leader| state.members.contains(leader))).await;
+        context
+            .state
+            .wait_for(|state| state.leader().is_none_or(|leader| state.members.contains(leader)))
+            .await;
         self.secrets.exchange_with_all().await;
         self.installer.install(&self.secrets).await;
     }

@@ -57,7 +57,10 @@ impl ImportedCertificate {
 
     fn removals(&self, table: &SecretTable) -> Vec<SecretChange> {
         let entries = [self.entry(), self.status_entry()];
-        entries.iter().filter_map(|name| Some(store::removal(name, table.get(name)?))).collect()
+        entries
+            .iter()
+            .filter_map(|name| Some(store::removal(name, table.get(name)?)))
+            .collect()
     }
 }
 
@@ -75,10 +78,17 @@ impl Imports {
     pub(super) fn read(table: &SecretTable, keeps_secrets: bool) -> Self {
         // A witness may pass on the description of a certificate whose key is lost. That must not prevent an order, or
         // hide the expiry of the certificate before it.
-        let prefix = if keeps_secrets { IMPORT_PREFIX } else { IMPORT_STATUS_PREFIX };
-        let descriptions = table.with_prefix(prefix).filter_map(|(_, secret)| secret.value.lines().next());
-        let mut certificates: Vec<ImportedCertificate> =
-            descriptions.filter_map(|line| serde_json::from_str(line).ok()).collect();
+        let prefix = if keeps_secrets {
+            IMPORT_PREFIX
+        } else {
+            IMPORT_STATUS_PREFIX
+        };
+        let descriptions = table
+            .with_prefix(prefix)
+            .filter_map(|(_, secret)| secret.value.lines().next());
+        let mut certificates: Vec<ImportedCertificate> = descriptions
+            .filter_map(|line| serde_json::from_str(line).ok())
+            .collect();
         certificates.sort_by_key(|certificate| Reverse(certificate.imported_ms));
 
         let mut by_name = BTreeMap::new();
@@ -113,10 +123,16 @@ impl Imports {
 
     /// Returns the validity of each certificate, with the first name that it serves.
     pub fn periods(&self) -> impl Iterator<Item = (&str, ValidityPeriod)> {
-        self.certificates.iter().enumerate().filter_map(|(position, certificate)| {
-            let name = certificate.names.iter().find(|name| self.by_name.get(*name) == Some(&position))?;
-            Some((name.as_str(), certificate.validity()))
-        })
+        self.certificates
+            .iter()
+            .enumerate()
+            .filter_map(|(position, certificate)| {
+                let name = certificate
+                    .names
+                    .iter()
+                    .find(|name| self.by_name.get(*name) == Some(&position))?;
+                Some((name.as_str(), certificate.validity()))
+            })
     }
 
     /// Describes the certificates for the alert about their expiry.
@@ -134,9 +150,16 @@ impl Imports {
                 "Run `evenkeel certificates import` with a new one, or `evenkeel certificates remove-import '{name}'`."
             );
             let problem = Problem::new(ProblemCode::CertificateExpired, message, advice);
-            Problem { name: name.to_owned(), since_ms: Some(period.end_ms()), ..problem }
+            Problem {
+                name: name.to_owned(),
+                since_ms: Some(period.end_ms()),
+                ..problem
+            }
         };
-        self.periods().filter(|(_, period)| period.end_ms() < now_ms).map(describe).collect()
+        self.periods()
+            .filter(|(_, period)| period.end_ms() < now_ms)
+            .map(describe)
+            .collect()
     }
 
     /// Returns the certificates that serve no name any more once `new` is imported.
@@ -212,7 +235,9 @@ impl NewImport {
         // The first reading tells which file has an error. The second is the one that all peers repeat.
         Certificate::from_server_pem(chain.as_bytes(), key.unwrap_or(chain).as_bytes())?;
         let all = Certificate::from_server_pem(pem.as_bytes(), pem.as_bytes())?;
-        let [parsed] = &all[..] else { return Err(ImportError::Several) };
+        let [parsed] = &all[..] else {
+            return Err(ImportError::Several);
+        };
         if let Some(reason) = parsed.out_of_time(now) {
             return Err(ImportError::OutOfTime(reason));
         }
@@ -228,7 +253,11 @@ impl NewImport {
             imported_ms: 0,
         };
         let lacks_chain = parsed.issuer_key_and_serial().is_some() && read_certificates(pem.as_bytes())?.len() == 1;
-        Ok(Self { certificate, lacks_chain, pem })
+        Ok(Self {
+            certificate,
+            lacks_chain,
+            pem,
+        })
     }
 
     /// Gives the certificate to all peers, and removes the imported ones that it replaces.
@@ -246,7 +275,10 @@ impl NewImport {
         // The clock of this peer may be behind that of the last import.
         let after_latest_ms = imports.all().first().map_or(0, |latest| latest.imported_ms + 1);
         let imported_ms = sys::wall_now_ms().max(after_latest_ms);
-        let certificate = ImportedCertificate { imported_ms, ..self.certificate.clone() };
+        let certificate = ImportedCertificate {
+            imported_ms,
+            ..self.certificate.clone()
+        };
         let description = serde_json::to_string(&certificate).unwrap_or_default();
 
         // If the entries ended before those that they replace, a returning peer could bring those back.
@@ -257,7 +289,11 @@ impl NewImport {
         };
 
         let mut changes: Vec<SecretChange> = replaced.iter().flat_map(|earlier| earlier.removals(&table)).collect();
-        changes.push(change(certificate.entry(), [&description, "\n", &self.pem].concat(), SecretScope::Saved));
+        changes.push(change(
+            certificate.entry(),
+            [&description, "\n", &self.pem].concat(),
+            SecretScope::Saved,
+        ));
         changes.push(change(certificate.status_entry(), description, SecretScope::Public));
         Ok(secrets.share(changes).await)
     }

@@ -64,8 +64,13 @@ fn answers(table: &SecretTable, catalog: &Catalog) -> ChallengeAnswers {
     // A host has one answer in TLS, and an earlier one may be left from a peer that has stopped.
     let mut entries: Vec<(&str, &Secret)> = table.with_prefix(CHALLENGES_PREFIX).collect();
     entries.sort_by_key(|(_, secret)| Reverse(secret.version));
-    let lists = entries.into_iter().filter_map(|(name, _)| store::read::<Vec<Challenge>>(table, name));
-    let names = catalog.certificates().iter().flat_map(|of| of.names.iter().filter(|name| of.uses_dns(name)));
+    let lists = entries
+        .into_iter()
+        .filter_map(|(name, _)| store::read::<Vec<Challenge>>(table, name));
+    let names = catalog
+        .certificates()
+        .iter()
+        .flat_map(|of| of.names.iter().filter(|name| of.uses_dns(name)));
     ChallengeAnswers::new(lists.flatten().collect(), names.map(SiteName::host))
 }
 

@@ -48,17 +48,27 @@ pub(super) fn find_file<'f>(
             && lifetime_ms <= FILE_LIFETIME_MAX_MS
             && (begin_ms..end_ms - lifetime_ms / 3).contains(&now_ms)
             && file.issuer_key_and_serial().is_some()
-            && file.to_secret_pem().is_some_and(|pem| pem.len() < 32 * 1024 && parse_certificate(pem).is_ok())
+            && file
+                .to_secret_pem()
+                .is_some_and(|pem| pem.len() < 32 * 1024 && parse_certificate(pem).is_ok())
     })
 }
 
 /// Shares the certificate of a file as if it had been ordered.
 pub(super) async fn adopt_file(secrets: &Secrets, wanted: &WantedCertificate, file: &Certificate) {
     let period = file.validity().begin_ms()..file.validity().end_ms();
-    let issued = Some(IssuedCertificate::new(None, file.issuer_name(), period, &mut Rng::new()));
+    let issued = Some(IssuedCertificate::new(
+        None,
+        file.issuer_name(),
+        period,
+        &mut Rng::new(),
+    ));
     let status = CertificateStatus { issued, failure: None };
     store::write_certificate(secrets, wanted, file.to_secret_pem().unwrap_or_default(), &status).await;
-    tracing::info!(certificate = wanted.name(), "The certificate in the file of a listener is used until its renewal");
+    tracing::info!(
+        certificate = wanted.name(),
+        "The certificate in the file of a listener is used until its renewal"
+    );
 }
 
 /// Orders a certificate, or asks when to renew it, unless another peer has done that meanwhile. Steps that run at
@@ -77,10 +87,20 @@ pub(super) async fn perform_step(
     if at_ms > sys::wall_now_ms() {
         return;
     }
-    let current = table.get(&store::certificate_name(wanted)).and_then(|secret| parse_certificate(&secret.value).ok());
+    let current = table
+        .get(&store::certificate_name(wanted))
+        .and_then(|secret| parse_certificate(&secret.value).ok());
     let id = current.and_then(|current| current.issuer_key_and_serial());
     let id = id.map(|[key, serial]| CertificateIdentifier::new(key.to_vec().into(), serial.to_vec().into()));
-    let task = CertificateTask { handle, acme, wanted, client: AuthorityClient::new(handle, acme), status, id, slot };
+    let task = CertificateTask {
+        handle,
+        acme,
+        wanted,
+        client: AuthorityClient::new(handle, acme),
+        status,
+        id,
+        slot,
+    };
     match step {
         NextStep::Ask => task.ask_for_renewal_time().await,
         // An authority may refuse to replace a certificate, so only the first attempt names it.
@@ -123,21 +143,39 @@ impl CertificateTask<'_> {
     }
 
     async fn order(self) {
-        let Self { handle: CertificateHandle { secrets, .. }, acme, wanted, .. } = self;
-        tracing::info!(certificate = wanted.name(), directory = &*acme.directory, "Ordering a certificate");
+        let Self {
+            handle: CertificateHandle { secrets, .. },
+            acme,
+            wanted,
+            ..
+        } = self;
+        tracing::info!(
+            certificate = wanted.name(),
+            directory = &*acme.directory,
+            "Ordering a certificate"
+        );
 
-        let failures = self.status.failure_at(&acme.directory).map_or(0, |failure| failure.count);
+        let failures = self
+            .status
+            .failure_at(&acme.directory)
+            .map_or(0, |failure| failure.count);
         let mut authorizer = Authorizer::new(wanted, (self.handle.listeners)(), failures);
         let mut answers = PublishedAnswers::new(self.handle, acme.dns_command.as_ref(), &format!("order{}", self.slot));
         let obtaining = self.obtain(&mut authorizer, &mut answers);
-        let result = timeout(ORDER_TIMEOUT, obtaining).await.unwrap_or(Err(OrderError::TimedOut));
+        let result = timeout(ORDER_TIMEOUT, obtaining)
+            .await
+            .unwrap_or(Err(OrderError::TimedOut));
 
         let (now_ms, rng) = (sys::wall_now_ms(), &mut Rng::new());
         match result {
             Ok((pem, certificate)) => {
                 let period = now_ms..certificate.validity().end_ms();
-                let issued =
-                    Some(IssuedCertificate::new(Some(&acme.directory), certificate.issuer_name(), period, rng));
+                let issued = Some(IssuedCertificate::new(
+                    Some(&acme.directory),
+                    certificate.issuer_name(),
+                    period,
+                    rng,
+                ));
                 store::write_certificate(secrets, wanted, &pem, &CertificateStatus { issued, failure: None }).await;
                 tracing::info!(certificate = wanted.name(), "The authority has issued a certificate");
             }
@@ -146,7 +184,11 @@ impl CertificateTask<'_> {
                     directory: acme.directory.to_string(),
                     error: error.to_string(),
                     advice: error.advice().to_owned(),
-                    retry_ms: if matches!(error, OrderError::Unusable(_)) { now_ms + AFTER_UNUSABLE_MS } else { 0 },
+                    retry_ms: if matches!(error, OrderError::Unusable(_)) {
+                        now_ms + AFTER_UNUSABLE_MS
+                    } else {
+                        0
+                    },
                     not_before_ms: self.client.not_before_ms(),
                     left_out: self.names_to_leave_out(&authorizer, &error),
                     ..OrderFailure::default()
@@ -167,9 +209,14 @@ impl CertificateTask<'_> {
     /// Returns the names that have made the order fail; none if that leaves no name to order.
     fn names_to_leave_out(&self, authorizer: &Authorizer<'_>, error: &OrderError) -> Vec<String> {
         let names = self.wanted.ordered_names().map(ToString::to_string);
-        let refused: Vec<String> =
-            names.filter(|name| authorizer.has_failed(name) || error.rejects_name(name)).collect();
-        if refused.len() < self.wanted.names.len() { refused } else { Vec::new() }
+        let refused: Vec<String> = names
+            .filter(|name| authorizer.has_failed(name) || error.rejects_name(name))
+            .collect();
+        if refused.len() < self.wanted.names.len() {
+            refused
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns a new certificate, and its chain and key in PEM.
@@ -192,21 +239,36 @@ impl CertificateTask<'_> {
         let key = Zeroizing::new(order.finalize().await?);
         let pem = Zeroizing::new(format!("{}\n{}", download(&mut order).await?, *key));
         let certificate = parse_certificate(&pem).map_err(OrderError::Unusable)?;
-        match self.wanted.ordered_names().find(|name| !certificate.lists_name(name.as_str())) {
+        match self
+            .wanted
+            .ordered_names()
+            .find(|name| !certificate.lists_name(name.as_str()))
+        {
             Some(name) => Err(OrderError::Unusable(format!("it lacks the name {name}"))),
-            None if certificate.validity().end_ms() <= sys::wall_now_ms() => {
-                Err(OrderError::Unusable("it has expired, or the clock of this peer is wrong".to_owned()))
-            }
+            None if certificate.validity().end_ms() <= sys::wall_now_ms() => Err(OrderError::Unusable(
+                "it has expired, or the clock of this peer is wrong".to_owned(),
+            )),
             None => Ok((pem, certificate)),
         }
     }
 
     async fn new_order(&self, account: &Account) -> Result<Order, OrderError> {
-        let names: Vec<Identifier> =
-            self.wanted.ordered_names().map(|name| Identifier::Dns(name.to_string())).collect();
-        let is_ordered = self.status.issued.as_ref().is_some_and(|issued| issued.directory.is_some());
+        let names: Vec<Identifier> = self
+            .wanted
+            .ordered_names()
+            .map(|name| Identifier::Dns(name.to_string()))
+            .collect();
+        let is_ordered = self
+            .status
+            .issued
+            .as_ref()
+            .is_some_and(|issued| issued.directory.is_some());
         if let Some(id) = self.id.clone().filter(|_| is_ordered) {
-            match account.new_order(&NewOrder::new(&names).replaces(id)).await.map_err(OrderError::from) {
+            match account
+                .new_order(&NewOrder::new(&names).replaces(id))
+                .await
+                .map_err(OrderError::from)
+            {
                 Err(OrderError::Authority(Error::Unsupported(_))) => {}
                 // The certificate may be that of an earlier account, or may be replaced already.
                 Err(error) if error.is_refusal() => {}
@@ -225,5 +287,8 @@ async fn download(order: &mut Order) -> Result<String, OrderError> {
             Err(_) => sleep(pause).await,
         }
     }
-    order.poll_certificate(&POLLING).await.map_err(|error| OrderError::Unusable(OrderError::from(error).to_string()))
+    order
+        .poll_certificate(&POLLING)
+        .await
+        .map_err(|error| OrderError::Unusable(OrderError::from(error).to_string()))
 }

@@ -31,8 +31,13 @@ pub struct OrderedCertificate {
 pub(super) fn list(catalog: &Catalog, table: &SecretTable, imports: &Imports) -> Vec<OrderedCertificate> {
     let Some(acme) = catalog.acme() else { return Vec::new() };
 
-    let not_imported = catalog.certificates().iter().filter_map(|wanted| wanted.without(|name| imports.covers(name)));
-    not_imported.map(|wanted| OrderedCertificate::read(wanted, table, &acme.directory)).collect()
+    let not_imported = catalog
+        .certificates()
+        .iter()
+        .filter_map(|wanted| wanted.without(|name| imports.covers(name)));
+    not_imported
+        .map(|wanted| OrderedCertificate::read(wanted, table, &acme.directory))
+        .collect()
 }
 
 impl OrderedCertificate {
@@ -52,7 +57,12 @@ impl OrderedCertificate {
             reduced = Some(Box::new(Self::read(rest, table, directory)));
         }
 
-        Self { wanted, status, directory: Arc::clone(directory), reduced }
+        Self {
+            wanted,
+            status,
+            directory: Arc::clone(directory),
+            reduced,
+        }
     }
 
     /// Returns this certificate, and then the reduced ones, each with fewer names than the one before.
@@ -63,12 +73,17 @@ impl OrderedCertificate {
     /// Returns the state of the certificate that serves the names which are not left out.
     pub fn status_in_use(&self) -> &CertificateStatus {
         let statuses = self.with_reduced().map(|certificate| &certificate.status);
-        statuses.max_by_key(|status| status.issued.as_ref().map(|issued| issued.expires_ms)).unwrap_or(&self.status)
+        statuses
+            .max_by_key(|status| status.issued.as_ref().map(|issued| issued.expires_ms))
+            .unwrap_or(&self.status)
     }
 
     /// Returns the names that the authority refuses while it accepts others.
     pub fn left_out(&self) -> Vec<String> {
-        self.with_reduced().filter_map(Self::failure).flat_map(|failure| failure.left_out.clone()).collect()
+        self.with_reduced()
+            .filter_map(Self::failure)
+            .flat_map(|failure| failure.left_out.clone())
+            .collect()
     }
 
     /// Returns the next order, with its time in milliseconds since 1970.
@@ -96,10 +111,17 @@ impl OrderedCertificate {
 
     fn problem(&self, is_served: bool, now_ms: u64) -> Option<Problem> {
         let overdue_since = self.status.overdue_since(now_ms);
-        let failure = self.status.late(&self.directory, now_ms).or(overdue_since.and(self.failure()));
+        let failure = self
+            .status
+            .late(&self.directory, now_ms)
+            .or(overdue_since.and(self.failure()));
         let (error, advice, since_ms) = match failure {
             Some(failure) => (failure.error.as_str(), failure.advice.as_str(), failure.since_ms),
-            None => ("no peer has ordered it", "Check the peers with listeners, and their clocks.", overdue_since?),
+            None => (
+                "no peer has ordered it",
+                "Check the peers with listeners, and their clocks.",
+                overdue_since?,
+            ),
         };
 
         let affected = match failure {
@@ -110,8 +132,14 @@ impl OrderedCertificate {
         let names = join_names(&affected, affected.len());
 
         let (severity, message) = match is_served {
-            true => (Severity::Warning, format!("The certificate for {names} cannot be renewed: {error}.")),
-            false => (Severity::Critical, format!("There is no valid certificate for {names}: {error}.")),
+            true => (
+                Severity::Warning,
+                format!("The certificate for {names} cannot be renewed: {error}."),
+            ),
+            false => (
+                Severity::Critical,
+                format!("There is no valid certificate for {names}: {error}."),
+            ),
         };
         let advice = format!("{advice} To try again at once, run `evenkeel certificates renew '{name}'`.");
         Some(Problem {

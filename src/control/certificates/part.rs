@@ -43,7 +43,12 @@ impl Part for Orders {
     type Event = TaskDone;
 
     async fn start(_: PeerContext, handle: CertificateHandle) -> Result<Self, String> {
-        Ok(Self { handle, slots: Slots::default(), seen: Default::default(), look_at: sys::now() })
+        Ok(Self {
+            handle,
+            slots: Slots::default(),
+            seen: Default::default(),
+            look_at: sys::now(),
+        })
     }
 
     fn on_event(&mut self, done: TaskDone, step: &mut Step<TaskDone>) {
@@ -64,7 +69,9 @@ impl Part for Orders {
             return Some(self.look_at);
         }
         self.look_at = step.now + LOOK_INTERVAL;
-        let Some(is_orderer) = self.is_orderer(step) else { return Some(self.look_at) };
+        let Some(is_orderer) = self.is_orderer(step) else {
+            return Some(self.look_at);
+        };
 
         let certificates = self.handle.list();
         self.adopt_files(&certificates, acme, step);
@@ -106,7 +113,10 @@ impl Orders {
                 let wanted = wanted.clone();
                 step.spawn(async move {
                     adopt_file(&secrets, &wanted, &file).await;
-                    TaskDone { slot, retry_after: Duration::ZERO }
+                    TaskDone {
+                        slot,
+                        retry_after: Duration::ZERO,
+                    }
                 });
             }
         }
@@ -157,5 +167,8 @@ async fn run_step(handle: CertificateHandle, acme: AcmeAuthority, wanted: Wanted
 
     let failure = store::current_status(&handle.secrets.table(), &wanted).failure;
     let not_before_ms = failure.map_or(0, |failure| failure.not_before_ms);
-    TaskDone { slot, retry_after: Duration::from_millis(not_before_ms.saturating_sub(sys::wall_now_ms())) }
+    TaskDone {
+        slot,
+        retry_after: Duration::from_millis(not_before_ms.saturating_sub(sys::wall_now_ms())),
+    }
 }

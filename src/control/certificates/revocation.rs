@@ -76,10 +76,16 @@ async fn send_revocation(client: &AuthorityClient, directory: &str, pem: &str) -
     let urls: Directory = serde_json::from_slice(response.body())?;
 
     let response = client.send(Request::head(&urls.new_nonce).body(Bytes::new())?).await?;
-    let nonce = response.headers().get("replay-nonce").ok_or("it sent no nonce")?.to_str()?;
+    let nonce = response
+        .headers()
+        .get("replay-nonce")
+        .ok_or("it sent no nonce")?
+        .to_str()?;
 
     let body = serde_json::to_vec(&sign_revocation(pem, nonce, &urls.revoke_cert)?)?;
-    let request = Request::post(&urls.revoke_cert).header(CONTENT_TYPE, "application/jose+json").body(body.into())?;
+    let request = Request::post(&urls.revoke_cert)
+        .header(CONTENT_TYPE, "application/jose+json")
+        .body(body.into())?;
     client.send(request).await
 }
 
@@ -90,12 +96,29 @@ fn sign_revocation(pem: &str, nonce: &str, url: &str) -> Result<SignedRequest, B
 
     // The public key is the byte 4, followed by both coordinates.
     let (x, y) = key.public_key().as_ref()[1..].split_at(32);
-    let jwk = PublicKey { kty: "EC", crv: "P-256", x: URL_SAFE_NO_PAD.encode(x), y: URL_SAFE_NO_PAD.encode(y) };
-    let header = ProtectedHeader { alg: "ES256", jwk, nonce, url };
-    let request = RevocationRequest { certificate: &chain[0], reason: Some(RevocationReason::KeyCompromise) };
+    let jwk = PublicKey {
+        kty: "EC",
+        crv: "P-256",
+        x: URL_SAFE_NO_PAD.encode(x),
+        y: URL_SAFE_NO_PAD.encode(y),
+    };
+    let header = ProtectedHeader {
+        alg: "ES256",
+        jwk,
+        nonce,
+        url,
+    };
+    let request = RevocationRequest {
+        certificate: &chain[0],
+        reason: Some(RevocationReason::KeyCompromise),
+    };
 
     let protected = URL_SAFE_NO_PAD.encode(serde_json::to_vec(&header)?);
     let payload = URL_SAFE_NO_PAD.encode(serde_json::to_vec(&request)?);
     let signature = key.sign(&SystemRandom::new(), format!("{protected}.{payload}").as_bytes())?;
-    Ok(SignedRequest { protected, payload, signature: URL_SAFE_NO_PAD.encode(signature) })
+    Ok(SignedRequest {
+        protected,
+        payload,
+        signature: URL_SAFE_NO_PAD.encode(signature),
+    })
 }

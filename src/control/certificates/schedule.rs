@@ -123,12 +123,15 @@ impl CertificateStatus {
 
     /// Returns the failure if somebody has to look at it.
     pub fn late(&self, directory: &str, now_ms: u64) -> Option<&OrderFailure> {
-        self.failure_at(directory).filter(|failure| failure.count >= LATE_AFTER_FAILURES || !self.is_valid(now_ms))
+        self.failure_at(directory)
+            .filter(|failure| failure.count >= LATE_AFTER_FAILURES || !self.is_valid(now_ms))
     }
 
     /// Returns the time of the renewal if a quarter of the time from it to the expiry has passed, for whatever reason.
     pub fn overdue_since(&self, now_ms: u64) -> Option<u64> {
-        let IssuedCertificate { renew_ms, expires_ms, .. } = *self.issued.as_ref()?;
+        let IssuedCertificate {
+            renew_ms, expires_ms, ..
+        } = *self.issued.as_ref()?;
         (now_ms > renew_ms + expires_ms.saturating_sub(renew_ms) / 4).then_some(renew_ms)
     }
 
@@ -146,17 +149,24 @@ impl CertificateStatus {
         }
 
         // More attempts for a refused name would only exceed the limit for failed validations.
-        let left_ms = self.issued.as_ref().and_then(|issued| issued.expires_ms.checked_sub(now_ms));
+        let left_ms = self
+            .issued
+            .as_ref()
+            .and_then(|issued| issued.expires_ms.checked_sub(now_ms));
         let longest_ms = match left_ms {
             Some(left_ms) if failure.left_out.is_empty() => (left_ms / 4).clamp(RETRY_FIRST_MS, RETRY_MAX_MS),
             _ => RETRY_MAX_MS,
         };
-        let wait_ms = RETRY_FIRST_MS.saturating_mul(RETRY_FACTOR.saturating_pow(count)).min(longest_ms);
+        let wait_ms = RETRY_FIRST_MS
+            .saturating_mul(RETRY_FACTOR.saturating_pow(count))
+            .min(longest_ms);
         self.failure = Some(OrderFailure {
             count: count.saturating_add(1),
             since_ms,
             at_ms: now_ms,
-            retry_ms: failure.retry_ms.max(now_ms + random_time(wait_ms..wait_ms + wait_ms / 4, rng)),
+            retry_ms: failure
+                .retry_ms
+                .max(now_ms + random_time(wait_ms..wait_ms + wait_ms / 4, rng)),
             not_before_ms: failure.not_before_ms.min(now_ms + RETRY_AFTER_MAX_MS),
             ..failure
         });
@@ -164,7 +174,9 @@ impl CertificateStatus {
 
     /// Returns the status for a peer that has got a certificate for this period, or none.
     pub(super) fn for_certificate(self, period: Option<Range<u64>>) -> Self {
-        let Some(period) = period else { return Self { issued: None, ..self } };
+        let Some(period) = period else {
+            return Self { issued: None, ..self };
+        };
         let described = self.issued.clone().unwrap_or_default();
         if described.expires_ms == period.end {
             return self;
@@ -174,15 +186,30 @@ impl CertificateStatus {
         let rng = &mut Rng::from_seed(period.end);
         let issued = IssuedCertificate::new(described.directory.as_deref(), described.issuer, period, rng);
         // If this certificate was replaced by one that is lost, its renewal is due since then.
-        let renew_ms = if is_outdated { issued.renew_ms.min(described.at_ms) } else { issued.renew_ms };
+        let renew_ms = if is_outdated {
+            issued.renew_ms.min(described.at_ms)
+        } else {
+            issued.renew_ms
+        };
         // The request for renewal information is due, so that the peer that orders shares this status.
-        let issued = Some(IssuedCertificate { renew_ms, ask_ms: issued.at_ms, ..issued });
-        Self { issued, failure: self.failure.filter(|_| is_outdated) }
+        let issued = Some(IssuedCertificate {
+            renew_ms,
+            ask_ms: issued.at_ms,
+            ..issued
+        });
+        Self {
+            issued,
+            failure: self.failure.filter(|_| is_outdated),
+        }
     }
 
     /// Ends the wait after a failure that lies in the future, because the clock that has planned it was wrong.
     pub(super) fn distrust_future_failure(&mut self, now_ms: u64) {
-        if let Some(failure) = self.failure.as_mut().filter(|failure| failure.at_ms > now_ms + CLOCK_ERROR_MAX_MS) {
+        if let Some(failure) = self
+            .failure
+            .as_mut()
+            .filter(|failure| failure.at_ms > now_ms + CLOCK_ERROR_MAX_MS)
+        {
             (failure.retry_ms, failure.not_before_ms) = (now_ms, 0);
         }
     }
@@ -217,7 +244,9 @@ impl IssuedCertificate {
     /// Records the window for the renewal that the authority suggests, and the time after which it wants to be asked
     /// again; `None`: it suggests none.
     pub(super) fn follow_suggestion(&mut self, suggestion: Option<(Range<u64>, u64)>, now_ms: u64, rng: &mut Rng) {
-        let again_ms = suggestion.as_ref().map_or(ASK_AGAIN_DEFAULT_MS, |(_, again_ms)| *again_ms);
+        let again_ms = suggestion
+            .as_ref()
+            .map_or(ASK_AGAIN_DEFAULT_MS, |(_, again_ms)| *again_ms);
         self.ask_ms = now_ms + again_ms.clamp(ASK_AGAIN_MS.start, ASK_AGAIN_MS.end);
         if let Some((window, _)) =
             suggestion.filter(|(window, _)| !window.is_empty() && !window.contains(&self.renew_ms))
@@ -236,7 +265,9 @@ fn random_time(range: Range<u64>, rng: &mut Rng) -> u64 {
 
 /// Returns the peer that orders: the leader if it keeps secrets, and otherwise the first of the peers that do.
 pub(super) fn choose_orderer<'p>(leader: Option<&'p PeerId>, keepers: &'p [PeerId]) -> Option<&'p PeerId> {
-    leader.filter(|leader| keepers.contains(leader)).or_else(|| keepers.iter().min())
+    leader
+        .filter(|leader| keepers.contains(leader))
+        .or_else(|| keepers.iter().min())
 }
 
 /// Returns the challenge for a name that needs no DNS. After each failure, the next one of those for which the peer has
@@ -248,7 +279,11 @@ pub(super) fn choose_challenge(
     is_offered: impl Fn(ChallengeKind) -> bool,
 ) -> ChallengeKind {
     use ChallengeKind::{Http, TlsAlpn};
-    let (first, second) = if has_tls && (!has_http || failures % 2 == 1) { (TlsAlpn, Http) } else { (Http, TlsAlpn) };
+    let (first, second) = if has_tls && (!has_http || failures % 2 == 1) {
+        (TlsAlpn, Http)
+    } else {
+        (Http, TlsAlpn)
+    };
     if is_offered(first) { first } else { second }
 }
 
@@ -264,7 +299,11 @@ mod tests {
     }
 
     fn fail(status: &mut CertificateStatus, now_ms: u64, not_before_ms: u64) -> u64 {
-        let failure = OrderFailure { directory: AUTHORITY.to_owned(), not_before_ms, ..OrderFailure::default() };
+        let failure = OrderFailure {
+            directory: AUTHORITY.to_owned(),
+            not_before_ms,
+            ..OrderFailure::default()
+        };
         status.fail(failure, now_ms, &mut Rng::from_seed(now_ms));
         status.next_order(AUTHORITY).1
     }
@@ -304,14 +343,25 @@ mod tests {
         assert_eq!(status.next_order(AUTHORITY), (NextStep::Retry, 2 * DAY_MS));
         assert_eq!(status.next_order("https://other.example"), (NextStep::Order, 0));
         status.issued = Some(issued(1));
-        assert!(fail(&mut status, 90 * DAY_MS - HOUR_MS, 0) < 90 * DAY_MS - HOUR_MS / 2, "it expires soon");
+        assert!(
+            fail(&mut status, 90 * DAY_MS - HOUR_MS, 0) < 90 * DAY_MS - HOUR_MS / 2,
+            "it expires soon"
+        );
     }
 
     #[test]
     fn a_refused_name_stays_left_out_and_gets_no_extra_attempts_before_the_expiry() {
         let left_out = vec!["old.example".to_owned()];
-        let failure = OrderFailure { directory: AUTHORITY.to_owned(), count: 9, left_out, ..OrderFailure::default() };
-        let mut status = CertificateStatus { issued: Some(issued(1)), failure: Some(failure) };
+        let failure = OrderFailure {
+            directory: AUTHORITY.to_owned(),
+            count: 9,
+            left_out,
+            ..OrderFailure::default()
+        };
+        let mut status = CertificateStatus {
+            issued: Some(issued(1)),
+            failure: Some(failure),
+        };
 
         let now_ms = 90 * DAY_MS - HOUR_MS;
         assert!(fail(&mut status, now_ms, 0) >= now_ms + 6 * HOUR_MS);
@@ -339,16 +389,24 @@ mod tests {
 
     #[test]
     fn a_renewal_that_nobody_tries_is_overdue_long_before_the_expiry() {
-        let status = CertificateStatus { issued: Some(issued(1)), failure: None };
-        assert_eq!([60, 68].map(|day| status.overdue_since(day * DAY_MS)), [None, Some(issued(1).renew_ms)]);
+        let status = CertificateStatus {
+            issued: Some(issued(1)),
+            failure: None,
+        };
+        assert_eq!(
+            [60, 68].map(|day| status.overdue_since(day * DAY_MS)),
+            [None, Some(issued(1).renew_ms)]
+        );
     }
 
     #[test]
     fn the_challenges_that_the_authority_offers_take_turns() {
         use ChallengeKind::{Dns, Http, TlsAlpn};
-        for (offered, expected) in
-            [([Http, TlsAlpn], [Http, TlsAlpn, Http]), ([Http, Dns], [Http; 3]), ([TlsAlpn, Dns], [TlsAlpn; 3])]
-        {
+        for (offered, expected) in [
+            ([Http, TlsAlpn], [Http, TlsAlpn, Http]),
+            ([Http, Dns], [Http; 3]),
+            ([TlsAlpn, Dns], [TlsAlpn; 3]),
+        ] {
             let choose = |failures| choose_challenge(true, true, failures, |kind| offered.contains(&kind));
             assert_eq!([0, 1, 2].map(choose), expected, "{offered:?}");
         }
@@ -366,8 +424,16 @@ mod tests {
     fn a_status_of_another_certificate_describes_the_one_that_the_peer_has() {
         const DAY_MS: u64 = 24 * HOUR_MS;
         let period = |day: u64| day * DAY_MS..(day + 90) * DAY_MS;
-        let issued = Some(IssuedCertificate::new(Some("ca"), None, period(110), &mut Rng::from_seed(1)));
-        let status = CertificateStatus { issued, failure: Some(OrderFailure::default()) };
+        let issued = Some(IssuedCertificate::new(
+            Some("ca"),
+            None,
+            period(110),
+            &mut Rng::from_seed(1),
+        ));
+        let status = CertificateStatus {
+            issued,
+            failure: Some(OrderFailure::default()),
+        };
         assert_eq!(status.clone().for_certificate(Some(period(110))), status);
         assert_eq!(status.clone().for_certificate(None).issued, None);
 
@@ -377,7 +443,10 @@ mod tests {
 
         let newer = status.for_certificate(Some(period(120)));
         let (step, at_ms) = newer.next_order("ca");
-        assert!(step == NextStep::Renew && (177 * DAY_MS..=180 * DAY_MS).contains(&at_ms), "{step:?} at {at_ms}");
+        assert!(
+            step == NextStep::Renew && (177 * DAY_MS..=180 * DAY_MS).contains(&at_ms),
+            "{step:?} at {at_ms}"
+        );
         assert_eq!(newer.failure, None);
 
         let without_status = CertificateStatus::default().for_certificate(Some(period(120)));

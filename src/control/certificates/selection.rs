@@ -18,11 +18,18 @@ pub(super) type ParsedCertificates = BTreeMap<String, (Secret, Certificate)>;
 pub(super) fn select_imported(parsed: &ParsedCertificates, imports: &Imports, catalog: &Catalog) -> Vec<Certificate> {
     // A listener may have such a name as its `default`, which has to work as with an ordered certificate.
     let names = catalog.certificates().iter().flat_map(|wanted| &wanted.names);
-    let below_wildcards: Vec<SiteName> =
-        names.filter(|name| imports.covers(name) && imports.find(name.as_str()).is_none()).cloned().collect();
+    let below_wildcards: Vec<SiteName> = names
+        .filter(|name| imports.covers(name) && imports.find(name.as_str()).is_none())
+        .cloned()
+        .collect();
 
-    let stored = imports.all().iter().filter_map(|imported| parsed.get(&imported.entry()));
-    stored.map(|(_, certificate)| with_covered_names(certificate, &below_wildcards)).collect()
+    let stored = imports
+        .all()
+        .iter()
+        .filter_map(|imported| parsed.get(&imported.entry()));
+    stored
+        .map(|(_, certificate)| with_covered_names(certificate, &below_wildcards))
+        .collect()
 }
 
 /// Returns the ordered certificates that serve at least one name, each with the name of its secret.
@@ -50,7 +57,10 @@ pub(super) fn select_ordered(
 
 /// Gives each name the certificate that lasts longest: a reduced one, or one from before the names were changed.
 fn select_substitutes(parsed: &ParsedCertificates, names: &[SiteName]) -> Vec<(String, Certificate)> {
-    let mut candidates: Vec<_> = parsed.iter().filter(|(entry, _)| !entry.starts_with(IMPORT_PREFIX)).collect();
+    let mut candidates: Vec<_> = parsed
+        .iter()
+        .filter(|(entry, _)| !entry.starts_with(IMPORT_PREFIX))
+        .collect();
     candidates
         .sort_by_key(|(_, (secret, certificate))| Reverse((certificate.validity().end_ms(), secret.changed_ms())));
 
@@ -72,6 +82,13 @@ fn select_substitutes(parsed: &ParsedCertificates, names: &[SiteName]) -> Vec<(S
 
 /// Calls [`Certificate::with_covered_names`] only for wildcards, because there may be thousands of names.
 fn with_covered_names(certificate: &Certificate, names: &[SiteName]) -> Certificate {
-    let has_wildcard = certificate.names().iter().any(|name| matches!(name, CertificateName::Wildcard(_)));
-    if has_wildcard { certificate.clone().with_covered_names(names) } else { certificate.clone() }
+    let has_wildcard = certificate
+        .names()
+        .iter()
+        .any(|name| matches!(name, CertificateName::Wildcard(_)));
+    if has_wildcard {
+        certificate.clone().with_covered_names(names)
+    } else {
+        certificate.clone()
+    }
 }

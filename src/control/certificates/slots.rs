@@ -24,13 +24,22 @@ impl Slots {
 
     /// Returns true if a domain of the certificate has just reached a rate limit.
     pub(super) fn is_paused(&self, wanted: &WantedCertificate, now: Instant) -> bool {
-        wanted.domains().into_iter().filter_map(|domain| self.paused_until.get(domain)).any(|until| now < *until)
+        wanted
+            .domains()
+            .into_iter()
+            .filter_map(|domain| self.paused_until.get(domain))
+            .any(|until| now < *until)
     }
 
     /// Takes a slot for a task, and returns its number; `None` if the task has to wait for another one.
     pub(super) fn acquire(&mut self, wanted: &WantedCertificate, acme: &AcmeAuthority) -> Option<usize> {
         let slot = self.running.iter().position(Option::is_none)?;
-        if self.running.iter().flatten().any(|running| conflicts(running, wanted, acme)) {
+        if self
+            .running
+            .iter()
+            .flatten()
+            .any(|running| conflicts(running, wanted, acme))
+        {
             return None;
         }
 
@@ -40,12 +49,15 @@ impl Slots {
 
     /// Frees the slot of a task that has ended. `retry_after` is the time for which the authority has asked to wait.
     pub(super) fn release(&mut self, slot: usize, retry_after: Duration, now: Instant) {
-        let Some(wanted) = self.running[slot].take() else { return };
+        let Some(wanted) = self.running[slot].take() else {
+            return;
+        };
         self.paused_until.retain(|_, until| now < *until);
 
         if !retry_after.is_zero() {
             for domain in wanted.domains() {
-                self.paused_until.insert(domain.to_owned(), now + retry_after.min(DOMAIN_PAUSE_MAX));
+                self.paused_until
+                    .insert(domain.to_owned(), now + retry_after.min(DOMAIN_PAUSE_MAX));
             }
         }
     }
@@ -53,7 +65,10 @@ impl Slots {
 
 fn conflicts(one: &WantedCertificate, other: &WantedCertificate, acme: &AcmeAuthority) -> bool {
     // A host has only one answer to a challenge in TLS.
-    let share_host = one.names.iter().any(|name| other.names.iter().any(|other| other.host() == name.host()));
+    let share_host = one
+        .names
+        .iter()
+        .any(|name| other.names.iter().any(|other| other.host() == name.host()));
 
     // A command may read a zone, change it and write it back.
     let uses_dns = |wanted: &WantedCertificate| wanted.names.iter().any(|name| wanted.uses_dns(name));
@@ -69,17 +84,28 @@ mod tests {
     use super::*;
 
     fn wanted(name: &str) -> WantedCertificate {
-        WantedCertificate { names: vec![name.parse().unwrap()], challenge: None, site: None }
+        WantedCertificate {
+            names: vec![name.parse().unwrap()],
+            challenge: None,
+            site: None,
+        }
     }
 
     fn acme() -> AcmeAuthority {
-        AcmeAuthority { email: None, directory: "https://ca.test".into(), tls: None, dns_command: "dns".parse().ok() }
+        AcmeAuthority {
+            email: None,
+            directory: "https://ca.test".into(),
+            tls: None,
+            dns_command: "dns".parse().ok(),
+        }
     }
 
     #[test]
     fn four_orders_run_at_once_unless_they_share_a_host_or_the_command() {
         let mut slots = Slots::default();
-        let names = ["a.test", "*.a.test", "*.b.test", "*.c.test", "d.test", "e.test", "f.test"];
+        let names = [
+            "a.test", "*.a.test", "*.b.test", "*.c.test", "d.test", "e.test", "f.test",
+        ];
 
         let acquired = names.map(|name| slots.acquire(&wanted(name), &acme()));
         assert_eq!(acquired, [Some(0), None, Some(1), None, Some(2), Some(3), None]);
@@ -93,7 +119,10 @@ mod tests {
         slots.release(slot, Duration::from_secs(9_000), now);
 
         let names = ["shop.co.uk", "*.b.shop.co.uk", "a.blog.co.uk", "shop.uk"];
-        assert_eq!(names.map(|name| slots.is_paused(&wanted(name), now)), [true, true, false, false]);
+        assert_eq!(
+            names.map(|name| slots.is_paused(&wanted(name), now)),
+            [true, true, false, false]
+        );
         assert!(!slots.is_paused(&wanted("shop.co.uk"), now + DOMAIN_PAUSE_MAX));
     }
 }

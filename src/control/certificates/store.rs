@@ -78,7 +78,10 @@ fn status_name(certificate_name: &str) -> String {
 pub(super) fn parse_certificate(pem: &str) -> Result<Certificate, String> {
     let certificates =
         Certificate::from_server_pem(pem.as_bytes(), pem.as_bytes()).map_err(|error| error.to_string())?;
-    certificates.into_iter().next().ok_or_else(|| "there is no certificate".to_owned())
+    certificates
+        .into_iter()
+        .next()
+        .ok_or_else(|| "there is no certificate".to_owned())
 }
 
 /// Returns an entry, unless it was removed.
@@ -90,7 +93,10 @@ pub(super) fn get<'t>(table: &'t SecretTable, name: &str) -> Option<&'t Secret> 
 /// backup brings it back.
 pub(super) fn removal(name: &str, secret: &Secret) -> SecretChange {
     let change = SecretChange::new(name.to_owned(), String::new(), (secret.scope, secret.expires_ms));
-    SecretChange { precedence: secret.precedence(), ..change }
+    SecretChange {
+        precedence: secret.precedence(),
+        ..change
+    }
 }
 
 /// Reads an entry that is JSON.
@@ -133,7 +139,11 @@ pub(super) async fn write(
     until: (SecretScope, u64),
 ) -> Delivery {
     secrets
-        .share(vec![SecretChange::new(name.to_owned(), serde_json::to_string(value).unwrap_or_default(), until)])
+        .share(vec![SecretChange::new(
+            name.to_owned(),
+            serde_json::to_string(value).unwrap_or_default(),
+            until,
+        )])
         .await
 }
 
@@ -142,8 +152,15 @@ pub(super) async fn write(
 fn change_for(status: &CertificateStatus, name: String, text: String, scope: SecretScope) -> SecretChange {
     let precedence = status.issued.as_ref().map_or(0, |issued| issued.expires_ms);
     // The end of a certificate is read from that of its entry.
-    let last_ms = if scope == SecretScope::Public { precedence.max(sys::wall_now_ms()) } else { precedence };
-    SecretChange { precedence, ..SecretChange::new(name, text, (scope, last_ms + KEPT_FOR_MS)) }
+    let last_ms = if scope == SecretScope::Public {
+        precedence.max(sys::wall_now_ms())
+    } else {
+        precedence
+    };
+    SecretChange {
+        precedence,
+        ..SecretChange::new(name, text, (scope, last_ms + KEPT_FOR_MS))
+    }
 }
 
 pub(super) fn status_change(certificate_name: &str, status: &CertificateStatus) -> SecretChange {
@@ -156,7 +173,9 @@ pub(super) fn status_change(certificate_name: &str, status: &CertificateStatus) 
 }
 
 pub(super) async fn write_status(secrets: &Secrets, wanted: &WantedCertificate, status: &CertificateStatus) {
-    secrets.share(vec![status_change(&certificate_name(wanted), status)]).await;
+    secrets
+        .share(vec![status_change(&certificate_name(wanted), status)])
+        .await;
 }
 
 /// Shares a certificate with its key and its status in one step. A peer that had only one of them would order again.
@@ -167,7 +186,9 @@ pub(super) async fn write_certificate(
     status: &CertificateStatus,
 ) {
     let certificate = change_for(status, certificate_name(wanted), pem.to_owned(), SecretScope::Saved);
-    secrets.share(vec![certificate, status_change(&certificate_name(wanted), status)]).await;
+    secrets
+        .share(vec![certificate, status_change(&certificate_name(wanted), status)])
+        .await;
 }
 
 #[cfg(test)]
@@ -185,14 +206,23 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_certificate_is_never_without_its_status() {
-        let own = Member { id: "lb-1".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "lb-1".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
         let folder = tempfile::tempdir().unwrap();
         let saved = load_secrets(&sys::DataFolder::open_and_lock(folder.path()).unwrap());
         let secrets = Secrets::new(&context, saved, Arc::new(|| true));
-        let wanted =
-            WantedCertificate { names: vec!["shop.example.com".parse().unwrap()], challenge: None, site: None };
-        let issued = Some(IssuedCertificate { expires_ms: sys::wall_now_ms() + 60_000, ..Default::default() });
+        let wanted = WantedCertificate {
+            names: vec!["shop.example.com".parse().unwrap()],
+            challenge: None,
+            site: None,
+        };
+        let issued = Some(IssuedCertificate {
+            expires_ms: sys::wall_now_ms() + 60_000,
+            ..Default::default()
+        });
         let status = CertificateStatus { issued, failure: None };
         // The write runs only until it has to wait for the disk.
         let mut write = Box::pin(write_certificate(&secrets, &wanted, "chain and key", &status));

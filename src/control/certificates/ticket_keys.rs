@@ -24,19 +24,27 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
             return tracing::error!("The system returned no random data, so clients cannot resume TLS sessions");
         }
         let expires_ms = sys::wall_now_ms() + 2 * u64::try_from(TICKET_KEY_LIFETIME.as_millis()).unwrap_or_default();
-        let (name, own) = (format!("{PREFIX}{turn}-{}", secrets.context().own.id), STANDARD.encode(bytes.as_slice()));
+        let (name, own) = (
+            format!("{PREFIX}{turn}-{}", secrets.context().own.id),
+            STANDARD.encode(bytes.as_slice()),
+        );
         let change = SecretChange::new(name, own, (SecretScope::Memory, expires_ms));
         let own = change.value.clone();
         let installing = async {
             loop {
                 let table = Arc::clone(&tables.borrow_and_update());
                 // After a restart, the key of the earlier process may be the loser.
-                let others = table.with_prefix(PREFIX).flat_map(|(_, secret)| secret.changes()).map(|of| &*of.value);
-                secrets
-                    .context()
-                    .tls
-                    .tickets
-                    .set([&own].into_iter().chain(others).filter_map(|of| ticket_key(of)).collect());
+                let others = table
+                    .with_prefix(PREFIX)
+                    .flat_map(|(_, secret)| secret.changes())
+                    .map(|of| &*of.value);
+                secrets.context().tls.tickets.set(
+                    [&own]
+                        .into_iter()
+                        .chain(others)
+                        .filter_map(|of| ticket_key(of))
+                        .collect(),
+                );
                 next_change(&mut tables).await;
             }
         };

@@ -52,7 +52,9 @@ impl ContainerMonitor for ContainerEngines {
             if let Some(usage) = own.as_slice().iter().find_map(|status| status.usage_of(&node)) {
                 return Ok(Some(usage));
             }
-            let RemoteDrivers { drivers: remote, peers, .. } = inner.remote_drivers(&driver, &node).await;
+            let RemoteDrivers {
+                drivers: remote, peers, ..
+            } = inner.remote_drivers(&driver, &node).await;
             if let Some(usage) = remote.iter().find_map(|status| status.usage_of(&node)) {
                 return Ok(Some(usage));
             }
@@ -64,7 +66,9 @@ impl ContainerMonitor for ContainerEngines {
                 return Err(format!("driver {driver}: {failing}"));
             }
             match inner.find_silent_executor(&driver, &node, &peers).await {
-                Some(peer) => Err(format!("peer {peer}, whose driver {driver} runs the container, does not respond")),
+                Some(peer) => Err(format!(
+                    "peer {peer}, whose driver {driver} runs the container, does not respond"
+                )),
                 None => Ok(None),
             }
         })
@@ -74,7 +78,11 @@ impl ContainerMonitor for ContainerEngines {
 impl ContainerEngines {
     /// Creates the access to the container engines of all peers. `own` runs the drivers of this peer.
     pub fn new(context: &PeerContext, own: Executor) -> Self {
-        Self { context: context.clone(), own, remote_drivers: Arc::default() }
+        Self {
+            context: context.clone(),
+            own,
+            remote_drivers: Arc::default(),
+        }
     }
 
     pub(crate) fn executor(&self) -> &Executor {
@@ -88,7 +96,10 @@ impl ContainerEngines {
         measure: MeasurementRequest,
     ) -> Result<MeasurementResult, String> {
         let within = Duration::from_secs(u64::from(measure.within_s)) + RESPONSE_TIMEOUT;
-        let order = ExecutorRequest::Measure { node: node.clone(), measure };
+        let order = ExecutorRequest::Measure {
+            node: node.clone(),
+            measure,
+        };
         let mut failed = None;
         match self.own.order(order.clone()).await {
             ExecutorResponse::Measured(Some(measured)) => return Ok(measured),
@@ -96,8 +107,11 @@ impl ContainerEngines {
             ExecutorResponse::Failed { why } => failed = Some(why),
             _ => {}
         }
-        let mut calls =
-            self.context.call_each(&OrderRequest(order), living_peers(&self.context.state.load().peers), within);
+        let mut calls = self.context.call_each(
+            &OrderRequest(order),
+            living_peers(&self.context.state.load().peers),
+            within,
+        );
         while let Some(called) = calls.join_next().await {
             match called {
                 Ok((_, Some(ExecutorResponse::Measured(Some(measured))))) => return Ok(measured),
@@ -113,7 +127,11 @@ impl ContainerEngines {
     /// not its machine.
     async fn find_silent_executor(&self, driver: &DriverName, node: &NodeId, responded: &[PeerId]) -> Option<PeerId> {
         let applied = Arc::clone(&self.context.state.load().applied);
-        let record = applied.managed()?.containers.get(node).filter(|record| record.driver == *driver)?;
+        let record = applied
+            .managed()?
+            .containers
+            .get(node)
+            .filter(|record| record.driver == *driver)?;
         if record.executor == self.context.own.id || responded.contains(&record.executor) {
             return None;
         }
@@ -121,7 +139,12 @@ impl ContainerEngines {
         let address = node.address.literal().filter(|_| record.is_at(&node.address))?;
         let is_of_driver = |kind: &CheckKind| matches!(kind, CheckKind::Docker(name) if name == driver);
         let check = pool.checks.iter().find(|check| is_of_driver(&check.kind))?;
-        self.context.state.load().connection_guard().check(&node.address.host, address).ok()?;
+        self.context
+            .state
+            .load()
+            .connection_guard()
+            .check(&node.address.host, address)
+            .ok()?;
 
         // The result must be known before the check times out.
         let connected = timeout(check.timeout / 2, TcpStream::connect(address)).await;
@@ -131,12 +154,20 @@ impl ContainerEngines {
     /// Returns the drivers with this name at other peers, as soon as one of them has the container of the node or all
     /// peers have responded.
     async fn remote_drivers(&self, driver: &DriverName, node: &NodeId) -> RemoteDrivers {
-        let Some(mut receiver) = self.query_remote_drivers() else { return RemoteDrivers::default() };
+        let Some(mut receiver) = self.query_remote_drivers() else {
+            return RemoteDrivers::default();
+        };
         let has_it = |status: &DriverStatus| status.name == *driver && status.usage_of(node).is_some();
-        let state =
-            receiver.wait_for(|received| received.all_since.is_some() || received.drivers.iter().any(has_it)).await;
+        let state = receiver
+            .wait_for(|received| received.all_since.is_some() || received.drivers.iter().any(has_it))
+            .await;
         let received = state.map(|received| RemoteDrivers {
-            drivers: received.drivers.iter().filter(|status| status.name == *driver).cloned().collect(),
+            drivers: received
+                .drivers
+                .iter()
+                .filter(|status| status.name == *driver)
+                .cloned()
+                .collect(),
             peers: received.peers.clone(),
             all_since: received.all_since,
         });
@@ -157,8 +188,11 @@ impl ContainerEngines {
                 return Some(receiver.clone());
             }
         }
-        let mut calls =
-            self.context.call_each(&ReportRequest, living_peers(&self.context.state.load().peers), RESPONSE_TIMEOUT);
+        let mut calls = self.context.call_each(
+            &ReportRequest,
+            living_peers(&self.context.state.load().peers),
+            RESPONSE_TIMEOUT,
+        );
         let (sender, receiver) = watch::channel(RemoteDrivers::default());
         tokio::spawn(async move {
             while let Some(called) = calls.join_next().await {
@@ -196,19 +230,43 @@ mod tests {
         let health = json!({ "type": "docker", "driver": container.driver });
         let node = json!({ "id": "fr", "address": container.address });
         let desired = json!({ "pool": [{ "name": "exits", "health": health, "node": [node] }] });
-        let mut body = CatalogBody { desired: serde_json::from_value(desired).unwrap(), ..CatalogBody::default() };
+        let mut body = CatalogBody {
+            desired: serde_json::from_value(desired).unwrap(),
+            ..CatalogBody::default()
+        };
 
         let command = vec!["/bin/sh".to_owned()];
-        let program = Program { command, environment: BTreeMap::new(), timeout: Duration::from_secs(60) };
-        let driver = Exec::new(ExecSettings { program, probes: false, locates: false, folder: folder.to_path_buf() });
+        let program = Program {
+            command,
+            environment: BTreeMap::new(),
+            timeout: Duration::from_secs(60),
+        };
+        let driver = Exec::new(ExecSettings {
+            program,
+            probes: false,
+            locates: false,
+            folder: folder.to_path_buf(),
+        });
         let drivers = [(container.driver.clone(), Arc::new(driver) as Arc<dyn Driver>)].into();
         let executor = Executor::new(drivers, folder.to_path_buf(), Rng::from_seed(1));
 
         body.managed.containers.insert("fr".parse().unwrap(), container);
         let catalog = Arc::new(body.resolve().unwrap().catalog);
-        let source = CatalogSource::Committed { revision: Revision::ZERO, etag: body.etag(), body: Arc::new(body) };
-        let applied = AppliedCatalog { source, catalog, warnings: Arc::default(), behind: None };
-        let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+        let source = CatalogSource::Committed {
+            revision: Revision::ZERO,
+            etag: body.etag(),
+            body: Arc::new(body),
+        };
+        let applied = AppliedCatalog {
+            source,
+            catalog,
+            warnings: Arc::default(),
+            behind: None,
+        };
+        let own = Member {
+            id: "ams-1".parse().unwrap(),
+            region: RegionName::default(),
+        };
         ContainerEngines::new(&PeerContext::new(own, applied).0, executor)
     }
 
@@ -220,13 +278,26 @@ mod tests {
         let driver: DriverName = "exits".parse().unwrap();
         let query = |executor: &str| {
             let (address, executor) = (address.clone(), executor.parse().unwrap());
-            let container = NodeContainer { address, executor, driver: driver.clone(), former: BTreeMap::new() };
+            let container = NodeContainer {
+                address,
+                executor,
+                driver: driver.clone(),
+                former: BTreeMap::new(),
+            };
             engines_with(container, folder.path()).of_node(driver.clone(), "fr".parse().unwrap())
         };
         let why = "peer fra-1, whose driver exits runs the container, does not respond";
         assert_eq!(query("fra-1").await, Err(why.to_owned()));
-        assert_eq!(query("ams-1").await, Ok(None), "this peer knows that the container has ended");
+        assert_eq!(
+            query("ams-1").await,
+            Ok(None),
+            "this peer knows that the container has ended"
+        );
         drop(listener);
-        assert_eq!(query("fra-1").await, Ok(None), "the machine of the other peer is off too");
+        assert_eq!(
+            query("fra-1").await,
+            Ok(None),
+            "the machine of the other peer is off too"
+        );
     }
 }

@@ -62,7 +62,12 @@ struct EngineState {
 impl EngineState {
     fn record(&mut self, result: Result<Vec<LabeledContainer>, String>) {
         match result {
-            Ok(containers) => *self = Self { containers: Arc::new(Some(containers)), error: None },
+            Ok(containers) => {
+                *self = Self {
+                    containers: Arc::new(Some(containers)),
+                    error: None,
+                }
+            }
             Err(error) => self.error = Some(error),
         }
     }
@@ -74,14 +79,22 @@ impl EngineState {
     ) -> Vec<Result<&[LabeledContainer], String>> {
         let is_due = follow(published, &self.containers) || self.error.is_none();
         let containers = self.containers.as_deref().filter(|_| is_due);
-        containers.map(Ok).into_iter().chain(self.error.clone().map(Err)).collect()
+        containers
+            .map(Ok)
+            .into_iter()
+            .chain(self.error.clone().map(Err))
+            .collect()
     }
 }
 
 impl DockerSource {
     pub(super) fn check(&self, s: &mut SectionReader<'_>) {
         if self.hosts.is_empty() && self.pools.is_empty() {
-            s.error("hosts", "containers may claim nothing", "write hosts = [\"*.example.com\"], or `pools`");
+            s.error(
+                "hosts",
+                "containers may claim nothing",
+                "write hosts = [\"*.example.com\"], or `pools`",
+            );
         }
     }
 
@@ -98,8 +111,9 @@ impl DockerSource {
                 let state = states.borrow_and_update().clone();
                 for result in state.results_since(&mut published) {
                     let listing = result.map(|containers| {
-                        let instances =
-                            containers.iter().filter_map(|of| self.to_instance(of, &handle.own, &mut chooser));
+                        let instances = containers
+                            .iter()
+                            .filter_map(|of| self.to_instance(of, &handle.own, &mut chooser));
                         let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
                         chooser.forget_unused();
                         listing
@@ -123,11 +137,20 @@ impl DockerSource {
         own: &OwnPeer,
         chooser: &mut AddressChooser,
     ) -> Option<ListedInstance> {
-        if container.labels.get(COMPOSE_JOB).is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+        if container
+            .labels
+            .get(COMPOSE_JOB)
+            .is_some_and(|text| text.eq_ignore_ascii_case("true"))
+        {
             return None;
         }
         // Containers of different engines may have the same name.
-        let id = to_name(&format!("{}-{}", container.name, container.id.get(..6).unwrap_or(&container.id))).ok()?;
+        let id = to_name(&format!(
+            "{}-{}",
+            container.name,
+            container.id.get(..6).unwrap_or(&container.id)
+        ))
+        .ok()?;
         let place = self.read_labels(container, own, |addresses| chooser.choose(&container.id, addresses));
         (container.is_running || place.as_ref().is_ok_and(|of| of.site.is_some()))
             .then_some(ListedInstance { id, place })
@@ -144,9 +167,17 @@ impl DockerSource {
         let site = label(HOST).map(|hosts| self.read_site(hosts, container)).transpose()?;
         let pool = match (label(POOL), &site) {
             (None, Some(site)) => to_name(&site.hosts[0])?,
-            (name, _) => self.pools.iter().find(|pool| Some(pool.as_str()) == name).cloned().ok_or_else(|| {
-                format!("pool {:?} is not in `pools` of [[discover]]", shorten(name.unwrap_or_default()))
-            })?,
+            (name, _) => self
+                .pools
+                .iter()
+                .find(|pool| Some(pool.as_str()) == name)
+                .cloned()
+                .ok_or_else(|| {
+                    format!(
+                        "pool {:?} is not in `pools` of [[discover]]",
+                        shorten(name.unwrap_or_default())
+                    )
+                })?,
         };
         if let Some(site) = &site {
             site.to_catalog(&site.hosts[0], &pool)
@@ -154,14 +185,23 @@ impl DockerSource {
         }
         let weight = label(WEIGHT).map_or(Some(Weight::DEFAULT), |text| Weight::new(text.parse().ok()?));
         let weight = weight.ok_or_else(|| format!("its label {WEIGHT} is not a number from 1 to {}", Weight::MAX))?;
-        let place = Place { site, weight: weight.get(), ..Place::new(pool, None, own.region.clone()) };
+        let place = Place {
+            site,
+            weight: weight.get(),
+            ..Place::new(pool, None, own.region.clone())
+        };
         if !container.is_running || container.is_healthy == Some(false) {
             return Ok(place);
         }
         let (addresses, is_local) = self.find_addresses(container, own)?;
         let address = choose(addresses).ok_or("it has neither an address nor a published port")?;
         let through_peer = self.through_peer;
-        Ok(Place { address: Some(address.into()), is_local: is_local || through_peer, through_peer, ..place })
+        Ok(Place {
+            address: Some(address.into()),
+            is_local: is_local || through_peer,
+            through_peer,
+            ..place
+        })
     }
 
     fn read_site(&self, label: &str, container: &LabeledContainer) -> Result<Site, String> {
@@ -177,7 +217,13 @@ impl DockerSource {
             }
         };
         let label_of = |name: &str| container.labels.get(name).map(String::as_str);
-        let of_compose = || Some(format!("{}/{}", label_of(COMPOSE_SERVICE[0])?, label_of(COMPOSE_SERVICE[1])?));
+        let of_compose = || {
+            Some(format!(
+                "{}/{}",
+                label_of(COMPOSE_SERVICE[0])?,
+                label_of(COMPOSE_SERVICE[1])?
+            ))
+        };
         let service = label_of(SERVICE).map(str::to_owned).or_else(of_compose);
         Ok(Site {
             hosts: label.splitn(NAMES_MAX, ',').map(read_host).collect::<Result<_, _>>()?,
@@ -193,7 +239,10 @@ impl DockerSource {
         let port = match container.labels.get(PORT) {
             Some(text) => text.trim().parse().ok().filter(|port| *port != 0),
             // The only port of a shared network may be that of its owner.
-            None => exposed.first().copied().filter(|_| exposed.len() == 1 && container.network_owner.is_none()),
+            None => exposed
+                .first()
+                .copied()
+                .filter(|_| exposed.len() == 1 && container.network_owner.is_none()),
         };
         let port = port.ok_or_else(|| format!("its port is unknown; set the label {PORT} to a number"))?;
         let shared = self.address.or(own.address);
@@ -202,18 +251,32 @@ impl DockerSource {
             let ip = if self.through_peer { self.address } else { shared };
             return Ok((vec![SocketAddr::new(ip.unwrap_or(loopback), port)], false));
         }
-        let published = container.ports.iter().filter(|of| of.inner == port).filter_map(|of| of.published);
+        let published = container
+            .ports
+            .iter()
+            .filter(|of| of.inner == port)
+            .filter_map(|of| of.published);
         let mut published = published.filter_map(|at| match shared.unwrap_or(loopback) {
             _ if !at.ip().is_unspecified() => Some(at),
             ip => (ip.is_ipv4() == at.is_ipv4()).then_some(SocketAddr::new(ip, at.port())),
         });
         // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
-        let for_all = published.clone().find(|at| shared.is_some() && !own.is_local(at.ip()) && !self.through_peer);
+        let for_all = published
+            .clone()
+            .find(|at| shared.is_some() && !own.is_local(at.ip()) && !self.through_peer);
         let inner = match container.labels.get(NETWORK) {
-            Some(name) => vec![container.networks.get(name).ok_or(format!("it is not on the network in {NETWORK}"))?],
+            Some(name) => vec![
+                container
+                    .networks
+                    .get(name)
+                    .ok_or(format!("it is not on the network in {NETWORK}"))?,
+            ],
             None => container.networks.values().collect(),
         };
-        let for_own = inner.into_iter().map(|ip| SocketAddr::new(*ip, port)).chain(published.next());
+        let for_own = inner
+            .into_iter()
+            .map(|ip| SocketAddr::new(*ip, port))
+            .chain(published.next());
         Ok(for_all.map_or_else(|| (for_own.collect(), own.address.is_some()), |at| (vec![at], false)))
     }
 }
@@ -221,7 +284,10 @@ impl DockerSource {
 /// Returns the name of an image without its tag and digest.
 fn repository(image: &str) -> &str {
     let image = image.split('@').next().unwrap_or(image);
-    image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(name, _)| name)
+    image
+        .rsplit_once(':')
+        .filter(|(_, tag)| !tag.contains('/'))
+        .map_or(image, |(name, _)| name)
 }
 
 #[cfg(test)]
@@ -233,35 +299,90 @@ mod tests {
     #[test]
     fn labels_give_a_place_or_a_reason() {
         let (hosts, pools) = (vec!["*.example.com".parse().unwrap()], vec!["web".parse().unwrap()]);
-        let source =
-            DockerSource { through_peer: false, hosts, pools, engine: EngineAddress::default(), address: None };
+        let source = DockerSource {
+            through_peer: false,
+            hosts,
+            pools,
+            engine: EngineAddress::default(),
+            address: None,
+        };
         // The labels, the published address of port 80, the address of the peer, and the result.
         for (labels, published, own, expected) in [
-            ("host=Wiki.example.com", "0.0.0.0:81", "10.0.0.1", "wiki.example.com 10.0.0.1:81"),
-            ("host=a.example.com,b.example.com", "10.0.0.9:81", "10.0.0.1", "a.example.com 10.0.0.9:81"),
+            (
+                "host=Wiki.example.com",
+                "0.0.0.0:81",
+                "10.0.0.1",
+                "wiki.example.com 10.0.0.1:81",
+            ),
+            (
+                "host=a.example.com,b.example.com",
+                "10.0.0.9:81",
+                "10.0.0.1",
+                "a.example.com 10.0.0.9:81",
+            ),
             ("pool=web", "", "10.0.0.1", "web 172.17.0.2:80 local"),
             ("pool=web", "127.0.0.1:81", "10.0.0.1", "web 172.17.0.2:80 local"),
             ("pool=web port=90", "0.0.0.0:81", "10.0.0.1", "web 172.17.0.2:90 local"),
             ("pool=web", "0.0.0.0:81", "", "web 172.17.0.2:80"),
             ("pool=db", "", "", "pool \"db\" is not in `pools` of [[discover]]"),
-            ("host=a.example.com,example.org", "", "", "example.org is not in `hosts` of [[discover]]"),
-            ("host=*.example.com", "", "", "\"*.example.com\" in its label evenkeel.host is no host name"),
-            ("pool=web port=http", "", "", "its port is unknown; set the label evenkeel.port to a number"),
-            ("pool=web weight=0", "", "", "its label evenkeel.weight is not a number from 1 to 1000"),
-            ("pool=web network=back", "", "", "it is not on the network in evenkeel.network"),
+            (
+                "host=a.example.com,example.org",
+                "",
+                "",
+                "example.org is not in `hosts` of [[discover]]",
+            ),
+            (
+                "host=*.example.com",
+                "",
+                "",
+                "\"*.example.com\" in its label evenkeel.host is no host name",
+            ),
+            (
+                "pool=web port=http",
+                "",
+                "",
+                "its port is unknown; set the label evenkeel.port to a number",
+            ),
+            (
+                "pool=web weight=0",
+                "",
+                "",
+                "its label evenkeel.weight is not a number from 1 to 1000",
+            ),
+            (
+                "pool=web network=back",
+                "",
+                "",
+                "it is not on the network in evenkeel.network",
+            ),
         ] {
             let pairs = labels.split(' ').filter_map(|label| label.split_once('='));
             let container = LabeledContainer {
                 image: "wiki:2".to_owned(),
-                labels: pairs.map(|(name, text)| (format!("evenkeel.{name}"), text.to_owned())).collect(),
+                labels: pairs
+                    .map(|(name, text)| (format!("evenkeel.{name}"), text.to_owned()))
+                    .collect(),
                 is_running: true,
                 networks: [("bridge".to_owned(), "172.17.0.2".parse().unwrap())].into(),
-                ports: vec![ContainerPort { inner: 80, published: published.parse().ok() }],
+                ports: vec![ContainerPort {
+                    inner: 80,
+                    published: published.parse().ok(),
+                }],
                 ..LabeledContainer::default()
             };
-            let own = OwnPeer { peer: "p1".parse().unwrap(), region: None, address: own.parse().ok() };
-            let describe =
-                |of: Place| format!("{} {}{}", of.pool, of.address.unwrap(), if of.is_local { " local" } else { "" });
+            let own = OwnPeer {
+                peer: "p1".parse().unwrap(),
+                region: None,
+                address: own.parse().ok(),
+            };
+            let describe = |of: Place| {
+                format!(
+                    "{} {}{}",
+                    of.pool,
+                    of.address.unwrap(),
+                    if of.is_local { " local" } else { "" }
+                )
+            };
             let place = source.read_labels(&container, &own, |addresses| addresses.first().copied());
             assert_eq!(place.map_or_else(|error| error, describe), expected);
         }
@@ -274,7 +395,10 @@ mod tests {
         assert_eq!(state.results_since(&mut published), []);
         state.record(Ok(stopping.clone()));
         state.record(Err(error.clone()));
-        assert_eq!(state.results_since(&mut published), [Ok(&stopping[..]), Err(error.clone())]);
+        assert_eq!(
+            state.results_since(&mut published),
+            [Ok(&stopping[..]), Err(error.clone())]
+        );
         assert_eq!(state.results_since(&mut published), [Err(error)]);
         state.record(Ok(stopping.clone()));
         assert_eq!(state.results_since(&mut published), [Ok(&stopping[..])]);
@@ -282,7 +406,11 @@ mod tests {
 
     #[test]
     fn versions_of_an_image_are_one_service() {
-        for image in ["a.example:5000/wiki", "a.example:5000/wiki:2", "a.example:5000/wiki:2@sha256:00"] {
+        for image in [
+            "a.example:5000/wiki",
+            "a.example:5000/wiki:2",
+            "a.example:5000/wiki:2@sha256:00",
+        ] {
             assert_eq!(repository(image), "a.example:5000/wiki");
         }
     }

@@ -34,7 +34,11 @@ section! {
 impl ExecSource {
     pub(super) fn check(&self, s: &mut SectionReader<'_>) {
         if self.pool.is_some() == self.servers {
-            s.error("pool", "a command prints either nodes or servers", "write either `pool`, or servers = true");
+            s.error(
+                "pool",
+                "a command prints either nodes or servers",
+                "write either `pool`, or servers = true",
+            );
         }
     }
 
@@ -54,29 +58,47 @@ impl ExecSource {
     }
 
     async fn run_command(&self, commands: &Commands) -> Result<Vec<u8>, String> {
-        let program = commands.get(self.command.as_str()).ok_or("the settings no longer have this [[command]]")?;
+        let program = commands
+            .get(self.command.as_str())
+            .ok_or("the settings no longer have this [[command]]")?;
         let result = program.run_with(Vec::new(), &[]).await?;
         if result.status.success() {
             return Ok(result.stdout);
         }
-        Err(format!("{}; {}", result.status, result.last_stderr_line()).trim_end_matches("; ").to_owned())
+        Err(format!("{}; {}", result.status, result.last_stderr_line())
+            .trim_end_matches("; ")
+            .to_owned())
     }
 
     fn read_output(&self, source: &Source, region: Option<&RegionName>, output: &[u8]) -> Result<Listing, String> {
         let entries: Vec<Value> = serde_json::from_slice(output.strip_prefix(b"\xef\xbb\xbf").unwrap_or(output))
             .map_err(|error| format!("its output is not a complete JSON array ({error})"))?;
         let listing = Listing::new(source.clone(), Vec::new(), sys::wall_now_ms());
-        let listing = Listing { private_region: region.cloned(), ..listing };
+        let listing = Listing {
+            private_region: region.cloned(),
+            ..listing
+        };
         let Some(pool) = &self.pool else {
             read_parts(json!({ "server": entries }))?;
-            return Ok(Listing { servers: entries, ..listing });
+            return Ok(Listing {
+                servers: entries,
+                ..listing
+            });
         };
-        let nodes: Result<Vec<Value>, String> =
-            entries.into_iter().map(|entry| complete_node(pool, region, entry)).collect();
+        let nodes: Result<Vec<Value>, String> = entries
+            .into_iter()
+            .map(|entry| complete_node(pool, region, entry))
+            .collect();
         let catalog = read_parts(json!({ "pool": [{ "name": pool, "node": nodes? }] }))?;
         let instances = catalog.nodes().map(|(_, node)| {
             let place = Place::new(pool.clone(), Some(node.address.clone()), node.region.clone());
-            ListedInstance { id: node.id.clone(), place: Ok(Place { weight: node.weight.get(), ..place }) }
+            ListedInstance {
+                id: node.id.clone(),
+                place: Ok(Place {
+                    weight: node.weight.get(),
+                    ..place
+                }),
+            }
         });
         let mut instances: Vec<ListedInstance> = instances.collect();
         instances.sort_unstable_by(|a, b| a.id.cmp(&b.id));
@@ -87,12 +109,19 @@ impl ExecSource {
 /// Gives an entry of the output its default id. A string is an address. `private`: the region of this peer, if it is
 /// private.
 fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) -> Result<Value, String> {
-    let mut entry = if entry.is_string() { json!({ "address": entry }) } else { entry };
+    let mut entry = if entry.is_string() {
+        json!({ "address": entry })
+    } else {
+        entry
+    };
     let (Some(keys), Some(address)) = (entry.as_object(), entry["address"].as_str()) else {
         return Err("an entry of its output has no address".to_owned());
     };
     if keys.keys().any(|key| !NODE_KEYS.contains(&key.as_str())) {
-        return Err(format!("an entry of its output has other keys than {}", NODE_KEYS.join(", ")));
+        return Err(format!(
+            "an entry of its output has other keys than {}",
+            NODE_KEYS.join(", ")
+        ));
     }
     let region = private.map(|own| entry["region"].as_str().unwrap_or(own.as_str()).to_owned());
     if entry["id"].is_null() {
@@ -108,11 +137,18 @@ fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) ->
 /// Returns true if the listing that a new one replaces has servers, or nodes that are not down.
 fn has_working_entries(new: &Listing, handle: &DiscoveryHandle) -> bool {
     let table = handle.lock_table();
-    table.leases(sys::now()).iter().map(|lease| lease.listing).filter(|of| of.rivalry() == new.rivalry()).any(
-        |listing| {
-            !listing.servers.is_empty() || listing.instances.iter().any(|instance| handle.passes_checks(&instance.id))
-        },
-    )
+    table
+        .leases(sys::now())
+        .iter()
+        .map(|lease| lease.listing)
+        .filter(|of| of.rivalry() == new.rivalry())
+        .any(|listing| {
+            !listing.servers.is_empty()
+                || listing
+                    .instances
+                    .iter()
+                    .any(|instance| handle.passes_checks(&instance.id))
+        })
 }
 
 #[cfg(test)]
@@ -122,9 +158,17 @@ mod tests {
     #[test]
     fn an_output_is_read_completely_or_not_at_all() {
         let (command, pool) = ("list".parse::<CommandName>().unwrap(), "web".parse().ok());
-        let source = ExecSource { command: command.clone(), pool, servers: false, interval: Duration::ZERO };
+        let source = ExecSource {
+            command: command.clone(),
+            pool,
+            servers: false,
+            interval: Duration::ZERO,
+        };
         for (output, expected) in [
-            (r#"["10.0.0.2:80", {"id": "a", "address": "10.0.0.1:80", "weight": 2}]"#, Ok("a web-10.0.0.2-80")),
+            (
+                r#"["10.0.0.2:80", {"id": "a", "address": "10.0.0.1:80", "weight": 2}]"#,
+                Ok("a web-10.0.0.2-80"),
+            ),
             ("\u{feff}[\"[fd00::1]:80\"]\r\n", Ok("web--fd00--1--80")),
             ("[]", Ok("")),
             ("", Err("not a complete JSON array")),
@@ -135,7 +179,13 @@ mod tests {
             (r#"[{"address": "10.0.0.1:80", "weight": 0}]"#, Err("weight")),
         ] {
             let listing = source.read_output(&Source::Exec(command.clone()), None, output.as_bytes());
-            let ids = listing.map(|of| of.instances.iter().map(|one| one.id.as_str()).collect::<Vec<_>>().join(" "));
+            let ids = listing.map(|of| {
+                of.instances
+                    .iter()
+                    .map(|one| one.id.as_str())
+                    .collect::<Vec<_>>()
+                    .join(" ")
+            });
             match (ids, expected) {
                 (Ok(ids), Ok(expected)) => assert_eq!(ids, expected),
                 (Err(error), Err(expected)) => assert!(error.contains(expected), "{output}: {error}"),

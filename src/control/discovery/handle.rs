@@ -84,17 +84,26 @@ impl DiscoveryHandle {
             matches!(source, Source::Registered(_)) || sources.iter().any(|of| of.source(&own) == *source)
         };
         saved.retain(|peer, _| *peer == own || address.is_some());
-        saved.entry(own.clone()).or_default().retain(|of| exists(&of.source) && of.service().is_none());
+        saved
+            .entry(own.clone())
+            .or_default()
+            .retain(|of| exists(&of.source) && of.service().is_none());
         let mut table = LeaseTable::new(own.clone(), saved, now);
         table.set_ended(read_ended(&secrets.table()));
-        context.state.update_and_wake_if(|state| state.set_discovered(merge(&own, &table.leases(now))));
+        context
+            .state
+            .update_and_wake_if(|state| state.set_discovered(merge(&own, &table.leases(now))));
 
         let inbox = Inbox::default();
         let region = Some(context.own.region.clone()).filter(|region| *region != RegionName::default());
         let handle = Self {
             context: context.clone(),
             secrets: secrets.clone(),
-            own: OwnPeer { peer: own, region, address },
+            own: OwnPeer {
+                peer: own,
+                region,
+                address,
+            },
             saved: watch::Sender::default(),
             table: Arc::new(Mutex::new(table)),
             failures: Arc::default(),
@@ -106,14 +115,19 @@ impl DiscoveryHandle {
         ];
         children.extend(sources.iter().zip(1..).map(|(source, number)| {
             let setup = (source.clone(), handle.clone(), commands.clone());
-            ChildSpec::task(&format!("discover-{number}"), setup, |(of, handle, commands)| of.run(handle, commands))
+            ChildSpec::task(&format!("discover-{number}"), setup, |(of, handle, commands)| {
+                of.run(handle, commands)
+            })
         }));
         (handle, children)
     }
 
     /// Returns the region of this peer if it is private, so that other regions may have the same addresses.
     pub(super) fn private_region(&self) -> Option<&RegionName> {
-        self.own.region.as_ref().filter(|region| self.context.state.load().applied.catalog.is_private(region))
+        self.own
+            .region
+            .as_ref()
+            .filter(|region| self.context.state.load().applied.catalog.is_private(region))
     }
 
     /// Returns all instances that run, with the reason if one is no node at this peer.
@@ -122,7 +136,9 @@ impl DiscoveryHandle {
         let view = self.context.view.load();
         for instance in instances.iter_mut().filter(|instance| instance.refusal.is_none()) {
             let has_no_pool = instance.pool.as_ref().filter(|pool| view.pool(pool).is_none());
-            let is_taken = view.node(&instance.id).is_some_and(|(_, of)| of.node.origin == NodeOrigin::Catalog);
+            let is_taken = view
+                .node(&instance.id)
+                .is_some_and(|(_, of)| of.node.origin == NodeOrigin::Catalog);
             instance.refusal = (has_no_pool.map(|pool| format!("the catalog has no pool {pool}; add it")))
                 .or_else(|| is_taken.then(|| "a node of the catalog has the same id; rename one".to_owned()));
         }
@@ -140,7 +156,12 @@ impl DiscoveryHandle {
                 ..Problem::new(ProblemCode::DiscoveryFailing, message, advice)
             }
         };
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner).iter().map(describe).collect()
+        self.failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .map(describe)
+            .collect()
     }
 
     /// Responds to a request of a peer.
@@ -191,12 +212,20 @@ impl DiscoveryHandle {
     #[cfg(feature = "docker")]
     pub(super) fn listed_addresses(&self, source: &Source) -> Vec<evenkeel_core::model::NodeAddress> {
         let instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));
-        instances.into_iter().filter(|of| of.source == *source).filter_map(|of| of.address).collect()
+        instances
+            .into_iter()
+            .filter(|of| of.source == *source)
+            .filter_map(|of| of.address)
+            .collect()
     }
 
     /// Returns true if a node exists, and is not known to be down.
     pub(super) fn passes_checks(&self, id: &NodeId) -> bool {
-        self.context.view.load().node(id).is_some_and(|(_, node)| node.may_work())
+        self.context
+            .view
+            .load()
+            .node(id)
+            .is_some_and(|(_, node)| node.may_work())
     }
 
     pub(super) fn lock_table(&self) -> MutexGuard<'_, LeaseTable> {

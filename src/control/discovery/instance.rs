@@ -73,7 +73,14 @@ pub struct Listing {
 
 impl Listing {
     pub(super) fn new(source: Source, instances: Vec<ListedInstance>, renewed_ms: u64) -> Self {
-        Self { source, renewed_ms, ttl_ms: None, instances, servers: Vec::new(), private_region: None }
+        Self {
+            source,
+            renewed_ms,
+            ttl_ms: None,
+            instances,
+            servers: Vec::new(),
+            private_region: None,
+        }
     }
 
     /// Returns what the listings of several peers have in common if only the newest of them counts.
@@ -88,7 +95,10 @@ impl Listing {
 
     /// Returns the pool of a registration; `None`: the listing has another source.
     pub(super) fn registered_pool(&self) -> Option<&PoolName> {
-        let instance = self.instances.first().filter(|_| matches!(self.source, Source::Registered(_)))?;
+        let instance = self
+            .instances
+            .first()
+            .filter(|_| matches!(self.source, Source::Registered(_)))?;
         instance.place.as_ref().ok().map(|place| &place.pool)
     }
 
@@ -149,7 +159,17 @@ impl Place {
     /// Creates the place of an instance that all peers reach.
     pub(super) fn new(pool: PoolName, address: Option<NodeAddress>, region: Option<RegionName>) -> Self {
         let (is_local, is_draining, through_peer) = (false, false, false);
-        Self { pool, site: None, address, weight: 1, region, is_local, is_draining, through_peer, program: None }
+        Self {
+            pool,
+            site: None,
+            address,
+            weight: 1,
+            region,
+            is_local,
+            is_draining,
+            through_peer,
+            program: None,
+        }
     }
 }
 
@@ -201,18 +221,40 @@ impl OwnPeer {
 
 /// Reads a catalog in JSON. The error describes its first fault.
 pub(super) fn read_parts(document: Value) -> Result<Catalog, String> {
-    let Value::Object(document) = document else { return Err("it is not an object".to_owned()) };
+    let Value::Object(document) = document else {
+        return Err("it is not an object".to_owned());
+    };
     let read = read_catalog(&document, UnknownKeys::Refused).map(|read| read.catalog);
     read.map_err(|error| {
-        error.faults.first().map(|fault| format!("{}: {}", fault.key, fault.wrong)).unwrap_or_default()
+        error
+            .faults
+            .first()
+            .map(|fault| format!("{}: {}", fault.key, fault.wrong))
+            .unwrap_or_default()
     })
 }
 
 /// Turns any text into a name. The end of a long text is replaced by its hash, so that names stay different.
 pub(super) fn to_name<T: FromStr<Err = IdError>>(text: &str) -> Result<T, String> {
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' || c == '_' { c.to_ascii_lowercase() } else { '-' };
-    let name: String = text.chars().map(plain).skip_while(|c| !c.is_ascii_alphanumeric()).collect();
-    let shortened = || format!("{}-{:08x}", &name[..ID_BYTES_MAX - 9], hash_bytes(text.as_bytes()) >> 32);
+    let plain = |c: char| {
+        if c.is_ascii_alphanumeric() || c == '.' || c == '_' {
+            c.to_ascii_lowercase()
+        } else {
+            '-'
+        }
+    };
+    let name: String = text
+        .chars()
+        .map(plain)
+        .skip_while(|c| !c.is_ascii_alphanumeric())
+        .collect();
+    let shortened = || {
+        format!(
+            "{}-{:08x}",
+            &name[..ID_BYTES_MAX - 9],
+            hash_bytes(text.as_bytes()) >> 32
+        )
+    };
     let name = if name.len() > ID_BYTES_MAX { shortened() } else { name };
     name.parse().map_err(|error: IdError| error.to_string())
 }

@@ -65,13 +65,19 @@ pub(super) struct Lease<'a> {
 pub(super) fn end_of(id: &NodeId, ended_ms: u64, now_ms: u64) -> SecretChange {
     let until = (SecretScope::Public, now_ms + END_KEPT_MS);
     let end = SecretChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
-    SecretChange { precedence: ended_ms, ..end }
+    SecretChange {
+        precedence: ended_ms,
+        ..end
+    }
 }
 
 /// Returns the registrations that were ended, each with the time of its end.
 pub(super) fn read_ended(table: &SecretTable) -> BTreeMap<Source, u64> {
     let read = |(name, end): (&str, &Secret)| {
-        Some((Source::Registered(name.strip_prefix(DEREGISTERED_PREFIX)?.parse().ok()?), end.value.parse().ok()?))
+        Some((
+            Source::Registered(name.strip_prefix(DEREGISTERED_PREFIX)?.parse().ok()?),
+            end.value.parse().ok()?,
+        ))
     };
     table.with_prefix(DEREGISTERED_PREFIX).filter_map(read).collect()
 }
@@ -80,8 +86,18 @@ impl LeaseTable {
     /// Creates the table from the reports that an earlier process has saved. Their leases begin again.
     pub(super) fn new(own: PeerId, saved: Reports, now: Instant) -> Self {
         let (peers, ended, expired, revived) = Default::default();
-        let mut table = Self { own, peers, ended, expired, revived, changes: 0, own_changes: 0 };
-        saved.into_iter().for_each(|(peer, listings)| table.set_report(peer, listings, now));
+        let mut table = Self {
+            own,
+            peers,
+            ended,
+            expired,
+            revived,
+            changes: 0,
+            own_changes: 0,
+        };
+        saved
+            .into_iter()
+            .for_each(|(peer, listings)| table.set_report(peer, listings, now));
         table
     }
 
@@ -104,25 +120,46 @@ impl LeaseTable {
     fn set_report(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
         listings.retain(|listing| !is_ended(&self.ended, listing));
         let before = self.peers.remove(&peer).map(|of| of.leases).unwrap_or_default();
-        let is_known = |new: &Listing| before.get(&new.source).is_some_and(|(old, _)| old.has_same_content(new));
+        let is_known = |new: &Listing| {
+            before
+                .get(&new.source)
+                .is_some_and(|(old, _)| old.has_same_content(new))
+        };
         if listings.len() != before.len() || !listings.iter().all(is_known) {
             self.count_change(peer == self.own);
         }
         let lease = |new: Listing| {
-            let same = before.get(&new.source).filter(|(old, _)| old.renewed_ms == new.renewed_ms);
+            let same = before
+                .get(&new.source)
+                .filter(|(old, _)| old.renewed_ms == new.renewed_ms);
             (new.source.clone(), (new, same.map_or(now, |(_, renewed)| *renewed)))
         };
         if !listings.is_empty() && (self.peers.len() < PEERS_MAX || peer == self.own) {
-            self.peers.insert(peer, PeerLeases { heard: now, leases: listings.into_iter().map(lease).collect() });
+            self.peers.insert(
+                peer,
+                PeerLeases {
+                    heard: now,
+                    leases: listings.into_iter().map(lease).collect(),
+                },
+            );
         }
     }
 
     /// Adds the listings of a silent peer that another one still has, unless this peer knows them.
     pub(super) fn adopt(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
-        let heard = self.peers.get(&peer).map_or(now.checked_sub(SILENCE_MAX), |of| Some(of.heard));
-        let Some(heard) = heard.filter(|heard| peer != self.own && now >= *heard + SILENCE_MAX) else { return };
+        let heard = self
+            .peers
+            .get(&peer)
+            .map_or(now.checked_sub(SILENCE_MAX), |of| Some(of.heard));
+        let Some(heard) = heard.filter(|heard| peer != self.own && now >= *heard + SILENCE_MAX) else {
+            return;
+        };
         let known = self.report_of(&peer);
-        listings.retain(|listing| self.peers.get(&peer).is_none_or(|of| !of.leases.contains_key(&listing.source)));
+        listings.retain(|listing| {
+            self.peers
+                .get(&peer)
+                .is_none_or(|of| !of.leases.contains_key(&listing.source))
+        });
         self.set_report(peer.clone(), [known, listings].concat(), now);
         self.peers.entry(peer).and_modify(|of| of.heard = heard);
     }
@@ -131,8 +168,13 @@ impl LeaseTable {
     pub(super) fn orphans(&self, passes_checks: impl Fn(&NodeId) -> bool, now: Instant) -> Reports {
         let works =
             |of: &Listing| of.service().is_none() && matches!(&of.source, Source::Registered(id) if passes_checks(id));
-        let silent = self.peers.keys().filter(|peer| **peer != self.own && self.is_silent(peer, now));
-        silent.map(|peer| (peer.clone(), self.report_of(peer).into_iter().filter(works).collect())).collect()
+        let silent = self
+            .peers
+            .keys()
+            .filter(|peer| **peer != self.own && self.is_silent(peer, now));
+        silent
+            .map(|peer| (peer.clone(), self.report_of(peer).into_iter().filter(works).collect()))
+            .collect()
     }
 
     /// Replaces the registrations that were ended, and removes their listings.
@@ -143,20 +185,34 @@ impl LeaseTable {
 
     /// Returns the time of the latest renewal of a source at any peer.
     pub(super) fn last_renewal_ms(&self, source: &Source) -> Option<u64> {
-        self.peers.values().filter_map(|of| Some(of.leases.get(source)?.0.renewed_ms)).max()
+        self.peers
+            .values()
+            .filter_map(|of| Some(of.leases.get(source)?.0.renewed_ms))
+            .max()
     }
 
     /// Adds, replaces or renews a listing of this peer.
     pub(super) fn put(&mut self, listing: Listing, now: Instant) -> Result<(), TableFullError> {
-        let own = self.peers.entry(self.own.clone()).or_insert(PeerLeases { heard: now, leases: BTreeMap::new() });
-        let others = || own.leases.values().map(|(other, _)| other).filter(|other| other.source != listing.source);
+        let own = self.peers.entry(self.own.clone()).or_insert(PeerLeases {
+            heard: now,
+            leases: BTreeMap::new(),
+        });
+        let others = || {
+            own.leases
+                .values()
+                .map(|(other, _)| other)
+                .filter(|other| other.source != listing.source)
+        };
         let of_same_group = others().filter(|other| other.registered_pool() == listing.registered_pool());
         if of_same_group.map(Listing::size).sum::<usize>() + listing.size() > DISCOVERED_MAX
             || others().count() >= NODES_MAX
         {
             return Err(TableFullError);
         }
-        let is_renewal = own.leases.get(&listing.source).is_some_and(|(old, _)| old.has_same_content(&listing));
+        let is_renewal = own
+            .leases
+            .get(&listing.source)
+            .is_some_and(|(old, _)| old.has_same_content(&listing));
         own.leases.insert(listing.source.clone(), (listing, now));
         if !is_renewal {
             self.count_change(true);
@@ -178,10 +234,14 @@ impl LeaseTable {
 
     /// Removes the services of silent peers that meet a condition.
     pub(super) fn remove_services(&mut self, is_gone: impl Fn(&PeerId, &NodeId) -> bool, now: Instant) {
-        for (peer, of) in self.peers.iter_mut().filter(|(peer, of)| **peer != self.own && now >= of.heard + SILENCE_MAX)
+        for (peer, of) in self
+            .peers
+            .iter_mut()
+            .filter(|(peer, of)| **peer != self.own && now >= of.heard + SILENCE_MAX)
         {
             let before = of.leases.len();
-            of.leases.retain(|_, (listing, _)| !listing.service().is_some_and(|id| is_gone(peer, id)));
+            of.leases
+                .retain(|_, (listing, _)| !listing.service().is_some_and(|id| is_gone(peer, id)));
             self.changes += u64::from(of.leases.len() < before);
         }
     }
@@ -198,7 +258,9 @@ impl LeaseTable {
                     return true;
                 }
                 let size = listing.size();
-                listing.instances.retain(|instance| is_silent && passes_checks(&instance.id));
+                listing
+                    .instances
+                    .retain(|instance| is_silent && passes_checks(&instance.id));
                 listing.servers.clear();
                 changed.extend((listing.size() < size).then_some(is_own));
                 if let (Source::Registered(id), true) = (&listing.source, is_silent && listing.size() == 0) {
@@ -223,8 +285,18 @@ impl LeaseTable {
             let silent_since = Some(*heard).filter(|heard| *peer != self.own && now >= *heard + SILENCE_MAX);
             for (listing, renewed) in leases.values() {
                 let source = listing.rivalry();
-                if newest.get(&source).is_none_or(|other| other.listing.renewed_ms < listing.renewed_ms) {
-                    newest.insert(source, Lease { peer, listing, until: lease_end(listing, *renewed, silent_since) });
+                if newest
+                    .get(&source)
+                    .is_none_or(|other| other.listing.renewed_ms < listing.renewed_ms)
+                {
+                    newest.insert(
+                        source,
+                        Lease {
+                            peer,
+                            listing,
+                            until: lease_end(listing, *renewed, silent_since),
+                        },
+                    );
                 }
             }
         }
@@ -235,7 +307,10 @@ impl LeaseTable {
     pub(super) fn has_rivals(&self) -> bool {
         let mut all = self.peers.values().flat_map(|of| &of.leases);
         let mut seen: BTreeMap<_, &Listing> = BTreeMap::new();
-        all.any(|(_, (new, _))| seen.insert(new.rivalry(), new).is_some_and(|old| !old.has_same_content(new)))
+        all.any(|(_, (new, _))| {
+            seen.insert(new.rivalry(), new)
+                .is_some_and(|old| !old.has_same_content(new))
+        })
     }
 
     /// Returns true if another peer has listings here, and has stopped reporting them.
@@ -245,12 +320,20 @@ impl LeaseTable {
 
     /// Returns the listings of one peer.
     pub(super) fn report_of(&self, peer: &PeerId) -> Vec<Listing> {
-        self.peers.get(peer).iter().flat_map(|of| of.leases.values()).map(|(listing, _)| listing.clone()).collect()
+        self.peers
+            .get(peer)
+            .iter()
+            .flat_map(|of| of.leases.values())
+            .map(|(listing, _)| listing.clone())
+            .collect()
     }
 
     /// Returns the listings of all peers.
     pub(super) fn reports(&self) -> Reports {
-        self.peers.keys().map(|peer| (peer.clone(), self.report_of(peer))).collect()
+        self.peers
+            .keys()
+            .map(|peer| (peer.clone(), self.report_of(peer)))
+            .collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -268,7 +351,10 @@ fn is_ended(ended: &BTreeMap<Source, u64>, listing: &Listing) -> bool {
 }
 
 fn lease_end(listing: &Listing, renewed: Instant, silent_since: Option<Instant>) -> Option<Instant> {
-    listing.ttl_ms.map(|ms| renewed + Duration::from_millis(ms)).or(silent_since.map(|since| since + LIST_TTL))
+    listing
+        .ttl_ms
+        .map(|ms| renewed + Duration::from_millis(ms))
+        .or(silent_since.map(|since| since + LIST_TTL))
 }
 
 #[cfg(test)]
@@ -278,14 +364,24 @@ mod tests {
 
     fn registration(renewed_ms: u64) -> Listing {
         let id: NodeId = "web-1".parse().unwrap();
-        let instance = ListedInstance { id: id.clone(), place: Ok(Place::new("web".parse().unwrap(), None, None)) };
-        Listing { ttl_ms: Some(30_000), ..Listing::new(Source::Registered(id), vec![instance], renewed_ms) }
+        let instance = ListedInstance {
+            id: id.clone(),
+            place: Ok(Place::new("web".parse().unwrap(), None, None)),
+        };
+        Listing {
+            ttl_ms: Some(30_000),
+            ..Listing::new(Source::Registered(id), vec![instance], renewed_ms)
+        }
     }
 
     #[test]
     fn an_ended_registration_returns_only_with_a_later_renewal() {
         let (now, other) = (evenkeel_core::sys::now(), "other".parse::<PeerId>().unwrap());
-        let mut table = LeaseTable::new("own".parse().unwrap(), [(other.clone(), vec![registration(5)])].into(), now);
+        let mut table = LeaseTable::new(
+            "own".parse().unwrap(),
+            [(other.clone(), vec![registration(5)])].into(),
+            now,
+        );
         table.set_ended([(registration(0).source, 5)].into());
         assert_eq!(table.leases(now).len(), 0);
         for (renewed_ms, leases) in [(5, 0), (6, 1)] {
@@ -309,11 +405,20 @@ mod tests {
 
     #[test]
     fn a_peer_adopts_instances_only_while_their_own_peer_is_silent() {
-        let (now, other) = (evenkeel_core::sys::now() + SILENCE_MAX, "other".parse::<PeerId>().unwrap());
+        let (now, other) = (
+            evenkeel_core::sys::now() + SILENCE_MAX,
+            "other".parse::<PeerId>().unwrap(),
+        );
         let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), now);
         table.adopt(other.clone(), vec![registration(5)], now);
-        assert_eq!(table.orphans(|_| true, now), [(other.clone(), vec![registration(5)])].into());
-        let listing = Listing { source: Source::Registered("web-2".parse().unwrap()), ..registration(6) };
+        assert_eq!(
+            table.orphans(|_| true, now),
+            [(other.clone(), vec![registration(5)])].into()
+        );
+        let listing = Listing {
+            source: Source::Registered("web-2".parse().unwrap()),
+            ..registration(6)
+        };
         table.set_report(other.clone(), vec![listing.clone()], now);
         table.adopt(other.clone(), vec![registration(5)], now);
         assert_eq!(table.report_of(&other), [listing]);
@@ -336,13 +441,24 @@ mod tests {
             ("other", None, 0, true, 9_000, true),
         ] {
             let start = evenkeel_core::sys::now();
-            let listing = Listing { ttl_ms: ttl_s.map(|seconds: u64| seconds * 1_000), ..registration(1) };
+            let listing = Listing {
+                ttl_ms: ttl_s.map(|seconds: u64| seconds * 1_000),
+                ..registration(1)
+            };
             let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);
             for seconds in [0, reported_s] {
-                table.set_report(peer.parse().unwrap(), vec![listing.clone()], start + Duration::from_secs(seconds));
+                table.set_report(
+                    peer.parse().unwrap(),
+                    vec![listing.clone()],
+                    start + Duration::from_secs(seconds),
+                );
             }
             table.expire(|_| passes, start + Duration::from_secs(at_s));
-            assert_eq!((!table.is_empty(), table.changes), (counts, 2 - u64::from(counts)), "{peer} {ttl_s:?} {at_s}");
+            assert_eq!(
+                (!table.is_empty(), table.changes),
+                (counts, 2 - u64::from(counts)),
+                "{peer} {ttl_s:?} {at_s}"
+            );
         }
     }
 }

@@ -46,18 +46,31 @@ pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
     let mut owners = Owners::new();
     let (mut discovered, mut speaks_http2) = (Discovered::default(), BTreeMap::new());
     for (status, place) in decide(own, leases, &mut owners) {
-        let Some(place) = place.filter(|_| status.refusal.is_none()) else { continue };
-        discovered.nodes.extend(to_node(&status, place).map(|node| (place.pool.clone(), node)));
+        let Some(place) = place.filter(|_| status.refusal.is_none()) else {
+            continue;
+        };
+        discovered
+            .nodes
+            .extend(to_node(&status, place).map(|node| (place.pool.clone(), node)));
         if let Some(program) = place.program {
             *speaks_http2.entry(&place.pool).or_insert(true) &= program.is_http2;
-            discovered.own_services.extend((status.peer == *own).then_some(status.id));
+            discovered
+                .own_services
+                .extend((status.peer == *own).then_some(status.id));
         }
     }
-    for catalog in owners.iter().filter_map(|(host, (_, place, site))| site.to_catalog(host, &place.pool).ok()) {
+    for catalog in owners
+        .iter()
+        .filter_map(|(host, (_, place, site))| site.to_catalog(host, &place.pool).ok())
+    {
         discovered.pools.extend_from_slice(catalog.pools());
         discovered.routes.extend_from_slice(catalog.routes());
     }
-    discovered.pools.extend(speaks_http2.into_iter().map(|(name, http2)| undeclared_pool(name.clone(), http2)));
+    discovered.pools.extend(
+        speaks_http2
+            .into_iter()
+            .map(|(name, http2)| undeclared_pool(name.clone(), http2)),
+    );
     let with_servers = leases.iter().filter(|lease| !lease.listing.servers.is_empty());
     for catalog in with_servers.filter_map(|lease| read_parts(json!({ "server": lease.listing.servers })).ok()) {
         discovered.servers.extend_from_slice(catalog.servers());
@@ -67,7 +80,10 @@ pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
 
 /// Returns all instances that run, in the order of their creation.
 pub(super) fn list_instances(own: &PeerId, leases: &[Lease<'_>]) -> Vec<InstanceStatus> {
-    decide(own, leases, &mut Owners::new()).into_iter().map(|(status, _)| status).collect()
+    decide(own, leases, &mut Owners::new())
+        .into_iter()
+        .map(|(status, _)| status)
+        .collect()
 }
 
 /// Decides which of the running instances become nodes, and fills in the owners of hosts.
@@ -79,7 +95,9 @@ fn decide<'a>(
     let mut statuses = Vec::new();
     for (lease, instance) in distinct_instances(own, leases) {
         let place = instance.place.as_ref();
-        let claimed = place.map_err(String::clone).and_then(|place| claim_hosts(&instance.id, place, owners));
+        let claimed = place
+            .map_err(String::clone)
+            .and_then(|place| claim_hosts(&instance.id, place, owners));
         if place.is_ok_and(|place| place.address.is_none()) {
             continue;
         }
@@ -106,14 +124,25 @@ fn decide<'a>(
 /// Returns each instance once, the oldest containers first. Several peers may read one engine, and a command may
 /// list an instance that has registered.
 fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lease<'a>, &'a ListedInstance)> {
-    let mut all: Vec<_> = leases.iter().flat_map(|of| of.listing.instances.iter().map(move |one| (of, one))).collect();
+    let mut all: Vec<_> = leases
+        .iter()
+        .flat_map(|of| of.listing.instances.iter().map(move |one| (of, one)))
+        .collect();
     all.sort_by_key(|(lease, instance)| {
         let place = instance.place.as_ref().ok();
         let is_unreachable = place.is_none_or(|place| place.is_local && !place.through_peer && lease.peer != own);
-        let created_s = place.and_then(|place| place.site.as_ref()).map_or(i64::MAX, |site| site.created_s);
+        let created_s = place
+            .and_then(|place| place.site.as_ref())
+            .map_or(i64::MAX, |site| site.created_s);
         let is_draining = place.is_some_and(|place| place.is_draining);
         // The list of a silent peer may be outdated.
-        (created_s, &instance.id, !is_draining, is_unreachable, lease.until.is_some())
+        (
+            created_s,
+            &instance.id,
+            !is_draining,
+            is_unreachable,
+            lease.until.is_some(),
+        )
     });
     let mut seen = BTreeSet::new();
     all.retain(|(_, instance)| seen.insert(&instance.id));
@@ -138,7 +167,10 @@ fn claim_hosts<'a>(id: &'a NodeId, place: &'a Place, owners: &mut Owners<'a>) ->
 }
 
 fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &Place) -> Option<Node> {
-    let draining = AdminState::Draining { begun: Revision::ZERO, timeout: None };
+    let draining = AdminState::Draining {
+        begun: Revision::ZERO,
+        timeout: None,
+    };
     Some(Node {
         weight: Weight::new(place.weight)?,
         region: place.region.clone(),
@@ -147,7 +179,11 @@ fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &P
             _ if place.is_draining => draining,
             _ => AdminState::Enabled,
         },
-        origin: if *is_local { NodeOrigin::DiscoveredLocally } else { NodeOrigin::Discovered },
+        origin: if *is_local {
+            NodeOrigin::DiscoveredLocally
+        } else {
+            NodeOrigin::Discovered
+        },
         scope: match place.program {
             Some(program) if program.is_private => NodeScope::Region,
             _ if place.through_peer => NodeScope::Peer(peer.clone()),
@@ -160,8 +196,17 @@ fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &P
 /// Returns the pool for services, if the catalog has none with this name. A service gets no request before its first
 /// good check.
 pub(super) fn undeclared_pool(name: PoolName, http2: bool) -> Pool {
-    let checks = Check { interval: CHECK_INTERVAL, ..Check::default() }.into();
-    Pool { http2, checks, panic: PanicMode::Closed, ..Pool::new(name) }
+    let checks = Check {
+        interval: CHECK_INTERVAL,
+        ..Check::default()
+    }
+    .into();
+    Pool {
+        http2,
+        checks,
+        panic: PanicMode::Closed,
+        ..Pool::new(name)
+    }
 }
 
 #[cfg(test)]
@@ -171,13 +216,30 @@ mod tests {
 
     /// Reads `id peer service created flags`: `s` for a stopped container, `l` for one without a published port.
     fn listing(text: &str) -> (PeerId, Listing) {
-        let [id, peer, service, created, flags] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
+        let [id, peer, service, created, flags] = text.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("{text}")
+        };
         let (hosts, created_s) = (vec!["wiki.example".to_owned()], created.parse().unwrap());
-        let site = Some(Site { hosts, service: service.to_owned(), created_s, health_path: None });
+        let site = Some(Site {
+            hosts,
+            service: service.to_owned(),
+            created_s,
+            health_path: None,
+        });
         let address = (!flags.contains('s')).then(|| "10.0.0.1:80".parse().unwrap());
-        let place = Place { site, is_local: flags.contains('l'), ..Place::new("wiki".parse().unwrap(), address, None) };
-        let instances = vec![ListedInstance { id: id.parse().unwrap(), place: Ok(place) }];
-        (peer.parse().unwrap(), Listing::new(Source::Docker(peer.parse().unwrap(), id.to_owned()), instances, 0))
+        let place = Place {
+            site,
+            is_local: flags.contains('l'),
+            ..Place::new("wiki".parse().unwrap(), address, None)
+        };
+        let instances = vec![ListedInstance {
+            id: id.parse().unwrap(),
+            place: Ok(place),
+        }];
+        (
+            peer.parse().unwrap(),
+            Listing::new(Source::Docker(peer.parse().unwrap(), id.to_owned()), instances, 0),
+        )
     }
 
     #[test]
@@ -191,13 +253,28 @@ mod tests {
             (["a other wiki 1 l", "a own wiki 1 l"], "a", ""),
         ] {
             let listings = containers.map(listing);
-            let leases = listings.each_ref().map(|(peer, listing)| Lease { peer, listing, until: None });
+            let leases = listings.each_ref().map(|(peer, listing)| Lease {
+                peer,
+                listing,
+                until: None,
+            });
             let own = "own".parse().unwrap();
             let (statuses, found) = (list_instances(&own, &leases), merge(&own, &leases));
             let used: Vec<_> = found.nodes.iter().map(|(_, node)| node.id.as_str()).collect();
-            let unused: Vec<_> = statuses.iter().filter(|of| of.refusal.is_some()).map(|of| of.id.as_str()).collect();
-            assert_eq!((&*used.join(" "), &*unused.join(" ")), (nodes, refused), "{containers:?}");
-            assert_eq!((found.pools.len(), found.routes[0].name.as_str()), (1, "docker.wiki.example"));
+            let unused: Vec<_> = statuses
+                .iter()
+                .filter(|of| of.refusal.is_some())
+                .map(|of| of.id.as_str())
+                .collect();
+            assert_eq!(
+                (&*used.join(" "), &*unused.join(" ")),
+                (nodes, refused),
+                "{containers:?}"
+            );
+            assert_eq!(
+                (found.pools.len(), found.routes[0].name.as_str()),
+                (1, "docker.wiki.example")
+            );
         }
     }
 }

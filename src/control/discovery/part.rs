@@ -83,7 +83,11 @@ impl Part for DiscoveryPart {
         let mut table = handle.lock_table();
         if !table.revived.is_empty() {
             let now_ms = evenkeel_core::sys::wall_now_ms();
-            let ends = table.revived.drain(..).map(|(id, renewed_ms)| end_of(&id, renewed_ms, now_ms)).collect();
+            let ends = table
+                .revived
+                .drain(..)
+                .map(|(id, renewed_ms)| end_of(&id, renewed_ms, now_ms))
+                .collect();
             let secrets = handle.secrets.clone();
             step.perform(async move { drop(secrets.share(ends).await) });
         }
@@ -107,7 +111,9 @@ impl Part for DiscoveryPart {
             for (peer, listings) in table.orphans(|id| handle.passes_checks(id), now) {
                 if !listings.is_empty() && !state.members.contains(&peer) {
                     let request = DiscoveryRequest::Orphans(peer, listings);
-                    let calls = handle.context.call_each(&request, living_peers(&state.peers), REPORT_TIMEOUT);
+                    let calls = handle
+                        .context
+                        .call_each(&request, living_peers(&state.peers), REPORT_TIMEOUT);
                     step.perform(async { drop(calls.join_all().await) });
                 }
             }
@@ -118,7 +124,10 @@ impl Part for DiscoveryPart {
             self.merged = (Some(table.changes), now);
             let discovered = merge(&handle.own.peer, &table.leases(now));
             log_changes(&step.state.discovered, &discovered);
-            handle.context.state.update_and_wake_if(|state| state.set_discovered(discovered));
+            handle
+                .context
+                .state
+                .update_and_wake_if(|state| state.set_discovered(discovered));
             if has_changed && table.changes > 0 {
                 handle.saved.send_replace(Arc::new(table.reports()));
             }
@@ -131,7 +140,11 @@ impl Part for DiscoveryPart {
             self.send_reports(own_changes, step);
         }
         let is_repeating = self.sent.values().any(|sent| sent.repeats_at.is_some());
-        if is_merged { (!is_idle || is_repeating).then_some(self.expires_at) } else { Some(merges_at) }
+        if is_merged {
+            (!is_idle || is_repeating).then_some(self.expires_at)
+        } else {
+            Some(merges_at)
+        }
     }
 }
 
@@ -139,18 +152,36 @@ impl DiscoveryPart {
     /// Sends the listings of this peer to the others, at an interval and when they have changed.
     fn send_reports(&mut self, changes: u64, step: &mut Step<Event>) {
         let (rows, now) = (Arc::clone(&step.state.peers), step.now);
-        let living = || rows.iter().filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect));
-        self.sent.retain(|peer, sent| sent.is_in_flight || living().any(|row| row.id == *peer));
+        let living = || {
+            rows.iter()
+                .filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect))
+        };
+        self.sent
+            .retain(|peer, sent| sent.is_in_flight || living().any(|row| row.id == *peer));
         for row in living() {
             let version = (row.incarnation, changes);
             let is_due = |sent: &SentListings| sent.version != version || sent.repeats_at.is_some_and(|at| at <= now);
-            if self.sent.get(&row.id).is_some_and(|sent| sent.is_in_flight || !is_due(sent)) {
+            if self
+                .sent
+                .get(&row.id)
+                .is_some_and(|sent| sent.is_in_flight || !is_due(sent))
+            {
                 continue;
             }
             let listings = self.handle.lock_table().report_of(&self.handle.own.peer);
             let repeats_at = (!listings.is_empty()).then_some(now + REPORT_INTERVAL);
-            self.sent.insert(row.id.clone(), SentListings { version, repeats_at, is_in_flight: true });
-            let response = self.handle.context.call(&row.id, DiscoveryRequest::Report(listings), REPORT_TIMEOUT);
+            self.sent.insert(
+                row.id.clone(),
+                SentListings {
+                    version,
+                    repeats_at,
+                    is_in_flight: true,
+                },
+            );
+            let response = self
+                .handle
+                .context
+                .call(&row.id, DiscoveryRequest::Report(listings), REPORT_TIMEOUT);
             let peer = row.id.clone();
             step.spawn(async { Event::Sent(peer, response.await.is_some()) });
         }
@@ -158,7 +189,12 @@ impl DiscoveryPart {
 }
 
 fn log_changes(before: &Discovered, after: &Discovered) {
-    let ids = |of: &Discovered| of.nodes.iter().map(|(_, node)| node.id.clone()).collect::<BTreeSet<NodeId>>();
+    let ids = |of: &Discovered| {
+        of.nodes
+            .iter()
+            .map(|(_, node)| node.id.clone())
+            .collect::<BTreeSet<NodeId>>()
+    };
     let (old, new) = (ids(before), ids(after));
     for (pool, node) in after.nodes.iter().filter(|(_, node)| !old.contains(&node.id)) {
         tracing::info!(node = %node.id, %pool, address = %node.address, "Discovered a node");

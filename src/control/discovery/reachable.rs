@@ -34,15 +34,26 @@ pub(super) struct AddressChooser {
 
 impl AddressChooser {
     pub(super) fn new(saved: Vec<NodeAddress>) -> Self {
-        Self { saved, last: HashMap::new(), next: HashMap::new(), searches: JoinSet::new() }
+        Self {
+            saved,
+            last: HashMap::new(),
+            next: HashMap::new(),
+            searches: JoinSet::new(),
+        }
     }
 
     /// Returns the address at which a container has responded, or the most likely one during the search.
     pub(super) fn choose(&mut self, id: &str, addresses: Vec<SocketAddr>) -> Option<SocketAddr> {
-        let [first, _, ..] = addresses[..] else { return addresses.first().copied() };
+        let [first, _, ..] = addresses[..] else {
+            return addresses.first().copied();
+        };
         let candidates = (id.to_owned(), addresses);
         let (address, search) = self.last.remove(&candidates).unwrap_or_else(|| {
-            let saved = candidates.1.iter().copied().find(|address| self.saved.contains(&(*address).into()));
+            let saved = candidates
+                .1
+                .iter()
+                .copied()
+                .find(|address| self.saved.contains(&(*address).into()));
             (saved.unwrap_or(first), self.searches.spawn(search(candidates.clone())))
         });
         self.next.insert(candidates, (address, search));
@@ -79,7 +90,10 @@ async fn search(candidates: Candidates) -> (Candidates, SocketAddr) {
         }
         // For a peer in a container, the number of a published port may lead to its own listener or API.
         if let Some(best) = best
-            && (best == candidates.1[0] || spawn_blocking(move || !sys::is_own_listener(best)).await.unwrap_or(false))
+            && (best == candidates.1[0]
+                || spawn_blocking(move || !sys::is_own_listener(best))
+                    .await
+                    .unwrap_or(false))
         {
             return (candidates, best);
         }
@@ -89,7 +103,9 @@ async fn search(candidates: Candidates) -> (Candidates, SocketAddr) {
 
 /// Returns true if a connection is accepted, and is not closed at once.
 async fn responds(address: SocketAddr) -> bool {
-    let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await else { return false };
+    let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await else {
+        return false;
+    };
     !matches!(timeout(CLOSED_WITHIN, stream.read_u8()).await, Ok(Err(_)))
 }
 

@@ -48,7 +48,14 @@ pub enum RegistrationError {
 impl DiscoveryHandle {
     /// Begins or renews the lease of an instance, and returns the id of its node.
     pub fn register(&self, registration: Registration) -> Result<NodeId, RegistrationError> {
-        let Registration { pool, address, weight, region, ttl, is_draining } = registration;
+        let Registration {
+            pool,
+            address,
+            weight,
+            region,
+            ttl,
+            is_draining,
+        } = registration;
         let id = self.registered_id(&pool, address)?;
         let place = Place {
             weight: weight.get(),
@@ -56,9 +63,15 @@ impl DiscoveryHandle {
             is_draining,
             ..Place::new(pool, Some(address.into()), region.or_else(|| self.own.region.clone()))
         };
-        let instances = vec![ListedInstance { id: id.clone(), place: Ok(place) }];
+        let instances = vec![ListedInstance {
+            id: id.clone(),
+            place: Ok(place),
+        }];
         let listing = Listing::new(Source::Registered(id.clone()), instances, self.next_time_ms(&id));
-        self.put(Listing { ttl_ms: u64::try_from(ttl.as_millis()).ok(), ..listing })?;
+        self.put(Listing {
+            ttl_ms: u64::try_from(ttl.as_millis()).ok(),
+            ..listing
+        })?;
         Ok(id)
     }
 
@@ -75,7 +88,8 @@ impl DiscoveryHandle {
         let request = DiscoveryRequest::Deregister(id.clone());
         let own = self.handle_request(self.own.peer.clone(), request.clone());
         let ((responses, _), delivery) = tokio::join!(
-            self.context.call_all(&request, |_| true, CALL_TIMEOUT, async { Some(own) }),
+            self.context
+                .call_all(&request, |_| true, CALL_TIMEOUT, async { Some(own) }),
             self.secrets.share(vec![end])
         );
         Ok((id, responses.iter().any(|(_, has_existed)| *has_existed), delivery))
@@ -83,9 +97,15 @@ impl DiscoveryHandle {
 
     /// Returns the time for a renewal or an end. It is after all that this peer has seen, whatever the clocks say.
     pub(super) fn next_time_ms(&self, id: &NodeId) -> u64 {
-        let ended_ms =
-            self.secrets.table().get(&format!("{DEREGISTERED_PREFIX}{id}")).and_then(|of| of.value.parse().ok());
-        let seen_ms = self.lock_table().last_renewal_ms(&Source::Registered(id.clone())).max(ended_ms);
+        let ended_ms = self
+            .secrets
+            .table()
+            .get(&format!("{DEREGISTERED_PREFIX}{id}"))
+            .and_then(|of| of.value.parse().ok());
+        let seen_ms = self
+            .lock_table()
+            .last_renewal_ms(&Source::Registered(id.clone()))
+            .max(ended_ms);
         sys::wall_now_ms().max(seen_ms.map_or(0, |seen_ms| seen_ms.saturating_add(1)))
     }
 
@@ -101,20 +121,35 @@ impl DiscoveryHandle {
             return None;
         }
         // A peer that shuts down still has requests. One of an earlier release has only declared pools.
-        let is_declared = view.node(id).is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.pool.name));
+        let is_declared = view
+            .node(id)
+            .is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.pool.name));
         let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
         let counts = |peer: &_| {
             *peer == self.own.peer || (!is_local && state.peers.iter().any(|row| row.id == *peer && may_call(row)))
         };
-        let drains = self.context.drain_left(id).await.into_iter().filter(|(peer, _)| counts(peer));
+        let drains = self
+            .context
+            .drain_left(id)
+            .await
+            .into_iter()
+            .filter(|(peer, _)| counts(peer));
         drains.map(|(_, left)| left.map(|left| u64::from(left.in_flight))).sum()
     }
 
     fn registered_id(&self, pool: &PoolName, address: SocketAddr) -> Result<NodeId, RegistrationError> {
         let ip = address.ip();
 
-        let machine = if self.own.is_local(ip) { self.own.peer.to_string() } else { ip.to_string() };
-        let machine = self.private_region().map(|region| format!("{region}-")).unwrap_or_default() + &machine;
+        let machine = if self.own.is_local(ip) {
+            self.own.peer.to_string()
+        } else {
+            ip.to_string()
+        };
+        let machine = self
+            .private_region()
+            .map(|region| format!("{region}-"))
+            .unwrap_or_default()
+            + &machine;
         let id = to_name(&format!("{pool}-{machine}-{}", address.port())).ok();
         id.filter(|_| is_of_machine(ip)).ok_or(RegistrationError::Address(ip))
     }
@@ -143,9 +178,21 @@ mod tests {
     #[test]
     fn an_empty_row_and_that_of_a_stopped_process_are_not_current() {
         let empty = PeerRow::new("a".parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
-        let running = PeerRow { software: Some("evenkeel".to_owned()), ..empty.clone() };
-        let stopping = PeerRow { leaving: true, ..running.clone() };
-        let stopped = PeerRow { state: PeerState::Dead, ..stopping.clone() };
-        assert_eq!([&empty, &running, &stopping, &stopped].map(is_current), [false, true, true, false]);
+        let running = PeerRow {
+            software: Some("evenkeel".to_owned()),
+            ..empty.clone()
+        };
+        let stopping = PeerRow {
+            leaving: true,
+            ..running.clone()
+        };
+        let stopped = PeerRow {
+            state: PeerState::Dead,
+            ..stopping.clone()
+        };
+        assert_eq!(
+            [&empty, &running, &stopping, &stopped].map(is_current),
+            [false, true, true, false]
+        );
     }
 }

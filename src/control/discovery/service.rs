@@ -32,7 +32,8 @@ impl DiscoveryHandle {
     /// Returns the id of the node for a service of this peer.
     pub fn service_id(&self, OwnService { pool, address, .. }: &OwnService) -> Result<NodeId, RegistrationError> {
         let id = to_name(&format!("{pool}-{}-{}", self.own.peer, address.port())).ok();
-        id.filter(|_| is_of_machine(address.ip())).ok_or(RegistrationError::Address(address.ip()))
+        id.filter(|_| is_of_machine(address.ip()))
+            .ok_or(RegistrationError::Address(address.ip()))
     }
 
     /// Begins or renews the lease of a service.
@@ -49,9 +50,15 @@ impl DiscoveryHandle {
             }),
             ..Place::new(of.pool.clone(), Some(of.address.into()), Some(region.clone()))
         };
-        let instances = vec![ListedInstance { id: id.clone(), place: Ok(place) }];
+        let instances = vec![ListedInstance {
+            id: id.clone(),
+            place: Ok(place),
+        }];
         let listing = Listing::new(Source::Registered(id.clone()), instances, self.next_time_ms(id));
-        Ok(self.put(Listing { ttl_ms: Some(TTL_MS), ..listing })?)
+        Ok(self.put(Listing {
+            ttl_ms: Some(TTL_MS),
+            ..listing
+        })?)
     }
 
     /// Ends the lease of a service. The next report of this peer lacks it.
@@ -63,7 +70,11 @@ impl DiscoveryHandle {
     /// may have its port by now. They decide only while this peer hears no other one, and may be cut off itself.
     pub(super) fn has_service_died(&self, peer: &PeerId, id: &NodeId) -> bool {
         let state = self.context.state.load();
-        let is_usable = || self.context.view.read(|view| view.node(id).is_some_and(|(_, node)| node.is_usable()));
+        let is_usable = || {
+            self.context
+                .view
+                .read(|view| view.node(id).is_some_and(|(_, node)| node.is_usable()))
+        };
         !(state.members.contains(peer) || (state.members.is_alone() && is_usable()))
     }
 }

@@ -10,7 +10,11 @@ use super::exec::ExecSource;
 use super::handle::DiscoveryHandle;
 use super::instance::Source;
 
-const FROM: OneOf = OneOf(if cfg!(feature = "docker") { &["docker", "exec"] } else { &["exec"] });
+const FROM: OneOf = OneOf(if cfg!(feature = "docker") {
+    &["docker", "exec"]
+} else {
+    &["exec"]
+});
 
 /// A source in the settings of a peer.
 #[derive(Clone, Debug, PartialEq)]

@@ -49,7 +49,10 @@ impl AddressTable {
             return;
         }
         if self.rank != Some(target.rank) {
-            *self = Self { rank: Some(target.rank), regions: BTreeMap::new() };
+            *self = Self {
+                rank: Some(target.rank),
+                regions: BTreeMap::new(),
+            };
         }
         let region = self.regions.entry(target.region.clone()).or_default();
         let weight = target.weight.max(f64::MIN_POSITIVE);
@@ -124,7 +127,12 @@ mod tests {
         let mut table = AddressTable::default();
         for (name, rank, weight, addresses) in targets {
             let addresses: Vec<IpAddr> = addresses.iter().map(|address| ip(address)).collect();
-            let target = WeightedTarget { region: &region(name), rank: *rank, weight: *weight, latency: None };
+            let target = WeightedTarget {
+                region: &region(name),
+                rank: *rank,
+                weight: *weight,
+                latency: None,
+            };
             table.add_if_best_rank(&target, &addresses);
         }
         table
@@ -142,26 +150,41 @@ mod tests {
         assert_eq!((names(&mixed), mixed.rank), (vec!["us".to_owned()], Some(Usable)));
         let without = table(&[("eu", Backup, 1.0, &["192.0.2.1"]), ("us", Usable, 1.0, &[])]);
         assert_eq!(names(&without), ["us"]);
-        assert!(without.in_region(&region("us")).unwrap().draw_addresses(1, &mut Rng::from_seed(1)).is_empty());
+        assert!(
+            without
+                .in_region(&region("us"))
+                .unwrap()
+                .draw_addresses(1, &mut Rng::from_seed(1))
+                .is_empty()
+        );
         assert_eq!(table(&[]).regions().len(), 0);
     }
 
     #[test]
     fn addresses_are_drawn_by_weight() {
-        let table =
-            table(&[("eu", NodeRank::Usable, 3.0, &["192.0.2.1"]), ("eu", NodeRank::Usable, 1.0, &["192.0.2.2"])]);
+        let table = table(&[
+            ("eu", NodeRank::Usable, 3.0, &["192.0.2.1"]),
+            ("eu", NodeRank::Usable, 1.0, &["192.0.2.2"]),
+        ]);
         let addresses = table.in_region(&region("eu")).unwrap();
         let mut rng = Rng::from_seed(1);
-        let first = (0..1_000).filter(|_| addresses.draw_addresses(1, &mut rng) == [ip("192.0.2.1")]).count();
+        let first = (0..1_000)
+            .filter(|_| addresses.draw_addresses(1, &mut rng) == [ip("192.0.2.1")])
+            .count();
         assert!((700..800).contains(&first), "{first} of 1000");
         assert_eq!(addresses.draw_addresses(5, &mut rng).len(), 2, "no address is repeated");
     }
 
     #[test]
     fn a_very_light_address_completes_an_answer() {
-        let table =
-            table(&[("eu", NodeRank::Usable, 1e9, &["192.0.2.1"]), ("eu", NodeRank::Usable, 1e-9, &["192.0.2.2"])]);
-        let drawn = table.in_region(&region("eu")).unwrap().draw_addresses(2, &mut Rng::from_seed(1));
+        let table = table(&[
+            ("eu", NodeRank::Usable, 1e9, &["192.0.2.1"]),
+            ("eu", NodeRank::Usable, 1e-9, &["192.0.2.2"]),
+        ]);
+        let drawn = table
+            .in_region(&region("eu"))
+            .unwrap()
+            .draw_addresses(2, &mut Rng::from_seed(1));
         assert_eq!(drawn, [ip("192.0.2.1"), ip("192.0.2.2")]);
     }
 }

@@ -100,7 +100,9 @@ impl Directory {
         }
         let dead = dead_or_silent_regions(&peers);
         let listed_name = |settings| ListedName::new(settings, &view, &peers, &dead);
-        let listed = names.iter().map(|settings| (settings.name.to_wire(), listed_name(settings)));
+        let listed = names
+            .iter()
+            .map(|settings| (settings.name.to_wire(), listed_name(settings)));
         let names: HashMap<Vec<u8>, ListedName> = listed.collect();
         Self {
             rate_limit: settings.rate_limit,
@@ -138,7 +140,9 @@ impl Directory {
 
     /// Returns whether answers for a listed name contain the addresses of this pool.
     pub(super) fn uses_pool(&self, pool: &PoolName) -> bool {
-        self.names.values().any(|name| name.settings.pool.as_ref() == Some(pool))
+        self.names
+            .values()
+            .any(|name| name.settings.pool.as_ref() == Some(pool))
     }
 
     /// Returns the peers that answers can name.
@@ -161,7 +165,9 @@ impl Directory {
         }
         let above = name_and_parents(&end).skip(usize::from(is_whole));
         let mut above = above.filter(|parent| self.lengths.contains(&parent.len()));
-        above.find_map(|parent| self.names.get(parent)).map_or(FoundName::Unlisted, FoundName::Below)
+        above
+            .find_map(|parent| self.names.get(parent))
+            .map_or(FoundName::Unlisted, FoundName::Below)
     }
 
     /// Returns the region of a client: by its address, or else that of this peer.
@@ -171,7 +177,9 @@ impl Directory {
         locate: impl FnOnce(IpAddr) -> Option<GeoLocation>,
     ) -> &RegionName {
         let regions = self.view.regions();
-        regions.region_of_address(client, locate).unwrap_or_else(|| regions.own())
+        regions
+            .region_of_address(client, locate)
+            .unwrap_or_else(|| regions.own())
     }
 
     /// Returns whether a region lists an address range with this address.
@@ -191,11 +199,17 @@ impl Directory {
     ) -> ChosenAddresses {
         let table = name.table(family);
         let regions = self.view.regions();
-        let conditions = RegionConditions { regions, loads: &self.loads, lost: &self.lost };
+        let conditions = RegionConditions {
+            regions,
+            loads: &self.loads,
+            lost: &self.lost,
+        };
         let order = region_order(name.strategy, client, table, (regions, &self.distances), rng);
         let chosen = choose_region(order, table, conditions, rng, note);
         ChosenAddresses {
-            addresses: chosen.map(|region| region.draw_addresses(name.settings.count.get(), rng)).unwrap_or_default(),
+            addresses: chosen
+                .map(|region| region.draw_addresses(name.settings.count.get(), rng))
+                .unwrap_or_default(),
             depends_on_client: name.strategy == RegionStrategy::Nearest && table.regions().len() > 1,
         }
     }
@@ -214,13 +228,21 @@ impl Directory {
         // For each node or peer with an address there: whether its rank is worse because the region is dead.
         let are_lost: Vec<bool> = match &name.settings.pool {
             None => {
-                let peers = self.peers.iter().filter(|peer| peer.region == *region && has_address(&peer.addresses));
+                let peers = self
+                    .peers
+                    .iter()
+                    .filter(|peer| peer.region == *region && has_address(&peer.addresses));
                 peers.map(|_| self.dead.contains(region)).collect()
             }
             Some(pool) => {
-                let Some(pool) = self.view.pool(pool) else { return RegionOutcome::NoAddress };
+                let Some(pool) = self.view.pool(pool) else {
+                    return RegionOutcome::NoAddress;
+                };
                 let own = self.view.regions().own();
-                let nodes = pool.instances.iter().filter(|node| node.node.region.as_ref().unwrap_or(own) == region);
+                let nodes = pool
+                    .instances
+                    .iter()
+                    .filter(|node| node.node.region.as_ref().unwrap_or(own) == region);
                 let nodes = nodes.filter(|node| has_address(first_address(node).as_slice()));
                 nodes.map(|node| self.rank_node(node, region).1.is_some()).collect()
             }
@@ -265,7 +287,12 @@ impl ListedName {
             for peer in peers {
                 let (rank, latency) = (peer.status.rank(), peer.round_trip);
                 name.add_if_best_rank(
-                    &WeightedTarget { region: &peer.region, rank, weight: 1.0, latency },
+                    &WeightedTarget {
+                        region: &peer.region,
+                        rank,
+                        weight: 1.0,
+                        latency,
+                    },
                     &peer.addresses,
                 );
             }
@@ -281,7 +308,12 @@ impl ListedName {
         for node in pool.instances.iter() {
             let region = node.node.region.as_ref().unwrap_or(view.regions().own());
             let (rank, _) = rank_node(node, region, dead);
-            let target = WeightedTarget { region, rank, weight: node.effective_weight, latency: node.latency };
+            let target = WeightedTarget {
+                region,
+                rank,
+                weight: node.effective_weight,
+                latency: node.latency,
+            };
             if target.rank <= last {
                 name.add_if_best_rank(&target, first_address(node).as_slice());
             }
@@ -329,9 +361,13 @@ mod tests {
     const US_CLIENT: &str = "198.51.100.7";
 
     fn three_peers() -> Vec<DnsCandidate> {
-        [("ams", "eu", "192.0.2.1"), ("nyc", "us", "192.0.2.2"), ("own", "ap", "192.0.2.3")]
-            .map(|(id, region, address)| peer(id, region, address))
-            .into()
+        [
+            ("ams", "eu", "192.0.2.1"),
+            ("nyc", "us", "192.0.2.2"),
+            ("own", "ap", "192.0.2.3"),
+        ]
+        .map(|(id, region, address)| peer(id, region, address))
+        .into()
     }
 
     fn of_peers(peers: Vec<DnsCandidate>, shifts: Vec<Shift>) -> Directory {
@@ -345,7 +381,12 @@ mod tests {
 
     fn of_nodes(nodes: &[SampleNode<'_>], change: impl Fn(&mut evenkeel_core::model::Pool)) -> Directory {
         let view = view(nodes, regions(), Vec::new(), change);
-        Directory::new(&settings(vec![listed("edge.example", Some("web"))]), view, Vec::new(), sys::now())
+        Directory::new(
+            &settings(vec![listed("edge.example", Some("web"))]),
+            view,
+            Vec::new(),
+            sys::now(),
+        )
     }
 
     fn find<'d>(directory: &'d Directory, name: &str) -> FoundName<'d> {
@@ -354,10 +395,19 @@ mod tests {
 
     /// Returns the addresses that 300 queries of a client get.
     fn answers(directory: &Directory, client: &str, family: AddressFamily) -> BTreeSet<String> {
-        let FoundName::Listed(name) = find(directory, "Edge.example") else { panic!("the name is listed") };
+        let FoundName::Listed(name) = find(directory, "Edge.example") else {
+            panic!("the name is listed")
+        };
         let (region, mut rng) = (directory.client_region(ip(client), |_| None), Rng::from_seed(1));
-        let mut answer = || directory.choose_addresses(name, family, region, &mut rng, |_, _| ()).addresses;
-        (0..300).flat_map(|_| answer()).map(|address| address.to_string()).collect()
+        let mut answer = || {
+            directory
+                .choose_addresses(name, family, region, &mut rng, |_, _| ())
+                .addresses
+        };
+        (0..300)
+            .flat_map(|_| answer())
+            .map(|address| address.to_string())
+            .collect()
     }
 
     fn v4(directory: &Directory, client: &str) -> Vec<String> {
@@ -369,7 +419,11 @@ mod tests {
         let directory = of_peers(three_peers(), Vec::new());
         assert_eq!(v4(&directory, EU_CLIENT), ["192.0.2.1"]);
         assert_eq!(v4(&directory, US_CLIENT), ["192.0.2.2"]);
-        assert_eq!(v4(&directory, "192.0.2.200"), ["192.0.2.3"], "an unknown client is in the region of this peer");
+        assert_eq!(
+            v4(&directory, "192.0.2.200"),
+            ["192.0.2.3"],
+            "an unknown client is in the region of this peer"
+        );
         assert!(answers(&directory, EU_CLIENT, AddressFamily::V6).is_empty());
     }
 
@@ -378,7 +432,11 @@ mod tests {
         let mut peers = three_peers();
         peers[1].status = PeerAvailability::Silent;
         let directory = of_peers(peers, Vec::new());
-        assert_eq!(v4(&directory, US_CLIENT), ["192.0.2.3"], "without measurements, the region of this peer");
+        assert_eq!(
+            v4(&directory, US_CLIENT),
+            ["192.0.2.3"],
+            "without measurements, the region of this peer"
+        );
         for (eu_ms, ap_ms, expected) in [(85.0, 150.0, "192.0.2.1"), (150.0, 85.0, "192.0.2.3")] {
             let measured = distances(&[("eu", "us", Some(eu_ms)), ("ap", "us", Some(ap_ms))]);
             let directory = of_peers(directory.peers().to_vec(), Vec::new()).with_distances(Arc::new(measured));
@@ -388,12 +446,19 @@ mod tests {
 
     #[test]
     fn answers_do_not_name_a_peer_that_is_gone_while_another_is_left() {
-        for status in
-            [PeerAvailability::Silent, PeerAvailability::Leaving, PeerAvailability::Dead, PeerAvailability::Starting]
-        {
+        for status in [
+            PeerAvailability::Silent,
+            PeerAvailability::Leaving,
+            PeerAvailability::Dead,
+            PeerAvailability::Starting,
+        ] {
             let mut peers = three_peers();
             peers[0].status = status;
-            assert_eq!(v4(&of_peers(peers.clone(), Vec::new()), EU_CLIENT), ["192.0.2.2"], "{status:?}");
+            assert_eq!(
+                v4(&of_peers(peers.clone(), Vec::new()), EU_CLIENT),
+                ["192.0.2.2"],
+                "{status:?}"
+            );
             peers.truncate(1);
             assert_eq!(v4(&of_peers(peers, Vec::new()), EU_CLIENT), ["192.0.2.1"], "{status:?}");
         }
@@ -428,35 +493,63 @@ mod tests {
         for peer in &mut peers[1..] {
             peer.status = PeerAvailability::Dead;
         }
-        assert_eq!(v4(&of_peers(peers, Vec::new()), EU_CLIENT), [""; 0], "a peer is alive, but not with IPv4");
+        assert_eq!(
+            v4(&of_peers(peers, Vec::new()), EU_CLIENT),
+            [""; 0],
+            "a peer is alive, but not with IPv4"
+        );
     }
 
     #[test]
     fn peers_of_a_shifted_region_get_no_new_clients() {
-        let shift = Shift { region: region("eu"), stays: RetainedShare::NONE, to: Some(region("ap")) };
+        let shift = Shift {
+            region: region("eu"),
+            stays: RetainedShare::NONE,
+            to: Some(region("ap")),
+        };
         assert_eq!(v4(&of_peers(three_peers(), vec![shift]), EU_CLIENT), ["192.0.2.3"]);
     }
 
     #[test]
     fn answers_name_usable_nodes_of_the_nearest_region() {
-        let nodes =
-            |eu: char, us: char| of_nodes(&[("a", "eu", "192.0.2.1:80", eu), ("b", "us", "192.0.2.2:80", us)], |_| ());
+        let nodes = |eu: char, us: char| {
+            of_nodes(
+                &[("a", "eu", "192.0.2.1:80", eu), ("b", "us", "192.0.2.2:80", us)],
+                |_| (),
+            )
+        };
         assert_eq!(v4(&nodes('U', 'U'), EU_CLIENT), ["192.0.2.1"]);
         assert_eq!(v4(&nodes('D', 'U'), EU_CLIENT), ["192.0.2.2"]);
-        assert_eq!(v4(&nodes('x', 'U'), EU_CLIENT), ["192.0.2.2"], "a draining node gets no new clients");
+        assert_eq!(
+            v4(&nodes('x', 'U'), EU_CLIENT),
+            ["192.0.2.2"],
+            "a draining node gets no new clients"
+        );
         assert_eq!(v4(&nodes('D', 'D'), EU_CLIENT), ["192.0.2.1"], "no better node is left");
         assert_eq!(v4(&nodes('x', 'x'), EU_CLIENT), [""; 0]);
         let closed = |pool: &mut evenkeel_core::model::Pool| pool.panic = PanicMode::Closed;
-        assert_eq!(v4(&of_nodes(&[("a", "eu", "192.0.2.1:80", 'D')], closed), EU_CLIENT), [""; 0]);
+        assert_eq!(
+            v4(&of_nodes(&[("a", "eu", "192.0.2.1:80", 'D')], closed), EU_CLIENT),
+            [""; 0]
+        );
     }
 
     #[test]
     fn nodes_of_a_region_whose_peers_fell_silent_are_avoided() {
-        let view =
-            view(&[("a", "eu", "192.0.2.1:80", 'U'), ("b", "us", "192.0.2.2:80", 'U')], regions(), Vec::new(), |_| ());
+        let view = view(
+            &[("a", "eu", "192.0.2.1:80", 'U'), ("b", "us", "192.0.2.2:80", 'U')],
+            regions(),
+            Vec::new(),
+            |_| (),
+        );
         let mut peers = three_peers();
         peers[0].status = PeerAvailability::Silent;
-        let directory = Directory::new(&settings(vec![listed("edge.example", Some("web"))]), view, peers, sys::now());
+        let directory = Directory::new(
+            &settings(vec![listed("edge.example", Some("web"))]),
+            view,
+            peers,
+            sys::now(),
+        );
         assert_eq!(v4(&directory, EU_CLIENT), ["192.0.2.2"]);
     }
 
@@ -470,25 +563,50 @@ mod tests {
             let settings = settings(vec![listed("edge.example", Some("web"))]);
             v4(&Directory::new(&settings, view, peers, sys::now()), EU_CLIENT)
         };
-        assert_eq!(answer('h', PeerAvailability::Dead), ["192.0.2.2"], "the last verdict is from before the failure");
-        assert_eq!(answer('U', PeerAvailability::Dead), ["192.0.2.1"], "a peer elsewhere reaches the node");
+        assert_eq!(
+            answer('h', PeerAvailability::Dead),
+            ["192.0.2.2"],
+            "the last verdict is from before the failure"
+        );
+        assert_eq!(
+            answer('U', PeerAvailability::Dead),
+            ["192.0.2.1"],
+            "a peer elsewhere reaches the node"
+        );
         assert_eq!(answer('h', PeerAvailability::Alive), ["192.0.2.1"]);
-        assert_eq!(answer('h', PeerAvailability::Leaving), ["192.0.2.1"], "only the peer shuts down");
+        assert_eq!(
+            answer('h', PeerAvailability::Leaving),
+            ["192.0.2.1"],
+            "only the peer shuts down"
+        );
     }
 
     #[test]
     fn nodes_are_named_by_weight_and_family() {
         let directory = of_nodes(
-            &[("a", "eu", "192.0.2.1:80", 'U'), ("b", "eu", "192.0.2.2:80", 'U'), ("c", "eu", "[2001:db8::3]:80", 'U')],
+            &[
+                ("a", "eu", "192.0.2.1:80", 'U'),
+                ("b", "eu", "192.0.2.2:80", 'U'),
+                ("c", "eu", "[2001:db8::3]:80", 'U'),
+            ],
             |pool| pool.nodes[0].weight = Weight::new(3).unwrap(),
         );
-        let FoundName::Listed(name) = find(&directory, "edge.example") else { panic!("the name is listed") };
+        let FoundName::Listed(name) = find(&directory, "edge.example") else {
+            panic!("the name is listed")
+        };
         let (region, mut rng) = (region("eu"), Rng::from_seed(1));
-        let mut first =
-            || directory.choose_addresses(name, AddressFamily::V4, &region, &mut rng, |_, _| ()).addresses[0];
+        let mut first = || {
+            directory
+                .choose_addresses(name, AddressFamily::V4, &region, &mut rng, |_, _| ())
+                .addresses[0]
+        };
         let heavy = (0..1_000).filter(|_| first() == ip("192.0.2.1")).count();
         assert!((700..800).contains(&heavy), "{heavy} of 1000");
-        assert!(answers(&directory, EU_CLIENT, AddressFamily::V6).iter().eq(["2001:db8::3"]));
+        assert!(
+            answers(&directory, EU_CLIENT, AddressFamily::V6)
+                .iter()
+                .eq(["2001:db8::3"])
+        );
     }
 
     #[test]
@@ -501,17 +619,28 @@ mod tests {
             sys::now(),
         );
         assert!(matches!(find(&directory, "example.com"), FoundName::Parent(_)));
-        for (name, above) in
-            [("a.b.edge.example.com", "edge.example.com"), ("a.www.edge.example.com", "www.edge.example.com")]
-        {
-            let FoundName::Below(listed) = find(&directory, name) else { panic!("{name} is below a listed name") };
+        for (name, above) in [
+            ("a.b.edge.example.com", "edge.example.com"),
+            ("a.www.edge.example.com", "www.edge.example.com"),
+        ] {
+            let FoundName::Below(listed) = find(&directory, name) else {
+                panic!("{name} is below a listed name")
+            };
             assert_eq!(listed.settings.name.as_str(), above);
         }
         let deep = format!("{}edge.example.com", "a.".repeat(110));
-        let FoundName::Below(listed) = find(&directory, &deep) else { panic!("{deep} is below a listed name") };
+        let FoundName::Below(listed) = find(&directory, &deep) else {
+            panic!("{deep} is below a listed name")
+        };
         assert_eq!(listed.settings.name.as_str(), "edge.example.com");
         let deep_elsewhere = format!("{}example.org", "a.".repeat(110));
-        for name in ["com", "other.example.com", "edge.example.org", "xedge.example.com", deep_elsewhere.as_str()] {
+        for name in [
+            "com",
+            "other.example.com",
+            "edge.example.org",
+            "xedge.example.com",
+            deep_elsewhere.as_str(),
+        ] {
             assert!(matches!(find(&directory, name), FoundName::Unlisted), "{name}");
         }
     }

@@ -35,7 +35,9 @@ pub fn region_distances_child(
                     let peers = select_peers(&context.own, &context.state.load().peers);
                     let mut known = Arc::clone(&distances.borrow());
                     for peer in &peers {
-                        let Some(results) = speed.results_of(peer).await else { continue };
+                        let Some(results) = speed.results_of(peer).await else {
+                            continue;
+                        };
                         let mut updated = RegionDistances::clone(&known);
                         // Most results may be those of nodes. Freeing thousands of them here would delay the timers of
                         // this thread.
@@ -58,7 +60,11 @@ pub fn region_distances_child(
 
 /// Returns the first living peer of each region. Every peer selects the same ones, and so gets the same results.
 fn select_peers(own: &Member, rows: &[PeerRow]) -> Vec<PeerId> {
-    let region_of = |peer: &PeerId| rows.iter().find(|row| row.id == *peer).and_then(|row| row.region.as_ref());
+    let region_of = |peer: &PeerId| {
+        rows.iter()
+            .find(|row| row.id == *peer)
+            .and_then(|row| row.region.as_ref())
+    };
     let others = living_peers(rows).filter(|peer| **peer != own.id);
     let others = others.filter_map(|peer| Some((region_of(peer)?, peer)));
     let mut peers: Vec<(&RegionName, &PeerId)> = others.chain([(&own.region, &own.id)]).collect();
@@ -90,7 +96,10 @@ mod tests {
             row("new-1", None, PeerState::Alive),
         ];
         let asked = |id: &str, region: &str| -> Vec<String> {
-            let own = Member { id: id.parse().unwrap(), region: region.parse().unwrap() };
+            let own = Member {
+                id: id.parse().unwrap(),
+                region: region.parse().unwrap(),
+            };
             select_peers(&own, &rows).iter().map(ToString::to_string).collect()
         };
         assert_eq!(asked("waw-2", "eu"), ["fra-1", "nyc-1"]);

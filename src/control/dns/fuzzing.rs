@@ -26,14 +26,23 @@ pub(crate) fn check_query(message: &[u8]) {
 }
 
 fn check_response(query: &[u8], response: &[u8], amplification_max: usize) {
-    assert!(response.len() <= amplification_max * query.len(), "{query:?} gets {response:?}");
+    assert!(
+        response.len() <= amplification_max * query.len(),
+        "{query:?} gets {response:?}"
+    );
     assert_eq!(response[..2], query[..2]);
     assert_eq!(RawQuery::check_header(response).err(), Some(QueryError::NotAQuery));
 }
 
 /// Returns a plain query, and one with EDNS and a client subnet.
 pub(crate) fn sample_queries() -> Vec<Vec<u8>> {
-    let (header, question) = (&b"\x12\x34\x01\0\0\x01\0\0\0\0\0"[..], &b"\x03www\x04test\0\0\x1c\0\x01"[..]);
+    let (header, question) = (
+        &b"\x12\x34\x01\0\0\x01\0\0\0\0\0"[..],
+        &b"\x03www\x04test\0\0\x1c\0\x01"[..],
+    );
     let edns = b"\0\0\x29\x04\xd0\0\0\0\0\0\x0b\0\x08\0\x07\0\x01\x18\0\xc0\0\x02";
-    vec![[header, &[0], question].concat(), [header, &[1], question, edns].concat()]
+    vec![
+        [header, &[0], question].concat(),
+        [header, &[1], question, edns].concat(),
+    ]
 }

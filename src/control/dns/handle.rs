@@ -61,7 +61,9 @@ impl DnsHandle {
         rng: &mut Rng,
     ) -> Option<DnsExplanation> {
         let directory = self.directory.load_full();
-        let FoundName::Listed(listed) = directory.find(&name.to_wire()) else { return None };
+        let FoundName::Listed(listed) = directory.find(&name.to_wire()) else {
+            return None;
+        };
         let client_region = directory.client_region(client, |client| self.geo.locate(client));
         let mut regions: Vec<(RegionName, RegionOutcome)> = Vec::new();
         let chosen = directory.choose_addresses(listed, family, client_region, rng, |name, outcome| {
@@ -107,7 +109,9 @@ mod tests {
             geo: GeoCell::default(),
         };
         let name = "edge.example".parse().unwrap();
-        let answer = handle.explain(&name, AddressFamily::V4, ip("203.0.113.7"), &mut Rng::from_seed(1)).unwrap();
+        let answer = handle
+            .explain(&name, AddressFamily::V4, ip("203.0.113.7"), &mut Rng::from_seed(1))
+            .unwrap();
         let (first, outcome) = &answer.regions[0];
         assert_eq!(*first, region("eu"), "the region of the client is considered first");
         *outcome

@@ -88,7 +88,10 @@ impl FromStr for DnsName {
             return Err(DnsNameError::Wildcard);
         }
         // The last label of a name is not a number. Otherwise an IP address would be a name.
-        let is_address = text.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
+        let is_address = text
+            .rsplit('.')
+            .next()
+            .is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
         if text.len() > NAME_BYTES_MAX || is_address || !text.split('.').all(is_label) {
             return Err(DnsNameError::Invalid);
         }

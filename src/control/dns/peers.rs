@@ -151,7 +151,11 @@ pub(super) fn dead_or_silent_regions(peers: &[DnsCandidate]) -> BTreeSet<RegionN
 /// Returns the regions without a living peer in which another peer has one of these states.
 fn regions_without_living_peers(peers: &[DnsCandidate], states: &[PeerAvailability]) -> BTreeSet<RegionName> {
     let in_state = |states: &[PeerAvailability]| -> BTreeSet<RegionName> {
-        peers.iter().filter(|peer| states.contains(&peer.status)).map(|peer| peer.region.clone()).collect()
+        peers
+            .iter()
+            .filter(|peer| states.contains(&peer.status))
+            .map(|peer| peer.region.clone())
+            .collect()
     };
     &in_state(states) - &in_state(&[PeerAvailability::Alive, PeerAvailability::Starting])
 }
@@ -191,7 +195,11 @@ mod tests {
         let status = |silence: &SilenceDetector, ms: u64| {
             collect_dns_candidates(peer("own", "ap", "192.0.2.9"), &rows, &[], silence, at(ms))[0].status
         };
-        assert_eq!(status(&silence, 0), PeerAvailability::Alive, "nothing is known about its link");
+        assert_eq!(
+            status(&silence, 0),
+            PeerAvailability::Alive,
+            "nothing is known about its link"
+        );
         for ms in [0, 1_000] {
             silence.record_received_datagrams(&[link("a", ms, start)], at(ms));
         }
@@ -200,7 +208,11 @@ mod tests {
         silence.record_received_datagrams(&[lost], at(1_500));
         assert_eq!(status(&silence, 2_400), PeerAvailability::Alive);
         assert_eq!(status(&silence, 2_500), PeerAvailability::Silent);
-        assert_eq!(status(&silence, 16_100), PeerAvailability::Alive, "other peers still hear from it");
+        assert_eq!(
+            status(&silence, 16_100),
+            PeerAvailability::Alive,
+            "other peers still hear from it"
+        );
         silence.record_received_datagrams(&[link("a", 1_001, start)], at(2_900));
         assert_eq!(status(&silence, 3_000), PeerAvailability::Alive);
     }
@@ -223,19 +235,42 @@ mod tests {
         );
         let states: Vec<_> = peers.iter().map(|peer| (peer.id.as_str(), peer.status)).collect();
         use PeerAvailability::{Alive, Dead, Leaving};
-        assert_eq!(states, [("a", Alive), ("b", Alive), ("c", Dead), ("d", Leaving), ("own", Alive)]);
+        assert_eq!(
+            states,
+            [("a", Alive), ("b", Alive), ("c", Dead), ("d", Leaving), ("own", Alive)]
+        );
         assert_eq!(peers[0].round_trip, Some(Duration::from_millis(30)));
     }
 
     #[test]
     fn a_region_is_lost_when_all_of_its_peers_are_silent_and_dead_when_none_is_left() {
-        let in_state = |id: &str, of: &str, status| DnsCandidate { status, ..peer(id, of, "192.0.2.1") };
+        let in_state = |id: &str, of: &str, status| DnsCandidate {
+            status,
+            ..peer(id, of, "192.0.2.1")
+        };
         use PeerAvailability::{Alive, Dead, Leaving, Silent};
-        let lost = |peers: &[DnsCandidate]| silent_regions(peers).iter().map(ToString::to_string).collect::<Vec<_>>();
-        let all = [("a", "eu", Silent), ("b", "eu", Leaving), ("c", "eu", Dead), ("d", "us", Alive)];
+        let lost = |peers: &[DnsCandidate]| {
+            silent_regions(peers)
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+        };
+        let all = [
+            ("a", "eu", Silent),
+            ("b", "eu", Leaving),
+            ("c", "eu", Dead),
+            ("d", "us", Alive),
+        ];
         assert_eq!(lost(&all.map(|(id, of, status)| in_state(id, of, status))), ["eu"]);
-        assert_eq!(lost(&[in_state("a", "eu", Silent), in_state("b", "eu", Alive)]), [""; 0]);
-        assert_eq!(lost(&[in_state("a", "eu", Dead)]), [""; 0], "from now on, health checks decide");
+        assert_eq!(
+            lost(&[in_state("a", "eu", Silent), in_state("b", "eu", Alive)]),
+            [""; 0]
+        );
+        assert_eq!(
+            lost(&[in_state("a", "eu", Dead)]),
+            [""; 0],
+            "from now on, health checks decide"
+        );
         let dead =
             |status| !dead_or_silent_regions(&[in_state("a", "eu", status), in_state("b", "eu", Leaving)]).is_empty();
         assert_eq!([Alive, Silent, Dead, Leaving].map(dead), [false, true, true, false]);

@@ -60,7 +60,11 @@ pub(super) enum QueryError {
 impl QueryError {
     /// Returns the result that metrics count.
     pub(super) fn result(self) -> QueryResult {
-        if self == Self::Transfer { QueryResult::Refused } else { QueryResult::Malformed }
+        if self == Self::Transfer {
+            QueryResult::Refused
+        } else {
+            QueryResult::Malformed
+        }
     }
 
     /// Returns the response code; `None` if the message must not be answered.
@@ -166,7 +170,13 @@ impl<'m> RawQuery<'m> {
     pub(super) fn decode(&self) -> Result<DnsQuery<'m>, QueryError> {
         let edns = self.read_edns().ok_or(QueryError::Malformed)?;
         let [record_type, class] = self.type_and_class();
-        Ok(DnsQuery { message: self.message, question_end: self.question_end, record_type, class, edns })
+        Ok(DnsQuery {
+            message: self.message,
+            question_end: self.question_end,
+            record_type,
+            class,
+            edns,
+        })
     }
 
     fn type_and_class(&self) -> [u16; 2] {
@@ -185,7 +195,18 @@ impl<'m> RawQuery<'m> {
         for _ in 0..count {
             let is_root = *rest.first()? == 0;
             let (head, data) = rest.get(name_length(rest, true)?..)?.split_first_chunk::<10>()?;
-            let &[type_high, type_low, size_high, size_low, _, version, flags, _, length_high, length_low] = head;
+            let &[
+                type_high,
+                type_low,
+                size_high,
+                size_low,
+                _,
+                version,
+                flags,
+                _,
+                length_high,
+                length_low,
+            ] = head;
             let (options, after) = data.split_at_checked(u16::from_be_bytes([length_high, length_low]).into())?;
             rest = after;
             if u16::from_be_bytes([type_high, type_low]) != OPT {
@@ -246,8 +267,14 @@ impl DnsQuery<'_> {
 /// Writes the response to a message with this error. It repeats the question if there is a single, valid one. Returns
 /// false if the message must not be answered.
 pub(super) fn write_error_response(message: &[u8], error: QueryError, out: &mut Vec<u8>) -> bool {
-    let Some(code) = error.response_code() else { return false };
-    let question_end = if message[4..6] == [0, 1] { find_question_end(message) } else { None };
+    let Some(code) = error.response_code() else {
+        return false;
+    };
+    let question_end = if message[4..6] == [0, 1] {
+        find_question_end(message)
+    } else {
+        None
+    };
     write_empty_response(message, question_end, 0, code, out);
     if let Some(question_end) = question_end {
         RawQuery { message, question_end }.answer_edns_record(out);
@@ -340,7 +367,10 @@ fn read_subnet(option: &[u8]) -> Option<QuerySubnet> {
         2 => Some(Ipv6Addr::from(octets).into()),
         _ => return None,
     };
-    Some(QuerySubnet { option: option.to_vec(), address })
+    Some(QuerySubnet {
+        option: option.to_vec(),
+        address,
+    })
 }
 
 #[cfg(test)]
@@ -373,10 +403,17 @@ mod tests {
     fn a_query_is_decoded_with_its_edns_record() {
         let message = query_bytes("Edge.example", RecordType::AAAA);
         let query = read(&message).unwrap();
-        assert_eq!((query.name(), query.record_type, query.class), (&b"\x04Edge\x07example\x00"[..], 28, 1));
+        assert_eq!(
+            (query.name(), query.record_type, query.class),
+            (&b"\x04Edge\x07example\x00"[..], 28, 1)
+        );
         assert_eq!((query.edns, query.question_end), (None, 30));
         let mut with_edns = [&query_bytes("edge.example", RecordType::A)[..], EDNS].concat();
-        assert_eq!(read(&with_edns).unwrap().edns, None, "the header does not count the record");
+        assert_eq!(
+            read(&with_edns).unwrap().edns,
+            None,
+            "the header does not count the record"
+        );
         with_edns[11] = 1;
         let edns = read(&with_edns).unwrap().edns.unwrap();
         assert_eq!((edns.version, edns.payload_max, edns.subnet), (0, 1_232, None));
@@ -384,9 +421,18 @@ mod tests {
 
     #[test]
     fn a_client_subnet_is_an_address_that_is_cut_to_its_prefix() {
-        assert_eq!(subnet(&[0, 1, 24, 0, 203, 0, 113]), Ok(Some("203.0.113.0".parse().unwrap())));
-        assert_eq!(subnet(&[0, 1, 20, 0, 203, 0, 112]), Ok(Some("203.0.112.0".parse().unwrap())));
-        assert_eq!(subnet(&[0, 2, 32, 0, 0x20, 1, 0xd, 0xb8]), Ok(Some("2001:db8::".parse().unwrap())));
+        assert_eq!(
+            subnet(&[0, 1, 24, 0, 203, 0, 113]),
+            Ok(Some("203.0.113.0".parse().unwrap()))
+        );
+        assert_eq!(
+            subnet(&[0, 1, 20, 0, 203, 0, 112]),
+            Ok(Some("203.0.112.0".parse().unwrap()))
+        );
+        assert_eq!(
+            subnet(&[0, 2, 32, 0, 0x20, 1, 0xd, 0xb8]),
+            Ok(Some("2001:db8::".parse().unwrap()))
+        );
         assert_eq!(subnet(&[0, 1, 0, 0]), Ok(None));
         assert_eq!(subnet(&[0, 0, 0, 0]), Ok(None), "dig +subnet=0 names no address family");
         for malformed in [
@@ -415,14 +461,25 @@ mod tests {
             message.extend([0_u8, 12, 0, 0].repeat(count));
             read(&message).map(|query| query.edns.is_some())
         };
-        assert_eq!([OPTIONS_MAX, OPTIONS_MAX + 1].map(options), [Ok(true), Err(QueryError::Malformed)]);
+        assert_eq!(
+            [OPTIONS_MAX, OPTIONS_MAX + 1].map(options),
+            [Ok(true), Err(QueryError::Malformed)]
+        );
         // Records other than the EDNS record can refer to the name in the question.
-        let mut signed =
-            [&query_bytes("edge.example", RecordType::A)[..], &[0xc0, 12, 0, 250, 0, 255], &[0; 6]].concat();
+        let mut signed = [
+            &query_bytes("edge.example", RecordType::A)[..],
+            &[0xc0, 12, 0, 250, 0, 255],
+            &[0; 6],
+        ]
+        .concat();
         signed[11] = 1;
         assert_eq!(read(&signed).unwrap().edns, None);
         signed[30 + 3] = 41;
-        assert_eq!(read(&signed).unwrap_err(), QueryError::Malformed, "the EDNS record belongs to the root");
+        assert_eq!(
+            read(&signed).unwrap_err(),
+            QueryError::Malformed,
+            "the EDNS record belongs to the root"
+        );
     }
 
     #[test]
@@ -439,7 +496,10 @@ mod tests {
         assert_eq!(changed(7, 1), Err(QueryError::Malformed));
         assert_eq!(changed(12, 0xc0), Err(QueryError::Malformed));
         for transfer in [RecordType::AXFR, RecordType::IXFR] {
-            assert_eq!(read(&query_bytes("edge.example", transfer)).unwrap_err(), QueryError::Transfer);
+            assert_eq!(
+                read(&query_bytes("edge.example", transfer)).unwrap_err(),
+                QueryError::Transfer
+            );
         }
         let mut out = Vec::new();
         assert!(!write_error_response(&query, QueryError::NotAQuery, &mut out));
@@ -461,7 +521,11 @@ mod tests {
             {
                 assert!(write_error_response(message, error, &mut out) && out.len() <= message.len());
                 let response = Message::from_vec(&out).unwrap();
-                assert_eq!((response.queries.len(), response.edns.is_some()), (1, has_edns), "{error}");
+                assert_eq!(
+                    (response.queries.len(), response.edns.is_some()),
+                    (1, has_edns),
+                    "{error}"
+                );
                 assert_eq!(has_subnet(&response), repeats_subnet, "{error}");
             }
         }
@@ -471,11 +535,15 @@ mod tests {
     fn a_truncated_response_is_no_longer_than_the_query() {
         let query = query_bytes("edge.example", RecordType::A);
         let mut out = Vec::new();
-        RawQuery::check_header(&query).unwrap().write_truncated_response(&mut out);
+        RawQuery::check_header(&query)
+            .unwrap()
+            .write_truncated_response(&mut out);
         assert_eq!(out.len(), query.len());
         assert_eq!((out[2] & 0x82, &out[HEADER_BYTES..]), (0x82, &query[HEADER_BYTES..]));
         let with_edns = with_edns(&query, &[0, 1, 24, 0, 203, 0, 113]);
-        RawQuery::check_header(&with_edns).unwrap().write_truncated_response(&mut out);
+        RawQuery::check_header(&with_edns)
+            .unwrap()
+            .write_truncated_response(&mut out);
         assert!(out.len() <= with_edns.len());
         let response = Message::from_vec(&out).unwrap();
         assert!(response.metadata.truncation && has_subnet(&response), "{response:?}");

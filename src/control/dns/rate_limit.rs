@@ -27,7 +27,10 @@ impl DnsClientLimits {
     /// Creates the limits without any counted queries. The `secret` must not become known.
     pub(super) fn new(secret: RandomState, now: Instant) -> Self {
         let limiter = Arc::new(Limiter::new(secret, now));
-        Self { limiter, per_network: LimitKeySource::Client(Ipv6Prefix::DEFAULT) }
+        Self {
+            limiter,
+            per_network: LimitKeySource::Client(Ipv6Prefix::DEFAULT),
+        }
     }
 
     /// Returns a permit for another TCP connection of a client; `None` if the client has too many.
@@ -38,7 +41,9 @@ impl DnsClientLimits {
             status: LIMITED_STATUS_DEFAULT,
             policy: LimitPolicy::default(),
         };
-        self.limiter.enter(SCOPE, &limit, LimitKey::client(client, Ipv6Prefix::DEFAULT)).ok()
+        self.limiter
+            .enter(SCOPE, &limit, LimitKey::client(client, Ipv6Prefix::DEFAULT))
+            .ok()
     }
 
     /// Counts a query, and returns true if the network of its sender exceeds the rate limit.

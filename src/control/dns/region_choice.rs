@@ -62,21 +62,31 @@ pub(super) fn region_order<'r>(
     rng: &mut Rng,
 ) -> Vec<&'r RegionName> {
     let by_weight = |weight: &dyn Fn(&RegionName, &RegionAddresses) -> f64| -> Vec<(&'r RegionName, f64)> {
-        table.regions().map(|(name, addresses)| (name, weight(name, addresses))).collect()
+        table
+            .regions()
+            .map(|(name, addresses)| (name, weight(name, addresses)))
+            .collect()
     };
     match strategy {
         RegionStrategy::Nearest => {
             let preferred = regions.get(client).map(|region| &region.prefer[..]).unwrap_or_default();
-            let near = distances.regions_near(client).into_iter().filter(|name| table.in_region(name).is_some());
+            let near = distances
+                .regions_near(client)
+                .into_iter()
+                .filter(|name| table.in_region(name).is_some());
             let near_client = std::iter::once(client).chain(preferred).chain(near);
             // Regions without a measurement follow, by their distance from this peer.
-            near_client.chain(regions.order(client)).chain(table.regions_by_latency()).collect()
+            near_client
+                .chain(regions.order(client))
+                .chain(table.regions_by_latency())
+                .collect()
         }
         RegionStrategy::LeastLatency => table.regions_by_latency(),
         RegionStrategy::RoundRobin => weighted_shuffle(by_weight(&|_, _| 1.0), rng),
-        RegionStrategy::Weighted => {
-            weighted_shuffle(by_weight(&|name, _| regions.get(name).map_or(1.0, |region| region.weight.get())), rng)
-        }
+        RegionStrategy::Weighted => weighted_shuffle(
+            by_weight(&|name, _| regions.get(name).map_or(1.0, |region| region.weight.get())),
+            rng,
+        ),
         RegionStrategy::Any => weighted_shuffle(by_weight(&|_, addresses| addresses.total_weight()), rng),
     }
 }
@@ -122,10 +132,13 @@ pub(super) fn choose_region<'r>(
         };
         let shift = conditions.regions.shifts().iter().find(|shift| shift.region == *name);
         let shift = shift.filter(|shift| rng.fraction() >= shift.stays.part());
-        let is_full = conditions
-            .loads
-            .get(name)
-            .is_some_and(|load| if is_guest { !load.accepts_guests } else { rng.fraction() < load.excess });
+        let is_full = conditions.loads.get(name).is_some_and(|load| {
+            if is_guest {
+                !load.accepts_guests
+            } else {
+                rng.fraction() < load.excess
+            }
+        });
         is_guest = true;
         let outcome = if conditions.lost.contains(name) {
             RegionOutcome::Lost
@@ -163,7 +176,12 @@ mod tests {
         let mut table = AddressTable::default();
         for name in names {
             let region = region(name);
-            let target = WeightedTarget { region: &region, rank: NodeRank::Usable, weight: 1.0, latency: None };
+            let target = WeightedTarget {
+                region: &region,
+                rank: NodeRank::Usable,
+                weight: 1.0,
+                latency: None,
+            };
             table.add_if_best_rank(&target, &[ip("192.0.2.1")]);
         }
         table
@@ -178,11 +196,23 @@ mod tests {
     ) -> BTreeMap<String, usize> {
         let view = view(&[], regions(), shifts, |_| ());
         let load = |&(name, excess, accepts_guests): &(&str, f64, bool)| {
-            (region(name), RegionLoad { excess, accepts_guests, demand: 0.0, capacity: 0.0 })
+            (
+                region(name),
+                RegionLoad {
+                    excess,
+                    accepts_guests,
+                    demand: 0.0,
+                    capacity: 0.0,
+                },
+            )
         };
         let loads = loads.iter().map(load).collect();
         let lost = lost.iter().map(|name| region(name)).collect();
-        let conditions = RegionConditions { regions: view.regions(), loads: &loads, lost: &lost };
+        let conditions = RegionConditions {
+            regions: view.regions(),
+            loads: &loads,
+            lost: &lost,
+        };
         let (table, client, mut rng) = (table(names), region("eu"), Rng::from_seed(1));
         let mut counts = BTreeMap::new();
         for _ in 0..1_000 {
@@ -206,19 +236,38 @@ mod tests {
     #[test]
     fn the_nearest_region_with_an_address_is_chosen() {
         assert_eq!(shares(&["eu", "us", "ap"], Vec::new(), &[], &[]), all_in("eu"));
-        assert_eq!(shares(&["us", "ap"], Vec::new(), &[], &[]), all_in("us"), "`eu` prefers `us`");
-        assert_eq!(shares(&["ap", "af"], Vec::new(), &[], &[]), all_in("ap"), "the region of this peer");
+        assert_eq!(
+            shares(&["us", "ap"], Vec::new(), &[], &[]),
+            all_in("us"),
+            "`eu` prefers `us`"
+        );
+        assert_eq!(
+            shares(&["ap", "af"], Vec::new(), &[], &[]),
+            all_in("ap"),
+            "the region of this peer"
+        );
         assert_eq!(shares(&["eu", "us"], Vec::new(), &[], &["eu"]), all_in("us"));
-        assert_eq!(shares(&["eu"], Vec::new(), &[], &["eu"]), all_in("eu"), "a doubtful address is better than none");
+        assert_eq!(
+            shares(&["eu"], Vec::new(), &[], &["eu"]),
+            all_in("eu"),
+            "a doubtful address is better than none"
+        );
     }
 
     #[test]
     fn a_shift_moves_the_configured_share_of_clients() {
         let shift = |stays: u8, to: Option<&str>| {
-            vec![Shift { region: region("eu"), stays: RetainedShare::new(stays).unwrap(), to: to.map(region) }]
+            vec![Shift {
+                region: region("eu"),
+                stays: RetainedShare::new(stays).unwrap(),
+                to: to.map(region),
+            }]
         };
         assert_eq!(shares(&["eu", "us", "ap"], shift(0, None), &[], &[]), all_in("us"));
-        assert_eq!(shares(&["eu", "us", "ap"], shift(0, Some("ap")), &[], &[]), all_in("ap"));
+        assert_eq!(
+            shares(&["eu", "us", "ap"], shift(0, Some("ap")), &[], &[]),
+            all_in("ap")
+        );
         assert_eq!(shares(&["eu"], shift(0, Some("ap")), &[], &[]), all_in("eu"));
         let quarter = shares(&["eu", "us"], shift(25, None), &[], &[]);
         assert!((200..300).contains(&quarter["eu"]), "{quarter:?}");
@@ -226,10 +275,19 @@ mod tests {
 
     #[test]
     fn clients_over_the_capacity_of_their_region_go_to_one_with_room() {
-        let half = shares(&["eu", "us", "ap"], Vec::new(), &[("eu", 0.5, false), ("us", 0.0, false)], &[]);
+        let half = shares(
+            &["eu", "us", "ap"],
+            Vec::new(),
+            &[("eu", 0.5, false), ("us", 0.0, false)],
+            &[],
+        );
         assert!(!half.contains_key("us") && (450..550).contains(&half["ap"]), "{half:?}");
         let full = [("eu", 1.0, false), ("us", 0.0, false)];
-        assert_eq!(shares(&["eu", "us"], Vec::new(), &full, &[]), all_in("eu"), "no region has room");
+        assert_eq!(
+            shares(&["eu", "us"], Vec::new(), &full, &[]),
+            all_in("eu"),
+            "no region has room"
+        );
     }
 
     #[test]
@@ -251,9 +309,17 @@ mod tests {
         assert!((450..550).contains(&share(&table, RegionStrategy::RoundRobin)));
         let near = region("eu");
         let latency = Some(std::time::Duration::from_millis(5));
-        let target = WeightedTarget { region: &near, rank: NodeRank::Usable, weight: 9.0, latency };
+        let target = WeightedTarget {
+            region: &near,
+            rank: NodeRank::Usable,
+            weight: 9.0,
+            latency,
+        };
         table.add_if_best_rank(&target, &[ip("192.0.2.2")]);
         assert_eq!(share(&table, RegionStrategy::LeastLatency), 1_000);
-        assert!((860..960).contains(&share(&table, RegionStrategy::Any)), "10 of 11 parts of the weight");
+        assert!(
+            (860..960).contains(&share(&table, RegionStrategy::Any)),
+            "10 of 11 parts of the weight"
+        );
     }
 }

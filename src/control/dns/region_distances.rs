@@ -77,7 +77,11 @@ pub(super) mod tests {
             ("af", "eu", None),
         ]);
         let near = |name: &str| -> Vec<String> {
-            distances.regions_near(&region(name)).into_iter().map(ToString::to_string).collect()
+            distances
+                .regions_near(&region(name))
+                .into_iter()
+                .map(ToString::to_string)
+                .collect()
         };
         assert_eq!(near("eu"), ["af", "us", "ap"]);
         assert_eq!(near("us"), ["eu"]);

@@ -53,7 +53,13 @@ impl Responder {
         secret: RandomState,
         now: Instant,
     ) -> Self {
-        Self { directory, geo, tls, counters, limits: DnsClientLimits::new(secret, now) }
+        Self {
+            directory,
+            geo,
+            tls,
+            counters,
+            limits: DnsClientLimits::new(secret, now),
+        }
     }
 
     /// Writes the response to a message into `out`. Returns false if there is none.
@@ -102,11 +108,18 @@ impl Responder {
         if let Some(texts) = self.tls.challenges().for_dns(query.name()) {
             return challenge_answer(query, texts);
         }
-        let zone =
-            |name: &ListedName| DnsZone { name_length: name.settings.name.wire_length(), ttl: name.settings.ttl };
+        let zone = |name: &ListedName| DnsZone {
+            name_length: name.settings.name.wire_length(),
+            ttl: name.settings.ttl,
+        };
         let name = match directory.find(query.name()) {
             FoundName::Listed(name) => name,
-            FoundName::Parent(ttl) => return DnsAnswer::NoData(DnsZone { name_length: query.name().len(), ttl }),
+            FoundName::Parent(ttl) => {
+                return DnsAnswer::NoData(DnsZone {
+                    name_length: query.name().len(),
+                    ttl,
+                });
+            }
             FoundName::Below(name) => return DnsAnswer::UnknownName(zone(name)),
             FoundName::Unlisted => return DnsAnswer::Refused,
         };
@@ -147,14 +160,19 @@ impl Responder {
             chosen.depends_on_client |= may_differ;
         }
         chosen.addresses.truncate(addresses_max(query, family, transport));
-        let client_bits = ignored.or(subnet.map(QuerySubnet::prefix)).filter(|_| chosen.depends_on_client);
+        let client_bits = ignored
+            .or(subnet.map(QuerySubnet::prefix))
+            .filter(|_| chosen.depends_on_client);
         Some((chosen.addresses, client_bits.unwrap_or_default()))
     }
 }
 
 /// Returns the answer to a query for the name of a DNS challenge, which is a zone of its own.
 fn challenge_answer(query: &DnsQuery<'_>, mut texts: Vec<String>) -> DnsAnswer {
-    let zone = DnsZone { name_length: query.name().len(), ttl: CHALLENGE_TTL };
+    let zone = DnsZone {
+        name_length: query.name().len(),
+        ttl: CHALLENGE_TTL,
+    };
     texts.truncate(CHALLENGE_RECORDS_MAX);
     match query.record_type {
         TXT if !texts.is_empty() => DnsAnswer::Texts(texts, CHALLENGE_TTL),
@@ -180,17 +198,36 @@ mod tests {
 
     /// Returns a responder for `edge.example`, with a peer in each region; that in `eu` also has IPv6.
     fn responder(name: NameSettings) -> Responder {
-        let mut peers =
-            vec![peer("ams", "eu", "192.0.2.1"), peer("nyc", "us", "192.0.2.2"), peer("own", "ap", "192.0.2.3")];
+        let mut peers = vec![
+            peer("ams", "eu", "192.0.2.1"),
+            peer("nyc", "us", "192.0.2.2"),
+            peer("own", "ap", "192.0.2.3"),
+        ];
         peers[0].addresses.push(ip("2001:db8::1"));
         let now = sys::now();
-        let directory = Directory::new(&settings(vec![name]), view(&[], regions(), Vec::new(), |_| ()), peers, now);
+        let directory = Directory::new(
+            &settings(vec![name]),
+            view(&[], regions(), Vec::new(), |_| ()),
+            peers,
+            now,
+        );
         let directory = Arc::new(ArcSwap::from_pointee(directory));
-        Responder::new(directory, GeoCell::default(), SharedTls::default(), Arc::default(), RandomState::new(), now)
+        Responder::new(
+            directory,
+            GeoCell::default(),
+            SharedTls::default(),
+            Arc::default(),
+            RandomState::new(),
+            now,
+        )
     }
 
     fn respond_at(responder: &Responder, query: &[u8], from: &str, now: Instant) -> Option<Message> {
-        let message = ReceivedQuery { bytes: query, from: ip(from), transport: DnsTransport::Udp };
+        let message = ReceivedQuery {
+            bytes: query,
+            from: ip(from),
+            transport: DnsTransport::Udp,
+        };
         let mut out = Vec::new();
         let is_answered = responder.respond(message, now, &mut Rng::from_seed(1), &mut out);
         is_answered.then(|| Message::from_vec(&out).unwrap())
@@ -210,13 +247,24 @@ mod tests {
             RData::AAAA(address) => Some(address.0.into()),
             _ => None,
         };
-        message.answers.iter().filter_map(|record| address(&record.data)).collect()
+        message
+            .answers
+            .iter()
+            .filter_map(|record| address(&record.data))
+            .collect()
     }
 
     /// Returns a responder that knows the region of no client.
     fn responder_without_regions(directory: Directory, now: Instant) -> Responder {
         let directory = Arc::new(ArcSwap::from_pointee(directory));
-        Responder::new(directory, GeoCell::default(), SharedTls::default(), Arc::default(), RandomState::new(), now)
+        Responder::new(
+            directory,
+            GeoCell::default(),
+            SharedTls::default(),
+            Arc::default(),
+            RandomState::new(),
+            now,
+        )
     }
 
     #[test]
@@ -225,49 +273,96 @@ mod tests {
         let by_sender = respond(&query, US_CLIENT);
         assert_eq!(addresses(&by_sender), [ip("192.0.2.2")]);
         assert!(by_sender.metadata.authoritative && !by_sender.metadata.recursion_available);
-        assert_eq!((by_sender.answers[0].ttl, by_sender.queries[0].name.to_ascii()), (20, "Edge.Example.".to_owned()));
+        assert_eq!(
+            (by_sender.answers[0].ttl, by_sender.queries[0].name.to_ascii()),
+            (20, "Edge.Example.".to_owned())
+        );
 
         let by_subnet = respond(&with_edns(&query, EU_SUBNET), US_CLIENT);
         assert_eq!(addresses(&by_subnet), [ip("192.0.2.1")]);
         let subnet = by_subnet.edns.unwrap().option(EdnsCode::Subnet).cloned();
-        let Some(EdnsOption::Subnet(subnet)) = subnet else { panic!("{subnet:?}") };
-        assert_eq!((subnet.addr(), subnet.source_prefix(), subnet.scope_prefix()), (ip("203.0.113.0"), 24, 24));
-        for (private, prefix) in
-            [(&[0, 1, 24, 0, 10, 7, 0][..], 8), (&[0, 1, 20, 0, 172, 20, 16], 12), (&[0, 2, 16, 0, 0xfd, 7], 7)]
-        {
+        let Some(EdnsOption::Subnet(subnet)) = subnet else {
+            panic!("{subnet:?}")
+        };
+        assert_eq!(
+            (subnet.addr(), subnet.source_prefix(), subnet.scope_prefix()),
+            (ip("203.0.113.0"), 24, 24)
+        );
+        for (private, prefix) in [
+            (&[0, 1, 24, 0, 10, 7, 0][..], 8),
+            (&[0, 1, 20, 0, 172, 20, 16], 12),
+            (&[0, 2, 16, 0, 0xfd, 7], 7),
+        ] {
             let by_resolver = respond(&with_edns(&query, private), US_CLIENT);
-            assert_eq!(addresses(&by_resolver), [ip("192.0.2.2")], "{private:?} does not tell where the client is");
+            assert_eq!(
+                addresses(&by_resolver),
+                [ip("192.0.2.2")],
+                "{private:?} does not tell where the client is"
+            );
             let subnet = by_resolver.edns.unwrap().option(EdnsCode::Subnet).cloned();
-            let Some(EdnsOption::Subnet(subnet)) = subnet else { panic!("{subnet:?}") };
+            let Some(EdnsOption::Subnet(subnet)) = subnet else {
+                panic!("{subnet:?}")
+            };
             assert_eq!(subnet.scope_prefix(), prefix, "{private:?}");
         }
         let unlocated = respond(&with_edns(&query, &[0, 1, 0, 0]), US_CLIENT);
-        assert_eq!(addresses(&unlocated), [ip("192.0.2.2")], "the client does not want to be located");
+        assert_eq!(
+            addresses(&unlocated),
+            [ip("192.0.2.2")],
+            "the client does not want to be located"
+        );
     }
 
     #[test]
     fn a_listed_name_exists_for_every_record_type() {
-        for record_type in [RecordType::CAA, RecordType::NS, RecordType::MX, RecordType::TXT, RecordType::HTTPS] {
+        for record_type in [
+            RecordType::CAA,
+            RecordType::NS,
+            RecordType::MX,
+            RecordType::TXT,
+            RecordType::HTTPS,
+        ] {
             let response = ask("edge.example", record_type);
-            assert_eq!((response.metadata.response_code, response.answers.len()), (ResponseCode::NoError, 0));
+            assert_eq!(
+                (response.metadata.response_code, response.answers.len()),
+                (ResponseCode::NoError, 0)
+            );
             assert!(matches!(response.authorities[0].data, RData::SOA(_)), "{record_type}");
         }
         let ipv6 = query_bytes("edge.example", RecordType::AAAA);
-        assert_eq!(addresses(&respond(&with_edns(&ipv6, EU_SUBNET), US_CLIENT)), [ip("2001:db8::1")]);
+        assert_eq!(
+            addresses(&respond(&with_edns(&ipv6, EU_SUBNET), US_CLIENT)),
+            [ip("2001:db8::1")]
+        );
         let without = respond(&with_edns(&ipv6, &[0, 1, 24, 0, 198, 51, 100]), US_CLIENT);
-        assert_eq!((without.metadata.response_code, without.answers.len()), (ResponseCode::NoError, 0));
+        assert_eq!(
+            (without.metadata.response_code, without.answers.len()),
+            (ResponseCode::NoError, 0)
+        );
         assert!(matches!(without.authorities[0].data, RData::SOA(_)));
         let subnet = without.edns.unwrap().option(EdnsCode::Subnet).cloned();
-        let Some(EdnsOption::Subnet(subnet)) = subnet else { panic!("{subnet:?}") };
-        assert_eq!(subnet.scope_prefix(), 0, "resolvers remember for all clients that there is no address");
+        let Some(EdnsOption::Subnet(subnet)) = subnet else {
+            panic!("{subnet:?}")
+        };
+        assert_eq!(
+            subnet.scope_prefix(),
+            0,
+            "resolvers remember for all clients that there is no address"
+        );
         let soa = ask("edge.example", RecordType::SOA);
-        assert_eq!((soa.answers.len(), soa.answers[0].name.to_ascii()), (1, "edge.example.".to_owned()));
+        assert_eq!(
+            (soa.answers.len(), soa.answers[0].name.to_ascii()),
+            (1, "edge.example.".to_owned())
+        );
     }
 
     #[test]
     fn a_query_for_any_record_gets_the_addresses_that_exist() {
         let query = query_bytes("edge.example", RecordType::ANY);
-        assert_eq!(addresses(&respond(&with_edns(&query, EU_SUBNET), US_CLIENT)), [ip("192.0.2.1")]);
+        assert_eq!(
+            addresses(&respond(&with_edns(&query, EU_SUBNET), US_CLIENT)),
+            [ip("192.0.2.1")]
+        );
         let (peers, now) = (vec![peer("nyc", "us", "2001:db8::2")], sys::now());
         let names = vec![listed("edge.example", None)];
         let directory = Directory::new(&settings(names), view(&[], regions(), Vec::new(), |_| ()), peers, now);
@@ -284,10 +379,17 @@ mod tests {
             ("www.edge.example", ResponseCode::NXDomain),
         ] {
             let response = ask(name, RecordType::A);
-            assert_eq!((response.metadata.response_code, response.answers.len()), (code, 0), "{name}");
+            assert_eq!(
+                (response.metadata.response_code, response.answers.len()),
+                (code, 0),
+                "{name}"
+            );
         }
         let transfer = ask("edge.example", RecordType::AXFR);
-        assert_eq!((transfer.metadata.response_code, transfer.answers.len()), (ResponseCode::Refused, 0));
+        assert_eq!(
+            (transfer.metadata.response_code, transfer.answers.len()),
+            (ResponseCode::Refused, 0)
+        );
         let mut chaos = query_bytes("version.bind", RecordType::TXT);
         *chaos.last_mut().unwrap() = 3;
         assert_eq!(respond(&chaos, US_CLIENT).metadata.response_code, ResponseCode::Refused);
@@ -298,15 +400,28 @@ mod tests {
         let mut query = [&query_bytes("edge.example", RecordType::A)[..], EDNS].concat();
         (query[11], query[30 + 6]) = (1, 1);
         // BADVERS and BADSIG have the same number.
-        assert_eq!(u16::from(respond(&query, US_CLIENT).metadata.response_code), u16::from(ResponseCode::BADVERS));
+        assert_eq!(
+            u16::from(respond(&query, US_CLIENT).metadata.response_code),
+            u16::from(ResponseCode::BADVERS)
+        );
     }
 
     #[test]
     fn a_response_over_udp_is_at_most_three_times_as_long_as_its_query() {
-        let peers: Vec<_> = (1..=8).map(|host| peer(&format!("p{host}"), "us", &format!("2001:db8::{host}"))).collect();
-        let name = NameSettings { count: 8.try_into().unwrap(), ..listed("edge.example", None) };
+        let peers: Vec<_> = (1..=8)
+            .map(|host| peer(&format!("p{host}"), "us", &format!("2001:db8::{host}")))
+            .collect();
+        let name = NameSettings {
+            count: 8.try_into().unwrap(),
+            ..listed("edge.example", None)
+        };
         let now = sys::now();
-        let directory = Directory::new(&settings(vec![name]), view(&[], regions(), Vec::new(), |_| ()), peers, now);
+        let directory = Directory::new(
+            &settings(vec![name]),
+            view(&[], regions(), Vec::new(), |_| ()),
+            peers,
+            now,
+        );
         let responder = responder_without_regions(directory, now);
         let plain = query_bytes("edge.example", RecordType::AAAA);
         for (query, transport, count) in [
@@ -314,11 +429,19 @@ mod tests {
             (with_edns(&plain, EU_SUBNET), DnsTransport::Udp, 3),
             (plain, DnsTransport::Tcp, 8),
         ] {
-            let message = ReceivedQuery { bytes: &query, from: ip(US_CLIENT), transport };
+            let message = ReceivedQuery {
+                bytes: &query,
+                from: ip(US_CLIENT),
+                transport,
+            };
             let mut out = Vec::new();
             assert!(responder.respond(message, now, &mut Rng::from_seed(1), &mut out));
             assert_eq!(addresses(&Message::from_vec(&out).unwrap()).len(), count);
-            assert!(transport == DnsTransport::Tcp || out.len() <= 3 * query.len(), "{} bytes", out.len());
+            assert!(
+                transport == DnsTransport::Tcp || out.len() <= 3 * query.len(),
+                "{} bytes",
+                out.len()
+            );
         }
         assert_eq!(requested_family(ANY), Some(AddressFamily::V4));
     }
@@ -328,7 +451,11 @@ mod tests {
         let responder = responder(listed("e.example", None));
         for name in ["e.example", "E.eXaMPLE", "a.E.eXaMPLE"] {
             let query = query_bytes(name, RecordType::CAA);
-            let message = ReceivedQuery { bytes: &query, from: ip(US_CLIENT), transport: DnsTransport::Udp };
+            let message = ReceivedQuery {
+                bytes: &query,
+                from: ip(US_CLIENT),
+                transport: DnsTransport::Udp,
+            };
             let mut out = Vec::new();
             assert!(responder.respond(message, sys::now(), &mut Rng::from_seed(1), &mut out));
             let authority = &Message::from_vec(&out).unwrap().authorities[0].name;
@@ -360,12 +487,17 @@ mod tests {
     #[test]
     fn a_long_name_fits_into_a_response() {
         let label = "a".repeat(60);
-        for name in [format!("{label}.{label}.{label}.Edge.example"), format!("{}Edge.example", "a.".repeat(120))] {
+        for name in [
+            format!("{label}.{label}.{label}.Edge.example"),
+            format!("{}Edge.example", "a.".repeat(120)),
+        ] {
             let response = ask(&name, RecordType::A);
             assert_eq!(response.metadata.response_code, ResponseCode::NXDomain);
             assert_eq!(response.queries[0].name, Name::from_ascii(format!("{name}.")).unwrap());
             let authority = &response.authorities[0];
-            let RData::SOA(soa) = &authority.data else { panic!("{authority:?}") };
+            let RData::SOA(soa) = &authority.data else {
+                panic!("{authority:?}")
+            };
             let names = [&authority.name, &soa.mname, &soa.rname].map(Name::to_ascii);
             assert_eq!(names, ["Edge.example.", "Edge.example.", "hostmaster.Edge.example."]);
         }

@@ -87,12 +87,14 @@ pub(super) fn addresses_max(query: &DnsQuery<'_>, family: AddressFamily, transpo
     if transport == DnsTransport::Tcp {
         return usize::MAX;
     }
-    let accepted = query.edns.as_ref().map_or(0, |edns| edns.payload_max.min(UDP_PAYLOAD_BYTES));
-    let most = (query.message.len() * AMPLIFICATION_MAX).min(PLAIN_UDP_BYTES_MAX.max(accepted.into()));
-    let edns = query
+    let accepted = query
         .edns
         .as_ref()
-        .map_or(0, |edns| EDNS_BYTES + edns.subnet.as_ref().map_or(0, |subnet| 4 + subnet.option.len()));
+        .map_or(0, |edns| edns.payload_max.min(UDP_PAYLOAD_BYTES));
+    let most = (query.message.len() * AMPLIFICATION_MAX).min(PLAIN_UDP_BYTES_MAX.max(accepted.into()));
+    let edns = query.edns.as_ref().map_or(0, |edns| {
+        EDNS_BYTES + edns.subnet.as_ref().map_or(0, |subnet| 4 + subnet.option.len())
+    });
     let address = match family {
         AddressFamily::V4 => 4,
         AddressFamily::V6 => 16,
@@ -142,7 +144,11 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
     out[6..8].copy_from_slice(&u16::try_from(answers).unwrap_or(u16::MAX).to_be_bytes());
     out[9] = authorities;
     if let Some(edns) = &query.edns {
-        let code = if matches!(answer, DnsAnswer::BadVersion) { BAD_VERSION_HIGH } else { 0 };
+        let code = if matches!(answer, DnsAnswer::BadVersion) {
+            BAD_VERSION_HIGH
+        } else {
+            0
+        };
         write_edns_record(code, edns.dnssec_ok, &response_options(edns, scope), out);
     }
 }

@@ -55,7 +55,12 @@ pub(super) fn listed(name: &str, pool: Option<&str>) -> NameSettings {
 
 /// Returns settings with these names.
 pub(super) fn settings(names: Vec<NameSettings>) -> DnsSettings {
-    DnsSettings { listen: Vec::new(), public_addresses: Vec::new(), rate_limit: "1000/s".parse().unwrap(), names }
+    DnsSettings {
+        listen: Vec::new(),
+        public_addresses: Vec::new(),
+        rate_limit: "1000/s".parse().unwrap(),
+        names,
+    }
 }
 
 /// Returns a living peer with this address.
@@ -106,19 +111,34 @@ pub(super) fn view(
         let mut node = Node::new(id.parse().unwrap(), address.parse().unwrap());
         node.region = Some(region(of));
         if *state == 'x' {
-            node.admin = AdminState::Draining { begun: evenkeel_core::model::Revision::ZERO, timeout: None };
+            node.admin = AdminState::Draining {
+                begun: evenkeel_core::model::Revision::ZERO,
+                timeout: None,
+            };
         }
         pool.nodes.push(node);
     }
     change(&mut pool);
-    let mut catalog = Catalog::of(CatalogParts { pools: vec![pool], regions, ..CatalogParts::default() }).unwrap();
+    let mut catalog = Catalog::of(CatalogParts {
+        pools: vec![pool],
+        regions,
+        ..CatalogParts::default()
+    })
+    .unwrap();
     catalog.set_shifts(shifts);
-    let own = Member { id: "own".parse().unwrap(), region: region("ap") };
+    let own = Member {
+        id: "own".parse().unwrap(),
+        region: region("ap"),
+    };
     let view = first_view(&catalog, Arc::new(Members::alone(own)), sys::now());
     let mut changes = ViewChanges::default();
     for (id, _, address, state) in nodes {
         let vote = Some(if *state == 'D' { Health::Down } else { Health::Up });
-        let observation = Observation { vote, reached_before: true, ..Observation::default() };
+        let observation = Observation {
+            vote,
+            reached_before: true,
+            ..Observation::default()
+        };
         let node = NodeKey::of(&id.parse().unwrap(), &address.parse().unwrap());
         changes.add(&view, Event::Observed { node, observation });
     }
@@ -126,7 +146,13 @@ pub(super) fn view(
     let mut changes = ViewChanges::default();
     for (id, _, address, _) in nodes.iter().filter(|(.., state)| *state == 'h') {
         let node = NodeKey::of(&id.parse().unwrap(), &address.parse().unwrap());
-        changes.add(&view, Event::Observed { node, observation: Observation::default() });
+        changes.add(
+            &view,
+            Event::Observed {
+                node,
+                observation: Observation::default(),
+            },
+        );
     }
     Arc::new(view.after(changes, sys::now()))
 }
@@ -137,7 +163,16 @@ pub(super) fn ip(text: &str) -> IpAddr {
 
 /// Returns the context of the peer `own`, which is ready and knows the regions but no nodes.
 pub(super) fn peer_context(region: RegionName) -> PeerContext {
-    let (context, _) = PeerContext::new(Member { id: "own".parse().unwrap(), region }, AppliedCatalog::default());
+    let (context, _) = PeerContext::new(
+        Member {
+            id: "own".parse().unwrap(),
+            region,
+        },
+        AppliedCatalog::default(),
+    );
     context.readiness.set_ready();
-    PeerContext { view: ViewCell::new(Arc::unwrap_or_clone(view(&[], regions(), Vec::new(), |_| ()))), ..context }
+    PeerContext {
+        view: ViewCell::new(Arc::unwrap_or_clone(view(&[], regions(), Vec::new(), |_| ()))),
+        ..context
+    }
 }

@@ -56,7 +56,13 @@ impl DnsServer {
     pub fn new(sockets: DnsSockets, sources: DnsSources, geo: GeoCell) -> Self {
         let directory = sources.build_directory(&mut SilenceDetector::default(), sys::now());
         let directory = Arc::new(ArcSwap::from_pointee(directory));
-        Self { sockets: Arc::new(sockets), sources, directory, geo, counters: Arc::default() }
+        Self {
+            sockets: Arc::new(sockets),
+            sources,
+            directory,
+            geo,
+            counters: Arc::default(),
+        }
     }
 
     /// Returns the sockets of the server.
@@ -170,8 +176,11 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
         let now = sys::now();
         for (received, buffer) in messages.iter().zip(&buffers).take(count) {
             for bytes in buffer[..received.len].chunks(received.stride.max(1)) {
-                let message =
-                    ReceivedQuery { bytes, from: received.addr.ip().to_canonical(), transport: DnsTransport::Udp };
+                let message = ReceivedQuery {
+                    bytes,
+                    from: received.addr.ip().to_canonical(),
+                    transport: DnsTransport::Udp,
+                };
                 if !responder.respond(message, now, &mut rng, &mut response) {
                     continue;
                 }
@@ -196,10 +205,14 @@ async fn serve_tcp(listener: std::net::TcpListener, responder: Arc<Responder>, p
         Err(error) => return error,
     };
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return pending().await };
+        let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+            return pending().await;
+        };
         match listener.accept().await {
             Ok((stream, from)) => {
-                let Some(permit) = responder.limits.admit_connection(from.ip()) else { continue };
+                let Some(permit) = responder.limits.admit_connection(from.ip()) else {
+                    continue;
+                };
                 let responder = Arc::clone(&responder);
                 tokio::spawn(async move {
                     let _places = (place, permit);
@@ -229,7 +242,11 @@ async fn serve_connection(mut stream: TcpStream, from: SocketAddr, responder: &R
             stream.read_exact(&mut query).await
         })
         .await??;
-        let message = ReceivedQuery { bytes: &query, from: from.ip().to_canonical(), transport: DnsTransport::Tcp };
+        let message = ReceivedQuery {
+            bytes: &query,
+            from: from.ip().to_canonical(),
+            transport: DnsTransport::Tcp,
+        };
         if !responder.respond(message, sys::now(), &mut rng, &mut response) {
             return Ok(());
         }
@@ -260,14 +277,24 @@ mod tests {
             context: peer_context(region("ap")),
             distances: watch::channel(Arc::default()).1,
         };
-        DnsServer::new(DnsSockets::bind(&[listen.parse().unwrap()]).unwrap(), sources, GeoCell::default())
+        DnsServer::new(
+            DnsSockets::bind(&[listen.parse().unwrap()]).unwrap(),
+            sources,
+            GeoCell::default(),
+        )
     }
 
     async fn ask_udp(server: SocketAddr) -> (Message, IpAddr) {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        socket.send_to(&query_bytes("edge.example", RecordType::A), server).await.unwrap();
+        socket
+            .send_to(&query_bytes("edge.example", RecordType::A), server)
+            .await
+            .unwrap();
         let mut response = [0; 512];
-        let (length, from) = timeout(TCP_TIMEOUT, socket.recv_from(&mut response)).await.unwrap().unwrap();
+        let (length, from) = timeout(TCP_TIMEOUT, socket.recv_from(&mut response))
+            .await
+            .unwrap()
+            .unwrap();
         (Message::from_vec(&response[..length]).unwrap(), from.ip())
     }
 
@@ -282,7 +309,9 @@ mod tests {
         assert_eq!((response.answers.len(), from), (1, second.ip()));
 
         let query = query_bytes("edge.example", RecordType::A);
-        let mut stream = TcpStream::connect(SocketAddr::new(ip("127.0.0.1"), address.port())).await.unwrap();
+        let mut stream = TcpStream::connect(SocketAddr::new(ip("127.0.0.1"), address.port()))
+            .await
+            .unwrap();
         for _ in 0..2 {
             stream.write_u16(u16::try_from(query.len()).unwrap()).await.unwrap();
             stream.write_all(&query).await.unwrap();
@@ -291,7 +320,10 @@ mod tests {
             assert_eq!(Message::from_vec(&response).unwrap().answers.len(), 1);
         }
         stream.write_u16(u16::MAX).await.unwrap();
-        assert!(stream.read_u16().await.is_err(), "a query that is too long closes the connection");
+        assert!(
+            stream.read_u16().await.is_err(),
+            "a query that is too long closes the connection"
+        );
         running.abort();
         assert!(running.await.unwrap_err().is_cancelled());
     }

@@ -21,7 +21,13 @@ const LISTEN: Text<SocketAddr> = Text::new(
         Ok(address) => Ok(SocketAddr::new(address, PORT)),
         Err(_) => (LISTEN_ADDRESS.parse)(text),
     },
-    |address| if address.port() == PORT { quote(&address.ip()) } else { quote(address) },
+    |address| {
+        if address.port() == PORT {
+            quote(&address.ip())
+        } else {
+            quote(address)
+        }
+    },
 );
 
 const PUBLIC_ADDRESS: Text<IpAddr> = Text::new(
@@ -44,7 +50,11 @@ impl<F: SettingType> SettingType for TextOrList<F> {
     type Out = Vec<F::Out>;
 
     fn allowed(&self) -> String {
-        format!("one value, or a list of up to {} values: {}", self.0.1, self.0.0.allowed())
+        format!(
+            "one value, or a list of up to {} values: {}",
+            self.0.1,
+            self.0.0.allowed()
+        )
     }
 
     fn parse_value(&self, content: &ValueContent) -> Result<Self::Out, ValueError> {

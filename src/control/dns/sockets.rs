@@ -112,7 +112,11 @@ fn bind_address(address: SocketAddr, only_v6: bool) -> io::Result<BoundAddress> 
         match open_socket(bound_address, Type::DGRAM, only_v6) {
             Ok(udp) => {
                 tcp.listen(BACKLOG)?;
-                return Ok(BoundAddress { address: bound_address, udp: udp.into(), tcp: tcp.into() });
+                return Ok(BoundAddress {
+                    address: bound_address,
+                    udp: udp.into(),
+                    tcp: tcp.into(),
+                });
             }
             Err(error) if address.port() != 0 || tried == PORTS_TRIED => return Err(error),
             Err(_) => tried += 1,
@@ -121,7 +125,11 @@ fn bind_address(address: SocketAddr, only_v6: bool) -> io::Result<BoundAddress> 
 }
 
 fn open_socket(address: SocketAddr, kind: Type, only_v6: bool) -> io::Result<Socket> {
-    sys::bind_socket(address, kind, |socket| if only_v6 { socket.set_only_v6(true) } else { Ok(()) })
+    sys::bind_socket(
+        address,
+        kind,
+        |socket| if only_v6 { socket.set_only_v6(true) } else { Ok(()) },
+    )
 }
 
 #[cfg(test)]
@@ -133,7 +141,13 @@ mod tests {
         let bound = DnsSockets::bind(&["127.0.0.1:0".parse().unwrap()]).unwrap();
         let address = bound.addresses().next().unwrap();
         assert_ne!(address.port(), 0);
-        assert_eq!((bound.0[0].udp.local_addr().unwrap(), bound.0[0].tcp.local_addr().unwrap()), (address, address));
+        assert_eq!(
+            (
+                bound.0[0].udp.local_addr().unwrap(),
+                bound.0[0].tcp.local_addr().unwrap()
+            ),
+            (address, address)
+        );
         let error = DnsSockets::bind(&[address]).unwrap_err();
         assert!(error.to_string().contains("dns.listen"), "{error}");
     }
@@ -141,7 +155,12 @@ mod tests {
     #[test]
     #[ignore = "system: needs IPv6"]
     fn all_ipv4_and_all_ipv6_addresses_can_be_listed_together() {
-        let port = DnsSockets::bind(&["0.0.0.0:0".parse().unwrap()]).unwrap().addresses().next().unwrap().port();
+        let port = DnsSockets::bind(&["0.0.0.0:0".parse().unwrap()])
+            .unwrap()
+            .addresses()
+            .next()
+            .unwrap()
+            .port();
         let all = [format!("0.0.0.0:{port}"), format!("[::]:{port}")].map(|address| address.parse().unwrap());
         assert_eq!(DnsSockets::bind(&all).unwrap().addresses().count(), 2);
     }

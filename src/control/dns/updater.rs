@@ -30,8 +30,13 @@ impl DnsSources {
     /// Returns the directory for the current state.
     pub(super) fn build_directory(&self, silence: &mut SilenceDetector, now: Instant) -> Directory {
         let settings = Arc::clone(&self.settings.borrow());
-        Directory::new(&settings, self.context.view.load(), self.read_dns_candidates(&settings, silence, now), now)
-            .with_distances(Arc::clone(&self.distances.borrow()))
+        Directory::new(
+            &settings,
+            self.context.view.load(),
+            self.read_dns_candidates(&settings, silence, now),
+            now,
+        )
+        .with_distances(Arc::clone(&self.distances.borrow()))
     }
 
     fn read_dns_candidates(
@@ -51,7 +56,9 @@ impl DnsSources {
             },
             round_trip: Some(Duration::ZERO),
         };
-        let Some(link) = &self.context.link else { return vec![own] };
+        let Some(link) = &self.context.link else {
+            return vec![own];
+        };
         let links = link.known().peers;
         silence.record_received_datagrams(&links, now);
         collect_dns_candidates(own, &self.context.state.load().peers, &links, silence, now)
@@ -70,7 +77,12 @@ pub(super) struct DirectoryUpdater {
 impl DirectoryUpdater {
     pub(super) fn new(sources: DnsSources, now: Instant) -> Self {
         let settings = Arc::clone(&sources.settings.borrow());
-        Self { sources, silence: SilenceDetector::default(), settings, built_at: now }
+        Self {
+            sources,
+            silence: SilenceDetector::default(),
+            settings,
+            built_at: now,
+        }
     }
 
     /// Returns a new directory if something has changed since `current` was built. Call this several times a second.
@@ -80,7 +92,10 @@ impl DirectoryUpdater {
         let view = self.sources.context.view.load();
         let is_same = Arc::ptr_eq(&settings, &self.settings)
             && Arc::ptr_eq(&view, current.view())
-            && peers.iter().map(comparable_fields).eq(current.peers().iter().map(comparable_fields))
+            && peers
+                .iter()
+                .map(comparable_fields)
+                .eq(current.peers().iter().map(comparable_fields))
             && now.saturating_duration_since(self.built_at) < AGE_MAX;
         if is_same {
             return None;
@@ -127,7 +142,10 @@ mod tests {
     impl FarPeers {
         async fn start() -> Self {
             let network = SimulatedNetwork::new(1);
-            network.set_default_path(NetworkPath { delay: DELAY, loss: 0.0 });
+            network.set_default_path(NetworkPath {
+                delay: DELAY,
+                loss: 0.0,
+            });
             let start = |id: &str| {
                 let identity = PeerIdentity {
                     cluster: "prod".parse().unwrap(),
@@ -139,20 +157,36 @@ mod tests {
             };
             let ((own, own_inboxes), (far, far_inboxes)) = (start("own"), start("ams"));
             let mut events = own.events();
-            own.send(MessageTarget::Address(far.address()), Channel::Gossip, Bytes::from_static(b"greeting"));
+            own.send(
+                MessageTarget::Address(far.address()),
+                Channel::Gossip,
+                Bytes::from_static(b"greeting"),
+            );
             while !matches!(events.next().await, LinkEvent::Up { .. }) {}
             let own = Arc::new(own);
             let link: Arc<dyn Link> = Arc::<MemoryLink>::clone(&own);
             let context = peer_context(region("ap"));
-            context.state.update(|state| state.peers = Arc::new(vec![row("ams", PeerState::Alive, false)]));
+            context
+                .state
+                .update(|state| state.peers = Arc::new(vec![row("ams", PeerState::Alive, false)]));
             let sources = DnsSources {
                 settings: watch::channel(Arc::new(settings(vec![listed("edge.example", None)]))).1,
-                context: PeerContext { link: Some(link), ..context },
+                context: PeerContext {
+                    link: Some(link),
+                    ..context
+                },
                 distances: watch::channel(Arc::default()).1,
             };
             let directory = sources.build_directory(&mut SilenceDetector::default(), sys::now());
             let updater = DirectoryUpdater::new(sources, sys::now());
-            Self { network, own, far, _inboxes: [own_inboxes, far_inboxes], updater, directory }
+            Self {
+                network,
+                own,
+                far,
+                _inboxes: [own_inboxes, far_inboxes],
+                updater,
+                directory,
+            }
         }
 
         /// Updates the directory for this time, or until answers avoid the far peer. Returns whether they do.
@@ -197,12 +231,19 @@ mod tests {
         let recovery = Duration::from_millis(1_130);
         for _ in 0..20 {
             peers.network.pause(far);
-            assert!(!peers.avoid_far_peer_within(Duration::from_millis(500)).await, "the peer was busy");
+            assert!(
+                !peers.avoid_far_peer_within(Duration::from_millis(500)).await,
+                "the peer was busy"
+            );
             peers.network.resume(far);
             assert!(!peers.avoid_far_peer_within(recovery).await);
             // This is shorter than the interval between two keep-alives, so at most one is lost.
             peers.network.cut(far, own);
-            assert!(!peers.avoid_far_peer_within(LinkTiming::WAN.keep_alive() - UPDATE_INTERVAL).await);
+            assert!(
+                !peers
+                    .avoid_far_peer_within(LinkTiming::WAN.keep_alive() - UPDATE_INTERVAL)
+                    .await
+            );
             peers.network.heal(far, own);
             assert!(!peers.avoid_far_peer_within(recovery).await, "one packet was lost");
         }

@@ -44,7 +44,9 @@ impl Machine {
         for pool in facts.catalog.pools() {
             let Some(failover) = &pool.failover else { continue };
             for node in &pool.nodes {
-                let Some(node_facts) = facts.nodes.get(&node.id) else { continue };
+                let Some(node_facts) = facts.nodes.get(&node.id) else {
+                    continue;
+                };
                 let watch = self.watches.entry(node.id.clone()).or_default();
                 // A move that is rolled back does not restart the timers.
                 if !planned.contains(&node.id) {
@@ -64,7 +66,10 @@ impl Machine {
 
 /// Returns the reason why a node has to leave its server, if users have put the server in another region.
 fn leave_reason(node: &Node, facts: &Facts<'_>) -> Option<PlanReason> {
-    let (wanted, server) = (node.wanted_region.as_ref().filter(|_| facts.is_checked)?, node.server.as_ref()?);
+    let (wanted, server) = (
+        node.wanted_region.as_ref().filter(|_| facts.is_checked)?,
+        node.server.as_ref()?,
+    );
     let region = facts.region_of(node);
     let evidence = format!("server \"{server}\" is in region \"{region}\", and the node in region \"{wanted}\"");
     Some(PlanReason::new(SERVER_REGION, evidence))

@@ -88,7 +88,11 @@ const ROWS: [Constraint; 16] = [
         plans: &[PlanKind::Move, PlanKind::Stop],
         scope: ConstraintScope::All,
         check: |proposal, facts| {
-            let (id, _) = facts.managed.intents.iter().find(|(_, intent)| Some(&intent.node) == proposal.node)?;
+            let (id, _) = facts
+                .managed
+                .intents
+                .iter()
+                .find(|(_, intent)| Some(&intent.node) == proposal.node)?;
             Some(format!(
                 "plan {id} of the node was abandoned; check the node, then run `evenkeel failover resolve {id}`"
             ))
@@ -118,7 +122,9 @@ const ROWS: [Constraint; 16] = [
         scope: ConstraintScope::Unforced,
         check: |proposal, facts| {
             let managed = facts.managed.nodes.get(proposal.node?)?;
-            managed.is_draining().then(|| "an operator has set the node to draining".to_owned())
+            managed
+                .is_draining()
+                .then(|| "an operator has set the node to draining".to_owned())
         },
     },
     Constraint {
@@ -145,11 +151,15 @@ const ROWS: [Constraint; 16] = [
         scope: ConstraintScope::Limited,
         check: |proposal, facts| {
             let most = failover_policy(proposal).moves_per_hour;
-            let ages = move_ages_ms(proposal, facts).filter(|age| *age < HOUR_MS).collect::<Vec<_>>();
+            let ages = move_ages_ms(proposal, facts)
+                .filter(|age| *age < HOUR_MS)
+                .collect::<Vec<_>>();
             let count = u32::try_from(ages.len()).unwrap_or(u32::MAX);
             // The next move is allowed once fewer than `most` moves are within the last hour.
             let counted = usize::try_from(most).ok().and_then(|most| ages.len().checked_sub(most));
-            let left_s = counted.and_then(|at| ages.get(at)).map_or(0, |age| (HOUR_MS - age).div_ceil(1_000));
+            let left_s = counted
+                .and_then(|at| ages.get(at))
+                .map_or(0, |age| (HOUR_MS - age).div_ceil(1_000));
             (count >= most).then(|| {
                 format!(
                     "the node was moved {count} times in the last hour, and {most} are allowed; possible again in \
@@ -166,8 +176,12 @@ const ROWS: [Constraint; 16] = [
             let cooldown_ms = u64::try_from(failover_policy(proposal).cooldown.as_millis()).unwrap_or(u64::MAX);
             let last = move_ages_ms(proposal, facts).last()?;
             let left_s = cooldown_ms.saturating_sub(last).div_ceil(1_000);
-            (left_s > 0)
-                .then(|| format!("{}; possible again in {left_s} s", describe_last_move(proposal, last / 1_000, facts)))
+            (left_s > 0).then(|| {
+                format!(
+                    "{}; possible again in {left_s} s",
+                    describe_last_move(proposal, last / 1_000, facts)
+                )
+            })
         },
     },
     Constraint {
@@ -176,7 +190,10 @@ const ROWS: [Constraint; 16] = [
         scope: ConstraintScope::All,
         check: |proposal, facts| {
             let driver = proposal.driver?;
-            let has = facts.executors.values().any(|executor| executor.drivers.contains_key(driver));
+            let has = facts
+                .executors
+                .values()
+                .any(|executor| executor.drivers.contains_key(driver));
             (!has).then(|| match find_driver_error(driver, facts) {
                 Some((peer, error)) => format!("driver \"{driver}\" of peer \"{peer}\" does not work: {error}"),
                 None => {
@@ -194,7 +211,10 @@ const ROWS: [Constraint; 16] = [
         check: |proposal, facts| {
             let (driver, region) = (proposal.driver?, proposal.region);
             // The traffic of the node would leave from the machine of its peer.
-            let mut executors = facts.executors.values().filter(|executor| executor.drivers.contains_key(driver));
+            let mut executors = facts
+                .executors
+                .values()
+                .filter(|executor| executor.drivers.contains_key(driver));
             let is_elsewhere =
                 executors.all(|executor| executor.is_outside(region) && executor.ignoring_regions.contains(driver));
             (is_elsewhere && !facts.has_server_in(region)).then(|| {
@@ -217,7 +237,10 @@ const ROWS: [Constraint; 16] = [
             let is_down = facts.nodes.get(node).is_some_and(|node| node.verdict == Verdict::Down);
             let may_go_on = proposal.plan == PlanKind::Move && is_down;
             (!may_go_on).then(|| {
-                let error = facts.executors.get(&owner).and_then(|executor| executor.failing.get(driver));
+                let error = facts
+                    .executors
+                    .get(&owner)
+                    .and_then(|executor| executor.failing.get(driver));
                 let cause = match error {
                     Some(error) => format!("its driver \"{driver}\" does not work: {error}"),
                     None => format!("it is unreachable or has no driver \"{driver}\""),
@@ -232,7 +255,11 @@ const ROWS: [Constraint; 16] = [
         scope: ConstraintScope::Automatic,
         check: |proposal, facts| {
             // A node that is down does not help when the traffic returns, and may have to make room for another one.
-            let shift = facts.managed.shifts.get(proposal.region).filter(|_| proposal.trigger != VERDICT_DOWN)?;
+            let shift = facts
+                .managed
+                .shifts
+                .get(proposal.region)
+                .filter(|_| proposal.trigger != VERDICT_DOWN)?;
             let region = proposal.region;
             Some(format!(
                 "traffic of region \"{region}\" is shifted to other regions ({}), and its nodes are needed when it \
@@ -250,7 +277,10 @@ const ROWS: [Constraint; 16] = [
             let count = count_nodes_in_region(proposal, facts);
             (count >= most).then(|| {
                 let nodes = format_count(count, "node");
-                format!("the pool has {nodes} in region \"{}\", and max_nodes is {most}", proposal.region)
+                format!(
+                    "the pool has {nodes} in region \"{}\", and max_nodes is {most}",
+                    proposal.region
+                )
             })
         },
     },
@@ -266,7 +296,10 @@ const ROWS: [Constraint; 16] = [
             // Another node starts in place of one that is down.
             (count <= least && is_scaled && proposal.trigger != VERDICT_DOWN).then(|| {
                 let nodes = format_count(count, "node");
-                format!("the pool has {nodes} in region \"{}\", and min_nodes is {least}", proposal.region)
+                format!(
+                    "the pool has {nodes} in region \"{}\", and min_nodes is {least}",
+                    proposal.region
+                )
             })
         },
     },
@@ -278,7 +311,11 @@ const ROWS: [Constraint; 16] = [
             if proposal.trigger == VERDICT_DOWN {
                 return None;
             }
-            let siblings = proposal.pool.nodes.iter().filter(|node| facts.region_of(node) == proposal.region);
+            let siblings = proposal
+                .pool
+                .nodes
+                .iter()
+                .filter(|node| facts.region_of(node) == proposal.region);
             let unwell = siblings
                 .filter(|node| !proposal.lost.contains(&node.id))
                 .filter(|node| Some(&node.id) != proposal.node && node.admin == AdminState::Enabled && !node.backup)
@@ -300,7 +337,12 @@ pub(super) fn find_violation(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> 
             }
     });
     applicable
-        .filter_map(|row| Some(ConstraintViolation { constraint: row.name, reason: (row.check)(proposal, facts)? }))
+        .filter_map(|row| {
+            Some(ConstraintViolation {
+                constraint: row.name,
+                reason: (row.check)(proposal, facts)?,
+            })
+        })
         .next()
 }
 
@@ -329,7 +371,10 @@ fn describe_last_move(proposal: &PlanProposal<'_>, ago_s: u64, facts: &Facts<'_>
 /// was ahead, the time is 0. Moves that are more than a day in the future are ignored, because that clock was wrong.
 fn move_ages_ms<'a>(proposal: &PlanProposal<'a>, facts: &Facts<'a>) -> impl Iterator<Item = u64> {
     let now_ms = facts.wall_now_ms;
-    let moves = proposal.node.and_then(|node| facts.managed.nodes.get(node)).map(|managed| managed.moves_ms.clone());
+    let moves = proposal
+        .node
+        .and_then(|node| facts.managed.nodes.get(node))
+        .map(|managed| managed.moves_ms.clone());
     let moves = moves.unwrap_or_default().into_iter();
     moves
         .filter(move |at_ms| at_ms.saturating_sub(now_ms) < 24 * HOUR_MS)
@@ -338,15 +383,24 @@ fn move_ages_ms<'a>(proposal: &PlanProposal<'a>, facts: &Facts<'a>) -> impl Iter
 
 /// Returns whether an active alert says that a node uses too much CPU or memory.
 fn is_overloaded(id: &NodeId, facts: &Facts<'_>) -> bool {
-    facts.managed.alerts.values().filter(|managed| managed.cleared_ms.is_none()).any(|managed| {
-        let is_about_load = [AlertCondition::Cpu, AlertCondition::Memory].contains(&managed.alert.subject.condition);
-        is_about_load && managed.alert.of.iter().any(|of| of == id.as_str())
-    })
+    facts
+        .managed
+        .alerts
+        .values()
+        .filter(|managed| managed.cleared_ms.is_none())
+        .any(|managed| {
+            let is_about_load =
+                [AlertCondition::Cpu, AlertCondition::Memory].contains(&managed.alert.subject.condition);
+            is_about_load && managed.alert.of.iter().any(|of| of == id.as_str())
+        })
 }
 
 /// Returns whether a node can get requests, and no other node of its pool in the region can.
 pub(super) fn is_only_usable_node(id: &NodeId, pool: &Pool, region: &RegionName, facts: &Facts<'_>) -> bool {
-    let mut others = pool.nodes.iter().filter(|node| node.id != *id && facts.region_of(node) == region);
+    let mut others = pool
+        .nodes
+        .iter()
+        .filter(|node| node.id != *id && facts.region_of(node) == region);
     let is_usable = |id: &NodeId| facts.nodes.get(id).is_some_and(|node| node.is_usable);
     is_usable(id) && !others.any(|node| is_usable(&node.id))
 }
@@ -371,16 +425,34 @@ fn count_nodes_in_region(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> u32 
 pub(super) fn find_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) -> Option<PeerId> {
     // If users have changed the address since the move, the move does not count any more. A node whose pool was removed
     // still runs where the move has left it.
-    let is_at = |address: &str| facts.node(id).is_none_or(|(_, node)| node.address.to_string() == address);
+    let is_at = |address: &str| {
+        facts
+            .node(id)
+            .is_none_or(|(_, node)| node.address.to_string() == address)
+    };
     let moved = facts.managed.nodes.get(id).and_then(|managed| managed.moved.as_ref());
     let moved = moved.filter(|moved| is_at(&moved.address));
     let started = || facts.managed.started.get(id).map(|started| started.executor.clone());
     // The peer may have located a node that no plan has touched.
     let is_recorded = |record: &&NodeContainer| record.driver == *driver && is_at(&record.address);
-    let located = || facts.managed.containers.get(id).filter(is_recorded).map(|record| record.executor.clone());
-    let planned = moved.and_then(|moved| moved.executor.clone()).or_else(started).or_else(located);
+    let located = || {
+        facts
+            .managed
+            .containers
+            .get(id)
+            .filter(is_recorded)
+            .map(|record| record.executor.clone())
+    };
+    let planned = moved
+        .and_then(|moved| moved.executor.clone())
+        .or_else(started)
+        .or_else(located);
     let has_node = |executor: &ExecutorFacts| executor.drivers.get(driver).is_some_and(|nodes| nodes.contains(id));
-    if planned.as_ref().and_then(|peer| facts.executors.get(peer)).is_some_and(has_node) {
+    if planned
+        .as_ref()
+        .and_then(|peer| facts.executors.get(peer))
+        .is_some_and(has_node)
+    {
         return planned;
     }
     let found = facts.executors.iter().find(|(_, executor)| has_node(executor));
@@ -389,11 +461,19 @@ pub(super) fn find_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) ->
 
 /// Returns the error of a driver that does not work, with its peer.
 fn find_driver_error<'f>(driver: &DriverName, facts: &'f Facts<'_>) -> Option<(&'f PeerId, &'f str)> {
-    facts.executors.iter().find_map(|(peer, executor)| Some((peer, executor.failing.get(driver)?.as_str())))
+    facts
+        .executors
+        .iter()
+        .find_map(|(peer, executor)| Some((peer, executor.failing.get(driver)?.as_str())))
 }
 
 /// Returns the peer whose driver runs a node, if this peer is unreachable or its driver does not work.
 pub(super) fn find_unavailable_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) -> Option<PeerId> {
-    let has_driver = |peer: &PeerId| facts.executors.get(peer).is_some_and(|peer| peer.drivers.contains_key(driver));
+    let has_driver = |peer: &PeerId| {
+        facts
+            .executors
+            .get(peer)
+            .is_some_and(|peer| peer.drivers.contains_key(driver))
+    };
     find_owner(id, driver, facts).filter(|owner| !has_driver(owner))
 }

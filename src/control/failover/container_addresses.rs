@@ -45,11 +45,16 @@ impl Machine {
     pub(super) fn write_container_changes(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         let recent = self.containers.find_recent_plans(facts, now);
         let recorded = self.containers.find_record_changes(facts, now);
-        if self.containers.written_at.is_some_and(|at| now.saturating_duration_since(at) < WRITE_AGAIN_AFTER) {
+        if self
+            .containers
+            .written_at
+            .is_some_and(|at| now.saturating_duration_since(at) < WRITE_AGAIN_AFTER)
+        {
             return;
         }
-        let relocated: Vec<ContainerAddressChange> =
-            container_nodes(facts, &recent).filter_map(|node| find_new_address(node, facts)).collect();
+        let relocated: Vec<ContainerAddressChange> = container_nodes(facts, &recent)
+            .filter_map(|node| find_new_address(node, facts))
+            .collect();
         let write = match (relocated.is_empty(), recorded.is_empty()) {
             (false, _) => FailoverWrite::Relocate(relocated),
             (true, false) => FailoverWrite::Containers(recorded),
@@ -88,21 +93,36 @@ impl ContainerTracker {
         for (node, container) in
             container_nodes(facts, &recent).filter_map(|node| Some((node, find_unrecorded_container(node, facts)?)))
         {
-            let before = self.unrecorded.remove(&node.id).filter(|(before, _)| *before == container);
+            let before = self
+                .unrecorded
+                .remove(&node.id)
+                .filter(|(before, _)| *before == container);
             unrecorded.insert(node.id.clone(), (container, before.map_or(now, |(_, since)| since)));
         }
         self.unrecorded = unrecorded;
 
-        let outdated = records.iter().filter(|(id, container)| is_record_outdated(id, container, facts));
+        let outdated = records
+            .iter()
+            .filter(|(id, container)| is_record_outdated(id, container, facts));
         let mut changes: BTreeMap<NodeId, Option<NodeContainer>> = outdated.map(|(id, _)| (id.clone(), None)).collect();
         let mut counts: BTreeMap<&PeerId, usize> = BTreeMap::new();
-        records.values().for_each(|container| *counts.entry(&container.executor).or_default() += 1);
+        records
+            .values()
+            .for_each(|container| *counts.entry(&container.executor).or_default() += 1);
         for (id, (container, since)) in &self.unrecorded {
-            let is_counted = records.get(id).is_some_and(|before| before.executor == container.executor);
+            let is_counted = records
+                .get(id)
+                .is_some_and(|before| before.executor == container.executor);
             let count = counts.entry(&container.executor).or_default();
             let has_room = is_counted || *count < LOCATED_CONTAINERS_MAX;
-            let is_shorter = records.get(id).is_some_and(|before| before.former.len() > container.former.len());
-            let lasts = if is_shorter { FORMER_RECORDED_FOR } else { RECORDED_AFTER };
+            let is_shorter = records
+                .get(id)
+                .is_some_and(|before| before.former.len() > container.former.len());
+            let lasts = if is_shorter {
+                FORMER_RECORDED_FOR
+            } else {
+                RECORDED_AFTER
+            };
             if has_room && now.saturating_duration_since(*since) >= lasts {
                 *count += usize::from(!is_counted);
                 changes.insert(id.clone(), Some(container.clone()));
@@ -115,7 +135,9 @@ impl ContainerTracker {
 /// Returns whether no peer can locate a recorded container any more, because its driver was removed from the settings
 /// or no longer knows the addresses of its nodes, or because the peer runs an earlier version again.
 fn is_record_outdated(id: &NodeId, container: &NodeContainer, facts: &Facts<'_>) -> bool {
-    let Some(executor) = facts.executors.get(&container.executor) else { return false };
+    let Some(executor) = facts.executors.get(&container.executor) else {
+        return false;
+    };
     if executor.cannot_locate.contains(&container.driver) {
         return true;
     }
@@ -139,38 +161,62 @@ fn find_unrecorded_container(node: &Node, facts: &Facts<'_>) -> Option<NodeConta
     let address = node.address.literal()?;
     let driver_of = |peer: &PeerId| {
         let mut drivers = facts.executors.get(peer)?.drivers.iter();
-        drivers.find(|(_, nodes)| nodes.contains(&node.id)).map(|(driver, _)| driver.clone())
+        drivers
+            .find(|(_, nodes)| nodes.contains(&node.id))
+            .map(|(driver, _)| driver.clone())
     };
     let locations = facts.locations.get(&node.id)?.iter();
     let located = locations.filter(|(_, location)| location.is_reachable_at(address));
     let located: Vec<NodeContainer> = located
         .filter_map(|(peer, _)| {
             let (driver, former) = (driver_of(peer)?, find_former_peers(&node.id, peer, facts));
-            Some(NodeContainer { address: node.address.to_string(), executor: peer.clone(), driver, former })
+            Some(NodeContainer {
+                address: node.address.to_string(),
+                executor: peer.clone(),
+                driver,
+                former,
+            })
         })
         .collect();
     // Several peers may reach the engine. The record changes only if its peer no longer locates the container.
-    let is_recorded = facts.managed.containers.get(&node.id).is_some_and(|record| located.contains(record));
+    let is_recorded = facts
+        .managed
+        .containers
+        .get(&node.id)
+        .is_some_and(|record| located.contains(record));
     located.into_iter().next().filter(|_| !is_recorded)
 }
 
 /// Returns whether a plan for a node is in progress or has just ended. The plan determines the node's address then, and
 /// reports of drivers may be outdated.
 pub(super) fn had_recent_plan(node: &Node, recent: &BTreeSet<PlanId>, facts: &Facts<'_>) -> bool {
-    let ManagedState { nodes, started, intents, attempts, .. } = facts.managed;
+    let ManagedState {
+        nodes,
+        started,
+        intents,
+        attempts,
+        ..
+    } = facts.managed;
     let is_new = |attempt: &&PlanAttempt| recent.contains(&attempt.id);
     // Plans that are no longer listed may have ended as recently as the oldest listed one.
     let is_list_too_short = || attempts.len() >= ATTEMPTS_MAX && attempts.first().as_ref().is_some_and(is_new);
     let had_plan =
         || started.contains_key(&node.id) || nodes.get(&node.id).is_some_and(|managed| !managed.moves_ms.is_empty());
     intents.values().any(|intent| intent.node == node.id)
-        || attempts.iter().filter(is_new).any(|attempt| attempt.intent.node == node.id)
+        || attempts
+            .iter()
+            .filter(is_new)
+            .any(|attempt| attempt.intent.node == node.id)
         || (is_list_too_short() && had_plan())
 }
 
 fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressChange> {
     // Without a driver, the node was moved away from its container.
-    let moved = facts.managed.nodes.get(&node.id).and_then(|managed| managed.moved.as_ref());
+    let moved = facts
+        .managed
+        .nodes
+        .get(&node.id)
+        .and_then(|managed| managed.moved.as_ref());
     if moved.is_some_and(|moved| moved.executor.is_none()) {
         return None;
     }
@@ -181,21 +227,35 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
     };
     let all = facts.locations.get(&node.id)?;
     // Several peers may have a container of the node. One that a plan left behind does not count.
-    let all: Vec<_> = all.iter().filter(|(peer, _)| executor.is_none_or(|executor| executor == peer)).collect();
+    let all: Vec<_> = all
+        .iter()
+        .filter(|(peer, _)| executor.is_none_or(|executor| executor == peer))
+        .collect();
     // If one of the containers is at the known address, the node has not moved.
     if all.iter().any(|(_, location)| location.is_reachable_at(old_address)) {
         return None;
     }
     // Users may write any address, but an address from a driver, or at which a driver has located the container, always
     // belongs to the container. An address that now belongs to another node is wrong in any case.
-    let is_recorded = || facts.managed.containers.get(&node.id).is_some_and(|record| record.is_at(&node.address));
+    let is_recorded = || {
+        facts
+            .managed
+            .containers
+            .get(&node.id)
+            .is_some_and(|record| record.is_at(&node.address))
+    };
     let is_taken = || {
-        let mut others = facts.locations.iter().filter(|(id, _)| **id != node.id).flat_map(|(_, all)| all);
+        let mut others = facts
+            .locations
+            .iter()
+            .filter(|(id, _)| **id != node.id)
+            .flat_map(|(_, all)| all);
         others.any(|(_, location)| location.networks.is_empty() && location.published.contains(&old_address))
     };
     let is_given = was_moved || facts.managed.started.contains_key(&node.id) || is_recorded() || is_taken();
-    let mut moved =
-        all.iter().filter_map(|(peer, location)| Some((peer, location.find_new_address(old_address, is_given)?)));
+    let mut moved = all
+        .iter()
+        .filter_map(|(peer, location)| Some((peer, location.find_new_address(old_address, is_given)?)));
     let (executor, now) = moved.next()?;
     let mut address = node.address.clone();
     (address.host, address.port) = (Host::Ip(now.ip()), now.port());
@@ -233,7 +293,8 @@ mod tests {
     impl Cluster {
         fn new() -> Self {
             let mut pool = Pool::new("exits".parse().unwrap());
-            pool.nodes.push(Node::new("fr".parse().unwrap(), "10.0.0.7:32800".parse().unwrap()));
+            pool.nodes
+                .push(Node::new("fr".parse().unwrap(), "10.0.0.7:32800".parse().unwrap()));
             let catalog = Catalog::new(vec![pool]).unwrap();
             Self {
                 catalog,
@@ -248,19 +309,33 @@ mod tests {
         /// Records that the container was at the address of its node.
         fn record_container(&mut self) {
             let (address, executor) = ("10.0.0.7:32800".to_owned(), "ams-1".parse().unwrap());
-            let container =
-                NodeContainer { address, executor, driver: "exits".parse().unwrap(), former: BTreeMap::new() };
+            let container = NodeContainer {
+                address,
+                executor,
+                driver: "exits".parse().unwrap(),
+                former: BTreeMap::new(),
+            };
             self.managed.containers.insert("fr".parse().unwrap(), container);
         }
 
         /// Returns what the leader writes to the catalog at this time.
         fn write(&self, machine: &mut Machine, now: Instant) -> Option<FailoverWrite> {
             let (fr, ams): (NodeId, PeerId) = ("fr".parse().unwrap(), "ams-1".parse().unwrap());
-            let location =
-                ContainerAddresses { networks: Vec::new(), published: vec![self.published.parse().unwrap()] };
+            let location = ContainerAddresses {
+                networks: Vec::new(),
+                published: vec![self.published.parse().unwrap()],
+            };
             let drivers = [(self.driver.parse().unwrap(), [fr.clone()].into())].into();
-            let cannot_locate = self.cannot_locate.then(|| self.driver.parse().unwrap()).into_iter().collect();
-            let executor = ExecutorFacts { drivers, cannot_locate, ..ExecutorFacts::default() };
+            let cannot_locate = self
+                .cannot_locate
+                .then(|| self.driver.parse().unwrap())
+                .into_iter()
+                .collect();
+            let executor = ExecutorFacts {
+                drivers,
+                cannot_locate,
+                ..ExecutorFacts::default()
+            };
             let facts = Facts {
                 home: &RegionName::default(),
                 peer_regions: BTreeSet::new(),
@@ -291,13 +366,20 @@ mod tests {
         let (mut cluster, mut machine, start) = (Cluster::new(), Machine::default(), sys::now());
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         assert_eq!(cluster.write(&mut machine, at(0)), None);
-        assert_eq!(cluster.write(&mut machine, at(2)), None, "other peers may not know the location yet");
+        assert_eq!(
+            cluster.write(&mut machine, at(2)),
+            None,
+            "other peers may not know the location yet"
+        );
         let Some(FailoverWrite::Containers(recorded)) = cluster.write(&mut machine, at(3)) else {
             panic!("the container is not recorded");
         };
         let (id, container) = recorded.into_iter().next().unwrap();
         let container = container.unwrap();
-        assert_eq!((id.as_str(), &*container.address, container.driver.as_str()), ("fr", "10.0.0.7:32800", "exits"));
+        assert_eq!(
+            (id.as_str(), &*container.address, container.driver.as_str()),
+            ("fr", "10.0.0.7:32800", "exits")
+        );
         cluster.managed.containers.insert(id.clone(), container);
         assert_eq!(cluster.write(&mut machine, at(60)), None, "nothing has changed");
 
@@ -305,7 +387,10 @@ mod tests {
         let Some(FailoverWrite::Relocate(relocated)) = cluster.write(&mut machine, at(70)) else {
             panic!("the node does not follow its container");
         };
-        assert_eq!((&*relocated[0].from, &*relocated[0].to), ("10.0.0.7:32800", "10.0.0.7:32801"));
+        assert_eq!(
+            (&*relocated[0].from, &*relocated[0].to),
+            ("10.0.0.7:32800", "10.0.0.7:32801")
+        );
         cluster.published = "10.0.9.9:3128";
         let Some(FailoverWrite::Relocate(relocated)) = cluster.write(&mut machine, at(75)) else {
             panic!("the node does not follow its process to another IP address");
@@ -315,11 +400,23 @@ mod tests {
         cluster.published = "10.0.0.7:32800";
         let removed = Some(FailoverWrite::Containers([(id, None)].into()));
         cluster.is_old = true;
-        assert_eq!(cluster.write(&mut machine, at(80)), removed, "no peer reports the address");
+        assert_eq!(
+            cluster.write(&mut machine, at(80)),
+            removed,
+            "no peer reports the address"
+        );
         (cluster.is_old, cluster.driver) = (false, "renamed");
-        assert_eq!(cluster.write(&mut machine, at(90)), removed, "the driver is not in the settings any more");
+        assert_eq!(
+            cluster.write(&mut machine, at(90)),
+            removed,
+            "the driver is not in the settings any more"
+        );
         (cluster.cannot_locate, cluster.driver) = (true, "exits");
-        assert_eq!(cluster.write(&mut machine, at(100)), removed, "the driver no longer locates its nodes");
+        assert_eq!(
+            cluster.write(&mut machine, at(100)),
+            removed,
+            "the driver no longer locates its nodes"
+        );
     }
 
     /// Returns the end of a move.
@@ -339,7 +436,11 @@ mod tests {
         cluster.managed.attempts = vec![moved("fr", 3_600_000)];
         cluster.published = "10.0.0.7:32801";
         assert_eq!(cluster.write(&mut machine, at(0)), None);
-        assert_eq!(cluster.write(&mut machine, at(14)), None, "the report of the driver may be older than the move");
+        assert_eq!(
+            cluster.write(&mut machine, at(14)),
+            None,
+            "the report of the driver may be older than the move"
+        );
         let Some(FailoverWrite::Relocate(relocated)) = cluster.write(&mut machine, at(15)) else {
             panic!("the node does not follow its container");
         };
@@ -359,13 +460,21 @@ mod tests {
     /// While many plans end at once, those of the last seconds are not all listed.
     #[test]
     fn a_node_that_was_moved_waits_until_all_recent_plans_are_listed() {
-        for (count, was_moved, is_written) in
-            [(ATTEMPTS_MAX, true, false), (ATTEMPTS_MAX, false, true), (ATTEMPTS_MAX - 1, true, true)]
-        {
+        for (count, was_moved, is_written) in [
+            (ATTEMPTS_MAX, true, false),
+            (ATTEMPTS_MAX, false, true),
+            (ATTEMPTS_MAX - 1, true, true),
+        ] {
             let (mut cluster, mut machine, start) = (Cluster::new(), Machine::default(), sys::now());
             cluster.managed.attempts = vec![moved("de", 0); count];
             if was_moved {
-                cluster.managed.nodes.entry("fr".parse().unwrap()).or_default().moves_ms.push(0);
+                cluster
+                    .managed
+                    .nodes
+                    .entry("fr".parse().unwrap())
+                    .or_default()
+                    .moves_ms
+                    .push(0);
             }
             cluster.record_container();
             cluster.published = "10.0.0.7:32801";

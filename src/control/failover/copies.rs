@@ -26,7 +26,11 @@ impl Machine {
     pub(super) fn stop_copies(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         let due = std::mem::take(&mut self.stop_orders);
         let recent = self.containers.find_recent_plans(facts, now);
-        let duplicates = facts.managed.containers.iter().filter(|(_, container)| !container.former.is_empty());
+        let duplicates = facts
+            .managed
+            .containers
+            .iter()
+            .filter(|(_, container)| !container.former.is_empty());
         for (id, container) in duplicates {
             let Some((pool, node)) = facts.node(id) else { continue };
             if !was_moved_to(&container.executor, id, facts) {
@@ -36,7 +40,9 @@ impl Machine {
             let may_be_outdated = had_recent_plan(node, &recent, facts);
             for (peer, driver) in &container.former {
                 let key = (id.clone(), peer.clone());
-                let Some(copy) = find_copy(id, peer, facts) else { continue };
+                let Some(copy) = find_copy(id, peer, facts) else {
+                    continue;
+                };
                 let due_at = due.get(&key).copied().unwrap_or(now + COPY_AGE_MIN);
                 if now < due_at || may_be_outdated {
                     self.stop_orders.insert(key, due_at);
@@ -59,7 +65,11 @@ impl Machine {
                     again: false,
                 };
                 self.stop_orders.insert(key, now + STOP_AGAIN_AFTER);
-                out.push(Output::StopCopy { executor: peer.clone(), driver: driver.clone(), effect });
+                out.push(Output::StopCopy {
+                    executor: peer.clone(),
+                    driver: driver.clone(),
+                    effect,
+                });
             }
         }
     }
@@ -67,13 +77,23 @@ impl Machine {
 
 /// Returns the peers that may still run a node although a driver has moved it to this peer, each with its driver.
 pub(super) fn find_former_peers(id: &NodeId, executor: &PeerId, facts: &Facts<'_>) -> BTreeMap<PeerId, DriverName> {
-    let Some(record) = facts.managed.containers.get(id).filter(|_| was_moved_to(executor, id, facts)) else {
+    let Some(record) = facts
+        .managed
+        .containers
+        .get(id)
+        .filter(|_| was_moved_to(executor, id, facts))
+    else {
         return BTreeMap::new();
     };
     let mut former = record.former.clone();
     former.insert(record.executor.clone(), record.driver.clone());
     former.retain(|peer, driver| {
-        let is_unknown = || facts.executors.get(peer).is_none_or(|executor| executor.failing.contains_key(driver));
+        let is_unknown = || {
+            facts
+                .executors
+                .get(peer)
+                .is_none_or(|executor| executor.failing.contains_key(driver))
+        };
         peer != executor && (find_copy(id, peer, facts).is_some() || is_unknown())
     });
     former

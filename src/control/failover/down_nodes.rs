@@ -39,7 +39,9 @@ impl DownNodes {
         let is_down = |id: &&NodeId| facts.nodes.get(*id).is_some_and(|node| node.verdict == Verdict::Down);
         let before = std::mem::take(&mut self.since);
         let down = facts.managed.started.keys().filter(is_down);
-        self.since = down.map(|id| (id.clone(), before.get(id).copied().unwrap_or(now))).collect();
+        self.since = down
+            .map(|id| (id.clone(), before.get(id).copied().unwrap_or(now)))
+            .collect();
         self.unreachable = unreachable.cloned().collect();
     }
 
@@ -58,8 +60,10 @@ impl DownNodes {
         facts: &Facts<'_>,
         now: Instant,
     ) -> Option<(&'a Node, Duration)> {
-        let nodes =
-            pool.nodes.iter().filter(|node| counts_for_scaling(node, region, facts) && !lost.contains(&node.id));
+        let nodes = pool
+            .nodes
+            .iter()
+            .filter(|node| counts_for_scaling(node, region, facts) && !lost.contains(&node.id));
         let down = nodes.filter_map(|node| Some((node, self.time_down_for_good(node, pool, now)?)));
         let replaceable = down.filter(|(node, _)| {
             // A container that has ended can start again on its server.
@@ -67,7 +71,9 @@ impl DownNodes {
                 && (has_other_server(node, region, facts) || has_ended(node, pool, facts))
                 && !has_failed_to_stop(&node.id, facts)
         });
-        replaceable.max_by_key(|(_, lasted)| *lasted).filter(|_| is_at_max_nodes(pool, region, lost, facts))
+        replaceable
+            .max_by_key(|(_, lasted)| *lasted)
+            .filter(|_| is_at_max_nodes(pool, region, lost, facts))
     }
 
     /// Counts the nodes of a pool in a region whose containers have ended for good, and that failover cannot move.
@@ -105,7 +111,11 @@ impl DownNodes {
 
     /// Returns the time for which a node has been down, if that is so long that it may be replaced.
     pub(super) fn time_down_for_good(&self, node: &Node, pool: &Pool, now: Instant) -> Option<Duration> {
-        let down_for = pool.failover.as_ref().map_or(Duration::ZERO, |failover| failover.down_for).max(DOWN_FOR_MIN);
+        let down_for = pool
+            .failover
+            .as_ref()
+            .map_or(Duration::ZERO, |failover| failover.down_for)
+            .max(DOWN_FOR_MIN);
         let lasted = now.saturating_duration_since(*self.since.get(&node.id)?);
         (lasted >= down_for).then_some(lasted)
     }

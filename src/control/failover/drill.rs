@@ -21,11 +21,19 @@ impl ShiftTracker {
     /// Returns the next change of a drill to write: the end of the current one, or the start or omission of one that is
     /// due.
     pub(super) fn next_drill_change(&self, policy: &RegionFailoverPolicy, facts: &Facts<'_>) -> Option<DrillChange> {
-        let shifts = facts.managed.shifts.iter().filter(|(_, shift)| shift.kind == ShiftKind::Drill);
+        let shifts = facts
+            .managed
+            .shifts
+            .iter()
+            .filter(|(_, shift)| shift.kind == ShiftKind::Drill);
         let shifts = shifts.filter(|(name, _)| self.can_change_shift(name));
         let mut ends = shifts.filter_map(|(name, shift)| self.find_drill_end(name, shift, policy, facts));
         ends.next().or_else(|| {
-            let mut open = facts.catalog.regions().iter().filter(|region| self.can_change_shift(&region.name));
+            let mut open = facts
+                .catalog
+                .regions()
+                .iter()
+                .filter(|region| self.can_change_shift(&region.name));
             open.find_map(|region| find_due_drill(region, facts))
         })
     }
@@ -46,9 +54,10 @@ impl ShiftTracker {
         let (outcome, why) = match obstacle {
             Some(obstacle) => (DrillOutcome::Stopped, format!("{obstacle}; {counted}")),
             None if !is_over => return None,
-            None if counted.elsewhere.tries < ANSWERS_LEAST => {
-                (DrillOutcome::Inconclusive, format!("too few responses in other regions for a result; {counted}"))
-            }
+            None if counted.elsewhere.tries < ANSWERS_LEAST => (
+                DrillOutcome::Inconclusive,
+                format!("too few responses in other regions for a result; {counted}"),
+            ),
             None => (DrillOutcome::Passed, counted.to_string()),
         };
         let counts = DrillCounts {
@@ -57,7 +66,13 @@ impl ShiftTracker {
             answers_elsewhere: counted.elsewhere.tries,
             errors_elsewhere: counted.elsewhere.errors,
         };
-        Some(DrillChange::End { region: name.clone(), begun: shift.begun, outcome, why, counts })
+        Some(DrillChange::End {
+            region: name.clone(),
+            begun: shift.begun,
+            outcome,
+            why,
+            counts,
+        })
     }
 }
 
@@ -91,18 +106,29 @@ fn find_due_drill(region: &Region, facts: &Facts<'_>) -> Option<DrillChange> {
             scheduled_ms: Some(scheduled_ms),
         }),
         Some(_) if late < LATE_MAX => None,
-        Some(why) => Some(DrillChange::Skip { region: region.name.clone(), scheduled_ms, why }),
+        Some(why) => Some(DrillChange::Skip {
+            region: region.name.clone(),
+            scheduled_ms,
+            why,
+        }),
     }
 }
 
 /// Returns the reason why a drill cannot begin, or why the one that began with revision `begun` cannot go on.
 fn drill_obstacle(name: &RegionName, to: Option<&RegionName>, begun: Option<u64>, facts: &Facts<'_>) -> Option<String> {
-    let other_shift = facts.managed.shifts.iter().find(|(_, shift)| Some(shift.begun) != begun);
+    let other_shift = facts
+        .managed
+        .shifts
+        .iter()
+        .find(|(_, shift)| Some(shift.begun) != begun);
     if let Some((shifted, _)) = other_shift {
         return Some(format!("traffic of region \"{shifted}\" is already shifted"));
     }
-    if let Some(moving) =
-        facts.managed.intents.values().find(|intent| intent.plan == PlanKind::Move && intent.is_under_way())
+    if let Some(moving) = facts
+        .managed
+        .intents
+        .values()
+        .find(|intent| intent.plan == PlanKind::Move && intent.is_under_way())
     {
         return Some(format!("node \"{}\" is being moved", moving.node));
     }
@@ -115,7 +141,9 @@ fn drill_obstacle(name: &RegionName, to: Option<&RegionName>, begun: Option<u64>
         return Some("there is no other region".to_owned());
     }
     if !can_shift(name, facts.catalog.pools(), &facts.peer_regions) {
-        return Some(format!("no pool has nodes both in region \"{name}\" and in another one"));
+        return Some(format!(
+            "no pool has nodes both in region \"{name}\" and in another one"
+        ));
     }
     let lost = other_regions.find(|(_, region)| has_failed(**region));
     lost.map(|(lost, _)| format!("no node of region \"{lost}\" is usable"))

@@ -54,7 +54,10 @@ impl EffectRunner {
         match output {
             Output::Probe(probe) => {
                 let preparation = probe.preparation;
-                Some(Input::Probed { preparation, found: self.probe_servers(probe, term).await })
+                Some(Input::Probed {
+                    preparation,
+                    found: self.probe_servers(probe, term).await,
+                })
             }
             Output::Write(FailoverWrite::Plan { preparation, progress }) => {
                 let written = self.write_change(CatalogChange::Plan(progress), term).await;
@@ -62,11 +65,22 @@ impl EffectRunner {
             }
             Output::Write(FailoverWrite::Progress { intent, progress }) => {
                 let written = self.write_change(CatalogChange::Plan(progress), term).await;
-                Some(Input::Progressed { intent, written: drop_revision(written) })
+                Some(Input::Progressed {
+                    intent,
+                    written: drop_revision(written),
+                })
             }
-            Output::Write(FailoverWrite::Resolve { ticket, intent, progress }) => {
+            Output::Write(FailoverWrite::Resolve {
+                ticket,
+                intent,
+                progress,
+            }) => {
                 let written = self.write_change(CatalogChange::Plan(progress), term).await.map(drop);
-                Some(Input::Resolved { ticket, intent, written })
+                Some(Input::Resolved {
+                    ticket,
+                    intent,
+                    written,
+                })
             }
             Output::Write(FailoverWrite::Shift(shifting)) => Some(Input::Shifted {
                 written: drop_revision(self.write_change(CatalogChange::Shift(shifting), term).await),
@@ -92,13 +106,29 @@ impl EffectRunner {
                 }
                 None
             }
-            Output::Ask { executor, driver, effect } => {
+            Output::Ask {
+                executor,
+                driver,
+                effect,
+            } => {
                 let (intent, action) = (effect.intent, effect.action);
-                let answer =
-                    self.send_order(&executor, ExecutorRequest::Act { driver, effect: Box::new(effect) }, term).await;
+                let answer = self
+                    .send_order(
+                        &executor,
+                        ExecutorRequest::Act {
+                            driver,
+                            effect: Box::new(effect),
+                        },
+                        term,
+                    )
+                    .await;
                 Some(Input::Answered { intent, action, answer })
             }
-            Output::StopCopy { executor, driver, effect } => {
+            Output::StopCopy {
+                executor,
+                driver,
+                effect,
+            } => {
                 let (node, stopping) = (&effect.node.id, self.run_effect(&executor, &driver, &effect, term));
                 match timeout(EFFECT_LIMIT, stopping).await {
                     Ok(Some(Ok(_))) => tracing::warn!(%node, peer = %executor, "Stopped the second copy of a node"),
@@ -110,14 +140,28 @@ impl EffectRunner {
                 }
                 None
             }
-            Output::Fence { executor, intent, action, node, challenge } => {
-                let answer = self.send_order(&executor, ExecutorRequest::Fence { node, term, challenge }, term).await;
+            Output::Fence {
+                executor,
+                intent,
+                action,
+                node,
+                challenge,
+            } => {
+                let answer = self
+                    .send_order(&executor, ExecutorRequest::Fence { node, term, challenge }, term)
+                    .await;
                 Some(Input::Answered { intent, action, answer })
             }
-            Output::CountDrain { intent, node } => {
-                Some(Input::Drained { intent, left: self.handle.context().drain_left(&node).await })
-            }
-            Output::Verify { intent, pool, address, region } => {
+            Output::CountDrain { intent, node } => Some(Input::Drained {
+                intent,
+                left: self.handle.context().drain_left(&node).await,
+            }),
+            Output::Verify {
+                intent,
+                pool,
+                address,
+                region,
+            } => {
                 let found = self.handle.check_in(&region, AddressCheck { pool, address }).await;
                 Some(Input::Verified { intent, found })
             }
@@ -127,8 +171,12 @@ impl EffectRunner {
 
     async fn write_change(&self, change: CatalogChange, term: Term) -> Result<u64, FailoverWriteError> {
         let summary = change.summary();
-        self.handle.catalog.write_as_leader(change, term).await.map(|written| written.revision).map_err(|refused| {
-            match refused {
+        self.handle
+            .catalog
+            .write_as_leader(change, term)
+            .await
+            .map(|written| written.revision)
+            .map_err(|refused| match refused {
                 CatalogWriteError::OutcomeUnknown { .. } => FailoverWriteError::Unknown,
                 CatalogWriteError::NotLeading => {
                     FailoverWriteError::Unavailable("the leader is changing, so the change was not made".to_owned())
@@ -146,8 +194,7 @@ impl EffectRunner {
                         false => FailoverWriteError::Refused(message),
                     }
                 }
-            }
-        })
+            })
     }
 
     /// Sends an order to an executor, after the elector has confirmed that this peer is still the leader.
@@ -158,7 +205,10 @@ impl EffectRunner {
         if *executor == self.handle.context().own.id {
             return Some(self.handle.executor.order(request).await);
         }
-        self.handle.context().call(executor, OrderRequest(request), ORDER_LIMIT).await
+        self.handle
+            .context()
+            .call(executor, OrderRequest(request), ORDER_LIMIT)
+            .await
     }
 
     /// Probes servers. Returns the results, or the peer that was to probe them and did not respond.
@@ -172,12 +222,22 @@ impl EffectRunner {
             ProbeMethod::Check(addresses) => {
                 let mut checking = JoinSet::new();
                 for (server, address) in servers.into_iter().zip(addresses) {
-                    let (handle, check) = (self.handle.clone(), AddressCheck { pool: pool.clone(), address });
+                    let (handle, check) = (
+                        self.handle.clone(),
+                        AddressCheck {
+                            pool: pool.clone(),
+                            address,
+                        },
+                    );
                     checking.spawn(async move { (server.id, handle.check_in(&server.region, check).await) });
                 }
                 Ok(checking.join_all().await)
             }
-            ProbeMethod::Driver { executor, driver, effects } => {
+            ProbeMethod::Driver {
+                executor,
+                driver,
+                effects,
+            } => {
                 let places = Arc::new(Semaphore::new(PROBES_MAX));
                 let mut probing = JoinSet::new();
                 for (at, effect) in effects.into_iter().enumerate() {
@@ -187,7 +247,10 @@ impl EffectRunner {
                         let _place = places.acquire().await;
                         let probing = runner.run_effect(&executor, &driver, &effect, term);
                         let answered = timeout(EFFECT_LIMIT, probing).await;
-                        (at, answered.unwrap_or_else(|_| Some(Err("the driver did not finish in time".to_owned()))))
+                        (
+                            at,
+                            answered.unwrap_or_else(|_| Some(Err("the driver did not finish in time".to_owned()))),
+                        )
                     });
                 }
                 let mut answers: Vec<Option<Result<String, String>>> = vec![None; servers.len()];
@@ -206,7 +269,9 @@ impl EffectRunner {
                     }
                 }
                 let found = servers.into_iter().zip(answers);
-                Ok(found.filter_map(|(server, answer)| Some((server.id, answer?))).collect())
+                Ok(found
+                    .filter_map(|(server, answer)| Some((server.id, answer?)))
+                    .collect())
             }
         }
     }
@@ -220,13 +285,17 @@ impl EffectRunner {
         term: Term,
     ) -> Option<Result<String, String>> {
         loop {
-            let order = ExecutorRequest::Act { driver: driver.clone(), effect: Box::new(effect.clone()) };
+            let order = ExecutorRequest::Act {
+                driver: driver.clone(),
+                effect: Box::new(effect.clone()),
+            };
             match self.send_order(executor, order, term).await {
                 Some(ExecutorResponse::Done(done)) => return Some(Ok(done.note)),
                 Some(ExecutorResponse::Failed { why } | ExecutorResponse::Unable { why }) => return Some(Err(why)),
                 Some(ExecutorResponse::NoFence { challenge }) => {
                     let node = effect.node.id.clone();
-                    self.send_order(executor, ExecutorRequest::Fence { node, term, challenge }, term).await;
+                    self.send_order(executor, ExecutorRequest::Fence { node, term, challenge }, term)
+                        .await;
                 }
                 Some(ExecutorResponse::Stale { term, .. }) => {
                     return Some(Err(format!("another leader was elected in the meantime (term {term})")));
@@ -283,11 +352,17 @@ impl FailoverHandle {
         peers.truncate(PEERS_ASKED_MAX);
         if !is_private {
             let mut stand_ins = std::iter::once(members.own()).chain(members.others());
-            peers.push(stand_ins.find(|peer| !members.is_guarded(&peer.id)).unwrap_or(members.own()));
+            peers.push(
+                stand_ins
+                    .find(|peer| !members.is_guarded(&peer.id))
+                    .unwrap_or(members.own()),
+            );
         }
 
-        let mut failure =
-            format!("no peer of the {}region {region} responds", if is_private { "private " } else { "" });
+        let mut failure = format!(
+            "no peer of the {}region {region} responds",
+            if is_private { "private " } else { "" }
+        );
         for peer in peers {
             let found = if peer.id == context.own.id {
                 Some(self.check_here(&check).await)
@@ -312,12 +387,19 @@ impl FailoverHandle {
         let ips = match &address.host {
             Host::Ip(ip) => vec![*ip],
             Host::Name(name) => {
-                NameResolver::from_system_files().resolve(name).await.map_err(|error| error.to_string())?.addresses
+                NameResolver::from_system_files()
+                    .resolve(name)
+                    .await
+                    .map_err(|error| error.to_string())?
+                    .addresses
             }
         };
         let mut failures = Vec::new();
         for ip in ips.into_iter().take(ADDRESSES_MAX) {
-            match self.check_socket_address(&pool, address, SocketAddr::new(ip, address.port)).await {
+            match self
+                .check_socket_address(&pool, address, SocketAddr::new(ip, address.port))
+                .await
+            {
                 Ok(found) => return Ok(found),
                 Err(why) => failures.push(why),
             }
@@ -343,7 +425,9 @@ impl FailoverHandle {
                 authority: check.authority(address).into(),
             };
             let guard = self.context().state.load().connection_guard();
-            guard.check(&target.host, target.address).map_err(|error| error.to_string())?;
+            guard
+                .check(&target.host, target.address)
+                .map_err(|error| error.to_string())?;
 
             let report = probe::run_check(&target, check, &self.tls.load()).await;
             match &report.outcome {

@@ -8,7 +8,12 @@ use evenkeel_core::model::{DrillEvent, Event, EventKind, PeerId, PlanEvent, Plan
 pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId, now_ms: u64) -> Vec<Event> {
     let mut events = Vec::new();
     let mut record = |id: String, at_ms: u64, happened: EventKind| {
-        events.push(Event { id, at_ms, peer: own.clone(), happened });
+        events.push(Event {
+            id,
+            at_ms,
+            peer: own.clone(),
+            happened,
+        });
     };
     for (id, intent) in &after.intents {
         record_steps(*id, intent, before.intents.get(id), &mut record);
@@ -16,8 +21,17 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
     let last_attempt = before.attempts.last().map(|attempt| attempt.id);
     // Plans of different regions may end in another order than they began.
     let is_known = |id: PlanId| before.attempts.iter().any(|attempt| attempt.id == id);
-    for attempt in after.attempts.iter().filter(|attempt| last_attempt.is_none() || !is_known(attempt.id)) {
-        record_steps(attempt.id, &attempt.intent, before.intents.get(&attempt.id), &mut record);
+    for attempt in after
+        .attempts
+        .iter()
+        .filter(|attempt| last_attempt.is_none() || !is_known(attempt.id))
+    {
+        record_steps(
+            attempt.id,
+            &attempt.intent,
+            before.intents.get(&attempt.id),
+            &mut record,
+        );
         let ended = EventKind::PlanEnded {
             plan: plan_event(attempt.id, &attempt.intent),
             outcome: attempt.outcome,
@@ -28,10 +42,18 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
         record(format!("{}-end", attempt.id), attempt.ended_ms, ended);
     }
     for (region, shift) in &after.shifts {
-        match before.shifts.get(region).filter(|previous| previous.begun == shift.begun) {
+        match before
+            .shifts
+            .get(region)
+            .filter(|previous| previous.begun == shift.begun)
+        {
             None => {
                 let event = shift_event(region, shift);
-                record(format!("shift-{}", shift.begun), shift.at_ms, EventKind::ShiftBegun(event));
+                record(
+                    format!("shift-{}", shift.begun),
+                    shift.at_ms,
+                    EventKind::ShiftBegun(event),
+                );
             }
             Some(previous)
                 if (previous.stays_percent, previous.is_returning) != (shift.stays_percent, shift.is_returning) =>
@@ -45,12 +67,20 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
     for (region, shift) in &before.shifts {
         // If another shift replaced this one, the event for its start is enough.
         if !after.shifts.contains_key(region) {
-            record(format!("shift-{}-end", shift.begun), now_ms, EventKind::ShiftEnded(shift_event(region, shift)));
+            record(
+                format!("shift-{}-end", shift.begun),
+                now_ms,
+                EventKind::ShiftEnded(shift_event(region, shift)),
+            );
         }
     }
     for (region, drill) in &after.drills {
         let Some(end) = &drill.ended else { continue };
-        if before.drills.get(region).is_some_and(|previous| previous.ended.as_ref() == Some(end)) {
+        if before
+            .drills
+            .get(region)
+            .is_some_and(|previous| previous.ended.as_ref() == Some(end))
+        {
             continue;
         }
         let event = DrillEvent {
@@ -61,7 +91,11 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
             by: drill.by.clone(),
             counts: end.counts,
         };
-        record(format!("drill-{region}-{}", end.at_ms), end.at_ms, EventKind::DrillEnded(event));
+        record(
+            format!("drill-{region}-{}", end.at_ms),
+            end.at_ms,
+            EventKind::DrillEnded(event),
+        );
     }
     events.sort_by_key(|event| event.at_ms);
     events
@@ -77,15 +111,31 @@ fn record_steps(
     let recorded = previous.map_or(0, |previous| previous.steps.len());
     for (at, step_record) in intent.steps.iter().enumerate().skip(recorded) {
         if at == 0 {
-            record(format!("{id}-begin"), step_record.at_ms, EventKind::PlanBegun(plan_event(id, intent)));
+            record(
+                format!("{id}-begin"),
+                step_record.at_ms,
+                EventKind::PlanBegun(plan_event(id, intent)),
+            );
             continue;
         }
-        let failure =
-            intent.failure.clone().filter(|_| matches!(step_record.step, PlanStep::Undo | PlanStep::Abandoned));
+        let failure = intent
+            .failure
+            .clone()
+            .filter(|_| matches!(step_record.step, PlanStep::Undo | PlanStep::Abandoned));
         let (node, region) = (intent.node.clone(), intent.region.clone());
-        let step =
-            EventKind::PlanStep { intent: id, node, region, step: step_record.step, failure, term: step_record.term };
-        record(format!("{id}-{at}-{}", step_record.step.name()), step_record.at_ms, step);
+        let step = EventKind::PlanStep {
+            intent: id,
+            node,
+            region,
+            step: step_record.step,
+            failure,
+            term: step_record.term,
+        };
+        record(
+            format!("{id}-{at}-{}", step_record.step.name()),
+            step_record.at_ms,
+            step,
+        );
     }
 }
 

@@ -135,8 +135,12 @@ impl RegionFacts {
     /// Adds a node to the counts of its region. Nodes that an operator has taken out, and nodes that are starting, do
     /// not count. Nodes that are being moved do, because the cluster drains them itself.
     pub fn count_node(&mut self, node: &Node, is_usable: bool, managed: &ManagedState) {
-        let is_moved =
-            || managed.intents.values().any(|intent| intent.node == node.id && intent.plan == PlanKind::Move);
+        let is_moved = || {
+            managed
+                .intents
+                .values()
+                .any(|intent| intent.node == node.id && intent.plan == PlanKind::Move)
+        };
         if node.backup || node.run == RunState::Starting || (node.admin != AdminState::Enabled && !is_moved()) {
             return;
         }
@@ -175,8 +179,12 @@ pub(super) fn scaled_regions(pool: &Pool, scaling: &Scaling, facts: &Facts<'_>) 
         return regions.clone();
     }
     let is_written = |node: &&Node| !facts.managed.started.contains_key(&node.id);
-    let mut regions: Vec<RegionName> =
-        pool.nodes.iter().filter(is_written).map(|node| facts.region_of(node).clone()).collect();
+    let mut regions: Vec<RegionName> = pool
+        .nodes
+        .iter()
+        .filter(is_written)
+        .map(|node| facts.region_of(node).clone())
+        .collect();
     regions.sort_unstable();
     regions.dedup();
     regions

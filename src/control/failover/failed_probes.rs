@@ -26,7 +26,13 @@ impl FailedProbes {
         if has_passed {
             self.0.remove(server);
         } else {
-            self.0.insert(server.clone(), FailedProbe { at: now, until: now + LAST_CHOICE_FOR });
+            self.0.insert(
+                server.clone(),
+                FailedProbe {
+                    at: now,
+                    until: now + LAST_CHOICE_FOR,
+                },
+            );
         }
     }
 

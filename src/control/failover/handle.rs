@@ -66,8 +66,11 @@ impl FailoverHandle {
 
     /// Sends an operator's request to the leader, and returns the response.
     pub async fn operate(&self, operation: ManualOperation) -> OperationResponse {
-        let unavailable =
-            |message: &str| OperationResponse::Refused(OperationError::Unavailable { message: message.to_owned() });
+        let unavailable = |message: &str| {
+            OperationResponse::Refused(OperationError::Unavailable {
+                message: message.to_owned(),
+            })
+        };
         let here = async { Some(self.operate_as_leader(operation.clone()).await) };
         match self.catalog.call_leader(&operation, OPERATE_LIMIT, here).await {
             Ok(response) => response,
@@ -108,7 +111,12 @@ impl FailoverHandle {
             }
         }
         let regions = self.context().traffic.count_by_region(&view);
-        PeerReport { executor, regions, requests, region_healthy_for: own_region_healthy_for(&view, sys::now()) }
+        PeerReport {
+            executor,
+            regions,
+            requests,
+            region_healthy_for: own_region_healthy_for(&view, sys::now()),
+        }
     }
 
     /// Returns the failover report of a peer, which may be this one; `None`: it does not respond.
@@ -128,7 +136,12 @@ impl FailoverHandle {
         let answer = self.executor.order(request).await;
         if let (ExecutorResponse::Stale { term: highest, .. }, Some((node, intent, term))) = (&answer, late) {
             let highest = highest.get();
-            let happened = EventKind::OrderRefused { node, intent, term, highest };
+            let happened = EventKind::OrderRefused {
+                node,
+                intent,
+                term,
+                highest,
+            };
             let id = format!("{}-late-{intent}-{term}-{highest}", self.context().own.id);
             self.context().events.push(Event {
                 id,

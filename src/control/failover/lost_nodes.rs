@@ -64,7 +64,10 @@ fn count_included_nodes(
     facts: &Facts<'_>,
     is_included: impl Fn(&NodeId) -> bool,
 ) -> u32 {
-    let nodes = pool.nodes.iter().filter(|node| counts_for_scaling(node, region, facts) && is_included(&node.id));
+    let nodes = pool
+        .nodes
+        .iter()
+        .filter(|node| counts_for_scaling(node, region, facts) && is_included(&node.id));
     u32::try_from(nodes.count()).unwrap_or(u32::MAX)
 }
 

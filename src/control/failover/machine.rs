@@ -110,7 +110,11 @@ impl Machine {
                     carrying.on_progress_written(&written, now);
                 }
             }
-            Input::Resolved { ticket, intent, written } => {
+            Input::Resolved {
+                ticket,
+                intent,
+                written,
+            } => {
                 let answered = match written {
                     Ok(()) => OperationResponse::Resolved { intent },
                     Err(unwritten) => OperationResponse::Refused(operation_error(unwritten)),
@@ -118,7 +122,11 @@ impl Machine {
                 out.push(Output::Reply { ticket, answered });
             }
             Input::Shifted { written } => self.shifting.on_shift_written(&written, now),
-            Input::Answered { intent: id, action, answer } => {
+            Input::Answered {
+                intent: id,
+                action,
+                answer,
+            } => {
                 if let (Some(carrying), Some(intent)) = (self.carried.get_mut(&id), facts.managed.intents.get(&id)) {
                     out.extend(carrying.on_executor_response(id, intent, (action, answer), facts, now));
                 }
@@ -145,8 +153,13 @@ impl Machine {
         self.carried.retain(|id, _| intents.contains_key(id));
         for (id, intent) in intents {
             let entered = self.steps.get(id).map_or(now, |(_, entered)| *entered);
-            let carrying = self.carried.entry(*id).or_insert_with(|| PlanExecution::new(intent, entered, facts, now));
-            let Some(mut output) = carrying.tick(*id, intent, facts, now) else { continue };
+            let carrying = self
+                .carried
+                .entry(*id)
+                .or_insert_with(|| PlanExecution::new(intent, entered, facts, now));
+            let Some(mut output) = carrying.tick(*id, intent, facts, now) else {
+                continue;
+            };
             self.add_load_to_plan_end(intent, &mut output, facts, now);
             out.push(output);
         }
@@ -203,9 +216,11 @@ impl Machine {
 
 fn operation_error(error: FailoverWriteError) -> OperationError {
     match error {
-        FailoverWriteError::Refused(reason) => {
-            OperationError::Against { constraint: "catalog".to_owned(), reason, candidates: Vec::new() }
-        }
+        FailoverWriteError::Refused(reason) => OperationError::Against {
+            constraint: "catalog".to_owned(),
+            reason,
+            candidates: Vec::new(),
+        },
         FailoverWriteError::Unavailable(message) => OperationError::Unavailable { message },
         FailoverWriteError::Unknown => OperationError::OutcomeUnknown,
     }

@@ -72,7 +72,15 @@ pub use shift::can_shift;
 pub fn failover_child(catalog: &CatalogHandle, executor: Executor, tls: NodeTlsCell) -> (FailoverHandle, ChildSpec) {
     let inbox = Inbox::default();
     let requests = inbox.add_queue(OPERATIONS_WAITING_MAX, part::FailoverEvent::Operate);
-    let handle = FailoverHandle { catalog: catalog.clone(), executor, tls, requests };
+    let handle = FailoverHandle {
+        catalog: catalog.clone(),
+        executor,
+        tls,
+        requests,
+    };
     let runner = effect_runner::EffectRunner { handle: handle.clone() };
-    (handle, ChildSpec::part::<part::Failover>(catalog.context(), runner, inbox))
+    (
+        handle,
+        ChildSpec::part::<part::Failover>(catalog.context(), runner, inbox),
+    )
 }

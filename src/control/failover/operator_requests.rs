@@ -23,7 +23,11 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let ManualOperation { what: action, by, evidence } = operation;
+        let ManualOperation {
+            what: action,
+            by,
+            evidence,
+        } = operation;
         let reason = match evidence {
             Some(evidence) => PlanReason::new(REMEDY, evidence),
             None => PlanReason::new(FORCED, "requested by an operator".to_owned()),
@@ -35,7 +39,12 @@ impl Machine {
             });
         };
         match action {
-            OperationAction::Move { node: id, to, mode, ignores_limits } => {
+            OperationAction::Move {
+                node: id,
+                to,
+                mode,
+                ignores_limits,
+            } => {
                 let Some((pool, node)) = facts.node(&id) else {
                     return not_found(format!("there is no node \"{id}\""));
                 };
@@ -74,19 +83,40 @@ impl Machine {
                 let Some(intent) = facts.managed.intents.get(&id) else {
                     return not_found(format!("there is no running or abandoned plan {id}"));
                 };
-                let answers = intent.executor.as_ref().is_none_or(|executor| facts.executors.contains_key(executor));
+                let answers = intent
+                    .executor
+                    .as_ref()
+                    .is_none_or(|executor| facts.executors.contains_key(executor));
                 if intent.step != PlanStep::Abandoned && answers {
                     let refused = OperationError::Against {
                         constraint: "under_way".to_owned(),
                         reason: format!("plan {id} is still running, at step {}", intent.step.name()),
                         candidates: Vec::new(),
                     };
-                    return out.push(Output::Reply { ticket, answered: OperationResponse::Refused(refused) });
+                    return out.push(Output::Reply {
+                        ticket,
+                        answered: OperationResponse::Refused(refused),
+                    });
                 }
-                let failure = Some(if by.is_empty() { "resolved".to_owned() } else { format!("resolved by {by}") });
+                let failure = Some(if by.is_empty() {
+                    "resolved".to_owned()
+                } else {
+                    format!("resolved by {by}")
+                });
                 let (from, outcome) = (intent.step, PlanOutcome::Resolved);
-                let progress = PlanChange::End { intent: id, from, outcome, address: None, failure, load: None };
-                out.push(Output::Write(FailoverWrite::Resolve { ticket, intent: id, progress }));
+                let progress = PlanChange::End {
+                    intent: id,
+                    from,
+                    outcome,
+                    address: None,
+                    failure,
+                    load: None,
+                };
+                out.push(Output::Write(FailoverWrite::Resolve {
+                    ticket,
+                    intent: id,
+                    progress,
+                }));
             }
         }
     }
@@ -95,7 +125,13 @@ impl Machine {
     /// then stops the node of the alert if it has started that one, too. The alert repeats its request until a plan for
     /// its node begins.
     fn move_as_remedy(&mut self, mut request: PlanRequest<'_>, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
-        let PlanRequest { node, pool, region, ticket, .. } = request;
+        let PlanRequest {
+            node,
+            pool,
+            region,
+            ticket,
+            ..
+        } = request;
         let evidence = sanitize_text(&request.reason.evidence);
         let is_start = |attempt: &&PlanAttempt| {
             let is_recent = facts.wall_now_ms.saturating_sub(attempt.ended_ms) < HOUR_MS;
@@ -112,12 +148,27 @@ impl Machine {
             }
             None if is_scaled && node.is_some_and(|node| is_only_usable_node(&node.id, pool, region, facts)) => {
                 let start = scaling_request(PlanKind::Start, None, pool, region, request.reason.clone());
-                self.request_plan(&PlanRequest { by: request.by.clone(), ..start }, facts, now, out);
+                self.request_plan(
+                    &PlanRequest {
+                        by: request.by.clone(),
+                        ..start
+                    },
+                    facts,
+                    now,
+                    out,
+                );
                 if let Some(ticket) = ticket.filter(|_| self.has_plan_in(region, facts)) {
                     let (constraint, candidates) = (ONE_PLAN_IN_A_REGION.to_owned(), Vec::new());
                     let reason = format!("another node starts first in region \"{region}\"");
-                    let refused = OperationError::Against { constraint, reason, candidates };
-                    return out.push(Output::Reply { ticket, answered: OperationResponse::Refused(refused) });
+                    let refused = OperationError::Against {
+                        constraint,
+                        reason,
+                        candidates,
+                    };
+                    return out.push(Output::Reply {
+                        ticket,
+                        answered: OperationResponse::Refused(refused),
+                    });
                 }
             }
             None => {}

@@ -33,13 +33,18 @@ impl Machine {
     /// Stops nodes that were started for a pool that was removed or is not scaled in their region. Users may have put
     /// their servers in another region since the start.
     pub(super) fn stop_orphans(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
-        let nodes = facts.catalog.nodes().filter(|(_, node)| facts.managed.started.contains_key(&node.id));
+        let nodes = facts
+            .catalog
+            .nodes()
+            .filter(|(_, node)| facts.managed.started.contains_key(&node.id));
         let regions: BTreeMap<&NodeId, &RegionName> =
             nodes.map(|(_, node)| (&node.id, facts.region_of(node))).collect();
         for (id, started) in &facts.managed.started {
             let region = regions.get(id).copied().unwrap_or(&started.region);
             let why = orphan_reason(started, region, facts);
-            let (Some(driver), Some(why)) = (&started.driver, why) else { continue };
+            let (Some(driver), Some(why)) = (&started.driver, why) else {
+                continue;
+            };
             let has = |peer: &ExecutorFacts| peer.drivers.contains_key(driver);
             let executor = find_owner(id, driver, facts).unwrap_or_else(|| started.executor.clone());
             let is_planned = facts.managed.intents.values().any(|intent| intent.node == *id);
@@ -54,7 +59,20 @@ impl Machine {
             }
             let reason = PlanReason::new("orphaned", format!("pool \"{}\" {why}", started.pool));
             let (mode, request) = (None, (None, String::new()));
-            self.plan_stop(StopPlan { node: id, started, region, executor, reason, mode, request }, facts, now, out);
+            self.plan_stop(
+                StopPlan {
+                    node: id,
+                    started,
+                    region,
+                    executor,
+                    reason,
+                    mode,
+                    request,
+                },
+                facts,
+                now,
+                out,
+            );
         }
     }
 
@@ -68,16 +86,30 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let mut refuse = |refused| out.push(Output::Reply { ticket, answered: OperationResponse::Refused(refused) });
+        let mut refuse = |refused| {
+            out.push(Output::Reply {
+                ticket,
+                answered: OperationResponse::Refused(refused),
+            })
+        };
         let mut refuse_because = |constraint: &str, reason: String| {
-            refuse(OperationError::Against { constraint: constraint.to_owned(), reason, candidates: Vec::new() });
+            refuse(OperationError::Against {
+                constraint: constraint.to_owned(),
+                reason,
+                candidates: Vec::new(),
+            });
         };
         let Some(started) = facts.managed.started.get(id) else {
-            return refuse(OperationError::NotFound { message: format!("scaling has started no node \"{id}\"") });
+            return refuse(OperationError::NotFound {
+                message: format!("scaling has started no node \"{id}\""),
+            });
         };
         let driver = started.driver.as_ref();
         let Some(executor) = driver.and_then(|driver| find_unavailable_owner(id, driver, facts)) else {
-            return refuse_because("started", "the peer that started the node responds, and can stop it".to_owned());
+            return refuse_because(
+                "started",
+                "the peer that started the node responds, and can stop it".to_owned(),
+            );
         };
         if !facts.nodes.get(id).is_none_or(|node| node.verdict == Verdict::Down) {
             return refuse_because("started", "the node is not down".to_owned());
@@ -89,12 +121,33 @@ impl Machine {
         let evidence = format!("its machine is gone for good, and so is peer \"{executor}\"");
         let reason = PlanReason::new(FORGOTTEN, evidence);
         let (region, mode, request) = (&started.region, Some(FailoverMode::Immediate), (Some(ticket), by));
-        self.plan_stop(StopPlan { node: id, started, region, executor, reason, mode, request }, facts, now, out);
+        self.plan_stop(
+            StopPlan {
+                node: id,
+                started,
+                region,
+                executor,
+                reason,
+                mode,
+                request,
+            },
+            facts,
+            now,
+            out,
+        );
     }
 
     /// Writes a plan that stops a started node. Its pool may be gone.
     fn plan_stop(&mut self, plan: StopPlan<'_>, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
-        let StopPlan { node: id, started, region, executor, reason, mode, request: (ticket, by) } = plan;
+        let StopPlan {
+            node: id,
+            started,
+            region,
+            executor,
+            reason,
+            mode,
+            request: (ticket, by),
+        } = plan;
         self.last_preparation += 1;
         let mut pending = PendingPlan {
             began: now,
@@ -120,15 +173,22 @@ impl Machine {
         if node.is_none() {
             // The node may have been moved since its start.
             let moved = facts.managed.nodes.get(id).and_then(|managed| managed.moved.as_ref());
-            let (address, server) =
-                moved.map_or((&started.address, &started.server), |moved| (&moved.address, &moved.server));
+            let (address, server) = moved.map_or((&started.address, &started.server), |moved| {
+                (&moved.address, &moved.server)
+            });
             (intent.from_address, intent.from) = (Some(address.clone()), server.clone());
             // It gets no requests, so it needs no drain.
             intent.step = PlanStep::Act;
         }
         pending.intent = Some(intent.clone());
-        let progress = PlanChange::Plan { intent, term: facts.term.get() };
-        out.push(Output::Write(FailoverWrite::Plan { preparation: self.last_preparation, progress }));
+        let progress = PlanChange::Plan {
+            intent,
+            term: facts.term.get(),
+        };
+        out.push(Output::Write(FailoverWrite::Plan {
+            preparation: self.last_preparation,
+            progress,
+        }));
         self.preparations.insert(self.last_preparation, pending);
     }
 }
@@ -136,8 +196,12 @@ impl Machine {
 /// Returns why a pool does not need a node that was started for it and is in this region now; `None` if it may need the
 /// node.
 fn orphan_reason(started: &StartedNode, region: &RegionName, facts: &Facts<'_>) -> Option<String> {
-    let Some(pool) = facts.catalog.pool(&started.pool) else { return Some("no longer exists".to_owned()) };
-    let Some(scaling) = &pool.scaling else { return Some("no longer has `scaling`".to_owned()) };
+    let Some(pool) = facts.catalog.pool(&started.pool) else {
+        return Some("no longer exists".to_owned());
+    };
+    let Some(scaling) = &pool.scaling else {
+        return Some("no longer has `scaling`".to_owned());
+    };
     if !scaling.enabled {
         // Only operators stop nodes.
         return None;

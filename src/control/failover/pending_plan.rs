@@ -148,11 +148,21 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
     if request.plan == PlanKind::Stop && owner.is_some() {
         return owner;
     }
-    let able = facts.executors.iter().filter(|(_, executor)| executor.drivers.contains_key(driver));
+    let able = facts
+        .executors
+        .iter()
+        .filter(|(_, executor)| executor.drivers.contains_key(driver));
     let busy = |peer: &PeerId| {
         let started = facts.managed.started.iter();
-        let started = started.filter(|(id, node)| facts.managed.locate_started_node(id, node).1 == peer).count();
-        let intents = facts.managed.intents.values().filter(|intent| intent.executor.as_ref() == Some(peer)).count();
+        let started = started
+            .filter(|(id, node)| facts.managed.locate_started_node(id, node).1 == peer)
+            .count();
+        let intents = facts
+            .managed
+            .intents
+            .values()
+            .filter(|intent| intent.executor.as_ref() == Some(peer))
+            .count();
         started + intents
     };
     let best = able.min_by_key(|(peer, executor)| {
@@ -178,16 +188,31 @@ pub(super) fn make_probe(
                 // A probe belongs to no plan. Its id is higher than those of all existing plans, and lower than the
                 // next one.
                 let effect = make_effect(PlanId::of_revision(facts.revision), &intent, DriverAction::Probe, facts);
-                evenkeel_driver::Effect { to: Some(effect_server(server)), ..effect }
+                evenkeel_driver::Effect {
+                    to: Some(effect_server(server)),
+                    ..effect
+                }
             });
-            ProbeMethod::Driver { executor: executor.clone(), driver: driver.clone(), effects: effects.collect() }
+            ProbeMethod::Driver {
+                executor: executor.clone(),
+                driver: driver.clone(),
+                effects: effects.collect(),
+            }
         }
-        (_, _, Some(node)) => {
-            ProbeMethod::Check(servers.iter().map(|server| address_on_server(&server.address, node, facts)).collect())
-        }
+        (_, _, Some(node)) => ProbeMethod::Check(
+            servers
+                .iter()
+                .map(|server| address_on_server(&server.address, node, facts))
+                .collect(),
+        ),
         (_, _, None) => ProbeMethod::Check(Vec::new()),
     };
-    ServerProbe { preparation: number, pool: pool.name.clone(), servers, by }
+    ServerProbe {
+        preparation: number,
+        pool: pool.name.clone(),
+        servers,
+        by,
+    }
 }
 
 /// Removes control characters from a text, and shortens it to the limit of the catalog.

@@ -38,10 +38,19 @@ impl Machine {
             lost: &self.lost,
         };
         let found = find_violation(&proposal, facts).or_else(|| {
-            let running = self.preparations.values().find(|pending| pending.region == *request.region)?;
-            let reason =
-                format!("another plan ({}) is about to start in region \"{}\"", running.plan.name(), request.region);
-            Some(ConstraintViolation { constraint: ONE_PLAN_IN_A_REGION, reason })
+            let running = self
+                .preparations
+                .values()
+                .find(|pending| pending.region == *request.region)?;
+            let reason = format!(
+                "another plan ({}) is about to start in region \"{}\"",
+                running.plan.name(),
+                request.region
+            );
+            Some(ConstraintViolation {
+                constraint: ONE_PLAN_IN_A_REGION,
+                reason,
+            })
         });
         if let Some(ConstraintViolation { constraint, reason }) = found {
             return self.reject_plan_request(request, constraint, reason, Vec::new(), (facts, now), out);
@@ -69,7 +78,10 @@ impl Machine {
                 Some(to) if ranked.excluded.is_empty() => format!("there is no server \"{to}\""),
                 Some(to) => format!("server \"{to}\" cannot be used"),
                 None => {
-                    format!("region \"{}\" has no other usable server; add a [[server]]", request.region)
+                    format!(
+                        "region \"{}\" has no other usable server; add a [[server]]",
+                        request.region
+                    )
                 }
             };
             return self.reject_plan_request(request, "candidates", reason, ranked.excluded, (facts, now), out);
@@ -102,18 +114,34 @@ impl Machine {
                     .map_or(FailoverPolicy::default().candidates, |failover| failover.candidates);
                 let most = usize::try_from(most).unwrap_or(usize::MAX);
                 let rest = pending.ranked.best.split_off(most.min(pending.ranked.best.len()));
-                let not_probed = rest
-                    .into_iter()
-                    .map(|server| ServerCandidate { server: server.id, found: "not probed".to_owned() });
+                let not_probed = rest.into_iter().map(|server| ServerCandidate {
+                    server: server.id,
+                    found: "not probed".to_owned(),
+                });
                 let listed = pending.ranked.best.len() + pending.ranked.excluded.len();
-                pending.ranked.excluded.extend(not_probed.take(CANDIDATES_TOLD_MAX.saturating_sub(listed)));
-                out.push(Output::Probe(make_probe(number, request.node, request.pool, &pending, facts)));
+                pending
+                    .ranked
+                    .excluded
+                    .extend(not_probed.take(CANDIDATES_TOLD_MAX.saturating_sub(listed)));
+                out.push(Output::Probe(make_probe(
+                    number,
+                    request.node,
+                    request.pool,
+                    &pending,
+                    facts,
+                )));
             }
             false => {
                 let intent = Box::new(pending.make_intent(request.node, request.pool, None, Vec::new(), facts));
                 pending.intent = Some(intent.clone());
-                let progress = PlanChange::Plan { intent, term: facts.term.get() };
-                out.push(Output::Write(FailoverWrite::Plan { preparation: number, progress }));
+                let progress = PlanChange::Plan {
+                    intent,
+                    term: facts.term.get(),
+                };
+                out.push(Output::Write(FailoverWrite::Plan {
+                    preparation: number,
+                    progress,
+                }));
             }
         }
         self.preparations.insert(number, pending);
@@ -128,9 +156,32 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let Some(pending) = self.preparations.remove(&number) else { return };
-        let PendingPlan { plan, region, reason, by, ticket, to, mode, ignores_limits, .. } = pending;
-        let request = PlanRequest { plan, node, pool, region: &region, reason, by, ticket, to, mode, ignores_limits };
+        let Some(pending) = self.preparations.remove(&number) else {
+            return;
+        };
+        let PendingPlan {
+            plan,
+            region,
+            reason,
+            by,
+            ticket,
+            to,
+            mode,
+            ignores_limits,
+            ..
+        } = pending;
+        let request = PlanRequest {
+            plan,
+            node,
+            pool,
+            region: &region,
+            reason,
+            by,
+            ticket,
+            to,
+            mode,
+            ignores_limits,
+        };
         self.request_plan(&request, facts, now, out);
     }
 
@@ -147,7 +198,13 @@ impl Machine {
         for (server, found) in found.iter().flatten() {
             self.failed_probes.record_result(server, found.is_ok(), now);
         }
-        let Some(pending) = self.preparations.get(&number).filter(|pending| pending.intent.is_none()) else { return };
+        let Some(pending) = self
+            .preparations
+            .get(&number)
+            .filter(|pending| pending.intent.is_none())
+        else {
+            return;
+        };
         let node = pending.node.as_ref().map(|id| facts.node(id));
         let (Some(pool), false) = (facts.catalog.pool(&pending.pool), node == Some(None)) else {
             return self.reject_pending_plan(
@@ -165,13 +222,26 @@ impl Machine {
             let owner = find_owner(&node.id, driver, facts).filter(|owner| pending.executor.as_ref() != Some(owner));
             owner.is_some() && find_unavailable_owner(&node.id, driver, facts).is_none()
         };
-        let Some(found) = found.ok().filter(|_| !node.zip(pending.driver.as_ref()).is_some_and(has_owner)) else {
+        let Some(found) = found
+            .ok()
+            .filter(|_| !node.zip(pending.driver.as_ref()).is_some_and(has_owner))
+        else {
             return self.prepare_again(number, (node, pool), facts, now, out);
         };
-        let by = pending.driver.clone().map_or(FailoverDriver::Static, FailoverDriver::Driver);
+        let by = pending
+            .driver
+            .clone()
+            .map_or(FailoverDriver::Static, FailoverDriver::Driver);
         // Users may have put the node in another region while its servers were probed.
         let region = node.and_then(Node::target_region).unwrap_or(&pending.region);
-        let placement = PlacementRequest { node, pool, region, by: &by, only: None, reason: &pending.reason };
+        let placement = PlacementRequest {
+            node,
+            pool,
+            region,
+            by: &by,
+            only: None,
+            reason: &pending.reason,
+        };
         let mut candidates = Vec::new();
         let mut chosen = None;
         for server in &pending.ranked.best {
@@ -187,11 +257,17 @@ impl Machine {
                 (None, Some(Ok(words))) => (true, sanitize_text(words)),
                 (None, Some(Err(words))) => (false, sanitize_text(words)),
                 // The answers of servers behind the best one are not waited for.
-                (None, None) => (false, "its probe was not finished, because a better server had responded".to_owned()),
+                (None, None) => (
+                    false,
+                    "its probe was not finished, because a better server had responded".to_owned(),
+                ),
             };
             let is_chosen = is_well && chosen.is_none();
             let words = if is_chosen { format!("chosen: {words}") } else { words };
-            candidates.push(ServerCandidate { server: server.id.clone(), found: words });
+            candidates.push(ServerCandidate {
+                server: server.id.clone(),
+                found: words,
+            });
             if is_chosen {
                 chosen = Some(server.id.clone());
             }
@@ -227,8 +303,14 @@ impl Machine {
         if let Some(pending) = self.preparations.get_mut(&number) {
             pending.intent = Some(intent.clone());
         }
-        let progress = PlanChange::Plan { intent, term: facts.term.get() };
-        out.push(Output::Write(FailoverWrite::Plan { preparation: number, progress }));
+        let progress = PlanChange::Plan {
+            intent,
+            term: facts.term.get(),
+        };
+        out.push(Output::Write(FailoverWrite::Plan {
+            preparation: number,
+            progress,
+        }));
     }
 }
 

@@ -25,7 +25,9 @@ impl Machine {
     ) {
         match written {
             Ok(revision) => {
-                let Some(pending) = self.preparations.remove(&number) else { return };
+                let Some(pending) = self.preparations.remove(&number) else {
+                    return;
+                };
                 self.recorded_violations.remove(&pending.plan_key());
                 let id = PlanId::of_revision(revision);
                 let planned = facts.managed.intents.get(&id);
@@ -48,7 +50,9 @@ impl Machine {
                 self.reject_pending_plan(number, "catalog", why, Vec::new(), (facts, now), out);
             }
             Err(FailoverWriteError::Unavailable(message)) => {
-                let Some(pending) = self.preparations.remove(&number) else { return };
+                let Some(pending) = self.preparations.remove(&number) else {
+                    return;
+                };
                 self.delay_retry(pending.plan_key(), now);
                 let answered = OperationResponse::Refused(OperationError::Unavailable { message });
                 out.extend(pending.ticket.map(|ticket| Output::Reply { ticket, answered }));
@@ -72,9 +76,20 @@ impl Machine {
         (facts, now): (&Facts<'_>, Instant),
         out: &mut Vec<Output>,
     ) {
-        let Some(pending) = self.preparations.remove(&number) else { return };
+        let Some(pending) = self.preparations.remove(&number) else {
+            return;
+        };
         let key = pending.plan_key();
-        let PendingPlan { plan, node, pool, region, reason: why, by, ticket, .. } = pending;
+        let PendingPlan {
+            plan,
+            node,
+            pool,
+            region,
+            reason: why,
+            by,
+            ticket,
+            ..
+        } = pending;
         let refused = EventKind::PlanRefused {
             plan,
             node,
@@ -129,15 +144,34 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let EventKind::PlanRefused { constraint, reason, candidates, trigger, .. } = &refused else { return };
+        let EventKind::PlanRefused {
+            constraint,
+            reason,
+            candidates,
+            trigger,
+            ..
+        } = &refused
+        else {
+            return;
+        };
         if let Some(ticket) = ticket {
             // The remedy of an alert is requested again until the other plan has ended.
             let is_repeated = trigger == REMEDY && constraint == ONE_PLAN_IN_A_REGION;
             let (constraint, reason, candidates) = (constraint.clone(), reason.clone(), candidates.clone());
-            let answered = OperationResponse::Refused(OperationError::Against { constraint, reason, candidates });
+            let answered = OperationResponse::Refused(OperationError::Against {
+                constraint,
+                reason,
+                candidates,
+            });
             out.push(Output::Reply { ticket, answered });
             out.extend((!is_repeated).then_some(Output::Tell(refused)));
-        } else if self.recorded_violations.entry(key).or_default().insert(constraint.clone(), now).is_none() {
+        } else if self
+            .recorded_violations
+            .entry(key)
+            .or_default()
+            .insert(constraint.clone(), now)
+            .is_none()
+        {
             out.push(Output::Tell(refused));
         }
     }
@@ -146,15 +180,39 @@ impl Machine {
 impl Machine {
     /// Adds the load of the other nodes to the end of a plan that has started a node because of the load.
     pub(super) fn add_load_to_plan_end(&self, intent: &Intent, output: &mut Output, facts: &Facts<'_>, now: Instant) {
-        let Output::Write(FailoverWrite::Progress { progress, .. }) = output else { return };
-        let PlanChange::End { outcome: PlanOutcome::Done, load, .. } = progress else { return };
-        let Some(pool) = facts.catalog.pool(&intent.pool).filter(|_| intent.plan == PlanKind::Start) else { return };
+        let Output::Write(FailoverWrite::Progress { progress, .. }) = output else {
+            return;
+        };
+        let PlanChange::End {
+            outcome: PlanOutcome::Done,
+            load,
+            ..
+        } = progress
+        else {
+            return;
+        };
+        let Some(pool) = facts
+            .catalog
+            .pool(&intent.pool)
+            .filter(|_| intent.plan == PlanKind::Start)
+        else {
+            return;
+        };
         // The others may have no load at all if the node was started only to have enough of them.
-        let ended = self.scaling.down.count_ended_nodes(pool, &intent.region, &self.lost, facts, now);
-        let others = self.lost.count_remaining(pool, &intent.region, facts).saturating_sub(ended + 1);
+        let ended = self
+            .scaling
+            .down
+            .count_ended_nodes(pool, &intent.region, &self.lost, facts, now);
+        let others = self
+            .lost
+            .count_remaining(pool, &intent.region, facts)
+            .saturating_sub(ended + 1);
         let has_enough = pool.scaling.as_ref().is_some_and(|scaling| others >= scaling.min_nodes);
         if has_enough && [LOAD_HIGH, REMEDY].contains(&intent.trigger.as_str()) {
-            *load = self.scaling.loads.load_per_node_without(&intent.node, pool, &intent.region, facts);
+            *load = self
+                .scaling
+                .loads
+                .load_per_node_without(&intent.node, pool, &intent.region, facts);
         }
     }
 }

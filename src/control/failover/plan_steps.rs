@@ -108,7 +108,10 @@ impl PlanExecution {
     pub(super) fn tick(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
         if self.step != intent.step {
             let is_waiting = self.is_waiting;
-            *self = Self { is_waiting, ..Self::new(intent, now, facts, now) };
+            *self = Self {
+                is_waiting,
+                ..Self::new(intent, now, facts, now)
+            };
         }
         if self.is_waiting || now < self.not_before {
             return None;
@@ -147,7 +150,17 @@ impl PlanExecution {
         failure: Option<String>,
     ) -> Option<Output> {
         let (from, term) = (self.step, facts.term.get());
-        self.write_progress(id, PlanChange::Step { intent: id, from, to, address, failure, term })
+        self.write_progress(
+            id,
+            PlanChange::Step {
+                intent: id,
+                from,
+                to,
+                address,
+                failure,
+                term,
+            },
+        )
     }
 
     fn end_plan(
@@ -163,14 +176,31 @@ impl PlanExecution {
         };
         self.write_progress(
             id,
-            PlanChange::End { intent: id, from: self.step, outcome, address: None, failure, load: None },
+            PlanChange::End {
+                intent: id,
+                from: self.step,
+                outcome,
+                address: None,
+                failure,
+                load: None,
+            },
         )
     }
 
     /// Ends the plan after its changes were undone. The node may have a new address.
     fn end_rolled_back_plan(&mut self, id: PlanId, intent: &Intent, address: Option<String>) -> Option<Output> {
         let (from, outcome, failure) = (self.step, PlanOutcome::RolledBack, intent.failure.clone());
-        self.write_progress(id, PlanChange::End { intent: id, from, outcome, address, failure, load: None })
+        self.write_progress(
+            id,
+            PlanChange::End {
+                intent: id,
+                from,
+                outcome,
+                address,
+                failure,
+                load: None,
+            },
+        )
     }
 
     fn run_drain_step(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
@@ -247,7 +277,10 @@ impl PlanExecution {
         let is_gone =
             facts.is_checked && node.is_some_and(|node| !node.has_address && node.address.literal().is_some());
         self.gone_since = self.gone_since.filter(|_| is_gone).or(is_gone.then_some(now));
-        if self.gone_since.is_some_and(|since| now.saturating_duration_since(since) >= GONE_MAX) {
+        if self
+            .gone_since
+            .is_some_and(|since| now.saturating_duration_since(since) >= GONE_MAX)
+        {
             let failure = format!("the container at {address} has exited");
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         }
@@ -263,9 +296,18 @@ impl PlanExecution {
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         }
         self.not_before = now + VERIFY_EVERY;
-        let server = facts.catalog.servers().iter().find(|server| Some(&server.id) == intent.to.as_ref());
+        let server = facts
+            .catalog
+            .servers()
+            .iter()
+            .find(|server| Some(&server.id) == intent.to.as_ref());
         let region = server.map_or(&intent.region, |server| &server.region).clone();
-        Some(self.wait_for_result_of(Output::Verify { intent: id, pool: intent.pool.clone(), address, region }))
+        Some(self.wait_for_result_of(Output::Verify {
+            intent: id,
+            pool: intent.pool.clone(),
+            address,
+            region,
+        }))
     }
 
     fn request_action(
@@ -284,19 +326,38 @@ impl PlanExecution {
                 Some("the plan names no driver or no peer that runs it".to_owned()),
             );
         };
-        if self.silent_since.is_some_and(|since| now.saturating_duration_since(since) >= SILENT_MAX) {
-            let why = self.unable.clone().unwrap_or_else(|| format!("peer \"{executor}\" does not respond"));
+        if self
+            .silent_since
+            .is_some_and(|since| now.saturating_duration_since(since) >= SILENT_MAX)
+        {
+            let why = self
+                .unable
+                .clone()
+                .unwrap_or_else(|| format!("peer \"{executor}\" does not respond"));
             return self.enter_step(id, PlanStep::Abandoned, facts, None, Some(why));
         }
         let (executor, node) = (executor.clone(), intent.node.clone());
         if let Some(challenge) = self.challenge.take() {
-            return Some(self.wait_for_result_of(Output::Fence { executor, intent: id, action, node, challenge }));
+            return Some(self.wait_for_result_of(Output::Fence {
+                executor,
+                intent: id,
+                action,
+                node,
+                challenge,
+            }));
         }
         // An executor that still has its record knows this better than the leader.
         let again = self.has_lost_fence && self.may_have_begun;
-        let effect = Effect { again, ..make_effect(id, intent, action, facts) };
+        let effect = Effect {
+            again,
+            ..make_effect(id, intent, action, facts)
+        };
         let driver = driver.clone();
-        Some(self.wait_for_result_of(Output::Ask { executor, driver, effect }))
+        Some(self.wait_for_result_of(Output::Ask {
+            executor,
+            driver,
+            effect,
+        }))
     }
 
     /// Resumes an abandoned plan once its executor is back and the region has no other plan. Ends the plan if another
@@ -304,7 +365,10 @@ impl PlanExecution {
     fn try_resume(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
         self.not_before = now + ABANDONED_CHECK_INTERVAL;
         let (driver, executor) = (intent.driver.as_ref()?, intent.executor.as_ref()?);
-        let has = facts.executors.get(executor).is_some_and(|executor| executor.drivers.contains_key(driver));
+        let has = facts
+            .executors
+            .get(executor)
+            .is_some_and(|executor| executor.drivers.contains_key(driver));
         if !has {
             // A new leader may not have heard from the executor yet, so the plan ends at the next check at the
             // earliest.
@@ -319,7 +383,11 @@ impl PlanExecution {
         let before = intent.last_active_step()?;
         let is_free = facts.managed.plan_in(&intent.region).is_none();
         let is_due = is_free && now.saturating_duration_since(self.entered) >= resume_pause(intent);
-        if is_due { self.enter_step(id, before, facts, None, None) } else { None }
+        if is_due {
+            self.enter_step(id, before, facts, None, None)
+        } else {
+            None
+        }
     }
 
     /// Handles the response of an executor to a request of the plan.
@@ -353,7 +421,9 @@ impl PlanExecution {
             }
             ExecutorResponse::Done(done) => match (action, intent.plan) {
                 (DriverAction::Switch | DriverAction::Start, _) => {
-                    let address = done.address.map(|address| add_tls_if_used(address, action, intent, facts));
+                    let address = done
+                        .address
+                        .map(|address| add_tls_if_used(address, action, intent, facts));
                     let address = address.or_else(|| intent.from_address.clone());
                     if address.is_none() {
                         let why = "the driver started a node, but did not return its address; the driver must return \
@@ -363,14 +433,18 @@ impl PlanExecution {
                     self.enter_step(id, PlanStep::Verify, facts, address, None)
                 }
                 (DriverAction::Undo, _) => {
-                    let address = done.address.map(|address| add_tls_if_used(address, action, intent, facts));
+                    let address = done
+                        .address
+                        .map(|address| add_tls_if_used(address, action, intent, facts));
                     self.end_rolled_back_plan(id, intent, address)
                 }
                 _ => self.end_plan(id, intent, PlanOutcome::Done, None),
             },
             ExecutorResponse::Failed { why } => {
-                let is_given_up =
-                    |limit| self.failing_since.is_some_and(|since| now.saturating_duration_since(since) >= limit);
+                let is_given_up = |limit| {
+                    self.failing_since
+                        .is_some_and(|since| now.saturating_duration_since(since) >= limit)
+                };
                 match action {
                     DriverAction::Switch | DriverAction::Start => {
                         self.enter_step(id, PlanStep::Undo, facts, None, Some(why))
@@ -419,7 +493,11 @@ impl PlanExecution {
         // If this leader found the plan at this step, the cleanup has failed since the step began, as far as is known.
         let earliest = now.checked_sub(SILENT_MAX - CLEANUP_BY_LEADER_MIN);
         let has_failed_before = self.is_of_earlier && action != DriverAction::Finish;
-        let since = if has_failed_before { self.entered.max(earliest.unwrap_or(now)) } else { now };
+        let since = if has_failed_before {
+            self.entered.max(earliest.unwrap_or(now))
+        } else {
+            now
+        };
         self.failing_since.get_or_insert(since);
         (self.silent_since, self.not_before) = (None, now + RETRY_DELAY);
     }
@@ -428,7 +506,11 @@ impl PlanExecution {
         // If this leader found the plan at this step, the executor has been silent since the step began, as far as is
         // known.
         let earliest = now.checked_sub(SILENT_MAX - SILENT_TO_LEADER_MIN);
-        let since = if self.was_met { self.entered.max(earliest.unwrap_or(now)) } else { now };
+        let since = if self.was_met {
+            self.entered.max(earliest.unwrap_or(now))
+        } else {
+            now
+        };
         self.silent_since.get_or_insert(since);
         self.unable = unable;
         self.not_before = now + RETRY_DELAY;
@@ -439,7 +521,9 @@ impl PlanExecution {
         self.is_waiting = false;
         // A peer without a response may still send requests to the node. The drain timeout limits how long the plan
         // waits for it.
-        self.is_drained = left.iter().all(|(_, left)| left.is_some_and(|left| left.in_flight == 0));
+        self.is_drained = left
+            .iter()
+            .all(|(_, left)| left.is_some_and(|left| left.in_flight == 0));
     }
 
     /// Handles the result of a check of the node.
@@ -463,13 +547,19 @@ impl PlanExecution {
 /// Returns whether failover would move the node of an abandoned plan again, with the driver of another peer, if the
 /// plan had ended. The node must be down, or it would run twice.
 fn can_be_taken_over(intent: &Intent, driver: &DriverName, facts: &Facts<'_>) -> bool {
-    let is_down = facts.nodes.get(&intent.node).is_some_and(|node| node.verdict == Verdict::Down);
+    let is_down = facts
+        .nodes
+        .get(&intent.node)
+        .is_some_and(|node| node.verdict == Verdict::Down);
     let is_automatic = facts
         .node(&intent.node)
         .filter(|(_, node)| node.admin == AdminState::Enabled)
         .and_then(|(pool, _)| pool.failover.as_ref())
         .is_some_and(|failover| failover.enabled && failover.by.driver() == Some(driver));
-    let has_driver = facts.executors.values().any(|executor| executor.drivers.contains_key(driver));
+    let has_driver = facts
+        .executors
+        .values()
+        .any(|executor| executor.drivers.contains_key(driver));
     intent.plan == PlanKind::Move && is_down && is_automatic && has_driver
 }
 
@@ -494,10 +584,22 @@ fn belongs_to_step(intent: &Intent, action: DriverAction) -> bool {
 /// Returns the address of a node for the one that its driver has returned. Drivers of containers return only an IP
 /// address and a port, also for a node that uses TLS.
 fn add_tls_if_used(address: String, action: DriverAction, intent: &Intent, facts: &Facts<'_>) -> String {
-    let before = intent.from_address.as_ref().and_then(|before| before.parse::<NodeAddress>().ok());
+    let before = intent
+        .from_address
+        .as_ref()
+        .and_then(|before| before.parse::<NodeAddress>().ok());
     // A new node is like the others of its pool.
-    let of_pool = || facts.catalog.pool(&intent.pool)?.nodes.first().map(|node| node.address.clone());
-    let Some(before) = before.or_else(of_pool).filter(|before| before.tls) else { return address };
+    let of_pool = || {
+        facts
+            .catalog
+            .pool(&intent.pool)?
+            .nodes
+            .first()
+            .map(|node| node.address.clone())
+    };
+    let Some(before) = before.or_else(of_pool).filter(|before| before.tls) else {
+        return address;
+    };
     if action == DriverAction::Undo && before.literal().is_none() {
         // The node is back, and its certificate is valid for its host name only.
         return before.to_string();
@@ -505,7 +607,11 @@ fn add_tls_if_used(address: String, action: DriverAction, intent: &Intent, facts
     // A driver that returns a scheme knows whether the new address uses TLS.
     let has_scheme = address.contains("://");
     match address.parse::<NodeAddress>() {
-        Ok(returned) => NodeAddress { tls: returned.tls || !has_scheme, ..returned }.to_string(),
+        Ok(returned) => NodeAddress {
+            tls: returned.tls || !has_scheme,
+            ..returned
+        }
+        .to_string(),
         Err(_) => address,
     }
 }
@@ -538,7 +644,11 @@ pub(super) fn make_effect(id: PlanId, intent: &Intent, action: DriverAction, fac
 }
 
 pub(super) fn effect_server(server: &Server) -> EffectServer {
-    EffectServer { id: server.id.clone(), address: server.address.to_string(), labels: server.labels.clone() }
+    EffectServer {
+        id: server.id.clone(),
+        address: server.address.to_string(),
+        labels: server.labels.clone(),
+    }
 }
 
 /// Returns the drain timeout of a node in milliseconds; 0 if it leaves immediately.

@@ -45,16 +45,28 @@ impl PoolLoads {
     /// Adds the current load of a pool in a region.
     pub(super) fn record_load(&mut self, pool: &Pool, region: &RegionName, facts: &Facts<'_>, now: Instant) {
         let nodes = pool.nodes.iter().filter(|node| counts_for_scaling(node, region, facts));
-        let connections = nodes.filter_map(|node| facts.nodes.get(&node.id)).map(|node| f64::from(node.connections));
-        let requests = facts.requests.get(&pool.name).and_then(|regions| regions.get(region)).copied();
-        let period = pool.scaling.as_ref().map_or(PERIOD.1, |scaling| scaling.down_for).clamp(PERIOD.0, PERIOD.1);
+        let connections = nodes
+            .filter_map(|node| facts.nodes.get(&node.id))
+            .map(|node| f64::from(node.connections));
+        let requests = facts
+            .requests
+            .get(&pool.name)
+            .and_then(|regions| regions.get(region))
+            .copied();
+        let period = pool
+            .scaling
+            .as_ref()
+            .map_or(PERIOD.1, |scaling| scaling.down_for)
+            .clamp(PERIOD.0, PERIOD.1);
         let history = self.0.entry((pool.name.clone(), region.clone())).or_default();
         history.add(connections.sum(), requests, period, now);
     }
 
     /// Returns true if a pool has had no traffic in a region since its load was recorded before.
     pub(super) fn is_unused(&self, pool: &Pool, region: &RegionName) -> bool {
-        self.0.get(&(pool.name.clone(), region.clone())).is_some_and(|history| history.is_unused)
+        self.0
+            .get(&(pool.name.clone(), region.clone()))
+            .is_some_and(|history| history.is_unused)
     }
 
     /// Keeps only the loads of these pools and regions.
@@ -71,26 +83,46 @@ impl PoolLoads {
         facts: &Facts<'_>,
     ) -> Option<NodeLoad> {
         let is_usable = |node: &NodeId| facts.nodes.get(node).is_some_and(|node| node.is_usable);
-        let nodes = pool.nodes.iter().filter(|node| counts_for_scaling(node, region, facts) && node.id != *left_out);
+        let nodes = pool
+            .nodes
+            .iter()
+            .filter(|node| counts_for_scaling(node, region, facts) && node.id != *left_out);
         let count = nodes.filter(|node| is_usable(&node.id)).count();
-        let NodeLoad { requests_per_s, connections } =
-            self.0.get(&(pool.name.clone(), region.clone())).filter(|_| count > 0)?.average()?;
+        let NodeLoad {
+            requests_per_s,
+            connections,
+        } = self
+            .0
+            .get(&(pool.name.clone(), region.clone()))
+            .filter(|_| count > 0)?
+            .average()?;
         // Two decimal places: every peer must read the same number from the catalog.
         let share = |load: f64| (load / count as f64 * 100.0).round() / 100.0;
-        Some(NodeLoad { requests_per_s: requests_per_s.map(share), connections: share(connections) })
+        Some(NodeLoad {
+            requests_per_s: requests_per_s.map(share),
+            connections: share(connections),
+        })
     }
 
     /// Returns whether the load has not fallen since nodes were started because of it, so that the others would soon
     /// need another node if `stopped` was stopped.
     pub(super) fn is_node_needed(&self, stopped: &NodeId, pool: &Pool, region: &RegionName, facts: &Facts<'_>) -> bool {
-        let Some(after) = self.load_per_node_without(stopped, pool, region, facts) else { return false };
-        let started = facts.managed.started.iter().filter(|(_, node)| node.pool == pool.name && node.region == *region);
+        let Some(after) = self.load_per_node_without(stopped, pool, region, facts) else {
+            return false;
+        };
+        let started = facts
+            .managed
+            .started
+            .iter()
+            .filter(|(_, node)| node.pool == pool.name && node.region == *region);
         let is_high = |after: f64, before: f64| after > before * LOWER;
-        started.filter_map(|(id, _)| facts.managed.started_loads.get(id)).any(|before| {
-            let requests = after.requests_per_s.zip(before.requests_per_s);
-            is_high(after.connections, before.connections)
-                || requests.is_some_and(|(after, before)| is_high(after, before))
-        })
+        started
+            .filter_map(|(id, _)| facts.managed.started_loads.get(id))
+            .any(|before| {
+                let requests = after.requests_per_s.zip(before.requests_per_s);
+                is_high(after.connections, before.connections)
+                    || requests.is_some_and(|(after, before)| is_high(after, before))
+            })
     }
 }
 
@@ -100,8 +132,11 @@ impl LoadHistory {
         let passed = last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last.at));
         let before = last.map_or(0.0, |last| last.connection_seconds);
         self.is_unused = connections == 0.0 && requests.is_some() && last.is_some_and(|last| last.requests == requests);
-        let latest =
-            LoadCounters { at: now, requests, connection_seconds: before + connections * passed.as_secs_f64() };
+        let latest = LoadCounters {
+            at: now,
+            requests,
+            connection_seconds: before + connections * passed.as_secs_f64(),
+        };
         if requests.is_some() && last.is_some_and(|last| last.requests.is_none()) {
             self.counters.clear();
         }
@@ -111,7 +146,11 @@ impl LoadHistory {
             self.counters.pop_back();
         }
         self.counters.push_back(latest);
-        while self.counters.get(1).is_some_and(|second| now.saturating_duration_since(second.at) >= period) {
+        while self
+            .counters
+            .get(1)
+            .is_some_and(|second| now.saturating_duration_since(second.at) >= period)
+        {
             self.counters.pop_front();
         }
     }

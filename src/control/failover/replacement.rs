@@ -23,7 +23,10 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let replaceable = self.scaling.down.find_replaceable_node(pool, region, &self.lost, facts, now);
+        let replaceable = self
+            .scaling
+            .down
+            .find_replaceable_node(pool, region, &self.lost, facts, now);
         if replaceable.is_some_and(|(node, _)| self.is_stop_delayed(&node.id, pool, region, facts)) {
             return;
         }
@@ -36,7 +39,10 @@ impl Machine {
                 let reason = PlanReason::new(VERDICT_DOWN, evidence);
                 let request = scaling_request(PlanKind::Stop, Some(node), pool, region, reason);
                 // Active requests of a node that is down have failed.
-                PlanRequest { mode: Some(FailoverMode::Immediate), ..request }
+                PlanRequest {
+                    mode: Some(FailoverMode::Immediate),
+                    ..request
+                }
             }
             None => {
                 let reason = PlanReason::new(LOAD_HIGH, evidence);

@@ -53,7 +53,10 @@ pub(super) fn region_facts(
     let mut regions: BTreeMap<RegionName, RegionFacts> = BTreeMap::new();
     for node in view.pools().flat_map(|pool| &pool.nodes) {
         let region = view.region_of(&node.node);
-        regions.entry(region.clone()).or_default().count_node(&node.node, node.is_usable(), managed);
+        regions
+            .entry(region.clone())
+            .or_default()
+            .count_node(&node.node, node.is_usable(), managed);
     }
     for (region, facts) in &mut regions {
         facts.traffic = tally.regions.get(region).copied().unwrap_or_default();
@@ -66,9 +69,13 @@ pub(super) fn own_region_healthy_for(view: &View, now: Instant) -> Option<Durati
     let is_counted = |node: &Node| {
         !node.backup && node.admin == AdminState::Enabled && *view.region_of(node) == view.members().own().region
     };
-    let nodes = view.pools().flat_map(|pool| &pool.nodes).filter(|node| is_counted(&node.node));
-    let mut times: Vec<Option<Duration>> =
-        nodes.map(|node| node.usable_since.map(|since| now.saturating_duration_since(since))).collect();
+    let nodes = view
+        .pools()
+        .flat_map(|pool| &pool.nodes)
+        .filter(|node| is_counted(&node.node));
+    let mut times: Vec<Option<Duration>> = nodes
+        .map(|node| node.usable_since.map(|since| now.saturating_duration_since(since)))
+        .collect();
     times.sort_unstable();
     *times.get(times.len() / 2)?
 }
@@ -82,29 +89,38 @@ pub(super) fn node_facts(
     reaches: &dyn Fn(&Node) -> Option<bool>,
 ) -> BTreeMap<NodeId, NodeFacts> {
     let drivers = reports.values().flat_map(|(_, report)| &report.executor.drivers);
-    let usage: BTreeMap<&NodeId, &NodeUsage> =
-        drivers.flat_map(|driver| &driver.nodes).map(|usage| (&usage.node, usage)).collect();
+    let usage: BTreeMap<&NodeId, &NodeUsage> = drivers
+        .flat_map(|driver| &driver.nodes)
+        .map(|usage| (&usage.node, usage))
+        .collect();
     let has_plan = |pool: &Pool| managed.intents.values().any(|intent| intent.pool == pool.name);
-    let pools =
-        view.pools().filter(|pool| pool.pool.failover.is_some() || pool.pool.scaling.is_some() || has_plan(&pool.pool));
-    let facts = pools.flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node))).map(|(pool, node)| {
-        let (used, verdict) = (usage.get(&node.node.id), pool.cluster_verdict(node));
-        let facts = NodeFacts {
-            address: node.node.address.clone(),
-            verdict,
-            is_usable: node.is_usable(),
-            has_address: !node.addresses.is_empty(),
-            connections: node.live.in_flight_everywhere(),
-            // The values of the driver are newer than those from gossip.
-            cpu_percent: used.and_then(|used| used.cpu_percent).or(node.usage.cpu_percent),
-            memory_mb: used.and_then(|used| used.memory_mb).or(node.usage.memory_mb),
-            score: (node.usage != ResourceUsage::default()).then(|| node.measured_score()),
-            // The last result remains after a pool has lost its speed tests, and no other one replaces it.
-            reaches_endpoints: pool.pool.speed_test.as_ref().and_then(|_| reaches(&node.node)),
-            down_because: if verdict == Verdict::Down { view.verdict_reason(pool, node) } else { String::new() },
-        };
-        (node.node.id.clone(), facts)
-    });
+    let pools = view
+        .pools()
+        .filter(|pool| pool.pool.failover.is_some() || pool.pool.scaling.is_some() || has_plan(&pool.pool));
+    let facts = pools
+        .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
+        .map(|(pool, node)| {
+            let (used, verdict) = (usage.get(&node.node.id), pool.cluster_verdict(node));
+            let facts = NodeFacts {
+                address: node.node.address.clone(),
+                verdict,
+                is_usable: node.is_usable(),
+                has_address: !node.addresses.is_empty(),
+                connections: node.live.in_flight_everywhere(),
+                // The values of the driver are newer than those from gossip.
+                cpu_percent: used.and_then(|used| used.cpu_percent).or(node.usage.cpu_percent),
+                memory_mb: used.and_then(|used| used.memory_mb).or(node.usage.memory_mb),
+                score: (node.usage != ResourceUsage::default()).then(|| node.measured_score()),
+                // The last result remains after a pool has lost its speed tests, and no other one replaces it.
+                reaches_endpoints: pool.pool.speed_test.as_ref().and_then(|_| reaches(&node.node)),
+                down_because: if verdict == Verdict::Down {
+                    view.verdict_reason(pool, node)
+                } else {
+                    String::new()
+                },
+            };
+            (node.node.id.clone(), facts)
+        });
     facts.collect()
 }
 
@@ -126,7 +142,9 @@ pub(super) fn executor_facts(
     reports: &BTreeMap<PeerId, (Instant, PeerReport)>,
     members: &Members,
 ) -> BTreeMap<PeerId, ExecutorFacts> {
-    let living = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
+    let living = members
+        .iter()
+        .filter_map(|member| Some((member, reports.get(&member.id)?)));
     let facts = living.map(|(member, (at, report))| {
         let working = report.executor.drivers.iter().filter(|driver| driver.failing.is_none());
         let drivers = working.map(|driver| {
@@ -134,14 +152,18 @@ pub(super) fn executor_facts(
             (driver.name.clone(), nodes)
         });
         let drivers_seen = report.executor.drivers.iter();
-        let failing = drivers_seen.filter_map(|driver| Some((driver.name.clone(), driver.failing.clone()?))).collect();
+        let failing = drivers_seen
+            .filter_map(|driver| Some((driver.name.clone(), driver.failing.clone()?)))
+            .collect();
         let names_of = |has_property: fn(&DriverStatus) -> bool| {
             let drivers = report.executor.drivers.iter().filter(|driver| has_property(driver));
             drivers.map(|driver| driver.name.clone()).collect()
         };
         let facts = ExecutorFacts {
             region: member.region.clone(),
-            region_healthy: report.region_healthy_for.and_then(|time| Some(at.checked_sub(time)?..*at)),
+            region_healthy: report
+                .region_healthy_for
+                .and_then(|time| Some(at.checked_sub(time)?..*at)),
             drivers: drivers.collect(),
             failing,
             cannot_locate: names_of(|driver| driver.cannot_locate),
@@ -189,9 +211,19 @@ mod tests {
             let region: RegionName = "us".parse().unwrap();
             let requests = [("exits".parse().unwrap(), [(region.clone(), tries)].into())].into();
             let regions = [(region, Traffic { tries, errors })].into();
-            tally.add_report(&peer.parse().unwrap(), &PeerReport { regions, requests, ..PeerReport::default() });
+            tally.add_report(
+                &peer.parse().unwrap(),
+                &PeerReport {
+                    regions,
+                    requests,
+                    ..PeerReport::default()
+                },
+            );
             let all = tally.regions.get("us").copied().unwrap_or_default();
-            assert_eq!(tally.requests.get("exits").map_or(0, |regions| regions["us"]), all.tries);
+            assert_eq!(
+                tally.requests.get("exits").map_or(0, |regions| regions["us"]),
+                all.tries
+            );
             (all.tries, all.errors)
         };
         assert_eq!(report("p1", 1_000, 900), (0, 0));

@@ -81,14 +81,27 @@ impl ScalingTimers {
             let lost = LostNodes::default();
             let count = lost.count_remaining(pool, region, facts);
             let ended = self.down.count_ended_nodes(pool, region, &lost, facts, now);
-            self.evaluate_load(ScaledPool { pool, region, scaling, count, ended }, is_held, facts, now);
+            self.evaluate_load(
+                ScaledPool {
+                    pool,
+                    region,
+                    scaling,
+                    count,
+                    ended,
+                },
+                is_held,
+                facts,
+                now,
+            );
         }
     }
 
     /// Removes the entries of pools that are not scaled any more.
     fn retain_pools(&mut self, scaled: &[(&Pool, RegionName, &Scaling)]) {
         let is_scaled = |pool: &PoolName, region: &RegionName| {
-            scaled.iter().any(|(scaled, scaled_region, _)| scaled.name == *pool && scaled_region == region)
+            scaled
+                .iter()
+                .any(|(scaled, scaled_region, _)| scaled.name == *pool && scaled_region == region)
         };
         self.low.retain(|(pool, region), _| is_scaled(pool, region));
         self.loads.retain_pools(is_scaled);
@@ -109,9 +122,10 @@ impl ScalingTimers {
         let key = (pool.name.clone(), region.clone());
         let previous = self.low.remove(&key);
         let period = match &demand {
-            ScalingDemand::Less(_) if !is_held => {
-                Some(LowLoadPeriod { since: previous.map_or(now, |previous| previous.since), seen: now })
-            }
+            ScalingDemand::Less(_) if !is_held => Some(LowLoadPeriod {
+                since: previous.map_or(now, |previous| previous.since),
+                seen: now,
+            }),
             ScalingDemand::Unknown => previous.filter(|low| now.saturating_duration_since(low.seen) < MISSING_MAX),
             ScalingDemand::Less(_) | ScalingDemand::More(_) | ScalingDemand::Nothing => None,
         };
@@ -145,12 +159,23 @@ impl Machine {
     pub(super) fn scale_pools(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         let all_scaled = scaled_pools(facts);
         self.scaling.retain_pools(&all_scaled);
-        self.scaling.down.update_down_nodes(self.failed_probes.servers(), facts, now);
+        self.scaling
+            .down
+            .update_down_nodes(self.failed_probes.servers(), facts, now);
         self.lost.update_lost_nodes(&self.scaling.down, facts, now);
         for (pool, region, scaling) in &all_scaled {
             let count = self.lost.count_remaining(pool, region, facts);
-            let ended = self.scaling.down.count_ended_nodes(pool, region, &self.lost, facts, now);
-            let scaled = ScaledPool { pool, region, scaling, count, ended };
+            let ended = self
+                .scaling
+                .down
+                .count_ended_nodes(pool, region, &self.lost, facts, now);
+            let scaled = ScaledPool {
+                pool,
+                region,
+                scaling,
+                count,
+                ended,
+            };
             let is_held = facts.managed.shifts.contains_key(region) || self.has_plan_in(region, facts);
             match self.scaling.evaluate_load(scaled, is_held, facts, now) {
                 (ScalingDemand::More(evidence), _) => {
@@ -179,7 +204,13 @@ impl Machine {
     /// Stops a node of a pool whose load has been low for long enough.
     fn stop_idle_node(
         &mut self,
-        ScaledPool { pool, region, scaling, count, .. }: ScaledPool<'_>,
+        ScaledPool {
+            pool,
+            region,
+            scaling,
+            count,
+            ..
+        }: ScaledPool<'_>,
         evidence: String,
         facts: &Facts<'_>,
         now: Instant,
@@ -214,8 +245,15 @@ impl Machine {
         out: &mut Vec<Output>,
     ) {
         let mut refuse = |constraint: &str, reason: String| {
-            let refused = OperationError::Against { constraint: constraint.to_owned(), reason, candidates: Vec::new() };
-            out.push(Output::Reply { ticket, answered: OperationResponse::Refused(refused) });
+            let refused = OperationError::Against {
+                constraint: constraint.to_owned(),
+                reason,
+                candidates: Vec::new(),
+            };
+            out.push(Output::Reply {
+                ticket,
+                answered: OperationResponse::Refused(refused),
+            });
         };
         let Some(scaling) = &pool.scaling else {
             let add = "add [pool.scaling] with a driver that starts nodes";
@@ -240,7 +278,11 @@ impl Machine {
         }
         let plan = if up { PlanKind::Start } else { PlanKind::Stop };
         let node = node.filter(|_| !up);
-        let request = PlanRequest { by, ticket: Some(ticket), ..scaling_request(plan, node, pool, region, reason) };
+        let request = PlanRequest {
+            by,
+            ticket: Some(ticket),
+            ..scaling_request(plan, node, pool, region, reason)
+        };
         self.request_plan(&request, facts, now, out);
     }
 }
@@ -271,14 +313,18 @@ fn scaled_pools<'a>(facts: &Facts<'a>) -> Vec<(&'a Pool, RegionName, &'a Scaling
     let pools = facts.catalog.pools().iter();
     let enabled = pools.filter_map(|pool| Some((pool, pool.scaling.as_ref().filter(|scaling| scaling.enabled)?)));
     let regions = enabled.flat_map(|(pool, scaling)| {
-        scaled_regions(pool, scaling, facts).into_iter().map(move |region| (pool, region, scaling))
+        scaled_regions(pool, scaling, facts)
+            .into_iter()
+            .map(move |region| (pool, region, scaling))
     });
     regions.collect()
 }
 
 /// Returns the scaling that the load of a pool's usable nodes in a region suggests.
 fn demand_by_load(forecast: &StopForecast<'_>, scaled: ScaledPool<'_>) -> ScalingDemand {
-    let ScaledPool { scaling, count, ended, .. } = scaled;
+    let ScaledPool {
+        scaling, count, ended, ..
+    } = scaled;
     if count < scaling.min_nodes {
         let nodes = format_count(count, "node");
         return ScalingDemand::More(format!("the pool has {nodes}, and min_nodes is {}", scaling.min_nodes));
@@ -293,10 +339,17 @@ fn demand_by_load(forecast: &StopForecast<'_>, scaled: ScaledPool<'_>) -> Scalin
         return ScalingDemand::Nothing;
     }
     if let Some(target) = scaling.target {
-        let Some(mean) = forecast.current_mean(target.load) else { return ScalingDemand::Unknown };
+        let Some(mean) = forecast.current_mean(target.load) else {
+            return ScalingDemand::Unknown;
+        };
         let part = mean / target.value;
-        let reason =
-            |mean: f64| format!("{}: {mean:.1} per node, and the target is {}", target.load.name(), target.value);
+        let reason = |mean: f64| {
+            format!(
+                "{}: {mean:.1} per node, and the target is {}",
+                target.load.name(),
+                target.value
+            )
+        };
         let needed = (usable * part).ceil();
         return if part > 1.0 + TOLERANCE && needed > usable {
             ScalingDemand::More(reason(mean))
@@ -314,7 +367,9 @@ fn demand_by_load(forecast: &StopForecast<'_>, scaled: ScaledPool<'_>) -> Scalin
     let mut low = Vec::new();
     let (mut is_low, mut is_known) = (true, true);
     for (load, band) in bands {
-        let Some(LoadThresholds { up, down }) = band else { continue };
+        let Some(LoadThresholds { up, down }) = band else {
+            continue;
+        };
         // A missing measurement is no reason to start a node, and none to stop one.
         let Some(mean) = forecast.current_mean(load) else {
             is_known = false;
@@ -343,10 +398,22 @@ pub(super) fn is_cooldown_over(
     plans: &[PlanKind],
     facts: &Facts<'_>,
 ) -> bool {
-    let ScalingResults { started_ms, stopped_ms, failed_starts } = facts.managed.scaling_results(&pool.name, region);
-    let ended = plans.iter().map(|plan| if *plan == PlanKind::Start { started_ms } else { stopped_ms });
+    let ScalingResults {
+        started_ms,
+        stopped_ms,
+        failed_starts,
+    } = facts.managed.scaling_results(&pool.name, region);
+    let ended = plans.iter().map(|plan| {
+        if *plan == PlanKind::Start {
+            started_ms
+        } else {
+            stopped_ms
+        }
+    });
     // The clock of an earlier leader may have been ahead. A time that is a day ahead was wrong.
-    let last_ms = ended.filter(|ended_ms| ended_ms.saturating_sub(facts.wall_now_ms) < DAY_MS).max();
+    let last_ms = ended
+        .filter(|ended_ms| ended_ms.saturating_sub(facts.wall_now_ms) < DAY_MS)
+        .max();
     // Each start that failed since the last successful one doubles the cooldown.
     let times = 1_u32 << failed_starts.min(FAILURES_COUNTED_MAX);
     let cooldown = match plans {
@@ -371,7 +438,10 @@ impl<'a> StopForecast<'a> {
     fn new(pool: &'a Pool, region: &RegionName, stopped: Option<&'a NodeId>, facts: &'a Facts<'_>) -> Self {
         let nodes = pool.nodes.iter().filter(|node| counts_for_scaling(node, region, facts));
         let with_facts = nodes.filter_map(|node| Some((&node.id, facts.nodes.get(&node.id)?)));
-        Self { usable: with_facts.filter(|(_, facts)| facts.is_usable).collect(), stopped }
+        Self {
+            usable: with_facts.filter(|(_, facts)| facts.is_usable).collect(),
+            stopped,
+        }
     }
 
     /// Returns the mean load of the usable nodes now; `None`: it is not known for any of them.
@@ -381,7 +451,10 @@ impl<'a> StopForecast<'a> {
 
     fn remaining_nodes(&self) -> impl Iterator<Item = &'a NodeFacts> {
         let stopped = self.stopped;
-        self.usable.iter().filter(move |(id, _)| Some(*id) != stopped).map(|(_, node)| *node)
+        self.usable
+            .iter()
+            .filter(move |(id, _)| Some(*id) != stopped)
+            .map(|(_, node)| *node)
     }
 
     /// Returns the mean load of the remaining nodes; `None`: no node remains, or the load is unknown. They take over
@@ -389,35 +462,54 @@ impl<'a> StopForecast<'a> {
     /// connections is unknown.
     fn mean_after_stop(&self, load: LoadMetric) -> Option<f64> {
         let remaining = self.remaining_nodes().count();
-        self.current_mean(load).filter(|_| remaining > 0).map(|mean| mean * self.usable.len() as f64 / remaining as f64)
+        self.current_mean(load)
+            .filter(|_| remaining > 0)
+            .map(|mean| mean * self.usable.len() as f64 / remaining as f64)
     }
 
     /// Returns the load of the busiest remaining node, if the shares of the nodes stay the same.
     fn highest_after_stop(&self, load: LoadMetric) -> Option<f64> {
         let mean_after = self.mean_after_stop(load)?;
         let mean_now = mean_load(load, self.remaining_nodes()).filter(|mean| *mean > 0.0);
-        let highest_now = self.remaining_nodes().filter_map(|node| node_load(load, node)).reduce(f64::max);
-        Some(mean_now.zip(highest_now).map_or(mean_after, |(mean, highest)| highest * mean_after / mean))
+        let highest_now = self
+            .remaining_nodes()
+            .filter_map(|node| node_load(load, node))
+            .reduce(f64::max);
+        Some(
+            mean_now
+                .zip(highest_now)
+                .map_or(mean_after, |(mean, highest)| highest * mean_after / mean),
+        )
     }
 
     /// Returns whether the mean load of the remaining nodes would be so high that scaling soon starts a node again.
     fn would_exceed(&self, load: LoadMetric, threshold: f64) -> bool {
-        self.mean_after_stop(load).is_none_or(|mean| mean > threshold * REACHED_MAX)
+        self.mean_after_stop(load)
+            .is_none_or(|mean| mean > threshold * REACHED_MAX)
     }
 
     /// Returns whether a remaining node would soon raise an alert whose remedy is to start a node.
     fn would_raise_alert(&self, pool: &Pool, facts: &Facts<'_>) -> bool {
         let policy = facts.catalog.alerts_of(pool);
         let limits = [
-            (LoadMetric::Connections, AlertCondition::Connections, policy.limits.connections),
+            (
+                LoadMetric::Connections,
+                AlertCondition::Connections,
+                policy.limits.connections,
+            ),
             (LoadMetric::Cpu, AlertCondition::Cpu, policy.limits.cpu_percent),
             (LoadMetric::Memory, AlertCondition::Memory, policy.limits.memory_mb),
         ];
         let starts_node = |condition| policy.remedies.get(condition) == Some(&Remedy::Scale);
-        limits.iter().filter(|(_, condition, _)| starts_node(condition)).any(|(load, _, limit)| {
-            let highest = self.highest_after_stop(*load);
-            highest.zip(*limit).is_some_and(|(highest, limit)| highest > limit * REACHED_MAX)
-        })
+        limits
+            .iter()
+            .filter(|(_, condition, _)| starts_node(condition))
+            .any(|(load, _, limit)| {
+                let highest = self.highest_after_stop(*load);
+                highest
+                    .zip(*limit)
+                    .is_some_and(|(highest, limit)| highest > limit * REACHED_MAX)
+            })
     }
 }
 

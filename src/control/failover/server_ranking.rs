@@ -69,7 +69,10 @@ pub(super) fn rank_servers(
         }
         match exclusion_reason(server, placement, facts) {
             Some(found) if ranked.excluded.len() < CANDIDATES_TOLD_MAX => {
-                ranked.excluded.push(ServerCandidate { server: server.id.clone(), found });
+                ranked.excluded.push(ServerCandidate {
+                    server: server.id.clone(),
+                    found,
+                });
             }
             Some(_) => {}
             None => {
@@ -95,8 +98,17 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
         return Some(format!("it is in region \"{}\"", server.region));
     }
     if facts.managed.is_blacklisted(&server.id, facts.wall_now_ms) {
-        let reason = facts.managed.servers.get(&server.id).map(|entry| entry.reason.as_str()).unwrap_or_default();
-        return Some(if reason.is_empty() { "blacklisted".to_owned() } else { format!("blacklisted: {reason}") });
+        let reason = facts
+            .managed
+            .servers
+            .get(&server.id)
+            .map(|entry| entry.reason.as_str())
+            .unwrap_or_default();
+        return Some(if reason.is_empty() {
+            "blacklisted".to_owned()
+        } else {
+            format!("blacklisted: {reason}")
+        });
     }
     let node = placement.node?;
     if node.server.as_ref() == Some(&server.id) {
@@ -110,8 +122,11 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
         if address == node.address {
             return Some("the node already has the address of this server".to_owned());
         }
-        if let Some(neighbor) =
-            placement.pool.nodes.iter().find(|neighbor| neighbor.id != node.id && neighbor.address == address)
+        if let Some(neighbor) = placement
+            .pool
+            .nodes
+            .iter()
+            .find(|neighbor| neighbor.id != node.id && neighbor.address == address)
         {
             return Some(format!("node \"{}\" already uses {address}", neighbor.id));
         }
@@ -129,7 +144,9 @@ fn was_left_with_same_load(server: &Server, node: &Node, reason: &PlanReason, fa
         (of.intent.plan, &of.intent.node, of.outcome) == (PlanKind::Move, &node.id, PlanOutcome::Done)
     };
     let moves = facts.managed.attempts.iter().filter(is_move);
-    let Some(arrived_ms) = moves.clone().map(|attempt| attempt.ended_ms).max() else { return false };
+    let Some(arrived_ms) = moves.clone().map(|attempt| attempt.ended_ms).max() else {
+        return false;
+    };
     let there_for = Duration::from_millis(facts.wall_now_ms.saturating_sub(arrived_ms));
     let is_left = |attempt: &PlanAttempt| {
         attempt.intent.from.as_ref() == Some(&server.id)
@@ -142,7 +159,11 @@ fn was_left_with_same_load(server: &Server, node: &Node, reason: &PlanReason, fa
 /// Returns the address of a node that is moved by the catalog alone: the host of the server, with the port of the
 /// server or else the one that users wrote for the node. The node may have another port now, from an earlier server.
 pub(super) fn address_on_server(server: &ServerAddress, node: &Node, facts: &Facts<'_>) -> NodeAddress {
-    let moved = facts.managed.nodes.get(&node.id).and_then(|managed| managed.moved.as_ref());
+    let moved = facts
+        .managed
+        .nodes
+        .get(&node.id)
+        .and_then(|managed| managed.moved.as_ref());
     let written = moved.and_then(|moved| moved.from_address.parse::<NodeAddress>().ok());
     server.node_address(written.as_ref().unwrap_or(&node.address))
 }

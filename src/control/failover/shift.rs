@@ -64,13 +64,18 @@ impl ShiftTracker {
 
     /// Keeps only the timers of failed and healthy regions.
     pub(super) fn keep_only_timers(self) -> Self {
-        Self { lost_since: self.lost_since, well_since: self.well_since, ..Self::default() }
+        Self {
+            lost_since: self.lost_since,
+            well_since: self.well_since,
+            ..Self::default()
+        }
     }
 
     pub(super) fn on_shift_written(&mut self, written: &Result<(), String>, now: Instant) {
         let region = self.waiting.take();
         if written.is_err() {
-            self.not_before.extend(region.map(|region| (region, now + WRITE_AGAIN_AFTER)));
+            self.not_before
+                .extend(region.map(|region| (region, now + WRITE_AGAIN_AFTER)));
         }
     }
 }
@@ -89,12 +94,19 @@ impl Machine {
             return;
         }
         let policy = facts.catalog.region_failover_policy();
-        let shifted = facts.managed.shifts.iter().filter(|(name, _)| shifts.can_change_shift(name));
+        let shifted = facts
+            .managed
+            .shifts
+            .iter()
+            .filter(|(name, _)| shifts.can_change_shift(name));
         let of_shifts = shifted.filter_map(|(name, shift)| shifts.next_shift_change(name, shift, policy, facts, now));
         let of_lost = facts.regions.keys().filter(|name| shifts.can_change_shift(name));
         let of_lost = of_lost.filter_map(|name| shifts.find_due_shift(name, policy, facts, now));
         let drills = std::iter::once_with(|| shifts.next_drill_change(policy, facts)).flatten();
-        let mut next = of_shifts.chain(of_lost).map(FailoverWrite::Shift).chain(drills.map(FailoverWrite::Drill));
+        let mut next = of_shifts
+            .chain(of_lost)
+            .map(FailoverWrite::Shift)
+            .chain(drills.map(FailoverWrite::Drill));
         if let Some(write) = next.next() {
             drop(next);
             shifts.waiting = match &write {
@@ -137,10 +149,23 @@ impl ShiftTracker {
             Some(_) => Duration::ZERO,
             None => Duration::from_millis(facts.wall_now_ms.saturating_sub(shift.step_ms)),
         };
-        let ManagedShift { begun: shift_revision, stays_percent, is_returning, .. } = *shift;
+        let ManagedShift {
+            begun: shift_revision,
+            stays_percent,
+            is_returning,
+            ..
+        } = *shift;
         let entered = now.checked_sub(age).unwrap_or(now);
-        self.steps
-            .insert(name.clone(), ShiftProgress { shift_revision, stays_percent, is_returning, entered, counted });
+        self.steps.insert(
+            name.clone(),
+            ShiftProgress {
+                shift_revision,
+                stays_percent,
+                is_returning,
+                entered,
+                counted,
+            },
+        );
     }
 
     /// Returns the traffic of a shifted region and of the others since this leader first saw the current step of the
@@ -178,7 +203,10 @@ impl ShiftTracker {
         now: Instant,
     ) -> bool {
         let since = self.lost_since.get(name);
-        let has_other = facts.regions.iter().any(|(other_name, region)| other_name != name && region.usable > 0);
+        let has_other = facts
+            .regions
+            .iter()
+            .any(|(other_name, region)| other_name != name && region.usable > 0);
         let is_long = since.is_some_and(|since| now.saturating_duration_since(*since) >= policy.after);
         facts.is_checked && is_long && has_other && can_shift(name, facts.catalog.pools(), &facts.peer_regions)
     }
@@ -224,7 +252,10 @@ impl ShiftTracker {
             is_returning,
             why,
         };
-        let end = || ShiftChange::End { region: name.clone(), begun: Some(shift.begun) };
+        let end = || ShiftChange::End {
+            region: name.clone(),
+            begun: Some(shift.begun),
+        };
         let is_over = shift.until_ms.is_some_and(|until_ms| until_ms <= facts.wall_now_ms);
         let mut nodes = facts.catalog.nodes().map(|(_, node)| node).filter(|node| !node.backup);
         let has_nodes = nodes.any(|node| facts.region_of(node) == name);
@@ -252,8 +283,13 @@ impl ShiftTracker {
             }
             ShiftKind::Operator | ShiftKind::Lost => {}
         }
-        let well_for = self.well_since.get(name).map(|since| now.saturating_duration_since(*since));
-        let further = RegionFailoverPolicy::STEPS.into_iter().find(|stays| stays.percent() > shift.stays_percent);
+        let well_for = self
+            .well_since
+            .get(name)
+            .map(|since| now.saturating_duration_since(*since));
+        let further = RegionFailoverPolicy::STEPS
+            .into_iter()
+            .find(|stays| stays.percent() > shift.stays_percent);
         if !shift.is_returning {
             // If traffic was taken away because of errors, the region looked healthy the whole time. So the time at
             // this step counts too.
@@ -286,15 +322,22 @@ pub fn can_shift(region: &RegionName, pools: &[Pool], peer_regions: &BTreeSet<&R
     // Each peer treats nodes without a region as nodes of its own region.
     peer_regions.iter().any(|own| {
         let is_inside = |node: &Node| node.region.as_ref().unwrap_or(own) == region;
-        pools.iter().any(|pool| pool.nodes.iter().any(is_inside) && !pool.nodes.iter().all(is_inside))
+        pools
+            .iter()
+            .any(|pool| pool.nodes.iter().any(is_inside) && !pool.nodes.iter().all(is_inside))
     })
 }
 
 /// Returns whether a peer in a region saw it healthy when its traffic was shifted away, and ever since.
 fn was_only_cut_off(region: &RegionName, shift: &ManagedShift, facts: &Facts<'_>, now: Instant) -> bool {
     let shifted_for = Duration::from_millis(facts.wall_now_ms.saturating_sub(shift.at_ms));
-    let mut periods = facts.executors.values().filter(|peer| peer.region == *region).flat_map(|of| &of.region_healthy);
-    now.checked_sub(shifted_for).is_some_and(|shifted_at| periods.any(|healthy| healthy.contains(&shifted_at)))
+    let mut periods = facts
+        .executors
+        .values()
+        .filter(|peer| peer.region == *region)
+        .flat_map(|of| &of.region_healthy);
+    now.checked_sub(shifted_for)
+        .is_some_and(|shifted_at| periods.any(|healthy| healthy.contains(&shifted_at)))
 }
 
 fn update_timer(since: &mut BTreeMap<RegionName, Instant>, name: &RegionName, holds: bool, now: Instant) {
@@ -317,7 +360,11 @@ pub(super) fn is_healthy(region: RegionFacts) -> bool {
 }
 
 fn traffic_by_region(facts: &Facts<'_>) -> BTreeMap<RegionName, Traffic> {
-    facts.regions.iter().map(|(name, region)| (name.clone(), region.traffic)).collect()
+    facts
+        .regions
+        .iter()
+        .map(|(name, region)| (name.clone(), region.traffic))
+        .collect()
 }
 
 /// Returns whether the error rate of `traffic` is higher than that of `other` by more than the policy allows. Always
@@ -337,7 +384,11 @@ impl fmt::Display for ShiftTraffic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, traffic) in [("in the region", self.here), (", in other regions", self.elsewhere)] {
             let Traffic { tries, errors } = traffic;
-            write!(f, "{place} {errors} of {tries} responses were errors ({:.1} %)", traffic.error_percent())?;
+            write!(
+                f,
+                "{place} {errors} of {tries} responses were errors ({:.1} %)",
+                traffic.error_percent()
+            )?;
         }
         Ok(())
     }

@@ -12,7 +12,9 @@ use super::facts::Facts;
 pub(super) fn select_node_to_stop<'a>(pool: &'a Pool, region: &RegionName, facts: &Facts<'_>) -> Option<&'a Node> {
     let started = started_nodes(pool, region, facts);
     let can_stop = |node: &Node| is_stoppable(node, pool, facts) && !has_failed_to_stop(&node.id, facts);
-    started.max_by_key(|(node, intent)| (can_stop(node), !is_usable(node, facts), *intent)).map(|(node, _)| node)
+    started
+        .max_by_key(|(node, intent)| (can_stop(node), !is_usable(node, facts), *intent))
+        .map(|(node, _)| node)
 }
 
 /// Returns the nodes that scaling started in a region, each with the plan that started it, without those that an
@@ -46,7 +48,11 @@ pub(super) fn find_stop_driver<'a>(id: &NodeId, pool: &'a Pool, facts: &Facts<'a
         let owner = find_owner(id, driver, facts).and_then(|owner| facts.executors.get(&owner));
         owner.is_none_or(|owner| owner.drivers.contains_key(driver) || owner.failing.contains_key(driver))
     };
-    let started_by = facts.managed.started.get(id).and_then(|started| started.driver.as_ref());
+    let started_by = facts
+        .managed
+        .started
+        .get(id)
+        .and_then(|started| started.driver.as_ref());
     let current = pool.scaling.as_ref().map(|scaling| &scaling.driver);
     started_by.filter(|driver| may_exist(driver)).or(current)
 }

@@ -17,7 +17,9 @@ impl Machine {
     /// once, and any other one is drained after `cooldown_in`.
     pub(super) fn stop_surplus_node(
         &mut self,
-        ScaledPool { pool, region, scaling, .. }: ScaledPool<'_>,
+        ScaledPool {
+            pool, region, scaling, ..
+        }: ScaledPool<'_>,
         facts: &Facts<'_>,
         now: Instant,
         out: &mut Vec<Output>,
@@ -31,18 +33,38 @@ impl Machine {
                 && is_stoppable(node, pool, facts)
                 && !self.is_stop_delayed(&node.id, pool, region, facts)
         });
-        let Some((node, _)) = stoppable.max_by_key(|(node, intent)| (!is_usable(node, facts), *intent)) else { return };
-        let is_down = facts.nodes.get(&node.id).is_some_and(|node| node.verdict == Verdict::Down);
+        let Some((node, _)) = stoppable.max_by_key(|(node, intent)| (!is_usable(node, facts), *intent)) else {
+            return;
+        };
+        let is_down = facts
+            .nodes
+            .get(&node.id)
+            .is_some_and(|node| node.verdict == Verdict::Down);
         let plans = [PlanKind::Start, PlanKind::Stop];
         if !is_down && !is_cooldown_over(pool, region, scaling.cooldown_in, &plans, facts) {
             return;
         }
         let reason = PlanReason::new(
             if is_down { VERDICT_DOWN } else { SURPLUS },
-            format!("the pool has {count} nodes in the region, and max_nodes is {}", scaling.max_nodes),
+            format!(
+                "the pool has {count} nodes in the region, and max_nodes is {}",
+                scaling.max_nodes
+            ),
         );
-        let mode = if is_down { FailoverMode::Immediate } else { FailoverMode::Graceful };
+        let mode = if is_down {
+            FailoverMode::Immediate
+        } else {
+            FailoverMode::Graceful
+        };
         let request = scaling_request(PlanKind::Stop, Some(node), pool, region, reason);
-        self.request_plan(&PlanRequest { mode: Some(mode), ..request }, facts, now, out);
+        self.request_plan(
+            &PlanRequest {
+                mode: Some(mode),
+                ..request
+            },
+            facts,
+            now,
+            out,
+        );
     }
 }

@@ -56,7 +56,11 @@ pub(super) struct PlanReason {
 impl PlanReason {
     /// Creates a reason that applies from now on.
     pub(super) fn new(trigger: &'static str, evidence: String) -> Self {
-        Self { trigger, evidence, lasted: Duration::ZERO }
+        Self {
+            trigger,
+            evidence,
+            lasted: Duration::ZERO,
+        }
     }
 }
 
@@ -109,7 +113,9 @@ const ROWS: [MoveTrigger; 5] = [
     MoveTrigger {
         name: "score_critical",
         sees: |node, _| {
-            let Some(score) = node.score else { return TriggerState::NotKnown };
+            let Some(score) = node.score else {
+                return TriggerState::NotKnown;
+            };
             let is_critical = HealthRating::of(score) == HealthRating::Critical;
             TriggerState::from_explanation(
                 is_critical.then(|| format!("the health score of the node is critical: {score:.1}")),
@@ -155,7 +161,10 @@ impl TriggerTimers {
     /// Sets the server of the node. On another server, all timers start again.
     pub(super) fn set_server(&mut self, server: Option<&ServerId>) {
         if self.server.as_ref() != server {
-            *self = Self { server: server.cloned(), ..Self::default() };
+            *self = Self {
+                server: server.cloned(),
+                ..Self::default()
+            };
         }
     }
 
@@ -184,8 +193,16 @@ impl TriggerTimers {
             let lasts = (row.lasts)(failover);
             let duration = now.saturating_duration_since(*since);
             if reason.is_none() && duration >= lasts {
-                let evidence = if lasts.is_zero() { seen } else { format!("{seen}, for {} s", duration.as_secs()) };
-                reason = Some(PlanReason { trigger: row.name, evidence, lasted: duration });
+                let evidence = if lasts.is_zero() {
+                    seen
+                } else {
+                    format!("{seen}, for {} s", duration.as_secs())
+                };
+                reason = Some(PlanReason {
+                    trigger: row.name,
+                    evidence,
+                    lasted: duration,
+                });
             }
         }
         reason
@@ -204,11 +221,16 @@ mod tests {
     use super::*;
 
     fn node() -> NodeFacts {
-        NodeFacts { verdict: Verdict::Up, ..NodeFacts::from_address("192.0.2.1:80".parse().unwrap()) }
+        NodeFacts {
+            verdict: Verdict::Up,
+            ..NodeFacts::from_address("192.0.2.1:80".parse().unwrap())
+        }
     }
 
     fn trigger(timers: &mut TriggerTimers, node: &NodeFacts, now: Instant) -> Option<&'static str> {
-        timers.find_move_reason(node, &FailoverPolicy::default(), now).map(|reason| reason.trigger)
+        timers
+            .find_move_reason(node, &FailoverPolicy::default(), now)
+            .map(|reason| reason.trigger)
     }
 
     #[test]
@@ -218,46 +240,105 @@ mod tests {
         let mut timers = TriggerTimers::default();
         assert_eq!(trigger(&mut timers, &node(), at(0)), None);
         assert!(timers.has_no_active_trigger());
-        let down = NodeFacts { verdict: Verdict::Down, ..node() };
+        let down = NodeFacts {
+            verdict: Verdict::Down,
+            ..node()
+        };
         assert_eq!(trigger(&mut timers, &down, at(1)), Some("verdict_down"));
         for (name, hot) in [
-            ("cpu", NodeFacts { cpu_percent: Some(91.0), ..node() }),
-            ("memory", NodeFacts { memory_mb: Some(1_001.0), ..node() }),
-            ("score_critical", NodeFacts { score: Some(59.9), ..node() }),
+            (
+                "cpu",
+                NodeFacts {
+                    cpu_percent: Some(91.0),
+                    ..node()
+                },
+            ),
+            (
+                "memory",
+                NodeFacts {
+                    memory_mb: Some(1_001.0),
+                    ..node()
+                },
+            ),
+            (
+                "score_critical",
+                NodeFacts {
+                    score: Some(59.9),
+                    ..node()
+                },
+            ),
         ] {
             let mut timers = TriggerTimers::default();
             assert_eq!(trigger(&mut timers, &hot, at(0)), None);
             assert_eq!(trigger(&mut timers, &hot, at(299)), None);
             assert_eq!(trigger(&mut timers, &hot, at(300)), Some(name));
-            let cool = NodeFacts { cpu_percent: Some(1.0), memory_mb: Some(1.0), score: Some(99.0), ..node() };
+            let cool = NodeFacts {
+                cpu_percent: Some(1.0),
+                memory_mb: Some(1.0),
+                score: Some(99.0),
+                ..node()
+            };
             assert_eq!(trigger(&mut timers, &cool, at(301)), None);
             assert_eq!(trigger(&mut timers, &hot, at(302)), None, "the delay starts again");
         }
         // A short gap in the measurements does not restart the delay.
-        let hot = NodeFacts { cpu_percent: Some(91.0), ..node() };
+        let hot = NodeFacts {
+            cpu_percent: Some(91.0),
+            ..node()
+        };
         let mut timers = TriggerTimers::default();
         assert_eq!(trigger(&mut timers, &hot, at(0)), None);
         assert_eq!(trigger(&mut timers, &node(), at(9)), None);
         assert_eq!(trigger(&mut timers, &hot, at(11)), None);
         assert_eq!(trigger(&mut timers, &hot, at(300)), Some("cpu"));
         assert_eq!(trigger(&mut timers, &node(), at(310)), None);
-        assert_eq!(trigger(&mut timers, &hot, at(311)), None, "a long gap restarts the delay");
-        let cool = NodeFacts { cpu_percent: Some(50.0), ..node() };
+        assert_eq!(
+            trigger(&mut timers, &hot, at(311)),
+            None,
+            "a long gap restarts the delay"
+        );
+        let cool = NodeFacts {
+            cpu_percent: Some(50.0),
+            ..node()
+        };
         assert_eq!(trigger(&mut timers, &cool, at(312)), None);
         assert!(timers.has_no_active_trigger());
-        let lost = NodeFacts { reaches_endpoints: Some(false), ..node() };
-        assert_eq!(trigger(&mut TriggerTimers::default(), &lost, at(0)), Some("endpoints_unreachable"));
+        let lost = NodeFacts {
+            reaches_endpoints: Some(false),
+            ..node()
+        };
+        assert_eq!(
+            trigger(&mut TriggerTimers::default(), &lost, at(0)),
+            Some("endpoints_unreachable")
+        );
     }
 
     #[test]
     fn disabled_triggers_and_unknown_verdicts_move_no_node() {
         let begin = sys::now();
-        let hot = NodeFacts { cpu_percent: Some(100.0), memory_mb: Some(1e6), ..node() };
-        let never = FailoverPolicy { cpu_percent: None, memory_mb: None, ..FailoverPolicy::default() };
+        let hot = NodeFacts {
+            cpu_percent: Some(100.0),
+            memory_mb: Some(1e6),
+            ..node()
+        };
+        let never = FailoverPolicy {
+            cpu_percent: None,
+            memory_mb: None,
+            ..FailoverPolicy::default()
+        };
         let mut timers = TriggerTimers::default();
         assert_eq!(timers.find_move_reason(&hot, &never, begin), None);
-        assert_eq!(timers.find_move_reason(&hot, &never, begin + Duration::from_secs(3_600)), None);
-        let unknown = NodeFacts { verdict: Verdict::Unknown, ..node() };
-        assert_eq!(timers.find_move_reason(&unknown, &FailoverPolicy::default(), begin), None);
+        assert_eq!(
+            timers.find_move_reason(&hot, &never, begin + Duration::from_secs(3_600)),
+            None
+        );
+        let unknown = NodeFacts {
+            verdict: Verdict::Unknown,
+            ..node()
+        };
+        assert_eq!(
+            timers.find_move_reason(&unknown, &FailoverPolicy::default(), begin),
+            None
+        );
     }
 }

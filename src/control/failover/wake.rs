@@ -23,7 +23,11 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let regions = pool.scaling.as_ref().and_then(|scaling| scaling.regions.as_deref()).unwrap_or_default();
+        let regions = pool
+            .scaling
+            .as_ref()
+            .and_then(|scaling| scaling.regions.as_deref())
+            .unwrap_or_default();
         // The cooldown between starts does not apply, but the pause after a failed one does.
         let may_start = |region: &&RegionName| {
             is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts)
@@ -31,12 +35,23 @@ impl Machine {
         };
         let rank = |region: &&RegionName| (facts.managed.shifts.contains_key(*region), *region != preferred);
         let is_waking = regions.iter().any(|region| self.has_plan_in(region, facts));
-        if let Some(region) =
-            regions.iter().filter(may_start).min_by_key(rank).filter(|_| pool.is_asleep() && !is_waking)
+        if let Some(region) = regions
+            .iter()
+            .filter(may_start)
+            .min_by_key(rank)
+            .filter(|_| pool.is_asleep() && !is_waking)
         {
             let reason = PlanReason::new("request_waits", "a request waits, and the pool has no node".to_owned());
             let request = scaling_request(PlanKind::Start, None, pool, region, reason);
-            return self.request_plan(&PlanRequest { ticket: Some(ticket), ..request }, facts, now, out);
+            return self.request_plan(
+                &PlanRequest {
+                    ticket: Some(ticket),
+                    ..request
+                },
+                facts,
+                now,
+                out,
+            );
         }
         let message = format!("pool \"{}\" has a node, or has to wait for another plan", pool.name);
         out.push(Output::Reply {

@@ -14,7 +14,11 @@ pub(super) struct CheckObservation<'c> {
 impl CheckObservation<'_> {
     fn vote(&self) -> Option<Health> {
         let vote = self.observation.vote?;
-        Some(if self.check.critical { vote } else { vote.min(Health::Degraded) })
+        Some(if self.check.critical {
+            vote
+        } else {
+            vote.min(Health::Degraded)
+        })
     }
 
     /// Returns whether the check has a result that is not outdated. A check that runs only after failures has one until
@@ -27,11 +31,16 @@ impl CheckObservation<'_> {
 
 /// Combines the observations of all checks of a node. Among equal ones the first counts.
 pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Observation {
-    let is_awaited = parts.iter().any(|part| part.check.critical && part.observation.vote.is_none());
+    let is_awaited = parts
+        .iter()
+        .any(|part| part.check.critical && part.observation.vote.is_none());
     let worst = parts.iter().filter_map(CheckObservation::vote).max();
     let vote = worst.filter(|worst| *worst == Health::Down || !is_awaited);
     if let [only] = &mut parts[..] {
-        return Observation { vote, ..std::mem::take(&mut only.observation) };
+        return Observation {
+            vote,
+            ..std::mem::take(&mut only.observation)
+        };
     }
     let has_vote = |part: &&CheckObservation<'_>| part.vote() == vote;
     // A check that has run has a more useful text than one that has not.
@@ -74,17 +83,28 @@ pub(super) fn combine_machines(machines: &[Observation]) -> Observation {
     };
     let worst = machines.iter().max_by_key(|machine| machine.vote);
     let most = |of: fn(&ResourceUsage) -> Option<f64>| {
-        machines.iter().filter_map(|machine| of(&machine.usage)).max_by(f64::total_cmp)
+        machines
+            .iter()
+            .filter_map(|machine| of(&machine.usage))
+            .max_by(f64::total_cmp)
     };
     let last_result = worst.map_or_else(String::new, |worst| match worst.vote {
         None => worst.last_result.clone(),
-        Some(_) => format!("{} of {} addresses respond: {}", up + degraded, machines.len(), worst.last_result),
+        Some(_) => format!(
+            "{} of {} addresses respond: {}",
+            up + degraded,
+            machines.len(),
+            worst.last_result
+        ),
     });
     Observation {
         vote,
         reached_before: machines.iter().any(|machine| machine.reached_before),
         latency: machines.iter().filter_map(|machine| machine.latency).min(),
-        usage: ResourceUsage { cpu_percent: most(|usage| usage.cpu_percent), memory_mb: most(|usage| usage.memory_mb) },
+        usage: ResourceUsage {
+            cpu_percent: most(|usage| usage.cpu_percent),
+            memory_mb: most(|usage| usage.memory_mb),
+        },
         // Each server has a role of its own.
         replication: None,
         last_result,
@@ -111,7 +131,14 @@ mod tests {
                     "down" => Some(Health::Down),
                     _ => None,
                 };
-                (Check { name: format!("c{number}").parse().unwrap(), critical, ..Check::default() }, vote)
+                (
+                    Check {
+                        name: format!("c{number}").parse().unwrap(),
+                        critical,
+                        ..Check::default()
+                    },
+                    vote,
+                )
             })
             .collect();
         let check_observation = |(check, vote)| {
@@ -124,7 +151,12 @@ mod tests {
             };
             CheckObservation { check, observation }
         };
-        combine_observations(checks.iter().map(|(check, vote)| check_observation((check, *vote))).collect())
+        combine_observations(
+            checks
+                .iter()
+                .map(|(check, vote)| check_observation((check, *vote)))
+                .collect(),
+        )
     }
 
     #[test]
@@ -156,14 +188,22 @@ mod tests {
         let (connection, agent) = (Check::of(CheckKind::None), Check::default());
         let part = |check, vote, text: &str| {
             let last_result = text.to_owned();
-            let observation = Observation { vote: Some(vote), checks_total: 1, last_result, ..Observation::default() };
+            let observation = Observation {
+                vote: Some(vote),
+                checks_total: 1,
+                last_result,
+                ..Observation::default()
+            };
             CheckObservation { check, observation }
         };
         let text = |vote| {
             let parts = vec![part(&connection, vote, "connected"), part(&agent, Health::Up, "200")];
             combine_observations(parts).last_result
         };
-        assert_eq!((text(Health::Up).as_str(), text(Health::Down).as_str()), ("tcp: 200", "none: connected"));
+        assert_eq!(
+            (text(Health::Up).as_str(), text(Health::Down).as_str()),
+            ("tcp: 200", "none: connected")
+        );
     }
 
     #[test]
@@ -186,7 +226,11 @@ mod tests {
             let node = combine_machines(&votes.iter().map(machine).collect::<Vec<_>>());
             assert_eq!((node.vote, node.checks_total), (expected, 6), "{votes:?}");
         }
-        let machine = |vote, text: &str| Observation { vote, last_result: text.into(), ..Observation::default() };
+        let machine = |vote, text: &str| Observation {
+            vote,
+            last_result: text.into(),
+            ..Observation::default()
+        };
         let node = combine_machines(&[machine(Some(Down), "connect: refused"), machine(Some(Up), "ok")]);
         assert_eq!(node.last_result, "1 of 2 addresses respond: connect: refused");
     }
@@ -196,14 +240,27 @@ mod tests {
         let check = Check::of(CheckKind::None);
         let check_observation = |vote, reached_before| CheckObservation {
             check: &check,
-            observation: Observation { vote: Some(vote), reached_before, ..Observation::default() },
+            observation: Observation {
+                vote: Some(vote),
+                reached_before,
+                ..Observation::default()
+            },
         };
         let reached = |parts| combine_observations(parts).reached_before;
-        assert!(reached(vec![check_observation(Health::Up, true), check_observation(Health::Up, false)]));
+        assert!(reached(vec![
+            check_observation(Health::Up, true),
+            check_observation(Health::Up, false)
+        ]));
         assert!(
-            !reached(vec![check_observation(Health::Up, true), check_observation(Health::Down, false)]),
+            !reached(vec![
+                check_observation(Health::Up, true),
+                check_observation(Health::Down, false)
+            ]),
             "the failing port was never reached from this peer"
         );
-        assert!(reached(vec![check_observation(Health::Up, false), check_observation(Health::Down, true)]));
+        assert!(reached(vec![
+            check_observation(Health::Up, false),
+            check_observation(Health::Down, true)
+        ]));
     }
 }

@@ -58,20 +58,42 @@ pub(super) async fn try_addresses_in_order(request: CheckRequest, backend: Check
     for (position, target) in request.targets.iter().enumerate() {
         let left = request.check.timeout.saturating_sub(sys::now() - began);
         let shares = u32::try_from(request.targets.len() - position).unwrap_or(u32::MAX);
-        let check = Check { timeout: left / shares, ..(*request.check).clone() };
+        let check = Check {
+            timeout: left / shares,
+            ..(*request.check).clone()
+        };
         let report = backend.run_check(target, &check).await;
         match grade_report(&report) {
             Ok(condition) => {
                 let text = report.to_string();
-                let ProbeReport { connect, usage, replication, log_position, .. } = report;
-                let finding =
-                    Finding { connect, usage, replication, log_position, ..Finding::new(Ok(condition), text) };
-                return CheckResult { began, finding, responding: Some(position) };
+                let ProbeReport {
+                    connect,
+                    usage,
+                    replication,
+                    log_position,
+                    ..
+                } = report;
+                let finding = Finding {
+                    connect,
+                    usage,
+                    replication,
+                    log_position,
+                    ..Finding::new(Ok(condition), text)
+                };
+                return CheckResult {
+                    began,
+                    finding,
+                    responding: Some(position),
+                };
             }
             Err(_) => failures.push(report),
         }
     }
-    CheckResult { began, finding: combine_failures(failures), responding: None }
+    CheckResult {
+        began,
+        finding: combine_failures(failures),
+        responding: None,
+    }
 }
 
 /// Grades the report of a single check, without earlier results.
@@ -113,8 +135,15 @@ fn combine_failures(failures: Vec<ProbeReport>) -> Finding {
     // people know.
     match failures.into_iter().rev().max_by_key(rank) {
         Some(report) => {
-            let more = if tried > 1 { format!(" (none of {tried} addresses responds)") } else { String::new() };
-            Finding { connect: report.connect, ..Finding::new(Err(fault(&report)), format!("{report}{more}")) }
+            let more = if tried > 1 {
+                format!(" (none of {tried} addresses responds)")
+            } else {
+                String::new()
+            };
+            Finding {
+                connect: report.connect,
+                ..Finding::new(Err(fault(&report)), format!("{report}{more}"))
+            }
         }
         None => {
             let error = ProbeError::Own("the node has no address".to_owned());
@@ -143,8 +172,15 @@ mod tests {
             host: Host::Ip(address.ip()),
             authority: address.to_string().into(),
         };
-        let check = Check { timeout: Duration::from_millis(400), ..Check::of(kind) };
-        CheckRequest { index: 0, targets: addresses.iter().map(target).collect(), check: Arc::new(check) }
+        let check = Check {
+            timeout: Duration::from_millis(400),
+            ..Check::of(kind)
+        };
+        CheckRequest {
+            index: 0,
+            targets: addresses.iter().map(target).collect(),
+            check: Arc::new(check),
+        }
     }
 
     async fn check_node(addresses: &[SocketAddr], kind: CheckKind) -> CheckResult {
@@ -169,7 +205,11 @@ mod tests {
         )
         .await;
         assert_eq!((result.finding.result, result.responding), (Ok(Health::Up), Some(1)));
-        assert!(result.finding.text.starts_with("ok connected in "), "{}", result.finding.text);
+        assert!(
+            result.finding.text.starts_with("ok connected in "),
+            "{}",
+            result.finding.text
+        );
     }
 
     #[tokio::test]
@@ -181,24 +221,39 @@ mod tests {
         tokio::spawn(async move {
             let (stream, _) = responding.accept().await.unwrap();
             stream.writable().await.unwrap();
-            stream.try_write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
+            stream
+                .try_write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                .unwrap();
             stream.readable().await.unwrap();
         });
-        let expects = TcpCheck { send: b"x".as_slice().into(), expect: b"200".as_slice().into() };
+        let expects = TcpCheck {
+            send: b"x".as_slice().into(),
+            expect: b"200".as_slice().into(),
+        };
         let result = check_node(&addresses, CheckKind::Tcp(expects)).await;
         assert_eq!(result.responding, Some(1), "{}", result.finding.text);
     }
 
     #[tokio::test]
     async fn a_failure_is_hard_only_if_every_address_refuses() {
-        let result =
-            check_node(&[unused_address().await, unused_address().await], CheckKind::Tcp(TcpCheck::default())).await;
+        let result = check_node(
+            &[unused_address().await, unused_address().await],
+            CheckKind::Tcp(TcpCheck::default()),
+        )
+        .await;
         assert_eq!(result.finding.result, Err(CheckFailure::Hard));
         assert_eq!(result.finding.text, "connect: refused (none of 2 addresses responds)");
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let http = HttpCheck::of("/");
-        let result = check_node(&[unused_address().await, silent.local_addr().unwrap()], CheckKind::Http(http)).await;
+        let result = check_node(
+            &[unused_address().await, silent.local_addr().unwrap()],
+            CheckKind::Http(http),
+        )
+        .await;
         assert_eq!(result.finding.result, Err(CheckFailure::Soft));
-        assert_eq!(result.finding.text, "response: timed out (none of 2 addresses responds)");
+        assert_eq!(
+            result.finding.text,
+            "response: timed out (none of 2 addresses responds)"
+        );
     }
 }

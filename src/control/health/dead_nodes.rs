@@ -78,7 +78,10 @@ async fn close_connections(view: ViewCell, node: Arc<NodeView>) {
 /// connections. The node may have left the view: its successor runs on another machine.
 async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
     let bytes_received = || node.live.counts.bytes_received.load(Relaxed);
-    let mut silence = Silence { since: sys::now(), bytes_received: bytes_received() };
+    let mut silence = Silence {
+        since: sys::now(),
+        bytes_received: bytes_received(),
+    };
     while node.live.in_flight() > 0 && view.load().node_by_key(node.key).is_none_or(|(_, now)| !works(now)) {
         let has_responded = responds(&node).await;
         if silence.is_dead(has_responded, bytes_received(), sys::now()) {
@@ -94,14 +97,19 @@ async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
 async fn responds(node: &NodeView) -> bool {
     if node.node.is_carried {
         // Without a path, its connections have failed already.
-        let Ok((_, mut stream)) = Carrier::open(node.live.best_path(), node.key, CONNECT_TIMEOUT) else { return true };
+        let Ok((_, mut stream)) = Carrier::open(node.live.best_path(), node.key, CONNECT_TIMEOUT) else {
+            return true;
+        };
         return poll_fn(|cx| stream.poll_connected(cx)).await != Err(CarryError::Unreachable);
     }
     for address in &node.addresses {
         match timeout(CONNECT_TIMEOUT, sys::connect_to_node(&node.node.address.host, *address)).await {
             Err(_) => {}
             Ok(Err(error))
-                if matches!(ProbeError::of_connect(&error), ProbeError::TimedOut(_) | ProbeError::Unreachable(_)) => {}
+                if matches!(
+                    ProbeError::of_connect(&error),
+                    ProbeError::TimedOut(_) | ProbeError::Unreachable(_)
+                ) => {}
             Ok(_) => return true,
         }
     }
@@ -119,7 +127,10 @@ impl Silence {
     /// dead.
     fn is_dead(&mut self, has_responded: bool, bytes_received: u64, now: Instant) -> bool {
         if has_responded || bytes_received != self.bytes_received {
-            *self = Self { since: now, bytes_received };
+            *self = Self {
+                since: now,
+                bytes_received,
+            };
         }
         now.saturating_duration_since(self.since) >= SILENCE_MAX
     }
@@ -133,15 +144,26 @@ mod tests {
     fn a_machine_is_dead_after_30_s_without_a_connection_or_a_byte() {
         let begin = sys::now();
         for (name, attempts, expected) in [
-            ("no response", vec![(5, false, 0), (29, false, 0), (30, false, 0)], vec![false, false, true]),
-            ("late response", vec![(29, true, 0), (58, false, 0), (59, false, 0)], vec![false, false, true]),
+            (
+                "no response",
+                vec![(5, false, 0), (29, false, 0), (30, false, 0)],
+                vec![false, false, true],
+            ),
+            (
+                "late response",
+                vec![(29, true, 0), (58, false, 0), (59, false, 0)],
+                vec![false, false, true],
+            ),
             (
                 "bytes",
                 vec![(5, false, 7), (34, false, 9), (63, false, 9), (64, false, 9)],
                 vec![false, false, false, true],
             ),
         ] {
-            let mut silence = Silence { since: begin, bytes_received: 0 };
+            let mut silence = Silence {
+                since: begin,
+                bytes_received: 0,
+            };
             let results: Vec<bool> = (attempts.into_iter())
                 .map(|(at, has_responded, bytes)| {
                     silence.is_dead(has_responded, bytes, begin + Duration::from_secs(at))

@@ -36,7 +36,10 @@ pub(super) struct NameQuery {
 impl NameQuery {
     /// Returns the query for the host `name` of this address.
     pub(super) fn new(name: &Arc<str>, address: &NodeAddress) -> Self {
-        Self { name: Arc::clone(name), is_service: address.service_domain().is_some() }
+        Self {
+            name: Arc::clone(name),
+            is_service: address.service_domain().is_some(),
+        }
     }
 }
 
@@ -213,7 +216,9 @@ impl NameSchedule {
     pub(super) fn has_unused_family(&self, index: usize) -> bool {
         let Some(name) = &self.names[index] else { return false };
         let hosts = name.instances.iter().map(|instance| &instance.addresses[..]);
-        std::iter::once(&name.addresses[..]).chain(hosts).any(machines::has_unused_family)
+        std::iter::once(&name.addresses[..])
+            .chain(hosts)
+            .any(machines::has_unused_family)
     }
 
     /// Returns the end of the TTL of the last result for a name.
@@ -223,7 +228,8 @@ impl NameSchedule {
 
     /// Returns whether the last result for a name has expired, and no DNS server has returned a new one since.
     pub(super) fn is_expired(&self, index: usize, now: Instant) -> bool {
-        self.valid_until(index).is_some_and(|until| now.saturating_duration_since(until) >= RENEWAL_TIME_MAX)
+        self.valid_until(index)
+            .is_some_and(|until| now.saturating_duration_since(until) >= RENEWAL_TIME_MAX)
     }
 
     /// Returns whether a name was resolved within the last seconds.
@@ -266,7 +272,11 @@ impl NameSchedule {
             Ok((resolved, is_incomplete)) => {
                 name.answered_at = Some(now);
                 name.valid_until = now + resolved.valid_for;
-                let again_by = if is_incomplete { now + AGAIN_AFTER_FAILURE } else { name.valid_until };
+                let again_by = if is_incomplete {
+                    now + AGAIN_AFTER_FAILURE
+                } else {
+                    name.valid_until
+                };
                 self.schedule.set_due_time(index, name.valid_until.min(again_by));
                 if (&resolved.addresses, &resolved.instances) == (&name.addresses, &name.instances) {
                     return AddressChange::Kept;
@@ -280,7 +290,11 @@ impl NameSchedule {
         if !name.has_no_address() {
             return AddressChange::Kept;
         }
-        if name.restore_addresses(&self.saved) { AddressChange::Moved } else { AddressChange::Nowhere(why) }
+        if name.restore_addresses(&self.saved) {
+            AddressChange::Moved
+        } else {
+            AddressChange::Nowhere(why)
+        }
     }
 
     /// Schedules a new query after one that ended without a result.
@@ -298,7 +312,12 @@ impl NameEntry {
     /// Adds the last known addresses for which name servers failed: those of one family, or all of an instance. Removes
     /// instances that never had any. Also returns whether a family is missing that the name may have.
     fn add_missing_addresses(&self, mut resolved: ResolvedName) -> (ResolvedName, bool) {
-        let ResolvedName { addresses, instances, partial_hosts, .. } = &mut resolved;
+        let ResolvedName {
+            addresses,
+            instances,
+            partial_hosts,
+            ..
+        } = &mut resolved;
         let mut is_incomplete = false;
         // Many names have no IPv6 address, and some name servers always fail to say so.
         let mut add_known = |addresses: &mut Vec<IpAddr>, known: &[IpAddr]| {
@@ -338,13 +357,20 @@ mod tests {
 
     impl From<&str> for NameQuery {
         fn from(name: &str) -> Self {
-            Self { name: name.into(), is_service: false }
+            Self {
+                name: name.into(),
+                is_service: false,
+            }
         }
     }
 
     fn resolved(last: u8, valid_s: u64) -> Result<ResolvedName, NameError> {
         let addresses = vec![IpAddr::from([10, 0, 0, last])];
-        Ok(ResolvedName { addresses, valid_for: Duration::from_secs(valid_s), ..ResolvedName::default() })
+        Ok(ResolvedName {
+            addresses,
+            valid_for: Duration::from_secs(valid_s),
+            ..ResolvedName::default()
+        })
     }
 
     fn schedule_with_web(now: Instant) -> NameSchedule {
@@ -400,7 +426,11 @@ mod tests {
             let mut names = schedule_with_web(now);
             names.set_saved_names(Arc::clone(&saved));
             names.take_due_name(now);
-            assert_eq!(names.names_to_save(), *saved, "the next start may come before the first response");
+            assert_eq!(
+                names.names_to_save(),
+                *saved,
+                "the next start may come before the first response"
+            );
             names
         };
         let mut names = restarted();
@@ -437,7 +467,11 @@ mod tests {
         assert_eq!(names.apply_result(0, resolved(1, 60), now), AddressChange::Kept);
         assert_eq!(names.take_due_name(now), Some((1, "other".into())));
         assert!(names.addresses(0).is_empty() && names.addresses(1).is_empty());
-        assert_eq!(names.register(&"web".into(), Vec::new(), now), 0, "numbers of removed names are reused");
+        assert_eq!(
+            names.register(&"web".into(), Vec::new(), now),
+            0,
+            "numbers of removed names are reused"
+        );
         assert_eq!(names.take_due_name(now), Some((0, "web".into())));
     }
 
@@ -447,7 +481,10 @@ mod tests {
         let mut names = schedule_with_web(now);
         let both: Vec<IpAddr> = vec!["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()];
         let mut apply = |addresses: &[IpAddr]| {
-            let answer = ResolvedName { addresses: addresses.into(), ..ResolvedName::default() };
+            let answer = ResolvedName {
+                addresses: addresses.into(),
+                ..ResolvedName::default()
+            };
             (names.apply_result(0, Ok(answer), now), names.addresses(0).len())
         };
         assert_eq!(apply(&both), (AddressChange::Moved, 2));
@@ -468,25 +505,61 @@ mod tests {
         let mut names = schedule_with_web(now);
         let mut apply = |ips: &str, is_partial: bool| {
             let partial_hosts = partial(is_partial, "web");
-            let answer =
-                ResolvedName { addresses: parse(ips), partial_hosts, valid_for: minute, ..ResolvedName::default() };
-            (names.apply_result(0, Ok(answer), now), names.addresses(0).to_vec(), names.next_due())
+            let answer = ResolvedName {
+                addresses: parse(ips),
+                partial_hosts,
+                valid_for: minute,
+                ..ResolvedName::default()
+            };
+            (
+                names.apply_result(0, Ok(answer), now),
+                names.addresses(0).to_vec(),
+                names.next_due(),
+            )
         };
-        assert_eq!(apply("10.0.0.1", true), (AddressChange::Moved, parse("10.0.0.1"), later), "it may have no other");
+        assert_eq!(
+            apply("10.0.0.1", true),
+            (AddressChange::Moved, parse("10.0.0.1"), later),
+            "it may have no other"
+        );
         assert_eq!(apply(both, false), (AddressChange::Moved, parse(both), later));
         for _ in 0..3 {
             assert_eq!(apply("fd00::1", true), (AddressChange::Kept, parse(both), soon));
         }
-        assert_eq!(apply("10.0.0.1 10.0.0.2", true), (AddressChange::Kept, parse(both), soon));
+        assert_eq!(
+            apply("10.0.0.1 10.0.0.2", true),
+            (AddressChange::Kept, parse(both), soon)
+        );
 
         let mut names = NameSchedule::new();
-        names.register(&NameQuery { name: "_http._tcp.web".into(), is_service: true }, Vec::new(), now);
+        names.register(
+            &NameQuery {
+                name: "_http._tcp.web".into(),
+                is_service: true,
+            },
+            Vec::new(),
+            now,
+        );
         let mut apply = |ips: &str, is_partial: bool| {
-            let instance =
-                ServiceInstance { priority: 0, host: "a.".into(), port: 80, weight: 0, addresses: parse(ips) };
+            let instance = ServiceInstance {
+                priority: 0,
+                host: "a.".into(),
+                port: 80,
+                weight: 0,
+                addresses: parse(ips),
+            };
             let (instances, partial_hosts) = (vec![instance], partial(is_partial, "a."));
-            let answer = ResolvedName { instances, partial_hosts, valid_for: minute, ..ResolvedName::default() };
-            (names.apply_result(0, Ok(answer), now), names.machines(0, 0, false).len(), names.next_due())
+            let answer = ResolvedName {
+                instances,
+                partial_hosts,
+                valid_for: minute,
+                ..ResolvedName::default()
+            };
+            (
+                names.apply_result(0, Ok(answer), now),
+                names.machines(0, 0, false).len(),
+                names.next_due(),
+            )
         };
         assert_eq!(apply(both, false), (AddressChange::Moved, 2, later));
         assert_eq!(apply("fd00::1", true), (AddressChange::Kept, 2, soon));
@@ -496,7 +569,14 @@ mod tests {
     fn an_instance_keeps_its_addresses_while_its_host_does_not_resolve() {
         let now = sys::now();
         let mut names = NameSchedule::new();
-        names.register(&NameQuery { name: "_http._tcp.web".into(), is_service: true }, Vec::new(), now);
+        names.register(
+            &NameQuery {
+                name: "_http._tcp.web".into(),
+                is_service: true,
+            },
+            Vec::new(),
+            now,
+        );
         let answer = |hosts: &[(&str, &str)]| {
             let instance = |(host, addresses): &(&str, &str)| ServiceInstance {
                 priority: 0,
@@ -505,19 +585,34 @@ mod tests {
                 weight: 0,
                 addresses: addresses.split_whitespace().map(|ip| ip.parse().unwrap()).collect(),
             };
-            Ok(ResolvedName { instances: hosts.iter().map(instance).collect(), ..ResolvedName::default() })
+            Ok(ResolvedName {
+                instances: hosts.iter().map(instance).collect(),
+                ..ResolvedName::default()
+            })
         };
-        assert!(matches!(names.apply_result(0, answer(&[("a", "")]), now), AddressChange::Nowhere(_)));
-        assert_eq!(names.apply_result(0, answer(&[("a", "10.0.0.1"), ("b", "")]), now), AddressChange::Moved);
+        assert!(matches!(
+            names.apply_result(0, answer(&[("a", "")]), now),
+            AddressChange::Nowhere(_)
+        ));
+        assert_eq!(
+            names.apply_result(0, answer(&[("a", "10.0.0.1"), ("b", "")]), now),
+            AddressChange::Moved
+        );
         assert_eq!(names.machines(0, 0, false).len(), 1);
         assert_eq!(names.apply_result(0, answer(&[("a", "")]), now), AddressChange::Kept);
-        assert_eq!(names.apply_result(0, answer(&[("a", ""), ("b", "10.0.0.2")]), now), AddressChange::Moved);
+        assert_eq!(
+            names.apply_result(0, answer(&[("a", ""), ("b", "10.0.0.2")]), now),
+            AddressChange::Moved
+        );
         assert_eq!(names.machines(0, 0, false).len(), 2);
         assert!(!names.has_unused_family(0));
         let both = answer(&[("a", "10.0.0.1"), ("b", "10.0.0.2 10.0.0.3 fd00::2")]);
         assert_eq!(names.apply_result(0, both, now), AddressChange::Moved);
         assert!(names.has_unused_family(0));
         let machines = names.machines(0, 0, true);
-        assert_eq!(machines.iter().filter(|machine| machine.addresses[0].is_ipv6()).count(), 1);
+        assert_eq!(
+            machines.iter().filter(|machine| machine.addresses[0].is_ipv6()).count(),
+            1
+        );
     }
 }

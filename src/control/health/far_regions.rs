@@ -26,32 +26,41 @@ const AT_ONCE_MAX: usize = 32;
 
 /// Returns the child that marks the nodes of regions that this peer cannot reach.
 pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
-    ChildSpec::task("far-regions", (view, ManualChecker::new(backend)), |(cell, checker)| async move {
-        let mut known = HashSet::new();
-        for round in (0..ROUNDS).cycle() {
-            sleep(RETRY_INTERVAL).await;
-            let view = cell.load();
-            let groups = far_nodes(&view);
-            let tested: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
-            let others = view.pools().flat_map(|pool| pool.instances.iter()).filter(|node| !tested.contains(&node.key));
-            others.filter(|node| !node.node.is_carried).for_each(|node| node.live.set_lacks_path(false));
-            let mut tests = JoinSet::new();
-            // A region that is new or back is tested at once.
-            let is_due = |nodes: &Vec<Arc<NodeView>>| {
-                round == 0
-                    || nodes.iter().any(|node| node.live.lacks_path())
-                    || !nodes.iter().any(|node| known.contains(&node.key))
-            };
-            for nodes in groups.into_iter().filter(is_due) {
-                if tests.len() >= AT_ONCE_MAX {
-                    tests.join_next().await;
+    ChildSpec::task(
+        "far-regions",
+        (view, ManualChecker::new(backend)),
+        |(cell, checker)| async move {
+            let mut known = HashSet::new();
+            for round in (0..ROUNDS).cycle() {
+                sleep(RETRY_INTERVAL).await;
+                let view = cell.load();
+                let groups = far_nodes(&view);
+                let tested: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
+                let others = view
+                    .pools()
+                    .flat_map(|pool| pool.instances.iter())
+                    .filter(|node| !tested.contains(&node.key));
+                others
+                    .filter(|node| !node.node.is_carried)
+                    .for_each(|node| node.live.set_lacks_path(false));
+                let mut tests = JoinSet::new();
+                // A region that is new or back is tested at once.
+                let is_due = |nodes: &Vec<Arc<NodeView>>| {
+                    round == 0
+                        || nodes.iter().any(|node| node.live.lacks_path())
+                        || !nodes.iter().any(|node| known.contains(&node.key))
+                };
+                for nodes in groups.into_iter().filter(is_due) {
+                    if tests.len() >= AT_ONCE_MAX {
+                        tests.join_next().await;
+                    }
+                    tests.spawn(test_nodes(checker.clone(), Arc::clone(&view), nodes));
                 }
-                tests.spawn(test_nodes(checker.clone(), Arc::clone(&view), nodes));
+                tests.join_all().await;
+                known = tested;
             }
-            tests.join_all().await;
-            known = tested;
-        }
-    })
+        },
+    )
 }
 
 /// Returns the usable nodes that could take over for the region of this peer, and that it does not check, by pool and
@@ -59,10 +68,21 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
 fn far_nodes(view: &View) -> Vec<Vec<Arc<NodeView>>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for pool in view.pools().filter(|pool| pool.has_regions()) {
-        let direct = pool.instances.current().filter(|node| node.is_usable() && !node.node.is_carried);
+        let direct = pool
+            .instances
+            .current()
+            .filter(|node| node.is_usable() && !node.node.is_carried);
         for node in direct.filter(|node| node.observation.vote.is_none()) {
-            if let Some(region) = node.node.region.as_ref().filter(|region| *region != view.regions().own()) {
-                groups.entry((&pool.pool.name, region)).or_default().push(Arc::clone(node));
+            if let Some(region) = node
+                .node
+                .region
+                .as_ref()
+                .filter(|region| *region != view.regions().own())
+            {
+                groups
+                    .entry((&pool.pool.name, region))
+                    .or_default()
+                    .push(Arc::clone(node));
             }
         }
     }
@@ -74,10 +94,15 @@ async fn test_nodes(checker: ManualChecker, view: Arc<View>, nodes: Vec<Arc<Node
     let first = Rng::new().below(nodes.len());
     let mut is_reached = false;
     for node in nodes.iter().cycle().skip(first).take(SAMPLES) {
-        let filter = NodeFilter { node: Some(node.node.id.clone()), ..NodeFilter::default() };
+        let filter = NodeFilter {
+            node: Some(node.node.id.clone()),
+            ..NodeFilter::default()
+        };
         let rows = checker.check_nodes(&view, &filter).await.items;
-        is_reached =
-            rows.is_empty() || rows.iter().any(|row| row.found != Some(Health::Down) || row.connect_ms.is_some());
+        is_reached = rows.is_empty()
+            || rows
+                .iter()
+                .any(|row| row.found != Some(Health::Down) || row.connect_ms.is_some());
         if is_reached {
             break;
         }

@@ -43,7 +43,11 @@ impl HintQueue {
     /// Adds a hint about a node that this peer saw fail. `is_silent`: the node accepts requests and responds to none.
     /// Returns whether the hint will be sent.
     pub(super) fn add_hint(&mut self, node: usize, is_silent: bool, now: Instant) -> bool {
-        if self.last.get(&node).is_some_and(|last| now.saturating_duration_since(*last) < PAUSE) {
+        if self
+            .last
+            .get(&node)
+            .is_some_and(|last| now.saturating_duration_since(*last) < PAUSE)
+        {
             return false;
         }
         self.last.insert(node, now);
@@ -83,14 +87,21 @@ impl HintQueue {
         for number in self.gathered.drain(..) {
             let (node, peers) = recipients(number);
             for peer in peers {
-                by_peer.entry(peer).or_default().push((node.clone(), silent.contains(&number)));
+                by_peer
+                    .entry(peer)
+                    .or_default()
+                    .push((node.clone(), silent.contains(&number)));
             }
         }
         let messages = |(to, nodes): (PeerId, Vec<(NodeId, bool)>)| {
             let part = |part: &[(NodeId, bool)]| Hint {
                 to: to.clone(),
                 nodes: part.iter().map(|(node, _)| node.clone()).collect(),
-                silent: part.iter().filter(|(_, is_silent)| *is_silent).map(|(node, _)| node.clone()).collect(),
+                silent: part
+                    .iter()
+                    .filter(|(_, is_silent)| *is_silent)
+                    .map(|(node, _)| node.clone())
+                    .collect(),
             };
             nodes.chunks(HINT_NODES_MAX).map(part).collect::<Vec<Hint>>()
         };
@@ -128,11 +139,22 @@ mod tests {
         assert!(hints.take_due_hints(now + 19 * MS, observers).is_empty());
         let sent = hints.take_due_hints(now + 20 * MS, observers);
         let expected = [
-            Hint { to: peer("a"), nodes: vec![node(1)], silent: Vec::new() },
-            Hint { to: peer("b"), nodes: vec![node(1), node(2)], silent: vec![node(2)] },
+            Hint {
+                to: peer("a"),
+                nodes: vec![node(1)],
+                silent: Vec::new(),
+            },
+            Hint {
+                to: peer("b"),
+                nodes: vec![node(1), node(2)],
+                silent: vec![node(2)],
+            },
         ];
         assert_eq!(sent, expected);
-        assert_eq!((hints.next_due(), hints.take_due_hints(now + 99 * MS, observers)), (None, Vec::new()));
+        assert_eq!(
+            (hints.next_due(), hints.take_due_hints(now + 99 * MS, observers)),
+            (None, Vec::new())
+        );
     }
 
     #[test]

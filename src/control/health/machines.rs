@@ -13,8 +13,10 @@ use evenkeel_core::sys::ServiceInstance;
 
 /// Returns the machines behind a host name. `uses_ipv6`: the family that counts if there are several of both.
 pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Vec<Instance> {
-    let machine =
-        |ips: &[IpAddr]| Instance { addresses: ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(), rank: None };
+    let machine = |ips: &[IpAddr]| Instance {
+        addresses: ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(),
+        rank: None,
+    };
     if ips.is_empty() {
         return Vec::new();
     }
@@ -30,15 +32,29 @@ pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Ve
 /// are backups.
 pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool) -> Vec<Instance> {
     let best = instances.iter().map(|instance| instance.priority).min();
-    let heaviest = instances.iter().map(|instance| instance.weight).max().unwrap_or_default().max(Weight::MAX);
+    let heaviest = instances
+        .iter()
+        .map(|instance| instance.weight)
+        .max()
+        .unwrap_or_default()
+        .max(Weight::MAX);
     let mut known = HashSet::new();
     let machines = instances.iter().flat_map(|instance| {
         let scaled = u32::from(instance.weight) * u32::from(Weight::MAX) / u32::from(heaviest);
         // A weight of 0 means hardly any requests, but some.
-        let weight = u16::try_from(scaled).ok().and_then(Weight::new).unwrap_or(Weight::DEFAULT);
-        let rank = ServiceRank { weight, backup: Some(instance.priority) != best };
+        let weight = u16::try_from(scaled)
+            .ok()
+            .and_then(Weight::new)
+            .unwrap_or(Weight::DEFAULT);
+        let rank = ServiceRank {
+            weight,
+            backup: Some(instance.priority) != best,
+        };
         let machines = machines_of_host(&instance.addresses, instance.port, uses_ipv6);
-        machines.into_iter().map(move |machine| Instance { rank: Some(rank), ..machine })
+        machines.into_iter().map(move |machine| Instance {
+            rank: Some(rank),
+            ..machine
+        })
     });
     let machines = machines.filter(|machine| known.insert(machine.addresses.iter().min().copied()));
     // Each host can have as many addresses as a name, but the view uses only this number.
@@ -80,8 +96,14 @@ mod tests {
 
     /// Formats machines as `address+address`, separated by spaces.
     fn format(machines: &[Instance]) -> String {
-        let machine =
-            |machine: &Instance| machine.addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join("+");
+        let machine = |machine: &Instance| {
+            machine
+                .addresses
+                .iter()
+                .map(SocketAddr::to_string)
+                .collect::<Vec<_>>()
+                .join("+")
+        };
         machines.iter().map(machine).collect::<Vec<_>>().join(" ")
     }
 
@@ -99,7 +121,11 @@ mod tests {
             ("10.0.0.1 10.0.0.2 fd00::1", true, "[fd00::1]:80"),
             ("10.0.0.1 10.0.0.2", true, "10.0.0.1:80 10.0.0.2:80"),
         ] {
-            assert_eq!(format(&machines_of_host(&ips(addresses), 80, uses_ipv6)), machines, "{addresses}");
+            assert_eq!(
+                format(&machines_of_host(&ips(addresses), 80, uses_ipv6)),
+                machines,
+                "{addresses}"
+            );
         }
         assert!(has_unused_family(&ips("10.0.0.1 fd00::1 fd00::2")) && !has_unused_family(&ips("10.0.0.1 fd00::1")));
     }
@@ -115,7 +141,10 @@ mod tests {
         };
         let machines = machines_of_service(&[instance(1), instance(2)], false);
         assert_eq!(machines.len(), ADDRESSES_PER_NODE_MAX);
-        assert_eq!(machines.iter().filter(|machine| !machine.rank.unwrap().backup).count(), 40);
+        assert_eq!(
+            machines.iter().filter(|machine| !machine.rank.unwrap().backup).count(),
+            40
+        );
     }
 
     #[test]
@@ -135,13 +164,28 @@ mod tests {
             instance(30, 1, 8_000, ""),
         ];
         let machines = machines_of_service(&instances, false);
-        assert_eq!(format(&machines), "10.0.0.1:8000+[fd00::1]:8000 10.0.0.1:8001 10.0.0.2:8000");
+        assert_eq!(
+            format(&machines),
+            "10.0.0.1:8000+[fd00::1]:8000 10.0.0.1:8001 10.0.0.2:8000"
+        );
         let ranks: Vec<_> = machines.iter().map(|machine| machine.rank.unwrap()).collect();
         assert_eq!(
-            ranks.iter().map(|rank| (rank.weight.get(), rank.backup)).collect::<Vec<_>>(),
+            ranks
+                .iter()
+                .map(|rank| (rank.weight.get(), rank.backup))
+                .collect::<Vec<_>>(),
             [(1, false), (1_000, false), (500, true)]
         );
-        let small = machines_of_service(&[instance(0, 60, 80, "10.0.0.1"), instance(0, 40, 80, "10.0.0.2")], false);
-        assert_eq!(small.iter().map(|machine| machine.rank.unwrap().weight.get()).collect::<Vec<_>>(), [60, 40]);
+        let small = machines_of_service(
+            &[instance(0, 60, 80, "10.0.0.1"), instance(0, 40, 80, "10.0.0.2")],
+            false,
+        );
+        assert_eq!(
+            small
+                .iter()
+                .map(|machine| machine.rank.unwrap().weight.get())
+                .collect::<Vec<_>>(),
+            [60, 40]
+        );
     }
 }

@@ -55,7 +55,11 @@ pub struct NodeFilter {
 impl NodeFilter {
     /// Returns whether the filter selects a node that only other peers can check.
     pub fn selects_carried(&self, view: &View) -> bool {
-        let selects = |pool: &Pool| pool.nodes.iter().any(|node| node.is_carried && self.selects(view, pool, node));
+        let selects = |pool: &Pool| {
+            pool.nodes
+                .iter()
+                .any(|node| node.is_carried && self.selects(view, pool, node))
+        };
         view.pools().any(|pool| selects(&pool.pool))
     }
 
@@ -151,7 +155,10 @@ struct ManualCheck {
 impl ManualChecker {
     /// Creates a runner with the backend of the regular checks, and with a DNS cache of its own.
     pub fn new(backend: CheckBackend) -> Self {
-        Self { backend, names: NameResolver::from_system_files() }
+        Self {
+            backend,
+            names: NameResolver::from_system_files(),
+        }
     }
 
     /// Checks the matching nodes of the view from this peer.
@@ -179,7 +186,10 @@ impl ManualChecker {
             }
         }
         done.sort_unstable_by_key(|(at, _)| *at);
-        ManualCheckReport { items: done.into_iter().flat_map(|(_, rows)| rows).collect(), left_out }
+        ManualCheckReport {
+            items: done.into_iter().flat_map(|(_, rows)| rows).collect(),
+            left_out,
+        }
     }
 
     async fn check_node(&self, job: &ManualCheck) -> Vec<ManualCheckResult> {
@@ -200,7 +210,10 @@ impl ManualChecker {
         let mut rows = Vec::new();
         for ip in ips.into_iter().take(ADDRESSES_MAX) {
             let target = job.check_target(ip);
-            let check = Check { timeout: job.check.timeout.min(CHECK_TIMEOUT_MAX), ..Check::clone(&job.check) };
+            let check = Check {
+                timeout: job.check.timeout.min(CHECK_TIMEOUT_MAX),
+                ..Check::clone(&job.check)
+            };
             let report = self.backend.run_check(&target, &check).await;
             rows.push(job.make_result(target.address, resolve_ms, &report));
         }
@@ -216,11 +229,19 @@ fn select_checks(view: &View, filter: &NodeFilter) -> Vec<ManualCheck> {
         for entry in pool.nodes.iter().filter(|entry| fits(&pool.pool, &entry.node)) {
             for instance in pool.instances.of(entry) {
                 // The host name of a node that is its own instance is resolved again.
-                let addresses = instance.to_instance().map(|instance| instance.addresses).unwrap_or_default();
+                let addresses = instance
+                    .to_instance()
+                    .map(|instance| instance.addresses)
+                    .unwrap_or_default();
                 let node = &instance.node;
                 for check in pool.pool.checks_of(node) {
                     let (pool, addresses) = (Arc::clone(&pool.pool), addresses.clone());
-                    jobs.push(ManualCheck { pool, node: node.clone(), addresses, check });
+                    jobs.push(ManualCheck {
+                        pool,
+                        node: node.clone(),
+                        addresses,
+                        check,
+                    });
                 }
             }
         }
@@ -247,7 +268,9 @@ impl ManualCheck {
             found: self.health_from_report(report),
             connect_ms: report.connect.map(to_ms),
             tls_ms: report.tls.map(to_ms),
-            answer_ms: report.connect.map(|_| to_ms(report.total.saturating_sub(before_answer))),
+            answer_ms: report
+                .connect
+                .map(|_| to_ms(report.total.saturating_sub(before_answer))),
             total_ms: to_ms(report.total),
             cpu_percent: report.usage.cpu_percent,
             memory_mb: report.usage.memory_mb,
@@ -257,8 +280,11 @@ impl ManualCheck {
     }
 
     fn health_from_report(&self, report: &ProbeReport) -> Option<Health> {
-        let is_behind =
-            |most| report.replication.is_some_and(|replication| replication_lag::exceeds_lag(replication, most));
+        let is_behind = |most| {
+            report
+                .replication
+                .is_some_and(|replication| replication_lag::exceeds_lag(replication, most))
+        };
         match grade_report(report) {
             Ok(Health::Up) if self.check.lag_max().is_some_and(is_behind) => Some(Health::Degraded),
             Ok(condition) => Some(condition),
@@ -294,7 +320,11 @@ impl From<ReplicationState> for RoleReport {
             PostgresRole::Primary => None,
             PostgresRole::Replica { lag_ms } => lag_ms,
         };
-        Self { primary: replication.is_primary(), timeline: replication.timeline, lag_ms }
+        Self {
+            primary: replication.is_primary(),
+            timeline: replication.timeline,
+            lag_ms,
+        }
     }
 }
 

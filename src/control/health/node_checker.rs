@@ -87,7 +87,10 @@ impl NodeChecker {
                 }
                 let is_asked_where_it_serves = check.port.is_none() && report.outcome.is_ok();
                 if is_asked_where_it_serves && !self.processes.has_recent_self_report(&target.node, now) {
-                    return ProbeReport { usage: self.process_usage(target.address, now), ..report };
+                    return ProbeReport {
+                        usage: self.process_usage(target.address, now),
+                        ..report
+                    };
                 }
                 report
             }
@@ -110,10 +113,16 @@ impl NodeChecker {
     async fn run_command(&self, name: &CommandName, target: &CheckTarget, within: Duration) -> ProbeReport {
         let began = sys::now();
         let ended = match self.commands.get(name.as_str()) {
-            None => Err(CommandError::Failed(format!("this peer has no [[command]] named \"{name}\""))),
+            None => Err(CommandError::Failed(format!(
+                "this peer has no [[command]] named \"{name}\""
+            ))),
             Some(program) => {
                 let (ip, port) = (target.address.ip().to_string(), target.address.port().to_string());
-                let node = [("EVENKEEL_NODE", target.node.as_str()), ("EVENKEEL_HOST", &ip), ("EVENKEEL_PORT", &port)];
+                let node = [
+                    ("EVENKEEL_NODE", target.node.as_str()),
+                    ("EVENKEEL_HOST", &ip),
+                    ("EVENKEEL_PORT", &port),
+                ];
                 let timeout = program.timeout.min(within);
                 Program { timeout, ..program }.run_with(Vec::new(), &node).await
             }
@@ -124,12 +133,22 @@ impl NodeChecker {
             Err(CommandError::Failed(why)) => Err(ProbeError::Own(why)),
             Ok(ended) => {
                 let output = ended.first_stdout_line();
-                let output_or = |without: &str| if output.is_empty() { without.to_owned() } else { output.clone() };
+                let output_or = |without: &str| {
+                    if output.is_empty() {
+                        without.to_owned()
+                    } else {
+                        output.clone()
+                    }
+                };
                 match ended.status.code() {
                     Some(0) => Ok(ProbeSuccess::Well(output_or("ok"))),
                     Some(1) => Ok(ProbeSuccess::Degraded(output_or("warning"))),
                     Some(2) => Err(ProbeError::Unwell(output_or("critical"))),
-                    _ => Err(ProbeError::Own(format!("{}: {}", ended.status, output_or(&ended.last_stderr_line())))),
+                    _ => Err(ProbeError::Own(format!(
+                        "{}: {}",
+                        ended.status,
+                        output_or(&ended.last_stderr_line())
+                    ))),
                 }
             }
         };
@@ -141,13 +160,20 @@ impl NodeChecker {
         let container = timeout(within, self.containers.of_node(driver.clone(), target.node.clone())).await;
         let mut usage = ResourceUsage::default();
         let outcome = match container {
-            Err(_) => Err(ProbeError::Own("the state of its container was not available in time".to_owned())),
+            Err(_) => Err(ProbeError::Own(
+                "the state of its container was not available in time".to_owned(),
+            )),
             Ok(Err(why)) => Err(ProbeError::Own(why)),
             Ok(Ok(None)) => Err(ProbeError::Unwell("its container is not running".to_owned())),
             Ok(Ok(Some(container))) => {
-                usage = ResourceUsage { cpu_percent: container.cpu_percent, memory_mb: container.memory_mb };
-                let moved =
-                    container.location.as_ref().and_then(|location| location.find_new_address(target.address, false));
+                usage = ResourceUsage {
+                    cpu_percent: container.cpu_percent,
+                    memory_mb: container.memory_mb,
+                };
+                let moved = container
+                    .location
+                    .as_ref()
+                    .and_then(|location| location.find_new_address(target.address, false));
                 match container.is_healthy {
                     _ if moved.is_some() => {
                         let now = moved.map(|now| now.to_string()).unwrap_or_default();
@@ -163,7 +189,10 @@ impl NodeChecker {
                 }
             }
         };
-        ProbeReport { usage, ..ProbeReport::of(outcome, sys::now() - began) }
+        ProbeReport {
+            usage,
+            ..ProbeReport::of(outcome, sys::now() - began)
+        }
     }
 }
 
@@ -190,7 +219,11 @@ mod tests {
             environment: [("CODE".to_owned(), code.to_string())].into(),
             timeout: Duration::from_secs(60),
         };
-        checker.commands.set((0..4).map(|code| (format!("exit-{code}").parse().unwrap(), program(code))).collect());
+        checker.commands.set(
+            (0..4)
+                .map(|code| (format!("exit-{code}").parse().unwrap(), program(code)))
+                .collect(),
+        );
         let target = target();
         let output = || "web-1 at 192.0.2.1:81".to_owned();
         for (name, outcome) in [
@@ -198,9 +231,16 @@ mod tests {
             ("exit-1", Ok(ProbeSuccess::Degraded(output()))),
             ("exit-2", Err(ProbeError::Unwell(output()))),
             ("exit-3", Err(ProbeError::Own(format!("exit status: 3: {}", output())))),
-            ("none", Err(ProbeError::Own("this peer has no [[command]] named \"none\"".to_owned()))),
+            (
+                "none",
+                Err(ProbeError::Own(
+                    "this peer has no [[command]] named \"none\"".to_owned(),
+                )),
+            ),
         ] {
-            let report = checker.run_command(&name.parse().unwrap(), &target, Duration::from_secs(60)).await;
+            let report = checker
+                .run_command(&name.parse().unwrap(), &target, Duration::from_secs(60))
+                .await;
             assert_eq!(report.outcome, outcome, "{name}");
         }
     }
@@ -219,24 +259,40 @@ mod tests {
     #[tokio::test]
     async fn the_state_of_the_container_decides_the_result() {
         let container_usage = |is_healthy, ip: &str| {
-            let network = evenkeel_driver::NetworkAddress { ip: ip.parse().unwrap(), prefix: 24, gateway: None };
+            let network = evenkeel_driver::NetworkAddress {
+                ip: ip.parse().unwrap(),
+                prefix: 24,
+                gateway: None,
+            };
             Ok(Some(evenkeel_driver::NodeUsage {
                 node: "web-1".parse().unwrap(),
                 cpu_percent: Some(7.0),
                 memory_mb: None,
                 is_healthy,
-                location: Some(evenkeel_driver::ContainerAddresses { networks: vec![network], published: Vec::new() }),
+                location: Some(evenkeel_driver::ContainerAddresses {
+                    networks: vec![network],
+                    published: Vec::new(),
+                }),
             }))
         };
         let moved = "its container is now at 192.0.2.7:81; another container may be at 192.0.2.1:81";
         for (usage, outcome) in [
-            (container_usage(Some(true), "192.0.2.1"), Ok(ProbeSuccess::Well("healthy".into()))),
-            (container_usage(None, "192.0.2.1"), Ok(ProbeSuccess::Well("running".into()))),
+            (
+                container_usage(Some(true), "192.0.2.1"),
+                Ok(ProbeSuccess::Well("healthy".into())),
+            ),
+            (
+                container_usage(None, "192.0.2.1"),
+                Ok(ProbeSuccess::Well("running".into())),
+            ),
             (
                 container_usage(Some(false), "192.0.2.1"),
                 Err(ProbeError::Unwell("unhealthy, or not healthy yet".into())),
             ),
-            (container_usage(Some(true), "192.0.2.7"), Err(ProbeError::Unwell(moved.into()))),
+            (
+                container_usage(Some(true), "192.0.2.7"),
+                Err(ProbeError::Unwell(moved.into())),
+            ),
             (Ok(None), Err(ProbeError::Unwell("its container is not running".into()))),
             (Err("no way".into()), Err(ProbeError::Own("no way".into()))),
         ] {
@@ -245,7 +301,9 @@ mod tests {
                 containers: Arc::new(SimulatedEngine(usage)),
                 ..ClientConfigs::trusting([]).unwrap().into()
             };
-            let report = checker.check_container(&"vpn".parse().unwrap(), &target(), Duration::from_secs(1)).await;
+            let report = checker
+                .check_container(&"vpn".parse().unwrap(), &target(), Duration::from_secs(1))
+                .await;
             assert_eq!(report.outcome, outcome);
             assert_eq!(report.usage.cpu_percent.is_some(), is_measured);
         }

@@ -29,7 +29,10 @@ impl Outage {
     /// Adds a check that begins to fail.
     pub(super) fn add_check(&mut self) -> OutagePlace {
         self.failures += 1;
-        OutagePlace { number: self.failures, kept: None }
+        OutagePlace {
+            number: self.failures,
+            kept: None,
+        }
     }
 
     /// Returns the factor by which the interval of a failing check is longer than usual. It is 1 for the first

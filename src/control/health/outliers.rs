@@ -33,29 +33,35 @@ struct SeenTraffic {
 
 /// Returns the child that finds nodes which perform worse than the others in their pool.
 pub fn outliers_child(context: &PeerContext) -> ChildSpec {
-    ChildSpec::task("outliers", context.clone(), |PeerContext { view, view_events, .. }| async move {
-        let mut detectors: HashMap<PoolName, OutlierDetector> = HashMap::new();
-        let mut hanging: HashSet<NodeKey> = HashSet::new();
-        let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
-        loop {
-            let now_view = view.load();
-            detectors.retain(|pool, _| now_view.pool(pool).is_some());
-            traffic.retain(|pool, _| now_view.pool(pool).is_some());
-            hanging.retain(|node| now_view.node_by_key(*node).is_some());
-            for pool in now_view.pools() {
-                let has_outliers = detectors.get(&pool.pool.name).is_some_and(|detector| !detector.is_at_rest());
-                if is_quiet(pool, &mut traffic) && !has_outliers && !pool.live.has_hanging_nodes() {
-                    continue;
+    ChildSpec::task(
+        "outliers",
+        context.clone(),
+        |PeerContext { view, view_events, .. }| async move {
+            let mut detectors: HashMap<PoolName, OutlierDetector> = HashMap::new();
+            let mut hanging: HashSet<NodeKey> = HashSet::new();
+            let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
+            loop {
+                let now_view = view.load();
+                detectors.retain(|pool, _| now_view.pool(pool).is_some());
+                traffic.retain(|pool, _| now_view.pool(pool).is_some());
+                hanging.retain(|node| now_view.node_by_key(*node).is_some());
+                for pool in now_view.pools() {
+                    let has_outliers = detectors
+                        .get(&pool.pool.name)
+                        .is_some_and(|detector| !detector.is_at_rest());
+                    if is_quiet(pool, &mut traffic) && !has_outliers && !pool.live.has_hanging_nodes() {
+                        continue;
+                    }
+                    update_hanging_nodes(pool, &mut hanging, sys::now());
+                    for share in update_excluded_nodes(pool, &now_view, &mut detectors) {
+                        let _ = view_events.send(share).await;
+                    }
                 }
-                update_hanging_nodes(pool, &mut hanging, sys::now());
-                for share in update_excluded_nodes(pool, &now_view, &mut detectors) {
-                    let _ = view_events.send(share).await;
-                }
+                drop(now_view);
+                sleep(CHECK_INTERVAL).await;
             }
-            drop(now_view);
-            sleep(CHECK_INTERVAL).await;
-        }
-    })
+        },
+    )
 }
 
 /// Returns whether a pool has had no requests for some time, and its settings are the same. Most pools of a large
@@ -69,7 +75,11 @@ fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bo
         seen.quiet_checks = seen.quiet_checks.saturating_add(1);
         return seen.quiet_checks > QUIET_CHECKS;
     }
-    let seen = SeenTraffic { pool: Arc::clone(&pool.pool), slots_taken, quiet_checks: 0 };
+    let seen = SeenTraffic {
+        pool: Arc::clone(&pool.pool),
+        slots_taken,
+        quiet_checks: 0,
+    };
     traffic.insert(pool.pool.name.clone(), seen);
     false
 }
@@ -113,10 +123,22 @@ fn update_excluded_nodes(
             node.live.set_excluded(false);
         }
         let changed = pool.instances.iter().filter(|node| node.outlier_weight_factor() < 1.0);
-        return changed.map(|node| view::Event::Share { node: node.key, share: 1.0 }).collect();
+        return changed
+            .map(|node| view::Event::Share {
+                node: node.key,
+                share: 1.0,
+            })
+            .collect();
     }
-    let finished = pool.instances.iter().map(|node| node.live.counts.finished_and_failed_requests().0).sum();
-    if detectors.get(name).is_some_and(|detector| detector.needs_no_update(finished)) {
+    let finished = pool
+        .instances
+        .iter()
+        .map(|node| node.live.counts.finished_and_failed_requests().0)
+        .sum();
+    if detectors
+        .get(name)
+        .is_some_and(|detector| detector.needs_no_update(finished))
+    {
         return Vec::new();
     }
     let figures: Vec<NodeStats<'_>> = (pool.instances.iter())
@@ -135,7 +157,10 @@ fn update_excluded_nodes(
         })
         .collect();
     let now = sys::now();
-    let shares = detectors.entry(name.clone()).or_default().update(&figures, is_busy(pool), now);
+    let shares = detectors
+        .entry(name.clone())
+        .or_default()
+        .update(&figures, is_busy(pool), now);
     let mut changed = Vec::new();
     for (node, given) in pool.instances.iter().zip(shares) {
         if node.live.set_excluded(given.excluded_until.is_some()) {
@@ -195,13 +220,25 @@ mod tests {
         let mut pool = Pool::new("shop".parse().unwrap());
         pool.nodes = vec![node("main", "192.0.2.1:80"), node("spare", "192.0.2.2:80")];
         pool.nodes[1].backup = true;
-        let own = Member { id: "me".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "me".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let now = sys::now();
         let view = view::first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), now);
         let mut changes = ViewChanges::default();
         for node in view.pools().flat_map(|pool| &pool.nodes) {
-            let observation = Observation { vote: Some(Health::Up), ..Observation::default() };
-            changes.add(&view, view::Event::Observed { node: node.key, observation });
+            let observation = Observation {
+                vote: Some(Health::Up),
+                ..Observation::default()
+            };
+            changes.add(
+                &view,
+                view::Event::Observed {
+                    node: node.key,
+                    observation,
+                },
+            );
         }
         view.with_changes(changes, now)
     }
@@ -227,7 +264,12 @@ mod tests {
     fn a_failing_node_stays_excluded_while_a_backup_node_is_usable() {
         let view = view_with_backup();
         let pool = view.pools().next().unwrap();
-        let is_excluded = || pool.nodes.iter().map(|node| node.live.is_excluded()).collect::<Vec<_>>();
+        let is_excluded = || {
+            pool.nodes
+                .iter()
+                .map(|node| node.live.is_excluded())
+                .collect::<Vec<_>>()
+        };
         let mut detectors = HashMap::new();
         update_excluded_nodes(pool, &view, &mut detectors);
         assert_eq!(is_excluded(), [false, false]);

@@ -38,7 +38,10 @@ impl Lag {
         }
         let since_in_sync = self.in_sync_at.map(|at| to_ms(now.saturating_duration_since(at)));
         let lag_ms = [lag_ms, since_in_sync].into_iter().flatten().min();
-        ReplicationState { role: PostgresRole::Replica { lag_ms }, ..state }
+        ReplicationState {
+            role: PostgresRole::Replica { lag_ms },
+            ..state
+        }
     }
 
     /// Forgets when the server was up to date, because it did not respond: it may come back with an old backup.
@@ -78,10 +81,13 @@ impl PrimaryLog {
             }
             PostgresRole::Replica { lag_ms } => {
                 let lacks = self.positions.iter().find(|(_, written)| *written > position);
-                let lacks =
-                    lacks.zip(self.latest).map(|((at, _), latest)| to_ms(latest.saturating_duration_since(*at)));
+                let lacks = lacks
+                    .zip(self.latest)
+                    .map(|((at, _), latest)| to_ms(latest.saturating_duration_since(*at)));
                 ReplicationState {
-                    role: PostgresRole::Replica { lag_ms: lag_ms.map(|lag| lag.max(lacks.unwrap_or(0))) },
+                    role: PostgresRole::Replica {
+                        lag_ms: lag_ms.map(|lag| lag.max(lacks.unwrap_or(0))),
+                    },
                     ..state
                 }
             }
@@ -90,15 +96,23 @@ impl PrimaryLog {
 
     fn record_position(&mut self, timeline: u32, position: u64, now: Instant) {
         if timeline != self.timeline {
-            let is_over = self.latest.is_none_or(|latest| now.saturating_duration_since(latest) > TIMELINE_LIFETIME);
+            let is_over = self
+                .latest
+                .is_none_or(|latest| now.saturating_duration_since(latest) > TIMELINE_LIFETIME);
             if timeline < self.timeline && !is_over {
                 return;
             }
-            *self = Self { timeline, ..Self::default() };
+            *self = Self {
+                timeline,
+                ..Self::default()
+            };
         }
         if self.positions.back().is_some_and(|(_, written)| *written > position) {
             // A log never becomes shorter: this is a new database cluster.
-            *self = Self { timeline, ..Self::default() };
+            *self = Self {
+                timeline,
+                ..Self::default()
+            };
         }
         self.latest = Some(now);
         if self.positions.back().is_some_and(|(_, written)| *written >= position) {
@@ -136,7 +150,10 @@ mod tests {
     const S: Duration = Duration::from_secs(1);
 
     fn replica(lag_ms: Option<u32>) -> ReplicationState {
-        ReplicationState { role: PostgresRole::Replica { lag_ms }, timeline: 1 }
+        ReplicationState {
+            role: PostgresRole::Replica { lag_ms },
+            timeline: 1,
+        }
     }
 
     #[test]
@@ -155,7 +172,10 @@ mod tests {
             "the lag is limited after the primary died"
         );
         assert_eq!(lag.lower_reported_lag(replica(None), now + 6 * S), replica(Some(6_000)));
-        assert_eq!(lag.lower_reported_lag(replica(Some(40)), now + 7 * S), replica(Some(40)));
+        assert_eq!(
+            lag.lower_reported_lag(replica(Some(40)), now + 7 * S),
+            replica(Some(40))
+        );
         lag.reset();
         assert_eq!(
             lag.lower_reported_lag(replica(Some(3_600_000)), now + 8 * S),
@@ -167,27 +187,50 @@ mod tests {
     #[test]
     fn a_disconnected_replica_lags_behind_the_log_of_its_primary() {
         let (now, mut log) = (sys::now(), PrimaryLog::default());
-        let primary = |timeline| ReplicationState { role: PostgresRole::Primary, timeline };
+        let primary = |timeline| ReplicationState {
+            role: PostgresRole::Primary,
+            timeline,
+        };
         let lag = |log: &mut PrimaryLog, position, at| match log.raise_reported_lag(replica(Some(0)), position, at).role
         {
             PostgresRole::Replica { lag_ms } => lag_ms,
             PostgresRole::Primary => None,
         };
-        assert_eq!(lag(&mut log, 5, now), Some(0), "without a known primary the lag does not change");
+        assert_eq!(
+            lag(&mut log, 5, now),
+            Some(0),
+            "without a known primary the lag does not change"
+        );
         for second in 0..200_u32 {
             log.raise_reported_lag(primary(1), 100 + u64::from(second), now + second * S);
         }
         assert!(log.positions.len() <= POSITIONS_MAX);
         let last = now + 199 * S;
         assert_eq!(lag(&mut log, 299, last), Some(0));
-        assert_eq!(lag(&mut log, 298, last), Some(0), "the entry may be newer than the check of the replica");
+        assert_eq!(
+            lag(&mut log, 298, last),
+            Some(0),
+            "the entry may be newer than the check of the replica"
+        );
         assert_eq!(lag(&mut log, 294, last), Some(4_000));
-        assert_eq!(lag(&mut log, 294, last + 60 * S), Some(4_000), "the lag does not grow after the primary died");
+        assert_eq!(
+            lag(&mut log, 294, last + 60 * S),
+            Some(4_000),
+            "the lag does not grow after the primary died"
+        );
         assert!(lag(&mut log, 100, last).is_some_and(|lag| lag > 150_000));
         log.raise_reported_lag(primary(2), 250, last);
-        assert_eq!(lag(&mut log, 250, last), Some(0), "a promoted primary with a shorter log replaces the old one");
+        assert_eq!(
+            lag(&mut log, 250, last),
+            Some(0),
+            "a promoted primary with a shorter log replaces the old one"
+        );
         log.raise_reported_lag(primary(1), 900, last + S);
-        assert_eq!(lag(&mut log, 250, last + S), Some(0), "the log of the old primary does not count");
+        assert_eq!(
+            lag(&mut log, 250, last + S),
+            Some(0),
+            "the log of the old primary does not count"
+        );
         log.raise_reported_lag(primary(1), 900, last + 100 * S);
         log.raise_reported_lag(primary(1), 901, last + 103 * S);
         assert_eq!(
@@ -196,16 +239,26 @@ mod tests {
             "the primary was restored from a backup of timeline 1"
         );
         log.raise_reported_lag(primary(1), 40, last + 104 * S);
-        assert_eq!(lag(&mut log, 40, last + 104 * S), Some(0), "a recreated primary starts with a shorter log");
+        assert_eq!(
+            lag(&mut log, 40, last + 104 * S),
+            Some(0),
+            "a recreated primary starts with a shorter log"
+        );
     }
 
     #[test]
     fn a_demoted_primary_starts_without_a_known_lag() {
         let (now, mut lag) = (sys::now(), Lag::default());
         lag.lower_reported_lag(replica(Some(0)), now);
-        let primary = ReplicationState { role: PostgresRole::Primary, timeline: 2 };
+        let primary = ReplicationState {
+            role: PostgresRole::Primary,
+            timeline: 2,
+        };
         assert_eq!(lag.lower_reported_lag(primary, now + S), primary);
-        assert_eq!(lag.lower_reported_lag(replica(Some(9_000)), now + 2 * S), replica(Some(9_000)));
+        assert_eq!(
+            lag.lower_reported_lag(replica(Some(9_000)), now + 2 * S),
+            replica(Some(9_000))
+        );
         assert!(!exceeds_lag(primary, S) && !exceeds_lag(replica(Some(1_000)), S));
         assert!(
             exceeds_lag(replica(Some(1_001)), S) && exceeds_lag(replica(None), S),

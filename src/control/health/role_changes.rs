@@ -26,10 +26,21 @@ impl ReportedRoles {
             let (pool, timeline) = (&of.pool.name, of.timeline().unwrap_or_default());
             if let Some(primary) = of.primary() {
                 let node = &primary.node.id;
-                let before = self.primaries.insert(pool.clone(), node.clone()).filter(|before| before != node);
+                let before = self
+                    .primaries
+                    .insert(pool.clone(), node.clone())
+                    .filter(|before| before != node);
                 news.extend(before.map(|before| {
                     let id = format!("primary-{pool}-{timeline}-{node}");
-                    (id, EventKind::PrimaryChanged { pool: pool.clone(), node: node.clone(), timeline, before })
+                    (
+                        id,
+                        EventKind::PrimaryChanged {
+                            pool: pool.clone(),
+                            node: node.clone(),
+                            timeline,
+                            before,
+                        },
+                    )
                 }));
             }
             let rivals: Vec<NodeId> = of.rival_primaries().iter().map(|node| node.node.id.clone()).collect();
@@ -38,7 +49,14 @@ impl ReportedRoles {
             } else if self.rivals.insert(pool.clone(), rivals.clone()).as_ref() != Some(&rivals) {
                 let names: Vec<&str> = rivals.iter().map(NodeId::as_str).collect();
                 let id = format!("rivals-{pool}-{timeline}-{}", names.join("-"));
-                news.push((id, EventKind::PrimariesRival { pool: pool.clone(), nodes: rivals, timeline }));
+                news.push((
+                    id,
+                    EventKind::PrimariesRival {
+                        pool: pool.clone(),
+                        nodes: rivals,
+                        timeline,
+                    },
+                ));
             }
         }
         news
@@ -47,14 +65,23 @@ impl ReportedRoles {
 
 /// Returns the child that reports role changes of PostgreSQL servers.
 pub fn role_changes_child(context: &PeerContext) -> ChildSpec {
-    ChildSpec::task("database-roles", context.clone(), |PeerContext { own, view, events, .. }| async move {
-        let (mut roles, mut reported) = (view.roles(), ReportedRoles::default());
-        loop {
-            roles.borrow_and_update();
-            for (id, happened) in reported.find_role_changes(&view.load()) {
-                events.push(Event { id, at_ms: sys::wall_now_ms(), peer: own.id.clone(), happened });
+    ChildSpec::task(
+        "database-roles",
+        context.clone(),
+        |PeerContext { own, view, events, .. }| async move {
+            let (mut roles, mut reported) = (view.roles(), ReportedRoles::default());
+            loop {
+                roles.borrow_and_update();
+                for (id, happened) in reported.find_role_changes(&view.load()) {
+                    events.push(Event {
+                        id,
+                        at_ms: sys::wall_now_ms(),
+                        peer: own.id.clone(),
+                        happened,
+                    });
+                }
+                next_change(&mut roles).await;
             }
-            next_change(&mut roles).await;
-        }
-    })
+        },
+    )
 }

@@ -26,7 +26,12 @@ struct ScheduleSlot {
 impl Schedule {
     /// Creates a schedule for `0..count` without due times, with at most `in_progress_max` items in progress.
     pub(super) fn new(count: usize, in_progress_max: usize) -> Self {
-        Self { queue: BTreeSet::new(), slots: vec![ScheduleSlot::default(); count], in_progress: 0, in_progress_max }
+        Self {
+            queue: BTreeSet::new(),
+            slots: vec![ScheduleSlot::default(); count],
+            in_progress: 0,
+            in_progress_max,
+        }
     }
 
     /// Extends the schedule to `0..count`. New items have no due time.
@@ -66,7 +71,10 @@ impl Schedule {
             return None;
         }
         self.queue.pop_first();
-        self.slots[index] = ScheduleSlot { due: None, in_progress: true };
+        self.slots[index] = ScheduleSlot {
+            due: None,
+            in_progress: true,
+        };
         self.in_progress += 1;
         Some(index)
     }
@@ -95,7 +103,11 @@ impl Schedule {
     }
 
     fn enqueue(&mut self, index: usize) {
-        if let ScheduleSlot { due: Some(at), in_progress: false } = self.slots[index] {
+        if let ScheduleSlot {
+            due: Some(at),
+            in_progress: false,
+        } = self.slots[index]
+        {
             self.queue.insert((at, index));
         }
     }
@@ -205,11 +217,19 @@ mod tests {
             while let Some(index) = schedule.take_due(now) {
                 assert!(in_flight.len() < CHECKS_IN_FLIGHT_MAX);
                 if let Some(last) = last[index].replace(now) {
-                    assert!(now - last <= interval + Duration::from_millis(1_100), "{:?}", now - last);
+                    assert!(
+                        now - last <= interval + Duration::from_millis(1_100),
+                        "{:?}",
+                        now - last
+                    );
                 }
                 check_counts[index] += 1;
                 // All first checks are due at once. Random first intervals spread the later ones.
-                let wait = if check_counts[index] == 1 { interval.mul_f64(rng.fraction()) } else { interval };
+                let wait = if check_counts[index] == 1 {
+                    interval.mul_f64(rng.fraction())
+                } else {
+                    interval
+                };
                 schedule.set_due_time(index, now + wait);
                 in_flight.push_back((now + 50 * MS, index));
             }
@@ -218,7 +238,10 @@ mod tests {
             }
             now += 5 * MS;
         }
-        assert!(first_round_took.unwrap() <= Duration::from_secs(1), "{first_round_took:?}");
+        assert!(
+            first_round_took.unwrap() <= Duration::from_secs(1),
+            "{first_round_took:?}"
+        );
         assert!(check_counts.iter().all(|&times| (115..=125).contains(&times)));
     }
 

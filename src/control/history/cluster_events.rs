@@ -39,7 +39,15 @@ struct ObservedPeer {
 impl ClusterEventDetector {
     /// Creates the detector when a peer starts. `revision` is the one with which it starts.
     pub(super) fn new(own: Member, incarnation: u64, revision: u64) -> Self {
-        Self { own, incarnation, leader: None, first_term: None, peers: BTreeMap::new(), revision, event_count: 0 }
+        Self {
+            own,
+            incarnation,
+            leader: None,
+            first_term: None,
+            peers: BTreeMap::new(),
+            revision,
+            event_count: 0,
+        }
     }
 
     /// Returns the event for the start of this peer.
@@ -90,7 +98,11 @@ impl ClusterEventDetector {
         for row in rows.iter().filter(|row| row.state != PeerState::Refused) {
             let (id, region, incarnation) = (&row.id, row.region.as_ref(), row.incarnation);
             let lives = row.state != PeerState::Dead;
-            let before = self.peers.get(id).copied().filter(|previous| previous.incarnation == incarnation);
+            let before = self
+                .peers
+                .get(id)
+                .copied()
+                .filter(|previous| previous.incarnation == incarnation);
             match (before, lives) {
                 // Transient peers come and go all day. Only the loss of one is an event.
                 (None, true) if !row.is_transient => events.push(self.start_event(id, region, incarnation, now_ms)),
@@ -98,8 +110,15 @@ impl ClusterEventDetector {
                 (None, false) if self.peers.contains_key(id) && !row.leaving => continue,
                 _ => {}
             }
-            let before = before.unwrap_or(ObservedPeer { incarnation, lives, has_stopped: false });
-            let peer_event = || PeerEvent { member: id.clone(), region: region.cloned() };
+            let before = before.unwrap_or(ObservedPeer {
+                incarnation,
+                lives,
+                has_stopped: false,
+            });
+            let peer_event = || PeerEvent {
+                member: id.clone(),
+                region: region.cloned(),
+            };
             if row.leaving && !before.has_stopped && !row.is_transient {
                 events.push(self.stop_event(id, region, incarnation, now_ms));
             } else if before.lives && !lives && !row.leaving {
@@ -109,7 +128,14 @@ impl ClusterEventDetector {
                 let event_id = self.next_event_id("back", now_ms);
                 events.push(self.new_event(event_id, now_ms, EventKind::PeerBack(peer_event())));
             }
-            self.peers.insert(id.clone(), ObservedPeer { incarnation, lives, has_stopped: row.leaving });
+            self.peers.insert(
+                id.clone(),
+                ObservedPeer {
+                    incarnation,
+                    lives,
+                    has_stopped: row.leaving,
+                },
+            );
         }
         // Removes peers that gossip has forgotten.
         self.peers.retain(|id, _| rows.iter().any(|row| row.id == *id));
@@ -118,7 +144,9 @@ impl ClusterEventDetector {
 
     /// Returns an event for each new revision of the applied catalog.
     pub(super) fn on_catalog(&mut self, applied: &AppliedCatalog) -> Vec<Event> {
-        let CatalogSource::Committed { body, .. } = &applied.source else { return Vec::new() };
+        let CatalogSource::Committed { body, .. } = &applied.source else {
+            return Vec::new();
+        };
         let new = body.history.iter().filter(|record| record.revision > self.revision);
         let events = new.map(|record| {
             let happened = EventKind::CatalogChanged {
@@ -127,24 +155,48 @@ impl ClusterEventDetector {
                 via: record.via.clone(),
                 what: record.what.clone(),
             };
-            self.new_event(format!("catalog-{}-{}", record.revision, record.etag), record.at_ms, happened)
+            self.new_event(
+                format!("catalog-{}-{}", record.revision, record.etag),
+                record.at_ms,
+                happened,
+            )
         });
         let events: Vec<Event> = events.collect();
-        self.revision = self.revision.max(body.history.last().map_or(0, |record| record.revision));
+        self.revision = self
+            .revision
+            .max(body.history.last().map_or(0, |record| record.revision));
         events
     }
 
     /// Creates the event for the start of a peer. Its id is the same on every peer, because it is made of what the
     /// started peer reports about itself.
     fn start_event(&self, id: &PeerId, region: Option<&RegionName>, incarnation: u64, now_ms: u64) -> Event {
-        let at_ms = if incarnation < now_ms + CLOCKS_DIFFER_MS { incarnation } else { now_ms };
-        let peer_event = PeerEvent { member: id.clone(), region: region.cloned() };
-        self.new_event(format!("started-{id}-{incarnation}"), at_ms, EventKind::PeerStarted(peer_event))
+        let at_ms = if incarnation < now_ms + CLOCKS_DIFFER_MS {
+            incarnation
+        } else {
+            now_ms
+        };
+        let peer_event = PeerEvent {
+            member: id.clone(),
+            region: region.cloned(),
+        };
+        self.new_event(
+            format!("started-{id}-{incarnation}"),
+            at_ms,
+            EventKind::PeerStarted(peer_event),
+        )
     }
 
     fn stop_event(&self, id: &PeerId, region: Option<&RegionName>, incarnation: u64, now_ms: u64) -> Event {
-        let peer_event = PeerEvent { member: id.clone(), region: region.cloned() };
-        self.new_event(format!("stopped-{id}-{incarnation}"), now_ms, EventKind::PeerStopped(peer_event))
+        let peer_event = PeerEvent {
+            member: id.clone(),
+            region: region.cloned(),
+        };
+        self.new_event(
+            format!("stopped-{id}-{incarnation}"),
+            now_ms,
+            EventKind::PeerStopped(peer_event),
+        )
     }
 
     /// Creates an id for a change that this peer detects by itself.
@@ -154,7 +206,12 @@ impl ClusterEventDetector {
     }
 
     fn new_event(&self, id: String, at_ms: u64, happened: EventKind) -> Event {
-        Event { id, at_ms, peer: self.own.id.clone(), happened }
+        Event {
+            id,
+            at_ms,
+            peer: self.own.id.clone(),
+            happened,
+        }
     }
 }
 
@@ -166,12 +223,28 @@ mod tests {
     use super::*;
 
     fn row(id: &str, incarnation: u64, state: PeerState, leaving: bool) -> PeerRow {
-        let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), evenkeel_core::sys::now());
-        PeerRow { incarnation, state, leaving, ..row }
+        let row = PeerRow::new(
+            id.parse().unwrap(),
+            "192.0.2.1:7940".parse().unwrap(),
+            evenkeel_core::sys::now(),
+        );
+        PeerRow {
+            incarnation,
+            state,
+            leaving,
+            ..row
+        }
     }
 
     fn cluster_events(id: &str) -> ClusterEventDetector {
-        ClusterEventDetector::new(Member { id: id.parse().unwrap(), region: RegionName::default() }, 1_000, 0)
+        ClusterEventDetector::new(
+            Member {
+                id: id.parse().unwrap(),
+                region: RegionName::default(),
+            },
+            1_000,
+            0,
+        )
     }
 
     #[test]
@@ -193,8 +266,14 @@ mod tests {
                 .map(|(own, leader)| cluster_events.on_election_status(&election_status(*own, *leader), now, 1_000));
             events.map(|event| event.is_some()).collect()
         };
-        assert_eq!(reports_leader(&[(0, None), (7, None), (7, Some(7)), (8, Some(8))]), [false, false, false, false]);
-        assert_eq!(reports_leader(&[(0, None), (7, None), (8, Some(8))]), [false, false, true]);
+        assert_eq!(
+            reports_leader(&[(0, None), (7, None), (7, Some(7)), (8, Some(8))]),
+            [false, false, false, false]
+        );
+        assert_eq!(
+            reports_leader(&[(0, None), (7, None), (8, Some(8))]),
+            [false, false, true]
+        );
     }
 
     #[test]
@@ -209,8 +288,14 @@ mod tests {
                 .collect()
         };
         let first = ams.on_peer_list(&[row("waw", 5_000, Alive, false)], 5_900);
-        assert_eq!((first.len(), first[0].id.as_str(), first[0].at_ms), (1, "started-waw-5000", 5_000));
-        assert_eq!(fra.on_peer_list(&[row("waw", 5_000, Suspect, false)], 5_300)[0].id, first[0].id);
+        assert_eq!(
+            (first.len(), first[0].id.as_str(), first[0].at_ms),
+            (1, "started-waw-5000", 5_000)
+        );
+        assert_eq!(
+            fra.on_peer_list(&[row("waw", 5_000, Suspect, false)], 5_300)[0].id,
+            first[0].id
+        );
         for (row, expected) in [
             (row("waw", 5_000, Suspect, false), &[][..]),
             (row("waw", 5_000, Dead, false), &["peer_lost"]),

@@ -47,9 +47,15 @@ pub(super) struct Db {
 impl Db {
     /// Opens the database in a folder, and creates it if it does not exist.
     pub(super) fn open(folder: &Path) -> Result<Self, DbError> {
-        let config = sled::Config::new().path(folder).cache_capacity(CACHE_BYTES).flush_every_ms(Some(CLEAN_EVERY_MS));
+        let config = sled::Config::new()
+            .path(folder)
+            .cache_capacity(CACHE_BYTES)
+            .flush_every_ms(Some(CLEAN_EVERY_MS));
         let sled = catch_damage(|| config.open())?;
-        Ok(Self { sled: Some(sled), folder: folder.to_path_buf() })
+        Ok(Self {
+            sled: Some(sled),
+            folder: folder.to_path_buf(),
+        })
     }
 
     /// Stores a value, and replaces the previous one of the key.
@@ -100,7 +106,9 @@ impl Db {
 
     fn run<T>(&self, act: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, DbError> {
         let Some(sled) = &self.sled else {
-            return Err(DbError::Refused("the history is closed, because the peer is shutting down".to_owned()));
+            return Err(DbError::Refused(
+                "the history is closed, because the peer is shutting down".to_owned(),
+            ));
         };
         catch_damage(|| act(sled))
     }

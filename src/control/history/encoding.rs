@@ -117,15 +117,24 @@ pub(super) fn decode_samples(
 
 impl<'r> SampleColumns<'r> {
     fn from_samples(samples: &'r [NodeSample]) -> Self {
-        let mut columns = Self { interval_s: samples.first().map_or(0, |sample| sample.interval_s), ..Self::default() };
+        let mut columns = Self {
+            interval_s: samples.first().map_or(0, |sample| sample.interval_s),
+            ..Self::default()
+        };
         for sample in samples {
-            columns.pool.push(find_or_add_name(&mut columns.pools, sample.pool.as_str()));
-            columns.region.push(find_or_add_name(&mut columns.regions, sample.region.as_str()));
+            columns
+                .pool
+                .push(find_or_add_name(&mut columns.pools, sample.pool.as_str()));
+            columns
+                .region
+                .push(find_or_add_name(&mut columns.regions, sample.region.as_str()));
             columns.nodes.push(sample.node.as_str());
             columns.requests.push(sample.requests);
             columns.errors.push(sample.errors);
             columns.bytes.push(sample.bytes);
-            columns.connections_mean.push(sample.connections_mean.map(to_hundredths));
+            columns
+                .connections_mean
+                .push(sample.connections_mean.map(to_hundredths));
             columns.connections_max.push(sample.connections_max);
             columns.latency_ms.push(sample.latency_ms.map(to_hundredths));
             columns.response_ms.push(sample.response_ms.map(to_hundredths));
@@ -149,7 +158,11 @@ impl<'r> SampleColumns<'r> {
         let mut first: Option<NodeId> = None;
         let mut samples = Vec::new();
         for (at, node) in self.nodes.iter().enumerate() {
-            let pool = self.pool.get(at).and_then(|place| pools.get(usize::from(*place))).ok_or_else(short)?;
+            let pool = self
+                .pool
+                .get(at)
+                .and_then(|place| pools.get(usize::from(*place)))
+                .ok_or_else(short)?;
             let region = self.region.get(at).and_then(|place| regions.get(usize::from(*place)));
             let region = region.ok_or_else(short)?;
             if !is_wanted(node, pool, region) {
@@ -160,7 +173,9 @@ impl<'r> SampleColumns<'r> {
             let fraction = |column| Ok::<_, RecordError>(number(column)?.map(|number| f64::from(number) / 100.0));
             let node = match first.as_ref().filter(|_| names == NodeNameMode::First) {
                 Some(first) => first.clone(),
-                None => first.insert(node.parse().map_err(|error| RecordError::new(&error))?).clone(),
+                None => first
+                    .insert(node.parse().map_err(|error| RecordError::new(&error))?)
+                    .clone(),
             };
             samples.push(NodeSample {
                 node,
@@ -186,7 +201,10 @@ impl<'r> SampleColumns<'r> {
 }
 
 fn parse_names<T: FromStr<Err = IdError>>(names: &[&str]) -> Result<Vec<T>, RecordError> {
-    names.iter().map(|name| name.parse().map_err(|error: IdError| RecordError::new(&error))).collect()
+    names
+        .iter()
+        .map(|name| name.parse().map_err(|error: IdError| RecordError::new(&error)))
+        .collect()
 }
 
 /// Returns the index of a name in a list, and appends the name if it is missing.
@@ -210,7 +228,9 @@ fn to_hundredths(number: f64) -> u32 {
 
 /// Encodes any other value as a record.
 pub(super) fn encode_json(value: &impl Serialize) -> Option<Vec<u8>> {
-    let json = serde_json::to_vec(value).ok().filter(|json| json.len() < HISTORY_RECORD_BYTES_MAX)?;
+    let json = serde_json::to_vec(value)
+        .ok()
+        .filter(|json| json.len() < HISTORY_RECORD_BYTES_MAX)?;
     if json.len() < HISTORY_VALUE_BYTES_MAX {
         return Some([&[JSON], &json[..]].concat());
     }
@@ -251,7 +271,9 @@ pub(super) mod tests {
         NodeSample {
             node: format!("web-{number:04}").parse().unwrap(),
             pool: "web".parse().unwrap(),
-            region: if number.is_multiple_of(2) { "eu-west" } else { "us-east" }.parse().unwrap(),
+            region: if number.is_multiple_of(2) { "eu-west" } else { "us-east" }
+                .parse()
+                .unwrap(),
             at_ms,
             interval_s: 30,
             requests: 700 + n * 7 % 100,

@@ -105,7 +105,9 @@ impl History {
 
     /// Returns the length of the interval of one sample, in milliseconds; `None` if no samples are stored.
     pub fn interval_ms(&self) -> Option<u64> {
-        self.disk.as_ref().map(|disk| u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX))
+        self.disk
+            .as_ref()
+            .map(|disk| u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Returns the default resolution for the samples of a time range. It depends on the length of the range, and on
@@ -128,16 +130,27 @@ impl History {
     /// Writes records on a thread of its own, until [`History::end`] is called or this future is dropped. It returns
     /// earlier only if the thread fails.
     pub async fn write(&self) -> io::Result<()> {
-        let Some(disk) = &self.disk else { return std::future::pending().await };
+        let Some(disk) = &self.disk else {
+            return std::future::pending().await;
+        };
         let alive = Arc::new(());
         let (ended, has_ended) = oneshot::channel::<()>();
-        let (own, events, shared, is_alive) =
-            (self.own.clone(), self.events.clone(), Arc::clone(disk), Arc::downgrade(&alive));
+        let (own, events, shared, is_alive) = (
+            self.own.clone(),
+            self.events.clone(),
+            Arc::clone(disk),
+            Arc::downgrade(&alive),
+        );
         let guard = WriterGuard::new(disk);
         sys::spawn_thread("history", move || {
             let _guards = (guard, ended);
-            let writer =
-                HistoryWriter::new(own, Arc::clone(&shared.store), events, Arc::clone(&shared.counts), shared.interval);
+            let writer = HistoryWriter::new(
+                own,
+                Arc::clone(&shared.store),
+                events,
+                Arc::clone(&shared.counts),
+                shared.interval,
+            );
             shared.run_writer(writer, || is_alive.strong_count() > 0);
         })?;
         let _ = has_ended.await;
@@ -171,7 +184,9 @@ impl History {
 
     /// Samples the nodes of a view for as long as the peer runs.
     pub async fn sample(&self, view: ViewCell) {
-        let Some(disk) = &self.disk else { return std::future::pending().await };
+        let Some(disk) = &self.disk else {
+            return std::future::pending().await;
+        };
         let interval_ms = u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX).max(1);
         let mut sampler = Sampler::new(interval_ms);
         loop {
@@ -267,7 +282,10 @@ impl History {
             }
         }
         let page = behind.into_page();
-        HistoryPage { next: page.next.clone().or(end), ..page }
+        HistoryPage {
+            next: page.next.clone().or(end),
+            ..page
+        }
     }
 }
 
@@ -279,8 +297,15 @@ enum StoredPage {
 }
 
 fn events_response(page: &HistoryPage<Event>) -> HistoryResponse {
-    let items = page.items.iter().filter_map(|event| serde_json::to_value(event).ok()).collect();
-    HistoryResponse::Events(HistoryPage { items, next: page.next.clone() })
+    let items = page
+        .items
+        .iter()
+        .filter_map(|event| serde_json::to_value(event).ok())
+        .collect();
+    HistoryResponse::Events(HistoryPage {
+        items,
+        next: page.next.clone(),
+    })
 }
 
 impl DiskHistory {

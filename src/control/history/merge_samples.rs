@@ -67,16 +67,26 @@ impl SampleMerger {
         sum.errors = sum.errors.saturating_add(sample.errors);
         sum.bytes = sum.bytes.saturating_add(sample.bytes);
         self.length_s = self.length_s.saturating_add(sample.interval_s);
-        let weight = if self.along == MergeDimension::Time { f64::from(sample.interval_s) } else { 1.0 };
+        let weight = if self.along == MergeDimension::Time {
+            f64::from(sample.interval_s)
+        } else {
+            1.0
+        };
         match self.along {
             MergeDimension::Time => self.means.connections.add(sample.connections_mean, weight),
             // The peer with the largest value has the most recent reports of the others.
             MergeDimension::Peers => {
-                let most = [sum.connections_mean, sample.connections_mean].into_iter().flatten().reduce(f64::max);
+                let most = [sum.connections_mean, sample.connections_mean]
+                    .into_iter()
+                    .flatten()
+                    .reduce(f64::max);
                 sum.connections_mean = most;
             }
             MergeDimension::Nodes => {
-                let all = [sum.connections_mean, sample.connections_mean].into_iter().flatten().reduce(|a, b| a + b);
+                let all = [sum.connections_mean, sample.connections_mean]
+                    .into_iter()
+                    .flatten()
+                    .reduce(|a, b| a + b);
                 sum.connections_mean = all;
             }
         }
@@ -87,7 +97,9 @@ impl SampleMerger {
         };
         self.means.latency.add(sample.latency_ms, weight);
         #[expect(clippy::cast_precision_loss, reason = "it is a weight")]
-        self.means.response.add(sample.response_ms, sample.requests.max(1) as f64);
+        self.means
+            .response
+            .add(sample.response_ms, sample.requests.max(1) as f64);
         self.means.score.add(sample.health_score, weight);
         self.means.cpu.add(sample.cpu_percent, weight);
         self.means.memory.add(sample.memory_mb, weight);
@@ -104,7 +116,9 @@ impl SampleMerger {
     /// and its replacement do not add up.
     pub(super) fn into_interval_sample(mut self, covered_s: u32) -> NodeSample {
         let idle = self.means.connections.get().map(|_| 0.0);
-        self.means.connections.add(idle, f64::from(covered_s.saturating_sub(self.length_s)));
+        self.means
+            .connections
+            .add(idle, f64::from(covered_s.saturating_sub(self.length_s)));
         self.into_sample()
     }
 
@@ -148,31 +162,56 @@ mod tests {
             ..sample(1, 0)
         };
         let both = [sample_with(10, 2.0, 5, 30), sample_with(30, 6.0, 7, 30)];
-        for (along, mean, max) in
-            [(MergeDimension::Time, 4.0, 7), (MergeDimension::Peers, 6.0, 7), (MergeDimension::Nodes, 8.0, 12)]
-        {
+        for (along, mean, max) in [
+            (MergeDimension::Time, 4.0, 7),
+            (MergeDimension::Peers, 6.0, 7),
+            (MergeDimension::Nodes, 8.0, 12),
+        ] {
             let merged = merge(along, &both);
-            assert_eq!((merged.requests, merged.connections_mean, merged.connections_max), (40, Some(mean), Some(max)));
+            assert_eq!(
+                (merged.requests, merged.connections_mean, merged.connections_max),
+                (40, Some(mean), Some(max))
+            );
             assert_eq!((merged.at_ms, merged.interval_s), (0, 60));
         }
         assert_eq!(
-            merge(MergeDimension::Time, &[sample_with(0, 1.0, 1, 30), sample_with(0, 4.0, 4, 60)]).connections_mean,
+            merge(
+                MergeDimension::Time,
+                &[sample_with(0, 1.0, 1, 30), sample_with(0, 4.0, 4, 60)]
+            )
+            .connections_mean,
             Some(3.0)
         );
     }
 
     #[test]
     fn a_value_is_missing_only_if_no_sample_has_it() {
-        let none = NodeSample { latency_ms: None, response_ms: None, up_percent: None, ..sample(1, 0) };
-        let measured = NodeSample { latency_ms: Some(3.0), response_ms: Some(9.0), ..none.clone() };
+        let none = NodeSample {
+            latency_ms: None,
+            response_ms: None,
+            up_percent: None,
+            ..sample(1, 0)
+        };
+        let measured = NodeSample {
+            latency_ms: Some(3.0),
+            response_ms: Some(9.0),
+            ..none.clone()
+        };
         let merged = merge(MergeDimension::Peers, &[none, measured]);
-        assert_eq!((merged.latency_ms, merged.response_ms, merged.up_percent), (Some(3.0), Some(9.0), None));
+        assert_eq!(
+            (merged.latency_ms, merged.response_ms, merged.up_percent),
+            (Some(3.0), Some(9.0), None)
+        );
     }
 
     #[test]
     fn response_times_are_weighted_by_requests_and_latencies_by_time() {
-        let sample_with =
-            |requests, ms| NodeSample { requests, response_ms: Some(ms), latency_ms: Some(ms), ..sample(1, 0) };
+        let sample_with = |requests, ms| NodeSample {
+            requests,
+            response_ms: Some(ms),
+            latency_ms: Some(ms),
+            ..sample(1, 0)
+        };
         let merged = merge(MergeDimension::Time, &[sample_with(99, 10.0), sample_with(1, 110.0)]);
         assert_eq!((merged.response_ms, merged.latency_ms), (Some(11.0), Some(60.0)));
     }

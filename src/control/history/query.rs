@@ -114,7 +114,12 @@ pub struct HistoryFilter {
 impl HistoryFilter {
     /// Returns whether an event matches the filter.
     pub fn has(&self, event: &Event) -> bool {
-        let Self { kind, node, pool, region } = self;
+        let Self {
+            kind,
+            node,
+            pool,
+            region,
+        } = self;
         let happened = &event.happened;
         kind.as_deref().is_none_or(|kind| happened.kind() == kind)
             && (node.is_none() || happened.node() == node.as_ref())
@@ -165,7 +170,10 @@ impl FromStr for TimelinePosition {
 
     fn from_str(text: &str) -> Result<Self, TimelinePositionError> {
         let (at_ms, name) = text.split_once('-').ok_or(TimelinePositionError)?;
-        Ok(Self { at_ms: at_ms.parse().map_err(|_| TimelinePositionError)?, name: name.to_owned() })
+        Ok(Self {
+            at_ms: at_ms.parse().map_err(|_| TimelinePositionError)?,
+            name: name.to_owned(),
+        })
     }
 }
 
@@ -177,19 +185,28 @@ pub trait TimelineItem {
 
 impl TimelineItem for Event {
     fn position(&self) -> TimelinePosition {
-        TimelinePosition { at_ms: self.at_ms, name: self.id.clone() }
+        TimelinePosition {
+            at_ms: self.at_ms,
+            name: self.id.clone(),
+        }
     }
 }
 
 impl TimelineItem for SpeedTestResult {
     fn position(&self) -> TimelinePosition {
-        TimelinePosition { at_ms: self.at_ms, name: self.id.clone() }
+        TimelinePosition {
+            at_ms: self.at_ms,
+            name: self.id.clone(),
+        }
     }
 }
 
 impl TimelineItem for NodeSample {
     fn position(&self) -> TimelinePosition {
-        TimelinePosition { at_ms: self.at_ms, name: self.node.as_str().to_owned() }
+        TimelinePosition {
+            at_ms: self.at_ms,
+            name: self.node.as_str().to_owned(),
+        }
     }
 }
 
@@ -204,7 +221,10 @@ pub struct RegionSample {
 
 impl TimelineItem for RegionSample {
     fn position(&self) -> TimelinePosition {
-        TimelinePosition { at_ms: self.sample.at_ms, name: self.sample.region.as_str().to_owned() }
+        TimelinePosition {
+            at_ms: self.sample.at_ms,
+            name: self.sample.region.as_str().to_owned(),
+        }
     }
 }
 
@@ -220,7 +240,10 @@ pub struct HistoryPage<T> {
 
 impl<T> Default for HistoryPage<T> {
     fn default() -> Self {
-        Self { items: Vec::new(), next: None }
+        Self {
+            items: Vec::new(),
+            next: None,
+        }
     }
 }
 
@@ -257,7 +280,10 @@ impl HistoryQuery {
     /// detects by itself are merged only if they are close in time, so those long before the page are left out: there
     /// may be many.
     pub(super) fn matches_event(&self, event: &Event) -> bool {
-        let near_ms = self.after.as_ref().map_or(0, |after| after.at_ms.saturating_sub(2 * NEAR_MS));
+        let near_ms = self
+            .after
+            .as_ref()
+            .map_or(0, |after| after.at_ms.saturating_sub(2 * NEAR_MS));
         self.only.has(event) && (event.at_ms >= near_ms || event.happened.deduplication_key().is_none())
     }
 

@@ -20,11 +20,16 @@ use super::store::{HistoryStore, key, read_key};
 pub(super) fn read_events(store: &HistoryStore, query: &HistoryQuery) -> Result<HistoryPage<Event>, DbError> {
     let (from, until) = (key(query.from_ms, &[]), key(query.until_ms, &[]));
     let mut page = PageBuilder::new(query);
-    store.scan(RecordSeries::Events, &from, &until, &mut |_, value| match encoding::decode_json::<Event>(value) {
-        Ok(event) if query.matches_event(&event) => page.push(event),
-        // Unknown events of a later version are skipped.
-        Ok(_) | Err(_) => ControlFlow::Continue(()),
-    })?;
+    store.scan(
+        RecordSeries::Events,
+        &from,
+        &until,
+        &mut |_, value| match encoding::decode_json::<Event>(value) {
+            Ok(event) if query.matches_event(&event) => page.push(event),
+            // Unknown events of a later version are skipped.
+            Ok(_) | Err(_) => ControlFlow::Continue(()),
+        },
+    )?;
     Ok(page.into_page())
 }
 
@@ -39,13 +44,18 @@ pub(super) fn read_speed_tests(
     let is_requested = |test: &SpeedTestResult| {
         query.only.matches_speed_test(test) && after.is_none_or(|after| test.position() > *after)
     };
-    store.scan(RecordSeries::SpeedTests, &key(from_ms, &[]), &key(query.until_ms, &[]), &mut |_, value| {
-        match encoding::decode_json(value) {
-            Ok(test) if is_requested(&test) => page.push(test),
-            // Unknown results of a later version are skipped.
-            Ok(_) | Err(_) => ControlFlow::Continue(()),
-        }
-    })?;
+    store.scan(
+        RecordSeries::SpeedTests,
+        &key(from_ms, &[]),
+        &key(query.until_ms, &[]),
+        &mut |_, value| {
+            match encoding::decode_json(value) {
+                Ok(test) if is_requested(&test) => page.push(test),
+                // Unknown results of a later version are skipped.
+                Ok(_) | Err(_) => ControlFlow::Continue(()),
+            }
+        },
+    )?;
     Ok(page.into_page())
 }
 
@@ -60,7 +70,13 @@ pub(super) struct PageBuilder<T> {
 
 impl<T: TimelineItem> PageBuilder<T> {
     pub(super) fn new(query: &HistoryQuery) -> Self {
-        Self { after: query.after.clone(), limit: query.limit(), before: Vec::new(), behind: Vec::new(), more: false }
+        Self {
+            after: query.after.clone(),
+            limit: query.limit(),
+            before: Vec::new(),
+            behind: Vec::new(),
+            more: false,
+        }
     }
 
     pub(super) fn push(&mut self, item: T) -> ControlFlow<()> {
@@ -70,7 +86,10 @@ impl<T: TimelineItem> PageBuilder<T> {
             }
             self.before.push(item);
         } else if self.behind.len() < self.limit
-            || self.behind.last().is_some_and(|last| last.position().at_ms == item.position().at_ms)
+            || self
+                .behind
+                .last()
+                .is_some_and(|last| last.position().at_ms == item.position().at_ms)
         {
             // Items of the same time arrive in any order, so all of them are collected before the page is cut.
             self.behind.push(item);
@@ -87,7 +106,10 @@ impl<T: TimelineItem> PageBuilder<T> {
         self.behind.truncate(self.limit);
         let next = self.behind.last().filter(|_| self.more).map(TimelineItem::position);
         self.before.append(&mut self.behind);
-        HistoryPage { items: self.before, next }
+        HistoryPage {
+            items: self.before,
+            next,
+        }
     }
 }
 
@@ -138,7 +160,10 @@ fn read_range_totals(
     let (from_ms, until_ms) = match interval.interval_ms().filter(|_| interval != usual) {
         Some(interval_ms) => (
             query.from_ms / interval_ms * interval_ms,
-            query.until_ms.checked_next_multiple_of(interval_ms).unwrap_or(query.until_ms),
+            query
+                .until_ms
+                .checked_next_multiple_of(interval_ms)
+                .unwrap_or(query.until_ms),
         ),
         None => (query.from_ms, query.until_ms),
     };
@@ -180,7 +205,10 @@ pub(super) fn read_region_samples(
     let mut together: BTreeMap<RegionName, (usize, SampleMerger)> = BTreeMap::new();
     let mut turn = |together: &mut BTreeMap<RegionName, (usize, SampleMerger)>| {
         for (nodes, gathered) in std::mem::take(together).into_values() {
-            let region_sample = RegionSample { nodes, sample: gathered.into_sample() };
+            let region_sample = RegionSample {
+                nodes,
+                sample: gathered.into_sample(),
+            };
             if after.is_some_and(|after| region_sample.position() <= *after) {
                 continue;
             }
@@ -245,7 +273,11 @@ fn scan_samples(
         is_over = next.is_break();
         next
     })?;
-    if is_over { Ok(()) } else { compute_samples(store, &query.only, grain, begin..query.until_ms, take) }
+    if is_over {
+        Ok(())
+    } else {
+        compute_samples(store, &query.only, grain, begin..query.until_ms, take)
+    }
 }
 
 /// Computes samples of this resolution from finer ones, sorted by time and node.
@@ -256,7 +288,9 @@ pub(super) fn compute_samples(
     range: Range<u64>,
     take: SampleVisitor<'_>,
 ) -> Result<(), DbError> {
-    let (Some(interval_ms), Some(finer)) = (interval.interval_ms(), interval.finer_interval()) else { return Ok(()) };
+    let (Some(interval_ms), Some(finer)) = (interval.interval_ms(), interval.finer_interval()) else {
+        return Ok(());
+    };
     let interval_s = u32::try_from(interval_ms / 1_000).unwrap_or(u32::MAX);
     let mut begin = range.start;
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
@@ -268,7 +302,9 @@ pub(super) fn compute_samples(
         if of != begin {
             begin = of;
             for gathered in std::mem::take(&mut nodes).into_values() {
-                take(gathered.into_interval_sample(covered_s)).is_break().then(|| is_over = true);
+                take(gathered.into_interval_sample(covered_s))
+                    .is_break()
+                    .then(|| is_over = true);
                 if is_over {
                     return ControlFlow::Break(());
                 }
@@ -289,7 +325,10 @@ pub(super) fn compute_samples(
         ControlFlow::Continue(())
     };
     if range.start < range.end {
-        let query = HistoryQuery { only: only.clone(), ..HistoryQuery::all_samples(range) };
+        let query = HistoryQuery {
+            only: only.clone(),
+            ..HistoryQuery::all_samples(range)
+        };
         scan_samples(store, &query, finer, NodeNameMode::Each, query.from_ms, &mut gather)?;
     }
     for gathered in nodes.into_values().take_while(|_| !is_over) {
@@ -311,23 +350,31 @@ fn scan_stored_samples(
 ) -> Result<(), DbError> {
     // The time and the last node of the previous record.
     let mut before: (u64, Vec<u8>) = (0, Vec::new());
-    store.scan(RecordSeries::Samples(grain), &key(range.start, &[]), &key(range.end, &[]), &mut |key, value| {
-        let Some((at_ms, last)) = read_key(key) else { return ControlFlow::Continue(()) };
-        let is_elsewhere = only.node.as_ref().is_some_and(|node| {
-            let node = node.as_str().as_bytes();
-            node > last || (before.0 == at_ms && node <= &before.1[..])
-        });
-        before = (at_ms, last.to_vec());
-        if is_elsewhere {
-            return ControlFlow::Continue(());
-        }
-        let samples =
-            encoding::decode_samples(at_ms, value, names, |node, pool, region| only.matches_node(node, pool, region));
-        for sample in samples.unwrap_or_default() {
-            take(sample)?;
-        }
-        ControlFlow::Continue(())
-    })
+    store.scan(
+        RecordSeries::Samples(grain),
+        &key(range.start, &[]),
+        &key(range.end, &[]),
+        &mut |key, value| {
+            let Some((at_ms, last)) = read_key(key) else {
+                return ControlFlow::Continue(());
+            };
+            let is_elsewhere = only.node.as_ref().is_some_and(|node| {
+                let node = node.as_str().as_bytes();
+                node > last || (before.0 == at_ms && node <= &before.1[..])
+            });
+            before = (at_ms, last.to_vec());
+            if is_elsewhere {
+                return ControlFlow::Continue(());
+            }
+            let samples = encoding::decode_samples(at_ms, value, names, |node, pool, region| {
+                only.matches_node(node, pool, region)
+            });
+            for sample in samples.unwrap_or_default() {
+                take(sample)?;
+            }
+            ControlFlow::Continue(())
+        },
+    )
 }
 
 #[cfg(test)]
@@ -347,13 +394,21 @@ mod tests {
         let mut sorted = all.clone();
         sorted.sort();
         for limit in 1..=all.len() + 1 {
-            let (mut query, mut found) = (HistoryQuery { limit, ..HistoryQuery::all_samples(0..10) }, Vec::new());
+            let (mut query, mut found) = (
+                HistoryQuery {
+                    limit,
+                    ..HistoryQuery::all_samples(0..10)
+                },
+                Vec::new(),
+            );
             loop {
                 let mut page = PageBuilder::new(&query);
                 let _ = all.iter().try_for_each(|item| page.push(item.clone()));
                 let HistoryPage { items, next } = page.into_page();
-                let new: Vec<TimelinePosition> =
-                    items.into_iter().filter(|item| Some(item) > query.after.as_ref()).collect();
+                let new: Vec<TimelinePosition> = items
+                    .into_iter()
+                    .filter(|item| Some(item) > query.after.as_ref())
+                    .collect();
                 assert!(new.len() <= limit, "{new:?}");
                 found.extend(new);
                 query.after = next;

@@ -28,7 +28,10 @@ impl ClusterEventRecorder {
         let revision = context.state.load().applied.revision().map_or(0, Revision::get);
         let notices = ClusterEventDetector::new(context.own.clone(), incarnation, revision);
         context.events.keep(notices.own_start_event(sys::wall_now_ms()));
-        Self { context: context.clone(), notices: Arc::new(Mutex::new(notices)) }
+        Self {
+            context: context.clone(),
+            notices: Arc::new(Mutex::new(notices)),
+        }
     }
 
     /// Records that this peer shuts down.
@@ -45,7 +48,9 @@ impl ClusterEventRecorder {
                     tracing::error!(%error, "Cannot start the thread that writes the history");
                 }
             }),
-            ChildSpec::task("samples", sampled, |(history, view)| async move { history.sample(view).await }),
+            ChildSpec::task("samples", sampled, |(history, view)| async move {
+                history.sample(view).await
+            }),
             ChildSpec::task("notices", self.clone(), Self::record_changes),
         ]
     }

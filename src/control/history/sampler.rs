@@ -49,7 +49,12 @@ struct IntervalValues {
 impl Sampler {
     /// Creates a sampler with intervals of this length.
     pub(super) fn new(interval_ms: u64) -> Self {
-        Self { interval_ms: interval_ms.max(1), begin_ms: 0, readings: 0, nodes: HashMap::new() }
+        Self {
+            interval_ms: interval_ms.max(1),
+            begin_ms: 0,
+            readings: 0,
+            nodes: HashMap::new(),
+        }
     }
 
     /// Reads every node. Returns the samples of an interval once it has ended, sorted by node.
@@ -71,9 +76,14 @@ impl Sampler {
         let is_first = self.begin_ms == 0;
         // After a delay, a sample covers more than one interval.
         let length_ms = begin_ms.saturating_sub(self.begin_ms).max(self.interval_ms);
-        let samples = if is_first { Vec::new() } else { self.build_samples(view, length_ms) };
+        let samples = if is_first {
+            Vec::new()
+        } else {
+            self.build_samples(view, length_ms)
+        };
         (self.begin_ms, self.readings) = (begin_ms, 0);
-        self.nodes.retain(|_, sampled| std::mem::take(&mut sampled.values).connections_max.is_some());
+        self.nodes
+            .retain(|_, sampled| std::mem::take(&mut sampled.values).connections_max.is_some());
         samples
     }
 
@@ -94,7 +104,10 @@ impl Sampler {
     /// Returns the samples of all nodes, those that were removed in this interval included.
     fn build_samples(&self, view: &View, length_ms: u64) -> Vec<NodeSample> {
         let interval_s = u32::try_from(length_ms / 1_000).unwrap_or(u32::MAX);
-        let sampled = self.nodes.values().filter(|sampled| sampled.values.connections_max.is_some());
+        let sampled = self
+            .nodes
+            .values()
+            .filter(|sampled| sampled.values.connections_max.is_some());
         let samples = sampled.map(|SampledNode { node, pool, values, .. }| {
             // This is a moving average, which does not change without requests.
             let response = node.live.response_time().filter(|_| values.traffic.tries > 0);
@@ -143,11 +156,16 @@ impl SampledNode {
         let connections = node.live.in_flight_everywhere();
         values.connections += f64::from(connections);
         values.connections_max = values.connections_max.max(Some(connections));
-        values.latency.add(node.latency.map(|latency| latency.as_secs_f64() * 1_000.0), 1.0);
+        values
+            .latency
+            .add(node.latency.map(|latency| latency.as_secs_f64() * 1_000.0), 1.0);
         values.cpu.add(node.usage.cpu_percent, 1.0);
         values.memory.add(node.usage.memory_mb, 1.0);
         let is_up = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
-        values.up.add((node.state.verdict != Verdict::Unknown).then_some(if is_up { 100.0 } else { 0.0 }), 1.0);
+        values.up.add(
+            (node.state.verdict != Verdict::Unknown).then_some(if is_up { 100.0 } else { 0.0 }),
+            1.0,
+        );
         // A node that is down gets no requests. Its score means nothing, and would improve the one of its region.
         values.score.add(is_up.then(|| node.health_score()), 1.0);
     }
@@ -173,9 +191,19 @@ mod tests {
 
     fn view(nodes: &[&str]) -> View {
         let mut pool = Pool::new("web".parse().unwrap());
-        pool.nodes = nodes.iter().map(|id| Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap())).collect();
-        let own = Member { id: "ams".parse().unwrap(), region: RegionName::default() };
-        first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), sys::now())
+        pool.nodes = nodes
+            .iter()
+            .map(|id| Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap()))
+            .collect();
+        let own = Member {
+            id: "ams".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        first_view(
+            &Catalog::new(vec![pool]).unwrap(),
+            Arc::new(Members::alone(own)),
+            sys::now(),
+        )
     }
 
     #[test]
@@ -186,14 +214,21 @@ mod tests {
             node.live.counts.requests.fetch_add(count, Relaxed);
         };
         requests(&before, 1_000);
-        assert_eq!(sampler.collect_finished_samples(&before, 10_000), [], "earlier requests are not counted");
+        assert_eq!(
+            sampler.collect_finished_samples(&before, 10_000),
+            [],
+            "earlier requests are not counted"
+        );
         requests(&before, 3);
         assert_eq!(sampler.collect_finished_samples(&before, 11_000), []);
         requests(&before, 2);
         requests(&after, 7);
         assert_eq!(sampler.collect_finished_samples(&after, 12_000), []);
         let samples = sampler.collect_finished_samples(&after, 20_000);
-        let counts: Vec<_> = samples.iter().map(|sample| (sample.node.as_str(), sample.requests)).collect();
+        let counts: Vec<_> = samples
+            .iter()
+            .map(|sample| (sample.node.as_str(), sample.requests))
+            .collect();
         assert_eq!(counts, [("a", 5), ("b", 7)]);
         assert_eq!(sampler.collect_finished_samples(&after, 30_000).len(), 1);
     }
@@ -203,7 +238,11 @@ mod tests {
         let (mut sampler, view) = (Sampler::new(10_000), view(&["a"]));
         let mut samples = Vec::new();
         for now_ms in [10_000, 15_000, 20_000, 21_000, 19_000, 20_000, 25_000, 30_000] {
-            view.pools().next().unwrap().nodes[0].live.counts.requests.fetch_add(1, Relaxed);
+            view.pools().next().unwrap().nodes[0]
+                .live
+                .counts
+                .requests
+                .fetch_add(1, Relaxed);
             let finished = sampler.collect_finished_samples(&view, now_ms);
             samples.extend(finished.iter().map(|sample| (sample.at_ms, sample.requests)));
         }
@@ -214,16 +253,24 @@ mod tests {
     fn connections_are_not_counted_twice_when_a_node_is_replaced() {
         let (mut sampler, before, after) = (Sampler::new(10_000), view(&["a"]), view(&["b"]));
         for view in [&before, &after] {
-            view.pools().next().unwrap().nodes[0].live.set_in_flight_at_other_peers(12);
+            view.pools().next().unwrap().nodes[0]
+                .live
+                .set_in_flight_at_other_peers(12);
         }
         sampler.collect_finished_samples(&before, 10_000);
         sampler.collect_finished_samples(&before, 11_000);
         sampler.collect_finished_samples(&after, 12_000);
-        let means: Vec<_> =
-            sampler.collect_finished_samples(&after, 20_000).iter().map(|sample| sample.connections_mean).collect();
+        let means: Vec<_> = sampler
+            .collect_finished_samples(&after, 20_000)
+            .iter()
+            .map(|sample| sample.connections_mean)
+            .collect();
         assert_eq!(means, [Some(4.0), Some(8.0)]);
-        let means: Vec<_> =
-            sampler.collect_finished_samples(&after, 30_000).iter().map(|sample| sample.connections_mean).collect();
+        let means: Vec<_> = sampler
+            .collect_finished_samples(&after, 30_000)
+            .iter()
+            .map(|sample| sample.connections_mean)
+            .collect();
         assert_eq!(means, [Some(12.0)]);
     }
 }

@@ -78,7 +78,10 @@ const QUOTA_MIN: u64 = 16 * MIB;
 const QUOTA_MAX: u64 = 1024 * 1024 * MIB;
 
 const QUOTA: Text<u64> = Text::new("a size from \"16MiB\" to \"1024GiB\"", parse_quota, |bytes| {
-    let (unit, factor) = UNITS.into_iter().find(|(_, factor)| bytes.is_multiple_of(*factor)).unwrap_or(("B", 1));
+    let (unit, factor) = UNITS
+        .into_iter()
+        .find(|(_, factor)| bytes.is_multiple_of(*factor))
+        .unwrap_or(("B", 1));
     format!("\"{}{unit}\"", bytes / factor)
 });
 
@@ -135,7 +138,10 @@ impl Retention {
         let is_stored = |interval: &SampleInterval| {
             *interval >= shortest && self.retention_ms(RecordSeries::Samples(*interval)) >= age_ms
         };
-        SampleInterval::ALL.into_iter().find(is_stored).unwrap_or(SampleInterval::Hour)
+        SampleInterval::ALL
+            .into_iter()
+            .find(is_stored)
+            .unwrap_or(SampleInterval::Hour)
     }
 
     /// Returns the length of a window of the series.

@@ -35,6 +35,8 @@ section! {
 impl HistorySettings {
     /// Reads `[history]`. Returns `None` if nothing is stored on disk, or if a key is invalid, which is reported.
     pub fn read_if_enabled(s: &mut SectionReader<'_>) -> Option<Self> {
-        HistoryKeys::read(s).filter(|keys| keys.enabled).map(|keys| keys.settings)
+        HistoryKeys::read(s)
+            .filter(|keys| keys.enabled)
+            .map(|keys| keys.settings)
     }
 }

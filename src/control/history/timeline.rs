@@ -48,7 +48,10 @@ pub fn merge_events(
     let mut by_id: HashMap<String, usize> = HashMap::new();
     let mut found_out: HashMap<(&'static str, String), Vec<usize>> = HashMap::new();
     for event in all {
-        let subject = event.happened.deduplication_key().map(|(kind, of)| (kind, of.to_owned()));
+        let subject = event
+            .happened
+            .deduplication_key()
+            .map(|(kind, of)| (kind, of.to_owned()));
         let of_id = by_id.get(&event.id).copied();
         let same = of_id.or_else(|| {
             let near = found_out.get(subject.as_ref()?)?.iter().rev();
@@ -68,7 +71,11 @@ pub fn merge_events(
         if let Some(subject) = subject {
             found_out.entry(subject).or_default().push(merged.len());
         }
-        merged.push(TimelineEvent { by: vec![event.peer.clone()], also: Vec::new(), event });
+        merged.push(TimelineEvent {
+            by: vec![event.peer.clone()],
+            also: Vec::new(),
+            event,
+        });
     }
     merged.retain(|merged| after.is_none_or(|after| merged.position() > *after));
     // Reports about the last events may follow on the next page, so these events wait for it, unless there are no
@@ -97,10 +104,20 @@ pub fn widen_totals_query(query: &HistoryQuery, pages: &[HistoryPage<NodeSample>
         return None;
     }
     let totals = pages.iter().filter_map(|page| page.items.first());
-    let ranges: BTreeSet<(u64, u64)> =
-        totals.map(|total| (total.at_ms, total.at_ms.saturating_add(u64::from(total.interval_s) * 1_000))).collect();
+    let ranges: BTreeSet<(u64, u64)> = totals
+        .map(|total| {
+            (
+                total.at_ms,
+                total.at_ms.saturating_add(u64::from(total.interval_s) * 1_000),
+            )
+        })
+        .collect();
     let (from_ms, until_ms) = ranges.iter().copied().reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
-    (ranges.len() > 1).then(|| HistoryQuery { from_ms, until_ms, ..query.clone() })
+    (ranges.len() > 1).then(|| HistoryQuery {
+        from_ms,
+        until_ms,
+        ..query.clone()
+    })
 }
 
 /// Merges the results of speed tests. Each result comes from one peer.
@@ -112,7 +129,10 @@ pub fn merge_speed_tests(pages: Vec<HistoryPage<SpeedTestResult>>, limit: usize)
 pub fn merge_region_samples(pages: Vec<HistoryPage<RegionSample>>, limit: usize) -> HistoryPage<RegionSample> {
     merge_pages(pages, limit, |same| {
         let nodes = same.iter().map(|region| region.nodes).max()?;
-        Some(RegionSample { nodes, sample: merge_peer_samples(same.iter().map(|region| &region.sample))? })
+        Some(RegionSample {
+            nodes,
+            sample: merge_peer_samples(same.iter().map(|region| &region.sample))?,
+        })
     })
 }
 
@@ -129,22 +149,35 @@ fn merge_pages<T: TimelineItem>(
     merge: impl Fn(&[T]) -> Option<T>,
 ) -> HistoryPage<T> {
     let (all, end) = collect_complete_items(pages);
-    first_page(all.chunk_by(|a, b| a.position() == b.position()).filter_map(merge).collect(), limit, end)
+    first_page(
+        all.chunk_by(|a, b| a.position() == b.position())
+            .filter_map(merge)
+            .collect(),
+        limit,
+        end,
+    )
 }
 
 /// Returns the first `limit` items. `end` is the position up to which the list is complete.
 fn first_page<T: TimelineItem>(mut items: Vec<T>, limit: usize, end: Option<TimelinePosition>) -> HistoryPage<T> {
     let is_cut = items.len() > limit;
     items.truncate(limit);
-    let next = if is_cut { items.last().map(TimelineItem::position) } else { end };
+    let next = if is_cut {
+        items.last().map(TimelineItem::position)
+    } else {
+        end
+    };
     HistoryPage { items, next }
 }
 
 /// Returns all items up to the earliest end of the incomplete pages, sorted. After that position, items may be missing.
 fn collect_complete_items<T: TimelineItem>(pages: Vec<HistoryPage<T>>) -> (Vec<T>, Option<TimelinePosition>) {
     let end = pages.iter().filter_map(|page| page.next.clone()).min();
-    let mut all: Vec<(TimelinePosition, T)> =
-        pages.into_iter().flat_map(|page| page.items).map(|item| (item.position(), item)).collect();
+    let mut all: Vec<(TimelinePosition, T)> = pages
+        .into_iter()
+        .flat_map(|page| page.items)
+        .map(|item| (item.position(), item))
+        .collect();
     all.retain(|(place, _)| end.as_ref().is_none_or(|end| place <= end));
     all.sort_by(|(a, _), (b, _)| a.cmp(b));
     (all.into_iter().map(|(_, item)| item).collect(), end)
@@ -164,7 +197,10 @@ mod tests {
             let (peer, at, kind) = (words.next()?, words.next()?.parse::<u64>().ok()?, words.next()?);
             let (id, happened) = match kind {
                 "started" => {
-                    let waw = PeerEvent { member: "waw".parse().ok()?, region: None };
+                    let waw = PeerEvent {
+                        member: "waw".parse().ok()?,
+                        region: None,
+                    };
                     ("started-waw".to_owned(), EventKind::PeerStarted(waw))
                 }
                 verdict => {
@@ -182,15 +218,27 @@ mod tests {
                     (format!("{peer}-{at}"), EventKind::VerdictChanged(change))
                 }
             };
-            Some(Event { id, at_ms: at * 1_000, peer: peer.parse().ok()?, happened })
+            Some(Event {
+                id,
+                at_ms: at * 1_000,
+                peer: peer.parse().ok()?,
+                happened,
+            })
         };
-        HistoryPage { items: lines.split(',').filter_map(line).collect(), next: None }
+        HistoryPage {
+            items: lines.split(',').filter_map(line).collect(),
+            next: None,
+        }
     }
 
     fn format_events(page: &HistoryPage<TimelineEvent>) -> String {
         let line = |entry: &TimelineEvent| {
             let by: Vec<&str> = entry.by.iter().map(PeerId::as_str).collect();
-            let kind = entry.event.happened.deduplication_key().map_or("started", |(kind, _)| kind);
+            let kind = entry
+                .event
+                .happened
+                .deduplication_key()
+                .map_or("started", |(kind, _)| kind);
             format!("{} {kind} {}", entry.event.at_ms / 1_000, by.join("+"))
         };
         page.items.iter().map(line).collect::<Vec<_>>().join(", ")
@@ -207,7 +255,10 @@ mod tests {
                 "0 down ams+fra, 3 up ams+fra, 6 down ams+fra",
             ),
             // Peer fra started later and missed the first events.
-            (&["ams 0 down, ams 3 up, ams 6 down", "fra 7 down"], "0 down ams, 3 up ams, 6 down ams+fra"),
+            (
+                &["ams 0 down, ams 3 up, ams 6 down", "fra 7 down"],
+                "0 down ams, 3 up ams, 6 down ams+fra",
+            ),
             // A much later report is another event.
             (&["ams 0 down", "fra 60 down"], "0 down ams, 60 down fra"),
             // The cluster is partitioned.
@@ -223,14 +274,22 @@ mod tests {
 
     #[test]
     fn paging_returns_the_same_events() {
-        let peers = ["ams 0 down, ams 3 up, ams 6 down, ams 30 up", "fra 1 down, fra 4 up, fra 7 down, fra 29 up"];
+        let peers = [
+            "ams 0 down, ams 3 up, ams 6 down, ams 30 up",
+            "fra 1 down, fra 4 up, fra 7 down, fra 29 up",
+        ];
         let all = merge_events(peers.iter().map(|lines| parse_events(lines)).collect(), None, 100);
-        assert_eq!(format_events(&all), "0 down ams+fra, 3 up ams+fra, 6 down ams+fra, 29 up fra+ams");
+        assert_eq!(
+            format_events(&all),
+            "0 down ams+fra, 3 up ams+fra, 6 down ams+fra, 29 up fra+ams"
+        );
         for limit in 1..=4 {
             let mut items = Vec::new();
             let mut after: Option<TimelinePosition> = None;
             loop {
-                let from_ms = after.as_ref().map_or(0, |after| after.at_ms.saturating_sub(2 * NEAR_MS));
+                let from_ms = after
+                    .as_ref()
+                    .map_or(0, |after| after.at_ms.saturating_sub(2 * NEAR_MS));
                 let pages = peers.iter().map(|lines| {
                     let mut page = parse_events(lines);
                     page.items.retain(|event| event.at_ms >= from_ms);
@@ -263,9 +322,24 @@ mod tests {
     fn samples_are_summed_and_incomplete_ones_left_for_the_next_page() {
         use super::super::encoding::tests::sample;
         let samples_of = |numbers: &[usize]| numbers.iter().map(|number| sample(*number, 0)).collect::<Vec<_>>();
-        let cut = HistoryPage { next: Some(sample(2, 0).position()), items: samples_of(&[1, 2]) };
-        let page = merge_samples(vec![cut, HistoryPage { items: samples_of(&[1, 3]), next: None }], 10);
-        assert_eq!(page.items.iter().map(|sample| sample.node.as_str()).collect::<Vec<_>>(), ["web-0001", "web-0002"]);
+        let cut = HistoryPage {
+            next: Some(sample(2, 0).position()),
+            items: samples_of(&[1, 2]),
+        };
+        let page = merge_samples(
+            vec![
+                cut,
+                HistoryPage {
+                    items: samples_of(&[1, 3]),
+                    next: None,
+                },
+            ],
+            10,
+        );
+        assert_eq!(
+            page.items.iter().map(|sample| sample.node.as_str()).collect::<Vec<_>>(),
+            ["web-0001", "web-0002"]
+        );
         assert_eq!(page.items[0].requests, 2 * sample(1, 0).requests);
         assert_eq!(page.next, Some(sample(2, 0).position()));
     }

@@ -95,7 +95,12 @@ impl Ban {
 
     fn into_entry(self, change: u64) -> Entry<Self> {
         let group = usize::try_from(hash(&self.client) % (GROUPS as u64 - 1)).unwrap_or_default() + 1;
-        Entry { hash: hash(&(self.client, self.rank())), value: self, change, group }
+        Entry {
+            hash: hash(&(self.client, self.rank())),
+            value: self,
+            change,
+            group,
+        }
     }
 }
 
@@ -105,13 +110,19 @@ fn hash(value: &impl Serialize) -> u64 {
 
 /// Returns the milliseconds that turn a time of one clock into one of another, from their readings at the same moment.
 fn clock_difference(from_ms: u64, to_ms: u64) -> i64 {
-    if from_ms.abs_diff(to_ms) > CLOCK_ERROR_MAX_MS { to_ms.wrapping_sub(from_ms).cast_signed() } else { 0 }
+    if from_ms.abs_diff(to_ms) > CLOCK_ERROR_MAX_MS {
+        to_ms.wrapping_sub(from_ms).cast_signed()
+    } else {
+        0
+    }
 }
 
 impl ClientTable {
     /// Moves the ends of the bans with the wall clock if that has jumped, so that each keeps the time that it has left.
     pub(super) fn follow_clock(&mut self, now: Instant, now_ms: u64) {
-        let Some((then, then_ms)) = self.clocks.replace((now, now_ms)) else { return };
+        let Some((then, then_ms)) = self.clocks.replace((now, now_ms)) else {
+            return;
+        };
         let passed_ms = u64::try_from(now.saturating_duration_since(then).as_millis()).unwrap_or_default();
         let jump_ms = clock_difference(then_ms + passed_ms, now_ms);
         for (ban, replaced_ms) in self.bans.values_mut().take_while(|_| jump_ms != 0) {
@@ -122,10 +133,20 @@ impl ClientTable {
 
     /// Returns the clients whose bans an update lifts, unless the table knows that already.
     pub(super) fn find_lifted(&self, update: &ClientUpdate, is_own: bool) -> Vec<Cidr> {
-        let ClientUpdate::Bans(bans) = update else { return Vec::new() };
-        let is_new =
-            |ban: &Ban| is_own || self.bans.get(&ban.client).is_none_or(|(of, _)| of.value.rank() < ban.rank());
-        bans.iter().filter(|ban| ban.is_removed && is_new(ban)).map(|ban| ban.client).collect()
+        let ClientUpdate::Bans(bans) = update else {
+            return Vec::new();
+        };
+        let is_new = |ban: &Ban| {
+            is_own
+                || self
+                    .bans
+                    .get(&ban.client)
+                    .is_none_or(|(of, _)| of.value.rank() < ban.rank())
+        };
+        bans.iter()
+            .filter(|ban| ban.is_removed && is_new(ban))
+            .map(|ban| ban.client)
+            .collect()
     }
 
     /// Adds entries, unless the table has later ones. `is_own`: the other peers have to learn them from this one.
@@ -137,8 +158,11 @@ impl ClientTable {
             ClientUpdate::List(list) => self.add_list(list, change),
         }
         if self.bans.len() > BANS_MAX {
-            let mut ends: Vec<(u64, Cidr)> =
-                self.bans.iter().map(|(client, (of, _))| (of.value.until_ms, *client)).collect();
+            let mut ends: Vec<(u64, Cidr)> = self
+                .bans
+                .iter()
+                .map(|(client, (of, _))| (of.value.until_ms, *client))
+                .collect();
             ends.sort_unstable();
             for (_, client) in &ends[..ends.len() - BANS_MAX] {
                 self.bans.remove(client);
@@ -166,7 +190,10 @@ impl ClientTable {
     }
 
     fn add_list(&mut self, mut list: ClientList, change: u64) {
-        let known = self.lists.get(&list.name).map(|(known, _)| (known.value.read_ms, known.hash));
+        let known = self
+            .lists
+            .get(&list.name)
+            .map(|(known, _)| (known.value.read_ms, known.hash));
         if let Some((known_ms, _)) = known.filter(|_| change > 0) {
             list.read_ms = list.read_ms.max(known_ms + 1);
         }
@@ -174,12 +201,27 @@ impl ClientTable {
         let hash = if list.read_ms == 0 { 0 } else { hash(&list) };
         if known < Some((list.read_ms, hash)) {
             let ranges = Arc::new(list.ranges.iter().copied().collect());
-            self.lists.insert(list.name.clone(), (Entry { value: list, change, group: 0, hash }, ranges));
+            self.lists.insert(
+                list.name.clone(),
+                (
+                    Entry {
+                        value: list,
+                        change,
+                        group: 0,
+                        hash,
+                    },
+                    ranges,
+                ),
+            );
             self.has_changed = true;
         }
         // Lists whose sources were removed stay until others need their place.
         if self.lists.len() > 2 * LISTS_MAX {
-            let oldest = self.lists.iter().map(|(name, (list, _))| (list.value.read_ms, name.clone())).min();
+            let oldest = self
+                .lists
+                .iter()
+                .map(|(name, (list, _))| (list.value.read_ms, name.clone()))
+                .min();
             oldest.iter().for_each(|(_, name)| drop(self.lists.remove(name)));
         }
     }
@@ -189,7 +231,12 @@ impl ClientTable {
     pub(super) fn expire(&mut self, now_ms: u64) -> bool {
         self.bans.retain(|_, (ban, replaced_ms)| {
             if ban.value.until_ms <= now_ms {
-                *ban = Ban { is_removed: true, until_ms: *replaced_ms, ..ban.value.clone() }.into_entry(0);
+                *ban = Ban {
+                    is_removed: true,
+                    until_ms: *replaced_ms,
+                    ..ban.value.clone()
+                }
+                .into_entry(0);
                 self.has_changed = true;
             }
             ban.value.until_ms > now_ms
@@ -198,11 +245,17 @@ impl ClientTable {
     }
 
     pub(super) fn bans(&self) -> impl Iterator<Item = &Ban> {
-        self.bans.values().map(|(ban, _)| &ban.value).filter(|ban| !ban.is_removed)
+        self.bans
+            .values()
+            .map(|(ban, _)| &ban.value)
+            .filter(|ban| !ban.is_removed)
     }
 
     pub(super) fn ban(&self, client: Cidr) -> Option<&Ban> {
-        self.bans.get(&client).map(|(ban, _)| &ban.value).filter(|ban| !ban.is_removed)
+        self.bans
+            .get(&client)
+            .map(|(ban, _)| &ban.value)
+            .filter(|ban| !ban.is_removed)
     }
 
     pub(super) fn list(&self, name: &ListName) -> Option<&ClientList> {
@@ -220,7 +273,11 @@ impl ClientTable {
 
     fn group_hashes(&self) -> Vec<u64> {
         let (mut groups, lists) = (vec![0; GROUPS], self.lists.values().map(|(of, _)| (of.group, of.hash)));
-        self.bans.values().map(|(of, _)| (of.group, of.hash)).chain(lists).for_each(|(at, hash)| groups[at] ^= hash);
+        self.bans
+            .values()
+            .map(|(of, _)| (of.group, of.hash))
+            .chain(lists)
+            .for_each(|(at, hash)| groups[at] ^= hash);
         groups
     }
 
@@ -232,7 +289,10 @@ impl ClientTable {
     /// Describes the table for a peer whose own has this digest.
     pub(super) fn summarize(&self, digest: Option<u64>, now_ms: u64) -> TableSummary {
         let differs = digest.is_some_and(|digest| digest != self.digest());
-        TableSummary { now_ms, groups: if differs { self.group_hashes() } else { Vec::new() } }
+        TableSummary {
+            now_ms,
+            groups: if differs { self.group_hashes() } else { Vec::new() },
+        }
     }
 
     /// Returns the changes at this peer after the one with this number; `None`: all entries, also those of other peers.
@@ -243,26 +303,50 @@ impl ClientTable {
     /// Returns the changes at this peer after the one with this number, and the groups in which another table differs.
     /// The bans end by the clock of its peer.
     pub(super) fn updates_for(&self, other: &TableSummary, after: u64, now_ms: u64) -> Vec<ClientUpdate> {
-        let own = if other.groups.len() == GROUPS { self.group_hashes() } else { Vec::new() };
+        let own = if other.groups.len() == GROUPS {
+            self.group_hashes()
+        } else {
+            Vec::new()
+        };
         let differs = |group: usize| own.get(group).is_some_and(|own| *own != other.groups[group]);
-        self.select(|change, group| change > after || differs(group), clock_difference(now_ms, other.now_ms))
+        self.select(
+            |change, group| change > after || differs(group),
+            clock_difference(now_ms, other.now_ms),
+        )
     }
 
     /// Returns the entries whose change and group meet a condition, and moves the ends of the bans by `shift_ms`.
     fn select(&self, is_selected: impl Fn(u64, usize) -> bool, shift_ms: i64) -> Vec<ClientUpdate> {
-        let shifted = |ban: &Ban| Ban { until_ms: ban.until_ms.saturating_add_signed(shift_ms), ..ban.clone() };
+        let shifted = |ban: &Ban| Ban {
+            until_ms: ban.until_ms.saturating_add_signed(shift_ms),
+            ..ban.clone()
+        };
         let bans = self.bans.values().filter(|(ban, _)| is_selected(ban.change, ban.group));
         let bans: Vec<Ban> = bans.map(|(ban, _)| shifted(&ban.value)).collect();
-        let lists = self.lists.values().filter(|(list, _)| is_selected(list.change, list.group));
-        let bans = bans.chunks(BANS_PER_UPDATE).map(|bans| ClientUpdate::Bans(bans.to_vec()));
-        bans.chain(lists.map(|(list, _)| ClientUpdate::List(list.value.clone()))).collect()
+        let lists = self
+            .lists
+            .values()
+            .filter(|(list, _)| is_selected(list.change, list.group));
+        let bans = bans
+            .chunks(BANS_PER_UPDATE)
+            .map(|bans| ClientUpdate::Bans(bans.to_vec()));
+        bans.chain(lists.map(|(list, _)| ClientUpdate::List(list.value.clone())))
+            .collect()
     }
 
     /// Returns the table in the form in which requests use it. A ban with a `protected` address has no effect.
     pub(super) fn to_lists(&self, protected: &ClientRanges) -> ClientLists {
         ClientLists {
-            banned: self.bans().map(|ban| ban.client).filter(|client| !protected.overlaps(*client)).collect(),
-            lists: self.lists.iter().map(|(name, (_, ranges))| (name.clone(), Arc::clone(ranges))).collect(),
+            banned: self
+                .bans()
+                .map(|ban| ban.client)
+                .filter(|client| !protected.overlaps(*client))
+                .collect(),
+            lists: self
+                .lists
+                .iter()
+                .map(|(name, (_, ranges))| (name.clone(), Arc::clone(ranges)))
+                .collect(),
             domains: self
                 .lists
                 .iter()
@@ -278,7 +362,13 @@ mod tests {
 
     fn ban(client: &str, since_ms: u64, is_removed: bool) -> ClientUpdate {
         let client = client.parse().unwrap();
-        ClientUpdate::Bans(vec![Ban { since_ms, is_removed, until_ms: 100, client, reason: "test".to_owned() }])
+        ClientUpdate::Bans(vec![Ban {
+            since_ms,
+            is_removed,
+            until_ms: 100,
+            client,
+            reason: "test".to_owned(),
+        }])
     }
 
     #[test]
@@ -290,11 +380,19 @@ mod tests {
             ([(ban(client, 3, false), false), (ban(client, 2, true), false)], true),
             // This peer's clock is behind.
             ([(ban(client, 9, false), false), (ban(client, 2, true), true)], false),
-            ([(ban("203.0.113.0/24", 1, false), false), (ban(client, 2, true), false)], true),
-            ([(ban("203.0.0.0/16", 1, false), false), (ban("::1", 1, false), false)], false),
+            (
+                [(ban("203.0.113.0/24", 1, false), false), (ban(client, 2, true), false)],
+                true,
+            ),
+            (
+                [(ban("203.0.0.0/16", 1, false), false), (ban("::1", 1, false), false)],
+                false,
+            ),
         ] {
             let mut table = ClientTable::default();
-            updates.iter().for_each(|(update, is_own)| table.add(update.clone(), *is_own));
+            updates
+                .iter()
+                .for_each(|(update, is_own)| table.add(update.clone(), *is_own));
             let lists = table.to_lists(&["203.0.5.1".parse().unwrap()].into_iter().collect());
             assert_eq!(lists.banned.contains(client.parse().unwrap()), is_banned, "{updates:?}");
             assert!(table.expire(99) && !table.expire(100));
@@ -304,7 +402,13 @@ mod tests {
     fn table_with(bans: impl Iterator<Item = (u32, u64, u64)>) -> ClientTable {
         let to_ban = |(client, since_ms, until_ms)| {
             let client = std::net::IpAddr::from(std::net::Ipv4Addr::from_bits(client)).into();
-            Ban { since_ms, is_removed: false, until_ms, client, reason: String::new() }
+            Ban {
+                since_ms,
+                is_removed: false,
+                until_ms,
+                client,
+                reason: String::new(),
+            }
         };
         let mut table = ClientTable::default();
         table.add(ClientUpdate::Bans(bans.map(to_ban).collect()), false);
@@ -314,7 +418,16 @@ mod tests {
     /// Sends a table what it lacks, and returns the number of bans that this takes.
     fn repair(from: &ClientTable, from_ms: u64, to: &mut ClientTable, to_ms: u64) -> usize {
         let updates = from.updates_for(&to.summarize(Some(from.digest()), to_ms), 0, from_ms);
-        let count = updates.iter().map(|of| if let ClientUpdate::Bans(bans) = of { bans.len() } else { 0 }).sum();
+        let count = updates
+            .iter()
+            .map(|of| {
+                if let ClientUpdate::Bans(bans) = of {
+                    bans.len()
+                } else {
+                    0
+                }
+            })
+            .sum();
         updates.into_iter().for_each(|update| to.add(update, false));
         count
     }
@@ -330,9 +443,12 @@ mod tests {
     #[test]
     fn a_ban_keeps_its_time_when_the_clock_jumps() {
         let (mut table, start) = (table_with([(1, 1, 3_660_000)].into_iter()), evenkeel_core::sys::now());
-        for (seconds, now_ms, is_banned) in
-            [(0, 3_600_000, true), (1, 9_000_000, true), (59, 1_000, true), (60, 2_000, false)]
-        {
+        for (seconds, now_ms, is_banned) in [
+            (0, 3_600_000, true),
+            (1, 9_000_000, true),
+            (59, 1_000, true),
+            (60, 2_000, false),
+        ] {
             table.follow_clock(start + std::time::Duration::from_secs(seconds), now_ms);
             assert_eq!(table.expire(now_ms), is_banned, "{seconds} s");
         }
@@ -340,12 +456,17 @@ mod tests {
 
     #[test]
     fn a_long_ban_does_not_return_after_a_short_one_has_replaced_it() {
-        let (mut away, mut table) =
-            (table_with([(1, 1, 900)].into_iter()), table_with([(1, 1, 900), (1, 2, 50)].into_iter()));
+        let (mut away, mut table) = (
+            table_with([(1, 1, 900)].into_iter()),
+            table_with([(1, 1, 900), (1, 2, 50)].into_iter()),
+        );
         assert!(table.expire(50));
         repair(&away, 50, &mut table, 50);
         repair(&table, 50, &mut away, 50);
-        assert_eq!((table.bans().count(), away.bans().count(), table.expire(900)), (0, 0, false));
+        assert_eq!(
+            (table.bans().count(), away.bans().count(), table.expire(900)),
+            (0, 0, false)
+        );
     }
 
     #[test]
@@ -355,8 +476,15 @@ mod tests {
             r#"{"list":{"name":"office","read_ms":5,"ranges":["10.0.0.0/8","192.0.2.1"],"domains":["a.test"]}}]"#,
         );
         let mut table = ClientTable::default();
-        serde_json::from_str::<Vec<ClientUpdate>>(text).unwrap().into_iter().for_each(|of| table.add(of, false));
+        serde_json::from_str::<Vec<ClientUpdate>>(text)
+            .unwrap()
+            .into_iter()
+            .for_each(|of| table.add(of, false));
         assert_eq!(serde_json::to_string(&table.updates_after(None)).unwrap(), text);
-        assert_eq!(table.updates_after(Some(0)), [], "only the peer that has made a change sends it on");
+        assert_eq!(
+            table.updates_after(Some(0)),
+            [],
+            "only the peer that has made a change sends it on"
+        );
     }
 }

@@ -41,12 +41,17 @@ pub struct SavedClients {
 impl SavedClients {
     /// Reads the bans and lists of the last run. Blocks.
     pub fn load(folder: &DataFolder) -> Self {
-        Self { updates: CLIENTS.load(folder), saved_ms: CLIENTS.saved_ms(folder).unwrap_or_default() }
+        Self {
+            updates: CLIENTS.load(folder),
+            saved_ms: CLIENTS.saved_ms(folder).unwrap_or_default(),
+        }
     }
 
     /// Returns true if a ban was saved.
     pub fn has_bans(&self) -> bool {
-        self.updates.iter().any(|update| matches!(update, ClientUpdate::Bans(bans) if !bans.is_empty()))
+        self.updates
+            .iter()
+            .any(|update| matches!(update, ClientUpdate::Bans(bans) if !bans.is_empty()))
     }
 }
 
@@ -65,7 +70,9 @@ impl PeerCall for LimitsRequest {
     type Response = Option<TableSummary>;
 
     fn query(&self) -> serde_json::Result<Query> {
-        write_record::<QUERY_LIST_BYTES_MAX>(self).map(Query::Limits).map_err(serde::ser::Error::custom)
+        write_record::<QUERY_LIST_BYTES_MAX>(self)
+            .map(Query::Limits)
+            .map_err(serde::ser::Error::custom)
     }
 }
 
@@ -182,7 +189,11 @@ impl LimitsHandle {
         let error = || wider().map_or(BanError::NotBanned, |ban| BanError::Within(ban.client));
         let ban = table.ban(client.normalized()).cloned().ok_or_else(error)?;
         drop(table);
-        let removal = Ban { since_ms: sys::wall_now_ms(), is_removed: true, ..ban.clone() };
+        let removal = Ban {
+            since_ms: sys::wall_now_ms(),
+            is_removed: true,
+            ..ban.clone()
+        };
         self.add(ClientUpdate::Bans(vec![removal]), true);
         Ok(ban)
     }
@@ -194,7 +205,10 @@ impl LimitsHandle {
 
     pub(super) fn add(&self, update: ClientUpdate, is_own: bool) {
         let mut table = self.lock_table();
-        table.find_lifted(&update, is_own).into_iter().for_each(|client| self.forget_requests(client));
+        table
+            .find_lifted(&update, is_own)
+            .into_iter()
+            .for_each(|client| self.forget_requests(client));
         table.add(update, is_own);
         drop(table);
         // If the queue is full, the part wakes anyway.
@@ -216,12 +230,24 @@ impl LimitsHandle {
     /// Returns the addresses that are never banned.
     pub(super) fn protected_ranges(&self) -> ClientRanges {
         let (view, state) = (self.context.view.load(), self.context.state.load());
-        let nodes = view.pools().flat_map(|pool| pool.instances.iter()).flat_map(|node| &node.addresses);
-        let peers =
-            state.peers.iter().flat_map(|peer| peer.public_addresses.iter().copied().chain([peer.address.ip()]));
-        let addresses = nodes.map(SocketAddr::ip).chain(peers).chain([Ipv6Addr::LOCALHOST.into()]);
+        let nodes = view
+            .pools()
+            .flat_map(|pool| pool.instances.iter())
+            .flat_map(|node| &node.addresses);
+        let peers = state
+            .peers
+            .iter()
+            .flat_map(|peer| peer.public_addresses.iter().copied().chain([peer.address.ip()]));
+        let addresses = nodes
+            .map(SocketAddr::ip)
+            .chain(peers)
+            .chain([Ipv6Addr::LOCALHOST.into()]);
         let loopback = Cidr::new(IpAddr::from([127, 0, 0, 0]), 8);
-        addresses.map(Cidr::from).chain(loopback).chain((self.protected)()).collect()
+        addresses
+            .map(Cidr::from)
+            .chain(loopback)
+            .chain((self.protected)())
+            .collect()
     }
 }
 
@@ -229,7 +255,13 @@ impl LimitsHandle {
 pub(super) fn new_ban(client: Cidr, duration: Duration, reason: String) -> Ban {
     let since_ms = sys::wall_now_ms();
     let until_ms = since_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
-    Ban { since_ms, is_removed: false, until_ms, client, reason }
+    Ban {
+        since_ms,
+        is_removed: false,
+        until_ms,
+        client,
+        reason,
+    }
 }
 
 impl fmt::Debug for LimitsHandle {

@@ -11,8 +11,14 @@ use serde_json::Value;
 /// Maximum total length of the domains in a list, which has to fit into one message.
 const DOMAIN_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The ranges of private networks and of loopback.
-const PRIVATE: [&str; 6] =
-    ["10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"];
+const PRIVATE: [&str; 6] = [
+    "10.0.0.0/8",
+    "100.64.0.0/10",
+    "127.0.0.0/8",
+    "172.16.0.0/12",
+    "192.168.0.0/16",
+    "fc00::/7",
+];
 
 /// The addresses and the domains in a list.
 pub(super) type ListEntries = (Vec<Cidr>, BTreeSet<String>);
@@ -44,8 +50,15 @@ fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
         }
         return Some(());
     }
-    let content = if line.starts_with('!') { "" } else { line.split(['#', ';']).next()? };
-    let words: Vec<&str> = content.split([' ', '\t', ',']).filter(|word| !word.is_empty()).collect();
+    let content = if line.starts_with('!') {
+        ""
+    } else {
+        line.split(['#', ';']).next()?
+    };
+    let words: Vec<&str> = content
+        .split([' ', '\t', ','])
+        .filter(|word| !word.is_empty())
+        .collect();
     let is_range = |word: &str| word.parse::<Cidr>().is_ok();
     match words[..] {
         [] | ["Start", "End", ..] | ["[Adblock]" | "[Adblock", ..] => {}
@@ -119,8 +132,14 @@ mod tests {
                 "{\"cidr\":\"192.0.2.0/25\",\"sblid\":\"SBL7\"}\n{\"type\":\"metadata\",\"c\":\"#\"}",
                 Some("192.0.2.0/25"),
             ),
-            ("Start\tEnd\tNetmask\n198.51.100.0\t198.51.100.255\t24\t77\tA, Inc.\tZZ", Some("198.51.100.0/24")),
-            ("# IP\tcount\n203.0.113.4\t9\n2001:db8::4,a scanner\n", Some("203.0.113.4 2001:db8::4")),
+            (
+                "Start\tEnd\tNetmask\n198.51.100.0\t198.51.100.255\t24\t77\tA, Inc.\tZZ",
+                Some("198.51.100.0/24"),
+            ),
+            (
+                "# IP\tcount\n203.0.113.4\t9\n2001:db8::4,a scanner\n",
+                Some("203.0.113.4 2001:db8::4"),
+            ),
             (hosts, Some("ads.test b.test")),
             ("[Adblock Plus]\n! Title: ads\n||ads.test^\n", Some("ads.test")),
             ("@@||good.test^", None),
@@ -140,9 +159,12 @@ mod tests {
 
     #[test]
     fn ranges_within_and_around_private_networks_are_found() {
-        for (range, is_private) in
-            [("192.168.7.1", true), ("8.0.0.0/5", true), ("fd00::/8", true), ("172.32.0.0/16", false)]
-        {
+        for (range, is_private) in [
+            ("192.168.7.1", true),
+            ("8.0.0.0/5", true),
+            ("fd00::/8", true),
+            ("172.32.0.0/16", false),
+        ] {
             assert_eq!(find_private(&[range.parse().unwrap()]).is_some(), is_private, "{range}");
         }
     }

@@ -57,7 +57,11 @@ impl ListSource {
 
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.file.is_some() == self.url.is_some() {
-            s.error("", "it needs either `file` or `url`", "write file = \"/etc/evenkeel/banned.txt\"");
+            s.error(
+                "",
+                "it needs either `file` or `url`",
+                "write file = \"/etc/evenkeel/banned.txt\"",
+            );
         } else if let Some(Err(error)) = self.file.as_ref().filter(|_| s.is_checking()).map(|_| self.read_file()) {
             s.warn("file", format!("this peer cannot read the list: {error}"));
         }
@@ -73,7 +77,12 @@ impl ListSource {
                 reads_at = sys::now();
             } else if reads_at <= sys::now() {
                 let result = self.read_entries(&tls).await;
-                reads_at = sys::now() + if result.is_ok() { self.interval } else { self.interval.min(RETRY_MAX) };
+                reads_at = sys::now()
+                    + if result.is_ok() {
+                        self.interval
+                    } else {
+                        self.interval.min(RETRY_MAX)
+                    };
                 self.publish(&handle, result, reads_for_all(&secrets));
             }
             sleep(TICK).await;
@@ -82,11 +91,17 @@ impl ListSource {
 
     async fn read_entries(&self, tls: &NodeTlsCell) -> Result<ListEntries, String> {
         let parsed = if let Some(url) = &self.url {
-            let body = timeout(DOWNLOAD_TIMEOUT, download(url, (&*tls.load(), self.tls.as_ref()), BYTES_MAX)).await;
+            let body = timeout(
+                DOWNLOAD_TIMEOUT,
+                download(url, (&*tls.load(), self.tls.as_ref()), BYTES_MAX),
+            )
+            .await;
             let body = body.map_err(|_| "the download did not finish within 30 s".to_owned())??;
             // A broken service may respond with nothing. Only a file can make a list empty.
             let has_entries = |entries: ListEntries| {
-                Some(entries).filter(|of| *of != ListEntries::default()).ok_or("it is empty".to_owned())
+                Some(entries)
+                    .filter(|of| *of != ListEntries::default())
+                    .ok_or("it is empty".to_owned())
             };
             spawn_blocking(move || parse_list(&body).and_then(has_entries)).await
         } else {
@@ -106,7 +121,9 @@ impl ListSource {
     /// Replaces the list if it has changed. If it could not be read, the last one stays.
     fn publish(&self, handle: &LimitsHandle, result: Result<ListEntries, String>, is_for_all: bool) {
         let (name, read_ms) = (self.name.clone(), sys::wall_now_ms());
-        let failing_since = lock(&handle.failures).remove(&name).and_then(|problem| problem.since_ms);
+        let failing_since = lock(&handle.failures)
+            .remove(&name)
+            .and_then(|problem| problem.since_ms);
         let is_known = |(ranges, domains): &ListEntries| {
             handle
                 .lock_table()
@@ -125,7 +142,12 @@ impl ListSource {
                 // The copy of another peer only serves until the one for all arrives.
                 let read_ms = if is_for_all { read_ms } else { 0 };
                 handle.add(
-                    ClientUpdate::List(ClientList { name, read_ms, ranges: ranges.into(), domains: domains.into() }),
+                    ClientUpdate::List(ClientList {
+                        name,
+                        read_ms,
+                        ranges: ranges.into(),
+                        domains: domains.into(),
+                    }),
                     is_for_all,
                 );
             }
@@ -136,7 +158,11 @@ impl ListSource {
                 let message = format!("Peer {} cannot read list {name}: {error}.", handle.context.own.id);
                 let advice = "Its last version stays in use, and without one it is empty. Check its [[list]].";
                 let problem = Problem::new(ProblemCode::ListFailing, message, advice);
-                let problem = Problem { name: name.to_string(), since_ms: failing_since.or(Some(read_ms)), ..problem };
+                let problem = Problem {
+                    name: name.to_string(),
+                    since_ms: failing_since.or(Some(read_ms)),
+                    ..problem
+                };
                 lock(&handle.failures).insert(name, problem);
             }
         }

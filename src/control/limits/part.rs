@@ -50,7 +50,9 @@ impl LimitsHandle {
         ];
         children.extend(lists.iter().map(|list| {
             let setup = (list.clone(), handle.clone(), secrets.clone(), tls.clone());
-            ChildSpec::task(&format!("list-{}", list.name), setup, |(list, handle, of, tls)| list.run(handle, of, tls))
+            ChildSpec::task(&format!("list-{}", list.name), setup, |(list, handle, of, tls)| {
+                list.run(handle, of, tls)
+            })
         }));
         (handle, children)
     }
@@ -65,8 +67,12 @@ impl LimitsHandle {
         if table.has_changed || (has_bans && is_review) {
             let lists = table.to_lists(&self.protected_ranges());
             let is_known = !table.has_changed && *self.context.view.load().client_lists() == lists;
-            table.has_changed =
-                !is_known && self.context.view_events.try_send(view::Event::ClientLists(Arc::new(lists))).is_err();
+            table.has_changed = !is_known
+                && self
+                    .context
+                    .view_events
+                    .try_send(view::Event::ClientLists(Arc::new(lists)))
+                    .is_err();
         }
     }
 
@@ -90,7 +96,10 @@ impl LimitsHandle {
     /// Sends a peer the changes after the one with this number; `None`: it has got none yet. With `compares`, also
     /// sends whatever else it lacks. Returns the last change that has arrived.
     async fn send_updates(&self, peer: &PeerId, after: Option<u64>, compares: bool) -> Option<u64> {
-        let (link, digest) = (self.context.link.as_ref()?, compares.then(|| self.lock_table().digest()));
+        let (link, digest) = (
+            self.context.link.as_ref()?,
+            compares.then(|| self.lock_table().digest()),
+        );
         let summary = match link.call(peer, &LimitsRequest::Compare(digest), UPDATE_TIMEOUT).await {
             // An earlier release does not know the request.
             Err(CallError::Link(PeerRequestError::NotTaken)) => None,
@@ -102,7 +111,9 @@ impl LimitsHandle {
             (table.own_changes, lacking.unwrap_or_else(|| table.updates_after(after)))
         };
         for update in updates {
-            link.call(peer, &LimitsRequest::Clients(update), UPDATE_TIMEOUT).await.ok()?;
+            link.call(peer, &LimitsRequest::Clients(update), UPDATE_TIMEOUT)
+                .await
+                .ok()?;
         }
         Some(change)
     }
@@ -136,7 +147,11 @@ struct CatalogNeeds {
 impl CatalogNeeds {
     fn of(catalog: &Catalog) -> Self {
         let policies = || {
-            let actions = catalog.routes().iter().filter(|route| route.enabled).map(|route| &route.then);
+            let actions = catalog
+                .routes()
+                .iter()
+                .filter(|route| route.enabled)
+                .map(|route| &route.then);
             actions.flat_map(Actions::limit_policies)
         };
         let mut nodes = catalog.pools().iter().flat_map(|pool| &pool.nodes);
@@ -167,11 +182,20 @@ impl Part for LimitsPart {
     async fn start(context: PeerContext, handle: LimitsHandle) -> Result<Self, String> {
         let (catalog, now) = (Arc::clone(&context.state.load().applied.catalog), sys::now());
         let needs = CatalogNeeds::of(&catalog);
-        Ok(Self { handle, catalog, needs, ticks_at: now, reviews_at: now, sent: BTreeMap::new() })
+        Ok(Self {
+            handle,
+            catalog,
+            needs,
+            ticks_at: now,
+            reviews_at: now,
+            sent: BTreeMap::new(),
+        })
     }
 
     fn on_wake(&mut self, step: &mut Step<Event>) {
-        self.handle.limiter.set_peers(step.state.members.ordinary().count().max(1));
+        self.handle
+            .limiter
+            .set_peers(step.state.members.ordinary().count().max(1));
         if follow(&mut self.catalog, &step.state.applied.catalog) {
             let before = std::mem::replace(&mut self.needs, CatalogNeeds::of(&self.catalog));
             if before.places && !self.needs.places {
@@ -232,7 +256,9 @@ impl LimitsPart {
         if self.needs.places {
             ledger.divide_places(&context.own.id, &context.view.load());
         }
-        let Some(report) = ledger.report(limiter, recent, step.now).map(LimitsRequest::Use) else { return };
+        let Some(report) = ledger.report(limiter, recent, step.now).map(LimitsRequest::Use) else {
+            return;
+        };
         let calls = context.call_each(&report, living_peers(&step.state.peers), REPORT_TIMEOUT);
         step.perform(async { drop(calls.join_all().await) });
     }
@@ -241,17 +267,32 @@ impl LimitsPart {
     /// and with each at an interval. Returns the time at which the next of these is due.
     fn send_updates(&mut self, step: &mut Step<Event>) -> Option<Instant> {
         let (state, table, now) = (Arc::clone(&step.state), self.handle.lock_table(), step.now);
-        let living = || state.peers.iter().filter(|row| living_peers(std::slice::from_ref(row)).next().is_some());
+        let living = || {
+            state
+                .peers
+                .iter()
+                .filter(|row| living_peers(std::slice::from_ref(row)).next().is_some())
+        };
         self.sent.retain(|peer, sent| {
             sent.sends_at.is_none() || living().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
         });
         let mut deadlines = Vec::new();
         for row in living().filter(|_| !table.is_empty()) {
             let (incarnation, pause) = (row.incarnation, Duration::ZERO);
-            let new = SentUpdates { incarnation, change: None, sends_at: Some(now), pause, compares_at: now };
+            let new = SentUpdates {
+                incarnation,
+                change: None,
+                sends_at: Some(now),
+                pause,
+                compares_at: now,
+            };
             let sent = self.sent.entry(row.id.clone()).or_insert(new);
             let Some(sends_at) = sent.sends_at else { continue };
-            let due_at = if sent.change == Some(table.own_changes) { sends_at.max(sent.compares_at) } else { sends_at };
+            let due_at = if sent.change == Some(table.own_changes) {
+                sends_at.max(sent.compares_at)
+            } else {
+                sends_at
+            };
             if now < due_at {
                 deadlines.push(due_at);
                 continue;

@@ -41,8 +41,12 @@ impl MaintenanceHandle {
     /// Returns the periods that have not ended.
     pub fn active(&self) -> Vec<Maintenance> {
         let (table, now_ms) = (self.0.table(), sys::wall_now_ms());
-        let periods = table.with_prefix(PREFIX).filter_map(|(_, entry)| serde_json::from_str(&entry.value).ok());
-        periods.filter(|period: &Maintenance| now_ms < period.until_ms).collect()
+        let periods = table
+            .with_prefix(PREFIX)
+            .filter_map(|(_, entry)| serde_json::from_str(&entry.value).ok());
+        periods
+            .filter(|period: &Maintenance| now_ms < period.until_ms)
+            .collect()
     }
 
     /// Begins a period at all peers. It replaces that of the same host.
@@ -52,7 +56,13 @@ impl MaintenanceHandle {
         if is_full && table.get(&entry_name(&period.host)).is_none() {
             return Err(TooManyHostsError);
         }
-        Ok(self.write(&period.host, serde_json::to_string(period).unwrap_or_default(), period.until_ms).await)
+        Ok(self
+            .write(
+                &period.host,
+                serde_json::to_string(period).unwrap_or_default(),
+                period.until_ms,
+            )
+            .await)
     }
 
     /// Ends the maintenance of a host at all peers.
@@ -62,13 +72,28 @@ impl MaintenanceHandle {
 
     /// Returns a notice for each active period.
     pub fn problems(&self) -> Vec<Problem> {
-        let describe = |Maintenance { host, since_ms, until_ms, allow, by, .. }| {
-            let except =
-                if allow.is_empty() { String::new() } else { format!(", except {}", join_names(&allow, allow.len())) };
+        let describe = |Maintenance {
+                            host,
+                            since_ms,
+                            until_ms,
+                            allow,
+                            by,
+                            ..
+                        }| {
+            let except = if allow.is_empty() {
+                String::new()
+            } else {
+                format!(", except {}", join_names(&allow, allow.len()))
+            };
             let message = format!("{host} is in maintenance, started by {by}: all clients get 503{except}.");
             let advice = format!("To end it now, run `evenkeel maintenance {host} --end`.");
             let problem = Problem::new(ProblemCode::Maintenance, message, advice);
-            Problem { name: host, since_ms: Some(since_ms), until_ms: Some(until_ms), ..problem }
+            Problem {
+                name: host,
+                since_ms: Some(since_ms),
+                until_ms: Some(until_ms),
+                ..problem
+            }
         };
         self.active().into_iter().map(describe).collect()
     }
@@ -76,8 +101,16 @@ impl MaintenanceHandle {
     async fn write(&self, host: &str, value: String, until_ms: u64) -> Delivery {
         let name = entry_name(host);
         // A peer that has missed this change must not bring a longer period back.
-        let expires_ms = self.0.table().get(&name).map_or(0, |known| known.expires_ms).max(until_ms);
-        let delivery = self.0.share(vec![SecretChange::new(name, value, (SecretScope::Public, expires_ms))]).await;
+        let expires_ms = self
+            .0
+            .table()
+            .get(&name)
+            .map_or(0, |known| known.expires_ms)
+            .max(until_ms);
+        let delivery = self
+            .0
+            .share(vec![SecretChange::new(name, value, (SecretScope::Public, expires_ms))])
+            .await;
         self.publish();
         delivery
     }

@@ -25,5 +25,7 @@ pub fn is_address_of(name: &str, node: &str) -> bool {
 
 /// Returns whether one of these names is `name`, or the node whose address `name` is.
 pub fn includes(names: &[String], name: &str) -> bool {
-    names.iter().any(|included| included == name || is_address_of(name, included))
+    names
+        .iter()
+        .any(|included| included == name || is_address_of(name, included))
 }

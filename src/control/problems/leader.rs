@@ -28,20 +28,41 @@ pub fn no_leader(state: &State, now: Now) -> Problem {
         "No leader is known. {consequence}; traffic is not affected. Waiting: {}.",
         reason.trim_end_matches('.')
     );
-    let problem = Problem::new(ProblemCode::NobodyLeads, message, "To see the electors, run `evenkeel leader`.");
-    Problem { severity, since_ms: Some(now.ms_at(state.election.since)), ..problem }
+    let problem = Problem::new(
+        ProblemCode::NobodyLeads,
+        message,
+        "To see the electors, run `evenkeel leader`.",
+    );
+    Problem {
+        severity,
+        since_ms: Some(now.ms_at(state.election.since)),
+        ..problem
+    }
 }
 
 /// Returns the reason why there is no leader, as far as this peer can tell.
 pub fn missing_leader_reason(state: &State) -> String {
     let (own, status, rows) = (&state.members.own().id, &state.election, &state.peers);
     let is_reachable = |id: &PeerId| {
-        id == own || rows.iter().any(|row| row.id == *id && matches!(row.state, PeerState::Alive | PeerState::Suspect))
+        id == own
+            || rows
+                .iter()
+                .any(|row| row.id == *id && matches!(row.state, PeerState::Alive | PeerState::Suspect))
     };
     let electors = status.electors.iter().flat_map(Electors::iter);
-    let electors: Vec<_> = electors.map(|id| Elector { id: id.clone(), is_reachable: is_reachable(id) }).collect();
+    let electors: Vec<_> = electors
+        .map(|id| Elector {
+            id: id.clone(),
+            is_reachable: is_reachable(id),
+        })
+        .collect();
     describe_leader_elsewhere(rows).unwrap_or_else(|| {
-        explain_election(status, &electors, state.founding.clone(), &electors_without_votes(own, status, rows))
+        explain_election(
+            status,
+            &electors,
+            state.founding.clone(),
+            &electors_without_votes(own, status, rows),
+        )
     })
 }
 
@@ -53,8 +74,11 @@ fn explain_election(
     founding: Option<String>,
     without_votes: &[PeerId],
 ) -> String {
-    let gone: Vec<&str> =
-        electors.iter().filter(|elector| !elector.is_reachable).map(|elector| elector.id.as_str()).collect();
+    let gone: Vec<&str> = electors
+        .iter()
+        .filter(|elector| !elector.is_reachable)
+        .map(|elector| elector.id.as_str())
+        .collect();
     if status.needs_all_electors && !gone.is_empty() && without_votes.is_empty() {
         return missing_founders_text(&gone, status.cluster.is_some());
     }
@@ -79,7 +103,10 @@ fn explain_election(
 /// Describes the electors that lost their record of votes, so that there is no majority. `gone`: the unreachable ones.
 fn lost_majority_text(electors: &[Elector], gone: &[&str], without_votes: &[PeerId]) -> String {
     let (lost, total) = (without_votes.len(), format_count(electors.len(), "elector"));
-    let cannot = format!("no majority: {lost} of {total} lost the record of votes ({})", join_ids(without_votes));
+    let cannot = format!(
+        "no majority: {lost} of {total} lost the record of votes ({})",
+        join_ids(without_votes)
+    );
     if !gone.is_empty() {
         let gone = gone.join(", ");
         return format!(
@@ -87,18 +114,32 @@ fn lost_majority_text(electors: &[Elector], gone: &[&str], without_votes: &[Peer
                 good, see `evenkeel electors forget --help`."
         );
     }
-    let voters = electors.iter().map(|elector| &elector.id).filter(|id| !without_votes.contains(id)).cloned();
+    let voters = electors
+        .iter()
+        .map(|elector| &elector.id)
+        .filter(|id| !without_votes.contains(id))
+        .cloned();
     let voters = join_ids(&voters.collect::<Vec<_>>());
     // The last one votes again as soon as it does not have to wait for the others.
-    let commands: Vec<String> =
-        without_votes.iter().skip(1).map(|id| format!("`evenkeel electors forget {id}`")).collect();
-    format!("{cannot}. Run {} on {voters}. Then there is a leader again, and you can add them.", commands.join(" and "))
+    let commands: Vec<String> = without_votes
+        .iter()
+        .skip(1)
+        .map(|id| format!("`evenkeel electors forget {id}`"))
+        .collect();
+    format!(
+        "{cannot}. Run {} on {voters}. Then there is a leader again, and you can add them.",
+        commands.join(" and ")
+    )
 }
 
 /// Describes the electors that a new cluster is waiting for. `is_proposed`: this peer has accepted the first catalog.
 /// Since then, the electors in the settings have no effect.
 fn missing_founders_text(gone: &[&str], is_proposed: bool) -> String {
-    let (peers, they_are) = if gone.len() == 1 { ("peer", "it is") } else { ("peers", "they are") };
+    let (peers, they_are) = if gone.len() == 1 {
+        ("peer", "it is")
+    } else {
+        ("peers", "they are")
+    };
     let remedy = if is_proposed {
         "see `evenkeel electors forget --help`"
     } else {
@@ -113,7 +154,11 @@ fn missing_founders_text(gone: &[&str], is_proposed: bool) -> String {
 
 /// Describes the electors without which there is no majority. `total`: the number of all electors.
 fn missing_majority_text(gone: &[&str], total: usize) -> String {
-    let (are, them, they_are) = if gone.len() == 1 { ("is", "it", "it is") } else { ("are", "them", "they are") };
+    let (are, them, they_are) = if gone.len() == 1 {
+        ("is", "it", "it is")
+    } else {
+        ("are", "them", "they are")
+    };
     format!(
         "no majority: {} of {} {are} unreachable ({}). Start {them}. If {they_are} lost for good, see `evenkeel \
             electors forget --help`.",
@@ -137,16 +182,37 @@ mod tests {
     #[test]
     fn the_reason_for_a_missing_leader_says_what_to_do_about_a_lost_elector() {
         let without_disk = ElectionStatus::new(sys::now());
-        let new = ElectionStatus { memory: BallotMemory::Whole, ..without_disk.clone() };
-        let proposed = ElectionStatus { cluster: Some(ClusterId([1; 16])), ..new.clone() };
-        let elector = |id: &str, state| Elector { id: id.parse().unwrap(), is_reachable: state == PeerState::Alive };
+        let new = ElectionStatus {
+            memory: BallotMemory::Whole,
+            ..without_disk.clone()
+        };
+        let proposed = ElectionStatus {
+            cluster: Some(ClusterId([1; 16])),
+            ..new.clone()
+        };
+        let elector = |id: &str, state| Elector {
+            id: id.parse().unwrap(),
+            is_reachable: state == PeerState::Alive,
+        };
         let (alive, dead) = (PeerState::Alive, PeerState::Dead);
         let electors = [elector("ams-1", alive), elector("fra-1", alive), elector("waw-1", dead)];
         for (status, without_votes, part) in [
-            (&new, &[][..], "waw-1 cannot be reached. Start the missing peer. If it is lost for good, change the"),
-            (&proposed, &[], "waw-1 cannot be reached. Start the missing peer. If it is lost for good, see"),
+            (
+                &new,
+                &[][..],
+                "waw-1 cannot be reached. Start the missing peer. If it is lost for good, change the",
+            ),
+            (
+                &proposed,
+                &[],
+                "waw-1 cannot be reached. Start the missing peer. If it is lost for good, see",
+            ),
             (&without_disk, &[], "a new cluster needs all electors"),
-            (&without_disk, &["ams-1"], "lost the record of votes (ams-1), and cannot vote until waw-1"),
+            (
+                &without_disk,
+                &["ams-1"],
+                "lost the record of votes (ams-1), and cannot vote until waw-1",
+            ),
         ] {
             let without_votes: Vec<PeerId> = without_votes.iter().map(|id: &&str| id.parse().unwrap()).collect();
             let reason = explain_election(status, &electors, None, &without_votes);
@@ -157,11 +223,22 @@ mod tests {
     #[test]
     fn forgetting_electors_is_suggested_only_if_it_helps() {
         let lost = ElectionStatus::new(sys::now());
-        let whole = ElectionStatus { memory: BallotMemory::Whole, needs_all_electors: false, ..lost.clone() };
-        let elector = |id: &str| Elector { id: id.parse().unwrap(), is_reachable: true };
+        let whole = ElectionStatus {
+            memory: BallotMemory::Whole,
+            needs_all_electors: false,
+            ..lost.clone()
+        };
+        let elector = |id: &str| Elector {
+            id: id.parse().unwrap(),
+            is_reachable: true,
+        };
         let electors = ["ams-1", "fra-1", "waw-1"].map(elector);
         for (status, without_votes, command) in [
-            (&whole, &["fra-1", "waw-1"][..], Some("Run `evenkeel electors forget waw-1` on ams-1.")),
+            (
+                &whole,
+                &["fra-1", "waw-1"][..],
+                Some("Run `evenkeel electors forget waw-1` on ams-1."),
+            ),
             (&whole, &["waw-1"], None),
             (&whole, &[], None),
             (&lost, &["ams-1"], None),
@@ -171,7 +248,11 @@ mod tests {
             let reason = explain_election(status, &electors, None, &without_votes);
             assert_eq!(reason.contains("forget"), command.is_some(), "{reason}");
             assert!(reason.contains(command.unwrap_or_default()), "{reason}");
-            assert_eq!(reason.contains("lost its record"), *status == lost && !without_votes.is_empty(), "{reason}");
+            assert_eq!(
+                reason.contains("lost its record"),
+                *status == lost && !without_votes.is_empty(),
+                "{reason}"
+            );
         }
     }
 
@@ -184,13 +265,23 @@ mod tests {
             needs_all_electors: false,
             ..ElectionStatus::new(sys::now())
         };
-        let elector =
-            |(id, state): (&str, _)| Elector { id: id.parse().unwrap(), is_reachable: state == PeerState::Alive };
+        let elector = |(id, state): (&str, _)| Elector {
+            id: id.parse().unwrap(),
+            is_reachable: state == PeerState::Alive,
+        };
         for (fra_state, part) in [
             (PeerState::Alive, "the election is not finished"),
-            (PeerState::Dead, "no majority: 2 of 3 electors are unreachable (fra-1, waw-1)"),
+            (
+                PeerState::Dead,
+                "no majority: 2 of 3 electors are unreachable (fra-1, waw-1)",
+            ),
         ] {
-            let electors = [("ams-1", PeerState::Alive), ("fra-1", fra_state), ("waw-1", PeerState::Dead)].map(elector);
+            let electors = [
+                ("ams-1", PeerState::Alive),
+                ("fra-1", fra_state),
+                ("waw-1", PeerState::Dead),
+            ]
+            .map(elector);
             let founding = Some("no peer has responded at seed 10.0.0.3:7940 yet".to_owned());
             let reason = explain_election(&status, &electors, founding, &[]);
             assert!(reason.contains(part), "{reason}");
@@ -210,7 +301,10 @@ mod tests {
                 `evenkeel electors forget --help`."
         );
         for (missing, part) in [
-            (&["waw-1"][..], "and waw-1 cannot be reached. Start the missing peer. If it is lost for good"),
+            (
+                &["waw-1"][..],
+                "and waw-1 cannot be reached. Start the missing peer. If it is lost for good",
+            ),
             (
                 &["ams-1", "waw-1"],
                 "and ams-1, waw-1 cannot be reached. Start the missing peers. If they are lost for good",

@@ -9,7 +9,12 @@ pub(super) const NAMES_MAX: usize = 3;
 
 /// Joins the first names of `count` nodes or peers with commas, and counts the others.
 pub fn join_names(names: impl IntoIterator<Item = impl Display>, count: usize) -> String {
-    let shown = names.into_iter().take(NAMES_MAX).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
+    let shown = names
+        .into_iter()
+        .take(NAMES_MAX)
+        .map(|name| name.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
     match count.saturating_sub(NAMES_MAX) {
         0 => shown,
         more => format!("{shown} and {more} more"),
@@ -28,6 +33,8 @@ pub(super) fn advise_check(node: impl Display) -> String {
 
 /// Formats a time in milliseconds since 1970 as RFC 3339.
 pub fn format_time(ms: u64) -> String {
-    let at = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let at = i64::try_from(ms)
+        .ok()
+        .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     at.unwrap_or(jiff::Timestamp::UNIX_EPOCH).to_string()
 }

@@ -52,14 +52,29 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
         }
         problems.push(problem);
     }
-    let machines = nodes().filter(|node| node.is_usable()).flat_map(|node| pool.instances.behind(node));
+    let machines = nodes()
+        .filter(|node| node.is_usable())
+        .flat_map(|node| pool.instances.behind(node));
     for (region, down) in by_region(machines.filter(|machine| machine.state.verdict == Verdict::Down)) {
         problems.push(addresses_down(pool, region, &down));
     }
-    let usable = || pool.instances.iter().map(|node| &**node).filter(|node| node.is_usable());
+    let usable = || {
+        pool.instances
+            .iter()
+            .map(|node| &**node)
+            .filter(|node| node.is_usable())
+    };
     let silent: Vec<_> = usable().filter(|node| node.live.is_not_responding()).collect();
-    let since_ms = silent.iter().filter_map(|node| node.live.unresponsive_since()).min().map(|since| now.ms_at(since));
-    problems.extend(NOT_RESPONDING.of(pool, silent, |_| None).map(|problem| Problem { since_ms, ..problem }));
+    let since_ms = silent
+        .iter()
+        .filter_map(|node| node.live.unresponsive_since())
+        .min()
+        .map(|since| now.ms_at(since));
+    problems.extend(
+        NOT_RESPONDING
+            .of(pool, silent, |_| None)
+            .map(|problem| Problem { since_ms, ..problem }),
+    );
     // A node that does not respond at all is reported as such.
     let excluded = usable().filter(|node| node.live.is_excluded() && !node.live.is_not_responding());
     problems.extend(EXCLUDED.of(pool, excluded, |_| None));
@@ -68,7 +83,10 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
     problems.extend(FORMER_PRIMARY.of(pool, former, |_| None));
     let full = nodes().filter(|node| node.is_usable() && is_full(view, node));
     let limit = |node: &NodeView| {
-        Some(format!("a peer has {}, the maximum", format_count(node.node.max_connections.get(), "connection")))
+        Some(format!(
+            "a peer has {}, the maximum",
+            format_count(node.node.max_connections.get(), "connection")
+        ))
     };
     problems.extend(FULL.of(pool, full, limit));
     problems.extend(draining_nodes(pool, managed));
@@ -85,7 +103,10 @@ fn refusing_peer<'v>(view: &'v View, pool: &PoolView, node: &NodeView) -> Option
 
     let observers = ObservedNode::new(&node.node, pool.pool.observe).observers(view.members());
     let first = *observers.first()?;
-    observers.iter().all(|peer| view.members().is_guarded(&peer.id)).then_some(&first.id)
+    observers
+        .iter()
+        .all(|peer| view.members().is_guarded(&peer.id))
+        .then_some(&first.id)
 }
 
 fn by_region<'v>(nodes: impl Iterator<Item = &'v NodeView>) -> BTreeMap<Option<&'v RegionName>, Vec<&'v NodeView>> {
@@ -103,7 +124,11 @@ pub fn nodes_down(
     down: &[&NodeView],
     reason: impl Fn(&NodeView) -> String,
 ) -> Problem {
-    let all = pool.nodes.iter().filter(|node| is_enabled(node) && node.node.region.as_ref() == region).count();
+    let all = pool
+        .nodes
+        .iter()
+        .filter(|node| is_enabled(node) && node.node.region.as_ref() == region)
+        .count();
     let is_unknown = |node: &&NodeView| node.state.verdict == Verdict::Unknown;
     let with_reason = |node: &&NodeView| match (reason(node), is_unknown(node)) {
         (_, true) => format!("{} (unknown)", node.node.id),
@@ -116,7 +141,11 @@ pub fn nodes_down(
         format_count(all, "node"),
         place(&pool.pool.name, region),
         is_or_are(down),
-        if down.iter().any(is_unknown) { "unavailable" } else { "down" },
+        if down.iter().any(is_unknown) {
+            "unavailable"
+        } else {
+            "down"
+        },
         join_names(down.iter().map(with_reason), down.len())
     );
     outage(ProblemCode::NodesMissing, message, pool, region, down)
@@ -124,7 +153,10 @@ pub fn nodes_down(
 
 /// Describes the addresses that are down although their node is usable, because its host name has others.
 pub fn addresses_down(pool: &PoolView, region: Option<&RegionName>, down: &[&NodeView]) -> Problem {
-    let nodes = pool.nodes.iter().filter(|node| node.is_usable() && node.node.region.as_ref() == region);
+    let nodes = pool
+        .nodes
+        .iter()
+        .filter(|node| node.is_usable() && node.node.region.as_ref() == region);
     let all = nodes.flat_map(|node| pool.instances.behind(node)).count();
     let message = format!(
         "{} of {all} addresses of host names in {} {} down: {}.",
@@ -145,7 +177,11 @@ fn outage(
 ) -> Problem {
     let advice = down.first().map(|node| advise_check(&node.node.id)).unwrap_or_default();
     let of = down.iter().map(|node| machine_name(node)).collect();
-    Problem { region: region.cloned(), of, ..Problem::new(code, message, advice).in_pool(&pool.pool.name) }
+    Problem {
+        region: region.cloned(),
+        of,
+        ..Problem::new(code, message, advice).in_pool(&pool.pool.name)
+    }
 }
 
 fn is_or_are(nodes: &[&NodeView]) -> &'static str {
@@ -155,15 +191,19 @@ fn is_or_are(nodes: &[&NodeView]) -> &'static str {
 /// Returns the id of a node, with the address if the node has several and this is one of them.
 fn machine_name(machine: &NodeView) -> String {
     let id = &machine.node.id;
-    machine.instance_address().map_or_else(|| id.to_string(), |address| format_address_name(id, address))
+    machine
+        .instance_address()
+        .map_or_else(|| id.to_string(), |address| format_address_name(id, address))
 }
 
 /// Returns whether a node is up for other peers, and this peer no longer reaches it. A node that this peer has never
 /// reached may be in a network that is closed to it on purpose.
 fn is_out_of_reach(node: &NodeView, now: Instant) -> bool {
     let live = &node.live;
-    let has_just_responded =
-        || live.last_response().is_some_and(|last| now.saturating_duration_since(last) < UNREACHABLE_AFTER);
+    let has_just_responded = || {
+        live.last_response()
+            .is_some_and(|last| now.saturating_duration_since(last) < UNREACHABLE_AFTER)
+    };
     // Only other peers check this node regularly.
     let fails_requests =
         node.observation.vote.is_none() && live.is_suspect() && !live.is_silent() && !has_just_responded();
@@ -171,15 +211,22 @@ fn is_out_of_reach(node: &NodeView, now: Instant) -> bool {
 }
 
 fn draining_nodes(pool: &PoolView, managed: &ManagedState) -> Option<Problem> {
-    let draining =
-        || pool.nodes.iter().map(|node| &**node).filter(|node| matches!(node.node.admin, AdminState::Draining { .. }));
+    let draining = || {
+        pool.nodes
+            .iter()
+            .map(|node| &**node)
+            .filter(|node| matches!(node.node.admin, AdminState::Draining { .. }))
+    };
     let progress = |node: &NodeView| {
         let by = managed.nodes.get(&node.node.id).filter(|drain| !drain.by.is_empty());
         let by = by.map_or(String::new(), |drain| format!(", started by {}", drain.by));
         Some(format_count(node.live.in_flight_everywhere(), "active request") + &by)
     };
     let problem = DRAINING.of(pool, draining(), progress)?;
-    let since_ms = draining().filter_map(|node| managed.nodes.get(&node.node.id)).map(|drain| drain.at_ms).min();
+    let since_ms = draining()
+        .filter_map(|node| managed.nodes.get(&node.node.id))
+        .map(|drain| drain.at_ms)
+        .min();
     Some(Problem { since_ms, ..problem })
 }
 
@@ -254,6 +301,9 @@ impl NodeTrouble {
             }
         };
         let of = nodes.into_iter().map(machine_name).collect();
-        Some(Problem { of, ..Problem::new(self.code, message, self.advice).in_pool(name) })
+        Some(Problem {
+            of,
+            ..Problem::new(self.code, message, self.advice).in_pool(name)
+        })
     }
 }

@@ -16,7 +16,10 @@ pub struct Now {
 impl Now {
     /// Reads both clocks.
     pub fn read() -> Self {
-        Self { at: sys::now(), ms: sys::wall_now_ms() }
+        Self {
+            at: sys::now(),
+            ms: sys::wall_now_ms(),
+        }
     }
 
     /// Returns an earlier moment in milliseconds since 1970.

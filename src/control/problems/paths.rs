@@ -18,14 +18,28 @@ pub fn path_problems(
     obstacle: impl Fn(&PeerId) -> Option<PathObstacle>,
 ) -> Vec<Problem> {
     let mut groups: BTreeMap<_, Vec<&NodeView>> = BTreeMap::new();
-    let lacking = view.pools().flat_map(|pool| pool.instances.iter()).filter(|node| node.live.lacks_path());
+    let lacking = view
+        .pools()
+        .flat_map(|pool| pool.instances.iter())
+        .filter(|node| node.live.lacks_path());
     for node in lacking.filter(|node| is_enabled(node) && node.state.verdict != Verdict::Down) {
-        let owner = if let NodeScope::Peer(peer) = &node.node.scope { Some(peer) } else { None };
-        groups.entry((view.region_of(&node.node), owner)).or_default().push(node);
+        let owner = if let NodeScope::Peer(peer) = &node.node.scope {
+            Some(peer)
+        } else {
+            None
+        };
+        groups
+            .entry((view.region_of(&node.node), owner))
+            .or_default()
+            .push(node);
     }
     let describe = |((region, owner), nodes): ((&RegionName, Option<&PeerId>), Vec<&NodeView>)| {
         let first = &nodes.first()?.node;
-        let carriers: Vec<&Member> = view.members().iter().filter(|of| view.members().may_carry(of, first)).collect();
+        let carriers: Vec<&Member> = view
+            .members()
+            .iter()
+            .filter(|of| view.members().may_carry(of, first))
+            .collect();
         let (reason, advice) = match carriers.first() {
             _ if !first.is_carried => (
                 "only the peers there get a connection".to_owned(),
@@ -38,7 +52,10 @@ pub fn path_problems(
                 let reason = owner.map_or("no peer of this private region is alive".to_owned(), |peer| {
                     format!("peer {peer} is not alive")
                 });
-                (reason, "Start a peer there, or correct `region` in [peer] of the one that runs there.".to_owned())
+                (
+                    reason,
+                    "Start a peer there, or correct `region` in [peer] of the one that runs there.".to_owned(),
+                )
             }
             Some(Member { id, .. }) => match obstacle(id) {
                 // The first attempt has not ended yet.
@@ -47,10 +64,22 @@ pub fn path_problems(
             },
         };
         let of: Vec<String> = nodes.iter().map(|node| node.node.id.to_string()).collect();
-        let message = format!("This peer cannot reach {} in region {region}: {reason}.", join_names(&of, of.len()));
-        let code = if first.is_carried { ProblemCode::PathMissing } else { ProblemCode::RegionUnreachable };
+        let message = format!(
+            "This peer cannot reach {} in region {region}: {reason}.",
+            join_names(&of, of.len())
+        );
+        let code = if first.is_carried {
+            ProblemCode::PathMissing
+        } else {
+            ProblemCode::RegionUnreachable
+        };
         let name = owner.map(PeerId::to_string).unwrap_or_default();
-        Some(Problem { region: Some(region.clone()), name, of, ..Problem::new(code, message, advice) })
+        Some(Problem {
+            region: Some(region.clone()),
+            name,
+            of,
+            ..Problem::new(code, message, advice)
+        })
     };
     groups.into_iter().filter_map(describe).collect()
 }
@@ -70,6 +99,9 @@ fn describe_obstacle(peer: &PeerId, obstacle: PathObstacle, node: &NodeView) -> 
             format!("no packets for traffic pass between this peer and {peer}"),
             format!("Open UDP port {here} at this peer, or {there} at {peer} if that one is not behind NAT."),
         ),
-        PathObstacle::Port(error) => (error, "Set another `traffic_port` in [cluster] of that peer.".to_owned()),
+        PathObstacle::Port(error) => (
+            error,
+            "Set another `traffic_port` in [cluster] of that peer.".to_owned(),
+        ),
     }
 }

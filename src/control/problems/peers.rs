@@ -18,15 +18,22 @@ const FIRST_CONTACT_WITHIN: Duration = Duration::from_secs(10);
 
 /// Finds the problems of the other peers, of the electors, and of the catalog of this peer, which runs since `started`.
 pub fn peer_problems(state: &State, started: Instant, now: Now) -> Vec<Problem> {
-    let problems =
-        [missing_peers(state, started, now), lost_votes(state), few_electors(state), catalog_behind(&state.applied)];
+    let problems = [
+        missing_peers(state, started, now),
+        lost_votes(state),
+        few_electors(state),
+        catalog_behind(&state.applied),
+    ];
     problems.into_iter().flatten().chain(outdated_peers(state)).collect()
 }
 
 /// Finds peers of an earlier version that have joined a cluster whose catalog they misread.
 fn outdated_peers(state: &State) -> Option<Problem> {
     let (catalog, levels) = (&state.applied.catalog, &state.levels);
-    let mut misread = catalog.key_levels().iter().filter(|(_, level)| levels.below(**level).next().is_some());
+    let mut misread = catalog
+        .key_levels()
+        .iter()
+        .filter(|(_, level)| levels.below(**level).next().is_some());
     let first = misread.clone().next()?;
     // A peer ignores the whole route if it does not know one of its keys.
     let logins = catalog.routes().iter().filter(|route| route.needs_identity());
@@ -38,32 +45,64 @@ fn outdated_peers(state: &State) -> Option<Problem> {
     };
     let (key, level) = of_login.unwrap_or(first);
     let peers: Vec<String> = levels.below(*level).map(PeerId::to_string).collect();
-    let message = format!("Peers of an earlier version misread {key}{effect}: {}.", join_names(&peers, peers.len()));
+    let message = format!(
+        "Peers of an earlier version misread {key}{effect}: {}.",
+        join_names(&peers, peers.len())
+    );
     let advice = format!("Upgrade them to version {}, or shut them down.", level.version());
-    Some(Problem { of: peers, ..Problem::new(code, message, advice) })
+    Some(Problem {
+        of: peers,
+        ..Problem::new(code, message, advice)
+    })
 }
 
 /// Finds the peers that should be running and are not: unreachable peers, and also electors that shut down cleanly,
 /// because their votes are missing.
 fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
-    let votes = |id: &PeerId| state.election.electors.as_ref().is_some_and(|electors| electors.contains(id));
-    let stopped = state.peers.iter().filter(|row| row.state == PeerState::Dead && votes(&row.id));
-    let missing: BTreeSet<PeerId> =
-        state.lost_peers(now.at).into_iter().chain(stopped.map(|row| row.id.clone())).collect();
+    let votes = |id: &PeerId| {
+        state
+            .election
+            .electors
+            .as_ref()
+            .is_some_and(|electors| electors.contains(id))
+    };
+    let stopped = state
+        .peers
+        .iter()
+        .filter(|row| row.state == PeerState::Dead && votes(&row.id));
+    let missing: BTreeSet<PeerId> = state
+        .lost_peers(now.at)
+        .into_iter()
+        .chain(stopped.map(|row| row.id.clone()))
+        .collect();
     if missing.is_empty() {
         return None;
     }
 
-    let heard = state.peers.iter().filter(|row| missing.contains(&row.id)).map(|row| row.heard).min();
+    let heard = state
+        .peers
+        .iter()
+        .filter(|row| missing.contains(&row.id))
+        .map(|row| row.heard)
+        .min();
     let mut problem = peers_missing(missing.iter().map(PeerId::to_string).collect());
-    if missing.iter().all(|id| is_explained_by_restart(id, &state.peers, started, now.at)) {
+    if missing
+        .iter()
+        .all(|id| is_explained_by_restart(id, &state.peers, started, now.at))
+    {
         // It is a problem all the same: whoever waits for `evenkeel health` must not restart the next peer yet.
-        problem.message = format!("No contact with {} yet after a restart.", join_names(&problem.of, missing.len()));
+        problem.message = format!(
+            "No contact with {} yet after a restart.",
+            join_names(&problem.of, missing.len())
+        );
         problem.advice = "Wait a few seconds.".into();
     } else if missing.len() > 1 && !state.peers.iter().any(|row| row.state == PeerState::Alive) {
         problem.advice = "This peer reaches no other one, and may be cut off. Check the network of its machine.".into();
     }
-    Some(Problem { since_ms: heard.map(|heard| now.ms_at(heard)), ..problem })
+    Some(Problem {
+        since_ms: heard.map(|heard| now.ms_at(heard)),
+        ..problem
+    })
 }
 
 /// Returns true if a missing peer is restarting, or if this peer has not run long enough to hear from it.
@@ -88,13 +127,20 @@ pub fn peers_missing(peers: Vec<String>) -> Problem {
             "Check their machines and network, and start them again.",
         ),
     };
-    Problem { of: peers, ..Problem::new(ProblemCode::PeersMissing, message, advice) }
+    Problem {
+        of: peers,
+        ..Problem::new(ProblemCode::PeersMissing, message, advice)
+    }
 }
 
 /// Finds the electors that are running and do not vote.
 fn lost_votes(state: &State) -> Option<Problem> {
     let lost = electors_without_votes(&state.members.own().id, &state.election, &state.peers);
-    let (electors, they, have) = if lost.len() == 1 { ("Elector", "it", "has") } else { ("Electors", "they", "have") };
+    let (electors, they, have) = if lost.len() == 1 {
+        ("Elector", "it", "has")
+    } else {
+        ("Electors", "they", "have")
+    };
     (!lost.is_empty()).then(|| {
         let names = join_ids(&lost);
         let message = format!(
@@ -110,13 +156,24 @@ fn lost_votes(state: &State) -> Option<Problem> {
 fn few_electors(state: &State) -> Option<Problem> {
     state.election.committed?;
     let message = describe_few_electors(&state.members.own().id, state.election.electors.as_ref()?, &state.peers)?;
-    Some(Problem::new(ProblemCode::FewElectors, message, "With three electors, one of them may fail."))
+    Some(Problem::new(
+        ProblemCode::FewElectors,
+        message,
+        "With three electors, one of them may fail.",
+    ))
 }
 
 /// Describes an error of the disk of this peer.
 pub fn disk_failing(error: &str) -> Problem {
-    let message = format!("This peer cannot write to its disk, so it does not vote: {}.", error.trim_end_matches('.'));
-    Problem::new(ProblemCode::DiskFailing, message, "Free some space on the disk, or replace it.")
+    let message = format!(
+        "This peer cannot write to its disk, so it does not vote: {}.",
+        error.trim_end_matches('.')
+    );
+    Problem::new(
+        ProblemCode::DiskFailing,
+        message,
+        "Free some space on the disk, or replace it.",
+    )
 }
 
 /// Describes the latest catalog if this peer cannot use it, and names the one that it keeps; `None` if it can. The
@@ -128,7 +185,11 @@ fn catalog_behind(applied: &AppliedCatalog) -> Option<Problem> {
         None => "the one in its settings file".to_owned(),
     };
     let message = format!("This peer cannot use the latest revision of the catalog, and keeps {kept}: {why}.");
-    Some(Problem::new(ProblemCode::CatalogBehind, message, "Update this peer to the version of the others."))
+    Some(Problem::new(
+        ProblemCode::CatalogBehind,
+        message,
+        "Update this peer to the version of the others.",
+    ))
 }
 
 #[cfg(test)]
@@ -145,7 +206,11 @@ mod tests {
         let started = Now::read().at;
         let dead = |id: &str, restarting: bool| {
             let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), started);
-            PeerRow { state: PeerState::Dead, restarting, ..row }
+            PeerRow {
+                state: PeerState::Dead,
+                restarting,
+                ..row
+            }
         };
         let rows = [dead("restarting", true), dead("crashed", false)];
 
@@ -171,14 +236,28 @@ mod tests {
         let (revision, etag) = (Revision::new(5).unwrap(), Etag::of(&desired));
         for (source, expected) in [
             (
-                CatalogSource::Committed { revision, body: Arc::default(), etag },
+                CatalogSource::Committed {
+                    revision,
+                    body: Arc::default(),
+                    etag,
+                },
                 "and keeps revision 5: unknown strategy.",
             ),
-            (CatalogSource::File { desired }, "and keeps the one in its settings file: unknown strategy."),
+            (
+                CatalogSource::File { desired },
+                "and keeps the one in its settings file: unknown strategy.",
+            ),
         ] {
-            let behind = RejectedCatalog { revision: Revision::new(57).unwrap(), why: "unknown strategy".to_owned() };
-            let mut applied =
-                AppliedCatalog { source, catalog: Arc::default(), warnings: Arc::default(), behind: Some(behind) };
+            let behind = RejectedCatalog {
+                revision: Revision::new(57).unwrap(),
+                why: "unknown strategy".to_owned(),
+            };
+            let mut applied = AppliedCatalog {
+                source,
+                catalog: Arc::default(),
+                warnings: Arc::default(),
+                behind: Some(behind),
+            };
             let message = catalog_behind(&applied).unwrap().message;
             assert!(message.ends_with(expected) && !message.contains("57"), "{message}");
             applied.behind = None;

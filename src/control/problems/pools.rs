@@ -14,15 +14,27 @@ use super::problem::{Problem, ProblemCode};
 pub fn pool_outage(view: &View, pool: &PoolView, managed: &ManagedState) -> Problem {
     let name = &pool.pool.name;
     let message = format!("Pool {name} has no usable node. {}", view.outage_handling(pool));
-    let down: Vec<_> = pool.nodes.iter().filter(|node| is_enabled(node)).map(|node| &node.node.id).collect();
-    let cause =
-        down.first().map(|first| format!("Unavailable: {}. {}", join_names(&down, down.len()), advise_check(first)));
+    let down: Vec<_> = pool
+        .nodes
+        .iter()
+        .filter(|node| is_enabled(node))
+        .map(|node| &node.node.id)
+        .collect();
+    let cause = down.first().map(|first| {
+        format!(
+            "Unavailable: {}. {}",
+            join_names(&down, down.len()),
+            advise_check(first)
+        )
+    });
     let mut advice: Vec<String> = cause.into_iter().chain(advise_undrain(pool, managed)).collect();
     if advice.is_empty() {
-        advice.push(match pool.pool.scaling.as_ref().is_some_and(|scaling| scaling.enabled) {
-            true => "Scaling has not started one. To see why, run `evenkeel events`.".to_owned(),
-            false => "Add a node to the pool, or enable one.".to_owned(),
-        });
+        advice.push(
+            match pool.pool.scaling.as_ref().is_some_and(|scaling| scaling.enabled) {
+                true => "Scaling has not started one. To see why, run `evenkeel events`.".to_owned(),
+                false => "Add a node to the pool, or enable one.".to_owned(),
+            },
+        );
     }
     Problem::new(ProblemCode::PoolWithoutUsableNodes, message, advice.join(" ")).in_pool(name)
 }
@@ -36,14 +48,19 @@ fn advise_undrain(pool: &PoolView, managed: &ManagedState) -> Option<String> {
             && managed.intents.values().all(|plan| plan.node != node.node.id)
     });
     let id = &drained?.node.id;
-    Some(format!("Node {id} is drained. To use it again, run `evenkeel undrain {id}`."))
+    Some(format!(
+        "Node {id} is drained. To use it again, run `evenkeel undrain {id}`."
+    ))
 }
 
 /// Describes a pool in which requests wait for a free node; `None` if none waits.
 pub fn pool_full(pool: &PoolView) -> Option<Problem> {
     let (name, count) = (&pool.pool.name, pool.live.queue.len());
     (count > 0).then(|| {
-        let (requests, wait) = (format_count(count, "request"), if count == 1 { "waits" } else { "wait" });
+        let (requests, wait) = (
+            format_count(count, "request"),
+            if count == 1 { "waits" } else { "wait" },
+        );
         let message = format!("All nodes of pool {name} are busy: {requests} {wait} for a free one.");
         let advice = "Add nodes to the pool, or raise `max_connections` of its nodes.";
         Problem::new(ProblemCode::PoolFull, message, advice).in_pool(name)
@@ -56,10 +73,14 @@ pub fn no_primary(pool: &PoolView, now: Now) -> Problem {
     let advice = "Promote a replica, or start or undrain the last primary.";
     let since_ms = pool.headless_since().map(|since| now.ms_at(since));
     // A notification has no other place for this time.
-    let since =
-        since_ms.map(|since_ms| format!(" since {}", format_time(since_ms / 1_000 * 1_000))).unwrap_or_default();
+    let since = since_ms
+        .map(|since_ms| format!(" since {}", format_time(since_ms / 1_000 * 1_000)))
+        .unwrap_or_default();
     let message = format!("Pool {name} has no primary{since}, so new write connections wait or fail.");
-    Problem { since_ms, ..Problem::new(ProblemCode::WriterWithoutPrimary, message, advice).in_pool(name) }
+    Problem {
+        since_ms,
+        ..Problem::new(ProblemCode::WriterWithoutPrimary, message, advice).in_pool(name)
+    }
 }
 
 /// Describes a pool in which several PostgreSQL servers accept writes.
@@ -70,5 +91,8 @@ pub fn rival_primaries(pool: &PoolName, rivals: Vec<String>) -> Problem {
         join_names(&rivals, rivals.len())
     );
     let advice = "Stop, drain or demote all but one.";
-    Problem { of: rivals, ..Problem::new(ProblemCode::WriterWithoutPrimary, message, advice).in_pool(pool) }
+    Problem {
+        of: rivals,
+        ..Problem::new(ProblemCode::WriterWithoutPrimary, message, advice).in_pool(pool)
+    }
 }

@@ -23,16 +23,23 @@ pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Durat
         let advice = "Set `preset = \"wan\"` in `[cluster]` on all peers, and restart them.";
         return Some(Problem::new(ProblemCode::PresetUnsuitable, message, advice));
     }
-    let others = peers.iter().filter(|row| row.state != PeerState::Dead).filter_map(|row| {
-        let preset = row.setup.map(|setup| setup.preset).filter(|preset| *preset != own)?;
-        Some(format!("{} has `{}`", row.id, preset.name()))
-    });
+    let others = peers
+        .iter()
+        .filter(|row| row.state != PeerState::Dead)
+        .filter_map(|row| {
+            let preset = row.setup.map(|setup| setup.preset).filter(|preset| *preset != own)?;
+            Some(format!("{} has `{}`", row.id, preset.name()))
+        });
     let others: Vec<String> = others.collect();
     (!others.is_empty()).then(|| {
         let others = join_names(&others, others.len());
         let message =
             format!("This peer has the preset `{name}`, but {others}, so peers may take each other for dead.");
-        Problem::new(ProblemCode::PresetUnsuitable, message, "Set the same `preset` in `[cluster]` on all peers.")
+        Problem::new(
+            ProblemCode::PresetUnsuitable,
+            message,
+            "Set the same `preset` in `[cluster]` on all peers.",
+        )
     })
 }
 
@@ -49,13 +56,35 @@ mod tests {
         for (own, other, round_trip_ms, expected) in [
             (Preset::Lan, Some(Preset::Lan), 12, None),
             (Preset::Wan, None, 170, None),
-            (Preset::Lan, Some(Preset::Lan), 170, Some("Peer sin is 170 ms away, too far for the preset `lan`")),
-            (Preset::Wan, Some(Preset::Lan), 170, Some("This peer has the preset `wan`, but sin has `lan`")),
+            (
+                Preset::Lan,
+                Some(Preset::Lan),
+                170,
+                Some("Peer sin is 170 ms away, too far for the preset `lan`"),
+            ),
+            (
+                Preset::Wan,
+                Some(Preset::Lan),
+                170,
+                Some("This peer has the preset `wan`, but sin has `lan`"),
+            ),
         ] {
-            let setup = other.map(|preset| PeerSetup { preset, has_pools: true, ..PeerSetup::default() });
-            let row = PeerRow { setup, ..PeerRow::new(id.clone(), ([192, 0, 2, 9], 7_940).into(), sys::now()) };
+            let setup = other.map(|preset| PeerSetup {
+                preset,
+                has_pools: true,
+                ..PeerSetup::default()
+            });
+            let row = PeerRow {
+                setup,
+                ..PeerRow::new(id.clone(), ([192, 0, 2, 9], 7_940).into(), sys::now())
+            };
             let found = unsuitable_preset(own, &[row], Some((Duration::from_millis(round_trip_ms), &id)));
-            assert_eq!(found.as_ref().map(|problem| &problem.message[..expected.map_or(0, str::len)]), expected);
+            assert_eq!(
+                found
+                    .as_ref()
+                    .map(|problem| &problem.message[..expected.map_or(0, str::len)]),
+                expected
+            );
         }
     }
 }

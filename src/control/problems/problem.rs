@@ -176,15 +176,25 @@ impl Problem {
     /// Returns the problem as one of this pool.
     #[must_use]
     pub fn in_pool(self, pool: &PoolName) -> Self {
-        Self { pool: Some(pool.clone()), ..self }
+        Self {
+            pool: Some(pool.clone()),
+            ..self
+        }
     }
 
     /// Returns the kind and the subject, such as `nodes_missing:web:eu-west`. They stay when the message changes.
     pub fn key(&self) -> String {
         let code = serde_json::to_value(self.code).unwrap_or_default();
-        let (pool, region) = (self.pool.as_ref().map(PoolName::as_str), self.region.as_ref().map(RegionName::as_str));
+        let (pool, region) = (
+            self.pool.as_ref().map(PoolName::as_str),
+            self.region.as_ref().map(RegionName::as_str),
+        );
         let name = Some(self.name.as_str()).filter(|name| !name.is_empty());
-        [code.as_str(), pool, region, name].into_iter().flatten().collect::<Vec<_>>().join(":")
+        [code.as_str(), pool, region, name]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(":")
     }
 
     /// Returns the message and the advice as one text, which is also the summary of an alert.

@@ -46,14 +46,27 @@ pub fn region_problems(view: &View, managed: &ManagedState, now: Instant) -> Vec
         nodes.any(|node| node.is_usable() && view.region_of(&node.node) == region)
     };
     let others = |region: &RegionName| OtherRegionsStatus::from_view(view, region);
-    let full = view.region_loads(now).into_iter().filter(|(region, load)| !load.accepts_guests && is_served(region));
+    let full = view
+        .region_loads(now)
+        .into_iter()
+        .filter(|(region, load)| !load.accepts_guests && is_served(region));
     let full = full.map(|(region, load)| region_full(&region, load.demand, load.capacity, others(&region)));
-    full.chain(managed.shifts.iter().map(|(region, shift)| region_shifted(region, shift, others(region)))).collect()
+    full.chain(
+        managed
+            .shifts
+            .iter()
+            .map(|(region, shift)| region_shifted(region, shift, others(region))),
+    )
+    .collect()
 }
 
 fn region_full(region: &RegionName, demand: f64, capacity: f64, others: OtherRegionsStatus) -> Problem {
     let is_over = demand > capacity;
-    let (severity, state) = if is_over { (Severity::Warning, "full") } else { (Severity::Notice, "nearly full") };
+    let (severity, state) = if is_over {
+        (Severity::Warning, "full")
+    } else {
+        (Severity::Notice, "nearly full")
+    };
     let effect = match (is_over, others) {
         (true, OtherRegionsStatus::Usable) => "The others go to other regions if these have room. ",
         (true, OtherRegionsStatus::Missing | OtherRegionsStatus::Down) => "The others are rejected. ",
@@ -62,23 +75,58 @@ fn region_full(region: &RegionName, demand: f64, capacity: f64, others: OtherReg
     };
     let message = format!("Region {region} is {state}: it gets {demand:.0} requests/s and can serve {capacity:.0}.");
     let advice = format!("{effect}Add nodes to the region, or raise its capacity if the nodes can do more.");
-    Problem { severity, region: Some(region.clone()), ..Problem::new(ProblemCode::RegionFull, message, advice) }
+    Problem {
+        severity,
+        region: Some(region.clone()),
+        ..Problem::new(ProblemCode::RegionFull, message, advice)
+    }
 }
 
 fn region_shifted(region: &RegionName, shift: &ManagedShift, others: OtherRegionsStatus) -> Problem {
-    let ManagedShift { to, stays_percent, by, why, at_ms, until_ms, .. } = shift;
-    let to = to.as_ref().map_or_else(|| "to other regions".to_owned(), |to| format!("to region {to}"));
-    let part = if *stays_percent == 0 { String::new() } else { format!(", {stays_percent} % stays") };
-    let by = if by.is_empty() { String::new() } else { format!(" by {by}") };
-    let why = if why.is_empty() { String::new() } else { format!(": {why}") };
+    let ManagedShift {
+        to,
+        stays_percent,
+        by,
+        why,
+        at_ms,
+        until_ms,
+        ..
+    } = shift;
+    let to = to
+        .as_ref()
+        .map_or_else(|| "to other regions".to_owned(), |to| format!("to region {to}"));
+    let part = if *stays_percent == 0 {
+        String::new()
+    } else {
+        format!(", {stays_percent} % stays")
+    };
+    let by = if by.is_empty() {
+        String::new()
+    } else {
+        format!(" by {by}")
+    };
+    let why = if why.is_empty() {
+        String::new()
+    } else {
+        format!(": {why}")
+    };
     let message = match others {
         OtherRegionsStatus::Usable => format!("Traffic of region {region} is shifted {to}{by}{part}{why}."),
         OtherRegionsStatus::Missing | OtherRegionsStatus::Down => {
             format!("Traffic of region {region} was shifted{by}, but stays there: no other region can serve it.")
         }
     };
-    let problem = Problem::new(ProblemCode::RegionShifted, message, "Return the traffic when the region is ready.");
-    Problem { region: Some(region.clone()), since_ms: Some(*at_ms), until_ms: *until_ms, ..problem }
+    let problem = Problem::new(
+        ProblemCode::RegionShifted,
+        message,
+        "Return the traffic when the region is ready.",
+    );
+    Problem {
+        region: Some(region.clone()),
+        since_ms: Some(*at_ms),
+        until_ms: *until_ms,
+        ..problem
+    }
 }
 
 #[cfg(test)]
@@ -91,10 +139,18 @@ mod tests {
     fn no_problem_promises_the_help_of_regions_that_cannot_help() {
         let region: RegionName = "us".parse().unwrap();
         for (demand, others, expected) in [
-            (130.0, OtherRegionsStatus::Usable, "The others go to other regions if these have room. Add nodes"),
+            (
+                130.0,
+                OtherRegionsStatus::Usable,
+                "The others go to other regions if these have room. Add nodes",
+            ),
             (130.0, OtherRegionsStatus::Down, "The others are rejected. Add nodes"),
             (130.0, OtherRegionsStatus::Missing, "The others are rejected. Add nodes"),
-            (110.0, OtherRegionsStatus::Usable, "It takes no requests of other regions. Add nodes"),
+            (
+                110.0,
+                OtherRegionsStatus::Usable,
+                "It takes no requests of other regions. Add nodes",
+            ),
             (110.0, OtherRegionsStatus::Missing, "Add nodes"),
         ] {
             let advice = region_full(&region, demand, 120.0, others).advice;
@@ -106,10 +162,19 @@ mod tests {
         });
         let shift = serde_json::from_value(shift).unwrap();
         for (others, expected) in [
-            (OtherRegionsStatus::Usable, "is shifted to region eu by ada, 20 % stays: new disks."),
-            (OtherRegionsStatus::Down, "was shifted by ada, but stays there: no other region can serve it."),
+            (
+                OtherRegionsStatus::Usable,
+                "is shifted to region eu by ada, 20 % stays: new disks.",
+            ),
+            (
+                OtherRegionsStatus::Down,
+                "was shifted by ada, but stays there: no other region can serve it.",
+            ),
         ] {
-            assert_eq!(region_shifted(&region, &shift, others).message, format!("Traffic of region us {expected}"));
+            assert_eq!(
+                region_shifted(&region, &shift, others).message,
+                format!("Traffic of region us {expected}")
+            );
         }
     }
 }

@@ -26,13 +26,23 @@ impl StartTimes {
     /// have ended.
     pub fn update(&mut self, problems: &mut [Problem], now_ms: u64) {
         for problem in problems {
-            let began = Period { since_ms: problem.since_ms.unwrap_or(now_ms), seen_ms: now_ms };
+            let began = Period {
+                since_ms: problem.since_ms.unwrap_or(now_ms),
+                seen_ms: now_ms,
+            };
             let is_one = problem.of.is_empty() || problem.since_ms.is_some();
-            let names = if is_one { vec![problem.key()] } else { problem.of.clone() };
+            let names = if is_one {
+                vec![problem.key()]
+            } else {
+                problem.of.clone()
+            };
             let starts = names.into_iter().map(|name| {
                 let period = self.0.entry((problem.code, name)).or_insert(began);
                 period.seen_ms = now_ms;
-                if problem.since_ms.is_some_and(|known| known.abs_diff(period.since_ms) > JITTER_MS) {
+                if problem
+                    .since_ms
+                    .is_some_and(|known| known.abs_diff(period.since_ms) > JITTER_MS)
+                {
                     *period = began;
                 }
                 period.since_ms
@@ -49,7 +59,9 @@ impl StartTimes {
 
     /// Returns the time since which a node is down; `None` if that was not seen.
     pub fn down_since_ms(&self, node: &str) -> Option<u64> {
-        self.0.get(&(ProblemCode::NodesMissing, node.to_owned())).map(|period| period.since_ms)
+        self.0
+            .get(&(ProblemCode::NodesMissing, node.to_owned()))
+            .map(|period| period.since_ms)
     }
 
     /// Notes that a node which is down has been so since an earlier time.
@@ -70,7 +82,10 @@ mod tests {
             of: of.iter().map(ToString::to_string).collect(),
             ..Problem::new(code, "", "")
         };
-        let (down, full) = (|of| problem(ProblemCode::NodesMissing, of), || problem(ProblemCode::RegionFull, &[]));
+        let (down, full) = (
+            |of| problem(ProblemCode::NodesMissing, of),
+            || problem(ProblemCode::RegionFull, &[]),
+        );
         let mut times = StartTimes::default();
         for (now_ms, mut problems, expected) in [
             (1_000, vec![down(&["a"]), full()], &[1_000, 1_000][..]),
@@ -80,12 +95,40 @@ mod tests {
             // The load was below the limit only for a moment.
             (5_000, vec![down(&["b"]), full()], &[5_000, 1_000]),
             (5_001 + LOAD_PAUSE_MS, Vec::new(), &[]),
-            (60_000, vec![Problem { since_ms: Some(7), ..down(&["a"]) }, full()], &[7, 60_000]),
-            (61_000, vec![Problem { since_ms: Some(9), ..down(&["a", "b"]) }], &[7]),
-            (62_000, vec![Problem { since_ms: Some(60_500), ..down(&["b"]) }], &[60_500]),
+            (
+                60_000,
+                vec![
+                    Problem {
+                        since_ms: Some(7),
+                        ..down(&["a"])
+                    },
+                    full(),
+                ],
+                &[7, 60_000],
+            ),
+            (
+                61_000,
+                vec![Problem {
+                    since_ms: Some(9),
+                    ..down(&["a", "b"])
+                }],
+                &[7],
+            ),
+            (
+                62_000,
+                vec![Problem {
+                    since_ms: Some(60_500),
+                    ..down(&["b"])
+                }],
+                &[60_500],
+            ),
         ] {
             times.update(&mut problems, now_ms);
-            assert_eq!(problems.iter().flat_map(|problem| problem.since_ms).collect::<Vec<_>>(), expected, "{now_ms}");
+            assert_eq!(
+                problems.iter().flat_map(|problem| problem.since_ms).collect::<Vec<_>>(),
+                expected,
+                "{now_ms}"
+            );
         }
     }
 }

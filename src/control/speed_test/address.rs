@@ -86,7 +86,10 @@ fn is_private_name(name: &str) -> bool {
         "home.arpa",
     ];
     let name = name.strip_suffix('.').unwrap_or(name);
-    let is_below = |domain: &&str| name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_below = |domain: &&str| {
+        name.strip_suffix(domain)
+            .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    };
     !name.contains('.') || PRIVATE.iter().any(is_below)
 }
 
@@ -125,21 +128,30 @@ impl AllowedTargets {
             return Ok(());
         }
 
-        guard.check(&Host::Ip(address.ip()), address).map_err(|error| error.to_string())
+        guard
+            .check(&Host::Ip(address.ip()), address)
+            .map_err(|error| error.to_string())
     }
 
     /// Checks that a measurement may connect to this address of the host `server`. `listens` has the addresses at which
     /// this peer listens.
     pub fn allows(&self, server: &Host, address: SocketAddr, listens: &[SocketAddr]) -> Result<(), String> {
-        let is_own = |target| listens.iter().any(|own| reaches_listener(target, *own, sys::is_local_address));
-        self.check_address(address, AddressOrigin::from_host(server), is_own).map_err(|refused| refused.to_string())
+        let is_own = |target| {
+            listens
+                .iter()
+                .any(|own| reaches_listener(target, *own, sys::is_local_address))
+        };
+        self.check_address(address, AddressOrigin::from_host(server), is_own)
+            .map_err(|refused| refused.to_string())
     }
 
     /// Returns true if the settings allow that the download of a speed test is redirected to this host.
     pub(super) fn allows_redirect_to(&self, host: &Host) -> bool {
         let host = host.to_string();
         let host = host.trim_start_matches('[').trim_end_matches(']').trim_end_matches('.');
-        self.hosts.iter().any(|allowed| matches_pattern(allowed.as_str().as_bytes(), host.as_bytes(), true))
+        self.hosts
+            .iter()
+            .any(|allowed| matches_pattern(allowed.as_str().as_bytes(), host.as_bytes(), true))
     }
 }
 
@@ -158,7 +170,10 @@ mod tests {
 
     fn check(networks: &[&str], address: &str, origin: AddressOrigin) -> Result<(), ForbiddenAddressError> {
         let networks = networks.iter().map(|network| network.parse().unwrap()).collect();
-        let allowed = AllowedTargets { networks, hosts: Vec::new() };
+        let allowed = AllowedTargets {
+            networks,
+            hosts: Vec::new(),
+        };
         allowed.check_address(SocketAddr::new(address.parse().unwrap(), 80), origin, |_| false)
     }
 
@@ -190,7 +205,11 @@ mod tests {
             ("255.255.255.255", AddressKind::Reserved),
             ("100::1", AddressKind::Reserved),
         ] {
-            for origin in [AddressOrigin::Literal, AddressOrigin::PublicName, AddressOrigin::PrivateName] {
+            for origin in [
+                AddressOrigin::Literal,
+                AddressOrigin::PublicName,
+                AddressOrigin::PrivateName,
+            ] {
                 let result = check(&[], address, origin);
                 assert!(
                     matches!(result, Err(ForbiddenAddressError::Kind(_, actual)) if actual == kind),
@@ -202,11 +221,21 @@ mod tests {
 
     #[test]
     fn private_addresses_are_rejected_for_public_names() {
-        for address in ["10.0.0.1", "172.31.0.1", "192.168.1.1", "100.64.0.1", "fd12::1", "::ffff:10.0.0.1"] {
+        for address in [
+            "10.0.0.1",
+            "172.31.0.1",
+            "192.168.1.1",
+            "100.64.0.1",
+            "fd12::1",
+            "::ffff:10.0.0.1",
+        ] {
             assert_eq!(check(&[], address, AddressOrigin::Literal), Ok(()), "{address}");
             assert_eq!(check(&[], address, AddressOrigin::PrivateName), Ok(()), "{address}");
             let result = check(&[], address, AddressOrigin::PublicName);
-            assert!(matches!(result, Err(ForbiddenAddressError::PrivateOfPublicName(_))), "{address}");
+            assert!(
+                matches!(result, Err(ForbiddenAddressError::PrivateOfPublicName(_))),
+                "{address}"
+            );
         }
         for (name, is_private) in [
             ("files", true),
@@ -218,7 +247,11 @@ mod tests {
             ("mylan", true),
             ("a.mylan", false),
         ] {
-            let origin = if is_private { AddressOrigin::PrivateName } else { AddressOrigin::PublicName };
+            let origin = if is_private {
+                AddressOrigin::PrivateName
+            } else {
+                AddressOrigin::PublicName
+            };
             assert_eq!(AddressOrigin::from_host(&Host::Name(name.into())), origin, "{name}");
         }
     }
@@ -226,7 +259,10 @@ mod tests {
     #[test]
     fn an_allowed_network_allows_exactly_its_own_addresses() {
         assert_eq!(check(&["127.0.0.0/8"], "127.0.0.1", AddressOrigin::PublicName), Ok(()));
-        assert_eq!(check(&["127.0.0.0/8"], "::ffff:127.0.0.1", AddressOrigin::PublicName), Ok(()));
+        assert_eq!(
+            check(&["127.0.0.0/8"], "::ffff:127.0.0.1", AddressOrigin::PublicName),
+            Ok(())
+        );
         assert!(check(&["127.0.0.0/8"], "::1", AddressOrigin::PublicName).is_err());
         assert!(check(&["10.0.0.0/8"], "169.254.169.254", AddressOrigin::Literal).is_err());
         // Only the embedded address, which receives the connection, counts.
@@ -252,8 +288,10 @@ mod tests {
         let here: IpAddr = "10.0.0.5".parse().unwrap();
         let is_here = |ip: IpAddr| ip == here || ip.is_loopback();
         let is_own = |target| [api, web].into_iter().any(|own| reaches_listener(target, own, is_here));
-        let allowed =
-            AllowedTargets { networks: vec!["0.0.0.0/0".parse().unwrap(), "::/0".parse().unwrap()], hosts: vec![] };
+        let allowed = AllowedTargets {
+            networks: vec!["0.0.0.0/0".parse().unwrap(), "::/0".parse().unwrap()],
+            hosts: vec![],
+        };
         for (address, own) in [
             ("127.0.0.1:8080", true),
             ("[::ffff:127.0.0.1]:8080", true),
@@ -267,15 +305,24 @@ mod tests {
         ] {
             for origin in [AddressOrigin::Node, AddressOrigin::Literal] {
                 let result = allowed.check_address(address.parse().unwrap(), origin, is_own);
-                assert_eq!(matches!(result, Err(ForbiddenAddressError::Own(_))), own, "{address}: {result:?}");
+                assert_eq!(
+                    matches!(result, Err(ForbiddenAddressError::Own(_))),
+                    own,
+                    "{address}: {result:?}"
+                );
             }
         }
     }
 
     #[test]
     fn redirects_are_allowed_only_to_configured_hosts() {
-        let hosts = ["cdn.example", "*.speed.example"].map(|host| host.parse().unwrap()).to_vec();
-        let allowed = AllowedTargets { networks: Vec::new(), hosts };
+        let hosts = ["cdn.example", "*.speed.example"]
+            .map(|host| host.parse().unwrap())
+            .to_vec();
+        let allowed = AllowedTargets {
+            networks: Vec::new(),
+            hosts,
+        };
         let allows = |host: &str| allowed.allows_redirect_to(&Host::Name(host.into()));
         assert!(allows("cdn.example") && allows("a.speed.example") && allows("cdn.example."));
         assert!(!allows("a.cdn.example") && !allows("speed.example") && !allows("evil.example"));

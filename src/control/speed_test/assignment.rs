@@ -27,8 +27,14 @@ pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> 
     let members = view.members();
     let own = &members.own().id;
     let of_nodes = view.pools().flat_map(|pool| {
-        let every = pool.pool.speed_test.as_ref().and_then(|testing| Some((testing.every?, testing.from)));
-        let nodes = every.into_iter().flat_map(|every| pool.nodes.iter().map(move |node| (every, node)));
+        let every = pool
+            .pool
+            .speed_test
+            .as_ref()
+            .and_then(|testing| Some((testing.every?, testing.from)));
+        let nodes = every
+            .into_iter()
+            .flat_map(|every| pool.nodes.iter().map(move |node| (every, node)));
         nodes.filter(|((_, from), node)| {
             let is_one = || select_measuring_peer(view, &pool.pool, node) == own;
             node.node.admin != AdminState::Disabled
@@ -55,7 +61,12 @@ pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> 
 /// when the node moves to another server, so that results before and after the move are comparable.
 pub(super) fn select_measuring_peer<'v>(view: &'v View, pool: &Pool, node: &NodeView) -> &'v PeerId {
     let key = NodeKey::of_name(&node.node.id);
-    &ObservedNode { key, ..ObservedNode::new(&node.node, pool.observe) }.responsible_peer(view.members()).id
+    &ObservedNode {
+        key,
+        ..ObservedNode::new(&node.node, pool.observe)
+    }
+    .responsible_peer(view.members())
+    .id
 }
 
 pub(super) fn placement_key(node: &NodeView) -> NodeKey {
@@ -68,7 +79,11 @@ pub(super) fn select_link_peers<'v>(view: &'v View, from: &PeerId) -> Vec<&'v Pe
     let other_members = || view.members().iter().filter(|member| member.id != *from);
     let regions: BTreeSet<&RegionName> = other_members().map(|member| &member.region).collect();
     let next = |region: &RegionName| {
-        let there = || other_members().filter(|member| member.region == *region).map(|member| &member.id);
+        let there = || {
+            other_members()
+                .filter(|member| member.region == *region)
+                .map(|member| &member.id)
+        };
         there().find(|id| *id > from).or_else(|| there().next())
     };
     regions.into_iter().filter_map(next).collect()
@@ -88,7 +103,9 @@ pub(super) fn plan_node_test(
         return Err(format!("node {id} is disabled"));
     }
     if node.node.is_carried {
-        return Err(format!("this peer does not connect to node {id} by itself; a peer of its region has to test it"));
+        return Err(format!(
+            "this peer does not connect to node {id} by itself; a peer of its region has to test it"
+        ));
     }
     // `max_connections` applies to each peer separately.
     let busy = u64::from(view.highest_in_flight_at_one_peer(node)) * 100;
@@ -103,19 +120,33 @@ pub(super) fn plan_node_test(
     let testing = pool.pool.speed_test.clone().unwrap_or_default();
     let reached = |node: &NodeView| {
         let at = *node.addresses.first().filter(|_| !node.node.is_carried)?;
-        Some(NodeEndpoint { address: node.node.address.clone(), at, transport: pool.pool.transport(&node.node) })
+        Some(NodeEndpoint {
+            address: node.node.address.clone(),
+            at,
+            transport: pool.pool.transport(&node.node),
+        })
     };
     let is_through = matches!(testing.way, SpeedTestPath::HttpProxy | SpeedTestPath::Socks5);
-    let other_nodes = pool.nodes.iter().filter(|other| is_through && other.node.id != *id && other.is_usable());
+    let other_nodes = pool
+        .nodes
+        .iter()
+        .filter(|other| is_through && other.node.id != *id && other.is_usable());
     let plan = NodeTestPlan {
         id: test,
         own: own.clone(),
-        of: SpeedTestSubject::Node { node: id.clone(), pool: pool.pool.name.clone(), server: node.node.server.clone() },
+        of: SpeedTestSubject::Node {
+            node: id.clone(),
+            pool: pool.pool.name.clone(),
+            server: node.node.server.clone(),
+        },
         region: view.region_of(&node.node).clone(),
         node: reached(node).ok_or_else(|| format!("the host name of node {id} has no IP address"))?,
         size: size.unwrap_or(testing.size),
         testing,
-        other_nodes: other_nodes.filter_map(|other| reached(other)).take(OTHERS_MAX).collect(),
+        other_nodes: other_nodes
+            .filter_map(|other| reached(other))
+            .take(OTHERS_MAX)
+            .collect(),
     };
     Ok((plan, placement_key(node)))
 }
@@ -138,14 +169,21 @@ mod tests {
         node.max_connections = NonZeroU32::new(100).unwrap();
         let mut pool = Pool::new("web".parse().unwrap());
         pool.nodes.push(node);
-        let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "ams-1".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let members = Arc::new(Members::alone(own.clone()));
         let view = first_view(&Catalog::new(vec![pool]).unwrap(), members, sys::now());
         let live = &view.node(&id).unwrap().1.live;
         let plan_test = || plan_node_test(&view, &id, "ams-1-7".to_owned(), None, &own).map(drop);
         live.add_in_flight_without_slot(70);
         live.set_in_flight_at_other_peers(300);
-        assert_eq!(plan_test(), Ok(()), "the connections of all peers together do not count");
+        assert_eq!(
+            plan_test(),
+            Ok(()),
+            "the connections of all peers together do not count"
+        );
         live.add_in_flight_without_slot(1);
         let busy = "node web-1 is busy with 71 of 100 connections; nodes are not tested above 70 %";
         assert_eq!(plan_test(), Err(busy.to_owned()));

@@ -62,7 +62,8 @@ impl CongestionController {
     /// Returns the number of the part of the transfer to send now, if any.
     pub(super) fn next_part_to_send(&mut self, now: Instant) -> Option<u32> {
         let before = self.in_flight.len();
-        self.in_flight.retain(|_, sent| now.saturating_duration_since(*sent) < LOST_AFTER);
+        self.in_flight
+            .retain(|_, sent| now.saturating_duration_since(*sent) < LOST_AFTER);
         if self.in_flight.len() < before {
             self.lost += u32::try_from(before - self.in_flight.len()).unwrap_or(u32::MAX);
             self.window = 1.0;
@@ -81,7 +82,9 @@ impl CongestionController {
 
     /// Handles the other peer's receipt for a part of the transfer.
     pub(super) fn handle_receipt(&mut self, number: u32, now: Instant) {
-        let Some(sent) = self.in_flight.remove(&number) else { return };
+        let Some(sent) = self.in_flight.remove(&number) else {
+            return;
+        };
         let took = now.saturating_duration_since(sent);
         let soonest = self.soonest.map_or(took, |soonest| soonest.min(took));
         self.soonest = Some(soonest);
@@ -90,7 +93,10 @@ impl CongestionController {
         if took <= soonest + queue_max {
             let more = if self.is_new { 1.0 } else { 1.0 / self.window };
             self.window = (self.window + more).min(WINDOW_MAX);
-        } else if self.shrank.is_none_or(|shrank| now.saturating_duration_since(shrank) > took) {
+        } else if self
+            .shrank
+            .is_none_or(|shrank| now.saturating_duration_since(shrank) > took)
+        {
             self.is_new = false;
             self.shrank = Some(now);
             self.window = (self.window * 0.85).max(1.0);
@@ -101,7 +107,11 @@ impl CongestionController {
     /// Returns the next time at which there may be a part of the transfer to send, unless a receipt comes before.
     pub(super) fn next_wakeup(&self, now: Instant) -> Instant {
         let lost_at = self.in_flight.values().min().map_or(now, |sent| *sent + LOST_AFTER);
-        if self.left == 0 || self.is_window_full() { lost_at } else { self.not_before.max(now) }
+        if self.left == 0 || self.is_window_full() {
+            lost_at
+        } else {
+            self.not_before.max(now)
+        }
     }
 
     fn is_window_full(&self) -> bool {
@@ -168,7 +178,10 @@ mod tests {
     fn the_link_speed_is_measured_with_a_short_queue() {
         for (mbps, round_trip_ms) in [(5.0, 1), (20.0, 1), (50.0, 5), (10.0, 40), (80.0, 1)] {
             let (measured, queue) = simulate_link(mbps, Duration::from_millis(round_trip_ms));
-            assert!((measured / mbps - 1.0).abs() < 0.1, "{measured} of {mbps} at {round_trip_ms} ms");
+            assert!(
+                (measured / mbps - 1.0).abs() < 0.1,
+                "{measured} of {mbps} at {round_trip_ms} ms"
+            );
             let part = Duration::from_secs_f64(PART_BYTES as f64 * 8.0 / mbps / 1e6);
             // At first the window and the queue double every round trip, until the first late response arrives.
             assert!(queue <= 2 * QUEUE_MAX + 3 * part, "{queue:?} at {mbps}");
@@ -192,6 +205,9 @@ mod tests {
             controller.next_part_to_send(now);
             now = controller.next_wakeup(now).max(now + Duration::from_millis(1));
         }
-        assert_eq!((controller.lost_parts(), controller.received_bytes(), controller.mbps()), (3, 0, None));
+        assert_eq!(
+            (controller.lost_parts(), controller.received_bytes(), controller.mbps()),
+            (3, 0, None)
+        );
     }
 }

@@ -93,7 +93,11 @@ impl ConnectionPath {
                 let stream = with_deadline(deadline, TestConnectError::Target, TcpStream::connect(target)).await?;
                 let latency = sys::now().saturating_duration_since(began);
                 let _ = stream.set_nodelay(true);
-                Ok(TestConnection { stream: Box::new(stream), latency, refused: None })
+                Ok(TestConnection {
+                    stream: Box::new(stream),
+                    latency,
+                    refused: None,
+                })
             }
             Self::HttpProxy(proxy) => {
                 let mut stream = proxy.connect(deadline).await?;
@@ -104,13 +108,21 @@ impl ConnectionPath {
                 )
                 .await?
                 {
-                    Ok(latency) => Ok(TestConnection { stream, latency, refused: None }),
-                    Err(TunnelRefusal { status: 407, .. }) => {
-                        Err(TestConnectError::Node("the proxy rejects the user or the password (407)".to_owned()))
-                    }
+                    Ok(latency) => Ok(TestConnection {
+                        stream,
+                        latency,
+                        refused: None,
+                    }),
+                    Err(TunnelRefusal { status: 407, .. }) => Err(TestConnectError::Node(
+                        "the proxy rejects the user or the password (407)".to_owned(),
+                    )),
                     Err(refusal) if refusal.may_forward_requests() && target.port() != 443 => {
                         let stream = proxy.connect(deadline).await?;
-                        Ok(TestConnection { stream, latency: Duration::ZERO, refused: Some(refusal) })
+                        Ok(TestConnection {
+                            stream,
+                            latency: Duration::ZERO,
+                            refused: Some(refusal),
+                        })
                     }
                     Err(TunnelRefusal { status, .. }) => {
                         Err(TestConnectError::Target(format!("the proxy responds with {status}")))
@@ -119,11 +131,23 @@ impl ConnectionPath {
             }
             Self::Socks5(proxy) => {
                 let mut stream = proxy.connect(deadline).await?;
-                with_deadline(deadline, TestConnectError::Node, authenticate_socks5(&mut stream, proxy.login.as_ref()))
-                    .await?;
-                let latency =
-                    with_deadline(deadline, TestConnectError::Target, time_socks5_connect(&mut stream, target)).await?;
-                Ok(TestConnection { stream, latency, refused: None })
+                with_deadline(
+                    deadline,
+                    TestConnectError::Node,
+                    authenticate_socks5(&mut stream, proxy.login.as_ref()),
+                )
+                .await?;
+                let latency = with_deadline(
+                    deadline,
+                    TestConnectError::Target,
+                    time_socks5_connect(&mut stream, target),
+                )
+                .await?;
+                Ok(TestConnection {
+                    stream,
+                    latency,
+                    refused: None,
+                })
             }
         }
     }
@@ -150,7 +174,9 @@ impl Proxy {
 
 /// Performs a TLS handshake over an established connection.
 pub(super) async fn connect_tls(stream: BoxedStream, (config, name): &TlsParameters) -> io::Result<BoxedStream> {
-    let stream = TlsConnector::from(Arc::clone(config)).connect(name.clone(), stream).await;
+    let stream = TlsConnector::from(Arc::clone(config))
+        .connect(name.clone(), stream)
+        .await;
     let stream = stream.map_err(|error| io::Error::other(ClientHandshakeError::new(error, name.clone())))?;
     Ok(Box::new(stream))
 }
@@ -207,7 +233,10 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(5);
 
     fn login(user: &str, password: &str) -> ProxyLogin {
-        ProxyLogin { user: user.into(), password: password.as_bytes().into() }
+        ProxyLogin {
+            user: user.into(),
+            password: password.as_bytes().into(),
+        }
     }
 
     /// Starts a server that sends one of these responses after each read. The task returns what it read.
@@ -234,15 +263,22 @@ mod tests {
         address: SocketAddr,
         login: Option<ProxyLogin>,
     ) -> Result<TestConnection, TestConnectError> {
-        let path = path(Proxy { address, tls: None, login });
-        path.open_connection("192.0.2.7:443".parse().unwrap(), sys::now() + TIMEOUT).await
+        let path = path(Proxy {
+            address,
+            tls: None,
+            login,
+        });
+        path.open_connection("192.0.2.7:443".parse().unwrap(), sys::now() + TIMEOUT)
+            .await
     }
 
     #[tokio::test]
     async fn a_socks_proxy_gets_the_login_and_the_checked_address() {
         let granted = vec![5, 0, 0, 1, 10, 0, 0, 1, 0, 80];
         let (address, serving) = server(vec![vec![5, 2], vec![1, 0], granted]).await;
-        open(ConnectionPath::Socks5, address, Some(login("ann", "pw"))).await.unwrap();
+        open(ConnectionPath::Socks5, address, Some(login("ann", "pw")))
+            .await
+            .unwrap();
         let requests = serving.await.unwrap();
         assert_eq!(requests[0], [5, 2, 0, 2]);
         assert_eq!(requests[1], b"\x01\x03ann\x02pw");
@@ -252,8 +288,14 @@ mod tests {
     #[tokio::test]
     async fn connection_errors_name_the_proxy_or_the_target_as_the_cause() {
         for (responses, error) in [
-            (vec![vec![5, 0xff]], TestConnectError::Node("the proxy requires a user and a password".to_owned())),
-            (vec![vec![4, 0]], TestConnectError::Node("it is not a SOCKS5 proxy".to_owned())),
+            (
+                vec![vec![5, 0xff]],
+                TestConnectError::Node("the proxy requires a user and a password".to_owned()),
+            ),
+            (
+                vec![vec![4, 0]],
+                TestConnectError::Node("it is not a SOCKS5 proxy".to_owned()),
+            ),
             (
                 vec![vec![5, 0], vec![5, 5, 0, 1, 0, 0, 0, 0, 0, 0]],
                 TestConnectError::Target("connection refused".to_owned()),
@@ -263,7 +305,10 @@ mod tests {
             assert_eq!(open(ConnectionPath::Socks5, address, None).await.err(), Some(error));
         }
         for (response, error) in [
-            ("HTTP/1.1 502 Bad\r\n\r\n", TestConnectError::Target("the proxy responds with 502".to_owned())),
+            (
+                "HTTP/1.1 502 Bad\r\n\r\n",
+                TestConnectError::Target("the proxy responds with 502".to_owned()),
+            ),
             (
                 "HTTP/1.1 407 Who\r\n\r\n",
                 TestConnectError::Node("the proxy rejects the user or the password (407)".to_owned()),
@@ -276,7 +321,10 @@ mod tests {
             let (address, _serving) = server(vec![response.as_bytes().to_vec()]).await;
             assert_eq!(open(ConnectionPath::HttpProxy, address, None).await.err(), Some(error));
         }
-        let unused_address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let unused_address = std::net::TcpListener::bind("127.0.0.1:0")
+            .unwrap()
+            .local_addr()
+            .unwrap();
         assert!(matches!(
             open(ConnectionPath::Socks5, unused_address, None).await.err(),
             Some(TestConnectError::Node(_))
@@ -286,9 +334,14 @@ mod tests {
     #[tokio::test]
     async fn an_http_proxy_gets_the_login_and_the_checked_address() {
         let (address, serving) = server(vec![b"HTTP/1.1 200 Connection established\r\n\r\n".to_vec()]).await;
-        open(ConnectionPath::HttpProxy, address, Some(login("ann", "pw"))).await.unwrap();
+        open(ConnectionPath::HttpProxy, address, Some(login("ann", "pw")))
+            .await
+            .unwrap();
         let request = String::from_utf8(serving.await.unwrap().remove(0)).unwrap();
-        assert!(request.starts_with("CONNECT 192.0.2.7:443 HTTP/1.1\r\nHost: 192.0.2.7:443\r\n"), "{request}");
+        assert!(
+            request.starts_with("CONNECT 192.0.2.7:443 HTTP/1.1\r\nHost: 192.0.2.7:443\r\n"),
+            "{request}"
+        );
         assert!(request.contains("Proxy-Authorization: Basic YW5uOnB3\r\n"), "{request}");
     }
 }

@@ -41,7 +41,12 @@ pub struct SpeedHandle {
 
 impl SpeedHandle {
     pub(super) fn new(catalog: CatalogHandle, requests: mpsc::Sender<SpeedPartRequest>) -> Self {
-        Self { catalog, results: Results::default(), requests, jobs: Arc::new(Semaphore::new(JOBS_MAX)) }
+        Self {
+            catalog,
+            results: Results::default(),
+            requests,
+            jobs: Arc::new(Semaphore::new(JOBS_MAX)),
+        }
     }
 
     pub(super) fn own(&self) -> &PeerId {
@@ -55,7 +60,10 @@ impl SpeedHandle {
         let (context, request) = (self.catalog.context(), SpeedTestRequest::Results { node });
         let here = self.request_locally(self.own().clone(), request.clone());
         let (responses, missing) = context.call_all(&request, |_| true, ANSWER_LIMIT, here).await;
-        let results = responses.into_iter().filter_map(|(_, response)| response.into_results()).flatten();
+        let results = responses
+            .into_iter()
+            .filter_map(|(_, response)| response.into_results())
+            .flatten();
         let by_id: BTreeMap<_, _> = results.map(|result| (result.id.clone(), result)).collect();
         let mut found: Vec<SpeedTestResult> = by_id.into_values().collect();
         found.sort_by_key(|result| result.at_ms);
@@ -71,7 +79,9 @@ impl SpeedHandle {
     /// Returns the newest speed test result of each node and link from a peer, which may be this one. Returns `None` if
     /// the peer does not respond.
     pub async fn results_of(&self, peer: &PeerId) -> Option<Vec<SpeedTestResult>> {
-        self.send_request(peer, SpeedTestRequest::Results { node: None }).await?.into_results()
+        self.send_request(peer, SpeedTestRequest::Results { node: None })
+            .await?
+            .into_results()
     }
 
     /// Sends a request about speed tests to a peer, which may be this one. Returns `None` if it does not respond.
@@ -98,7 +108,10 @@ impl SpeedHandle {
         }
         let (reply, answer) = oneshot::channel();
         let exchange = async {
-            self.requests.send(SpeedPartRequest { request, from, reply }).await.ok()?;
+            self.requests
+                .send(SpeedPartRequest { request, from, reply })
+                .await
+                .ok()?;
             answer.await.ok()
         };
         timeout(ANSWER_LIMIT, exchange).await.ok()?

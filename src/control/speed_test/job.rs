@@ -79,7 +79,12 @@ impl SpeedTestJob {
         let mut parts = Vec::new();
         for id in nodes {
             let Some((pool, node)) = view.node(id) else { continue };
-            let from = pool.pool.speed_test.as_ref().map(|testing| testing.from).unwrap_or_default();
+            let from = pool
+                .pool
+                .speed_test
+                .as_ref()
+                .map(|testing| testing.from)
+                .unwrap_or_default();
             let peers: Vec<&PeerId> = match (by, from) {
                 (PeerSelection::Peer(peer), _) => vec![peer],
                 (PeerSelection::AsPool, SpeedTestPeers::One) => vec![select_measuring_peer(view, &pool.pool, node)],
@@ -87,7 +92,11 @@ impl SpeedTestJob {
                     view.members().iter().map(|peer| &peer.id).collect()
                 }
             };
-            parts.extend(peers.into_iter().map(|peer| (peer.clone(), TestTarget::Node(id.clone()))));
+            parts.extend(
+                peers
+                    .into_iter()
+                    .map(|peer| (peer.clone(), TestTarget::Node(id.clone()))),
+            );
         }
         Self { parts, size }
     }
@@ -96,7 +105,12 @@ impl SpeedTestJob {
     pub fn of_peers(view: &View, size: Option<SpeedTestSize>) -> Self {
         let members = view.members().iter().map(|member| &member.id);
         let ways = members.flat_map(|from| select_link_peers(view, from).into_iter().map(move |to| (from, to)));
-        Self { parts: ways.map(|(from, to)| (from.clone(), TestTarget::Peer(to.clone()))).collect(), size }
+        Self {
+            parts: ways
+                .map(|(from, to)| (from.clone(), TestTarget::Peer(to.clone())))
+                .collect(),
+            size,
+        }
     }
 
     /// Returns the number of speed tests in the job.
@@ -127,7 +141,11 @@ impl SpeedHandle {
                     let outcome = handle.run_test_on_peer(&peer, &subject, size, &events).await;
                     let last = match outcome {
                         Ok(result) => SpeedTestEvent::Over(result),
-                        Err(why) => SpeedTestEvent::NotDone { peer: peer.clone(), subject, why },
+                        Err(why) => SpeedTestEvent::NotDone {
+                            peer: peer.clone(),
+                            subject,
+                            why,
+                        },
                     };
                     if events.send(last).await.is_err() {
                         return;
@@ -150,7 +168,11 @@ impl SpeedHandle {
         let id = format!("{}-{}-{:08x}", self.own(), sys::wall_now_ms(), Rng::new().bits() >> 32);
         let mut attempts = 0;
         loop {
-            let run = SpeedTestRequest::Run { id: id.clone(), subject: subject.clone(), size };
+            let run = SpeedTestRequest::Run {
+                id: id.clone(),
+                subject: subject.clone(),
+                size,
+            };
             match self.send_request(peer, run).await {
                 Some(SpeedTestResponse::Noted) => break,
                 Some(SpeedTestResponse::Full) if attempts < FULL_MAX => {
@@ -158,17 +180,27 @@ impl SpeedHandle {
                     sleep(FULL_PAUSE).await;
                 }
                 Some(SpeedTestResponse::Full) => {
-                    return Err(format!("too many speed tests are waiting on peer {peer}; try again later"));
+                    return Err(format!(
+                        "too many speed tests are waiting on peer {peer}; try again later"
+                    ));
                 }
                 _ => return Err(silent()),
             }
         }
         let mut last_response = sys::now();
         loop {
-            match self.send_request(peer, SpeedTestRequest::Follow { id: id.clone() }).await {
+            match self
+                .send_request(peer, SpeedTestRequest::Follow { id: id.clone() })
+                .await
+            {
                 Some(SpeedTestResponse::Goes { progress, behind }) => {
                     last_response = sys::now();
-                    let goes = SpeedTestEvent::Goes { peer: peer.clone(), subject: subject.clone(), progress, behind };
+                    let goes = SpeedTestEvent::Goes {
+                        peer: peer.clone(),
+                        subject: subject.clone(),
+                        progress,
+                        behind,
+                    };
                     // A slow receiver misses some progress events.
                     if let Err(mpsc::error::TrySendError::Closed(_)) = events.try_send(goes) {
                         return Err("canceled, because no client is waiting for the result".to_owned());

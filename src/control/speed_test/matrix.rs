@@ -28,7 +28,10 @@ pub struct RegionLink {
 pub fn compute_region_links(newest: &[SpeedTestResult]) -> Vec<RegionLink> {
     let mut regions: BTreeMap<(&RegionName, &RegionName), Vec<&SpeedTestResult>> = BTreeMap::new();
     for result in newest.iter().filter(|result| result.way == SpeedTestPath::Link) {
-        regions.entry((&result.peer_region, &result.region)).or_default().push(result);
+        regions
+            .entry((&result.peer_region, &result.region))
+            .or_default()
+            .push(result);
     }
     let between = regions.into_iter().map(|((from, to), results)| {
         let of = |number: fn(&SpeedTestResult) -> Option<f64>| {

@@ -59,6 +59,12 @@ pub fn speed_test_child(
 ) -> (SpeedHandle, ChildSpec) {
     setup.guard_measurements(catalog.context().state.clone());
     let inbox = Inbox::default().with(messages, part::SpeedEvent::Message);
-    let handle = SpeedHandle::new(catalog.clone(), inbox.add_queue(OPERATIONS_WAITING_MAX, part::SpeedEvent::Request));
-    (handle.clone(), ChildSpec::part::<part::SpeedTests>(catalog.context(), (handle, setup), inbox))
+    let handle = SpeedHandle::new(
+        catalog.clone(),
+        inbox.add_queue(OPERATIONS_WAITING_MAX, part::SpeedEvent::Request),
+    );
+    (
+        handle.clone(),
+        ChildSpec::part::<part::SpeedTests>(catalog.context(), (handle, setup), inbox),
+    )
 }

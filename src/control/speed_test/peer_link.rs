@@ -67,7 +67,13 @@ pub(super) async fn run_link_test(
     let deadline = began + LIMIT;
     let mut rng = Rng::new();
     let filler = (0..PART_BYTES / 8).flat_map(|_| rng.bits().to_ne_bytes()).collect();
-    let mut link_test = LinkTest { link, to: &plan.to, test: rng.bits(), filler, echoes };
+    let mut link_test = LinkTest {
+        link,
+        to: &plan.to,
+        test: rng.bits(),
+        filler,
+        echoes,
+    };
     progress.send_progress(SpeedTestStage::Latency, 0, 0);
     let round_trip = link_test.measure_round_trip().await;
     let mut failure = None;
@@ -99,7 +105,10 @@ pub(super) async fn run_link_test(
         region: plan.region.clone(),
         way: SpeedTestPath::Link,
         size: plan.size,
-        endpoints: vec![EndpointResult { endpoint: plan.to.to_string(), found }],
+        endpoints: vec![EndpointResult {
+            endpoint: plan.to.to_string(),
+            found,
+        }],
         latency_ms: round_trip.map(to_ms),
         download_mbps: None,
         upload_mbps: mbps,
@@ -115,15 +124,25 @@ pub(super) async fn run_link_test(
 fn incomplete_upload_reason(lost: u32) -> String {
     match lost {
         0 => "stopped at the timeout, before the upload was complete".to_owned(),
-        lost => format!("{} of {PART_BYTES} bytes did not arrive in time", format_count(lost, "message")),
+        lost => format!(
+            "{} of {PART_BYTES} bytes did not arrive in time",
+            format_count(lost, "message")
+        ),
     }
 }
 
 impl LinkTest<'_> {
     fn send_part(&self, number: u32, filler: Vec<u8>) {
         // Encoding cannot fail: a part has a quarter of the maximum size.
-        if let Ok(part) = (SpeedMessage::Part { test: self.test, number, filler }).encode() {
-            self.link.send(MessageTarget::Peer(self.to.clone()), Channel::Speed, Bytes::from(part));
+        if let Ok(part) = (SpeedMessage::Part {
+            test: self.test,
+            number,
+            filler,
+        })
+        .encode()
+        {
+            self.link
+                .send(MessageTarget::Peer(self.to.clone()), Channel::Speed, Bytes::from(part));
         }
     }
 
@@ -179,7 +198,10 @@ mod tests {
 
     #[test]
     fn an_incomplete_upload_says_what_is_missing() {
-        assert_eq!(incomplete_upload_reason(0), "stopped at the timeout, before the upload was complete");
+        assert_eq!(
+            incomplete_upload_reason(0),
+            "stopped at the timeout, before the upload was complete"
+        );
         let of = format!("of {PART_BYTES} bytes did not arrive in time");
         assert_eq!(incomplete_upload_reason(1), format!("1 message {of}"));
         assert_eq!(incomplete_upload_reason(3), format!("3 messages {of}"));

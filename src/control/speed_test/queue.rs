@@ -82,7 +82,8 @@ pub(super) struct TestQueue {
 
 impl QueuedTest {
     fn is_abandoned(&self, now: Instant) -> bool {
-        self.followed.is_some_and(|followed| now.saturating_duration_since(followed) > FOLLOWED_WITHIN)
+        self.followed
+            .is_some_and(|followed| now.saturating_duration_since(followed) > FOLLOWED_WITHIN)
     }
 }
 
@@ -97,11 +98,19 @@ impl TestQueue {
         if self.waiting.len() >= LINE_MAX || self.waiting.iter().chain(running).any(is_there) {
             return false;
         }
-        let entry =
-            QueuedTest { request, followed: is_followed.then_some(now), refused: None, not_before: now, behind: None };
+        let entry = QueuedTest {
+            request,
+            followed: is_followed.then_some(now),
+            refused: None,
+            not_before: now,
+            behind: None,
+        };
         // Requested tests go before scheduled ones.
         let at = if is_followed {
-            self.waiting.iter().position(|entry| entry.followed.is_none()).unwrap_or(self.waiting.len())
+            self.waiting
+                .iter()
+                .position(|entry| entry.followed.is_none())
+                .unwrap_or(self.waiting.len())
         } else {
             self.waiting.len()
         };
@@ -112,11 +121,15 @@ impl TestQueue {
     /// Returns the next action for the queued speed tests, after removing those that have expired or are no longer
     /// followed.
     pub(super) fn next_action(&mut self, now: Instant) -> Option<QueueAction> {
-        self.over.retain(|(_, at, _)| now.saturating_duration_since(*at) < OVER_FOR);
+        self.over
+            .retain(|(_, at, _)| now.saturating_duration_since(*at) < OVER_FOR);
         self.waiting.retain(|entry| !entry.is_abandoned(now));
-        let (late, waiting): (VecDeque<QueuedTest>, VecDeque<QueuedTest>) = std::mem::take(&mut self.waiting)
-            .into_iter()
-            .partition(|entry| entry.refused.is_some_and(|at| now.saturating_duration_since(at) > SLOT_WAIT_MAX));
+        let (late, waiting): (VecDeque<QueuedTest>, VecDeque<QueuedTest>) =
+            std::mem::take(&mut self.waiting).into_iter().partition(|entry| {
+                entry
+                    .refused
+                    .is_some_and(|at| now.saturating_duration_since(at) > SLOT_WAIT_MAX)
+            });
         self.waiting = waiting;
         for entry in late {
             let why = match &entry.behind {
@@ -194,8 +207,15 @@ impl TestQueue {
         }
         if let Some((entry, stands)) = self.current.as_mut().filter(|(entry, _)| entry.request.id == id) {
             entry.followed = Some(now);
-            let waits = SpeedTestProgress { stage: SpeedTestStage::Waiting, ..SpeedTestProgress::default() };
-            let progress = if *stands == SlotStatus::Running { progress } else { waits };
+            let waits = SpeedTestProgress {
+                stage: SpeedTestStage::Waiting,
+                ..SpeedTestProgress::default()
+            };
+            let progress = if *stands == SlotStatus::Running {
+                progress
+            } else {
+                waits
+            };
             return TestStatus::Goes(progress, entry.behind.clone().filter(|_| *stands == SlotStatus::Asking));
         }
         let Some(entry) = self.waiting.iter_mut().find(|entry| entry.request.id == id) else {
@@ -214,11 +234,18 @@ mod tests {
     use super::*;
 
     fn test_request(id: &str, node: &str) -> TestRequest {
-        TestRequest { id: id.to_owned(), subject: TestTarget::Node(node.parse().unwrap()), size: None }
+        TestRequest {
+            id: id.to_owned(),
+            subject: TestTarget::Node(node.parse().unwrap()),
+            size: None,
+        }
     }
 
     fn granted_slot() -> SlotResponse {
-        SlotResponse::Given { term: Term::new(1).unwrap(), number: 1 }
+        SlotResponse::Given {
+            term: Term::new(1).unwrap(),
+            number: 1,
+        }
     }
 
     fn take_slot(node: &str) -> Option<QueueAction> {
@@ -238,7 +265,10 @@ mod tests {
         assert!(queue.enqueue_test(test_request("asked", "c"), true, now));
         assert_eq!(queue.next_action(now), take_slot("c"));
         assert_eq!(queue.next_action(now), None);
-        assert_eq!(queue.handle_slot_response(&granted_slot(), now), Some(test_request("asked", "c")));
+        assert_eq!(
+            queue.handle_slot_response(&granted_slot(), now),
+            Some(test_request("asked", "c"))
+        );
         assert_eq!(queue.next_action(now), None);
         queue.finish_current_test(Err("why".to_owned()), now);
         assert_eq!(
@@ -247,11 +277,17 @@ mod tests {
         );
         let later = now + OVER_FOR;
         assert!(
-            matches!(queue.follow_test("asked", SpeedTestProgress::default(), now), TestStatus::Over(_)),
+            matches!(
+                queue.follow_test("asked", SpeedTestProgress::default(), now),
+                TestStatus::Over(_)
+            ),
             "the result stays available, because the first response may be lost"
         );
         assert_eq!(queue.next_action(later), take_slot("a"));
-        assert_eq!(queue.follow_test("asked", SpeedTestProgress::default(), later), TestStatus::Unknown);
+        assert_eq!(
+            queue.follow_test("asked", SpeedTestProgress::default(), later),
+            TestStatus::Unknown
+        );
     }
 
     #[test]
@@ -263,7 +299,10 @@ mod tests {
         queue.enqueue_test(test_request("2", "b"), true, now);
         assert_eq!(queue.next_action(now), take_slot("a"));
         let by: PeerId = "ams".parse().unwrap();
-        assert_eq!(queue.handle_slot_response(&SlotResponse::Taken { by: by.clone() }, now), None);
+        assert_eq!(
+            queue.handle_slot_response(&SlotResponse::Taken { by: by.clone() }, now),
+            None
+        );
         assert_eq!(
             queue.follow_test("1", SpeedTestProgress::default(), now),
             TestStatus::Goes(SpeedTestProgress::default(), Some(by))
@@ -288,7 +327,11 @@ mod tests {
         assert_eq!(queue.next_action(at(4_000)), None);
         assert_eq!(queue.next_action(at(5_001)), Some(QueueAction::End));
         queue.finish_current_test(Err(String::new()), at(5_002));
-        assert_eq!(queue.next_action(at(5_003)), None, "the other test has no follower either");
+        assert_eq!(
+            queue.next_action(at(5_003)),
+            None,
+            "the other test has no follower either"
+        );
         assert!(queue.waiting.is_empty() && queue.current.is_none());
     }
 
@@ -302,7 +345,10 @@ mod tests {
             let by = format!("p{}", second / 100).parse().unwrap();
             assert_eq!(queue.next_action(at), take_slot("a"), "after {second} s");
             assert_eq!(queue.handle_slot_response(&SlotResponse::Taken { by }, at), None);
-            assert!(matches!(queue.follow_test("1", SpeedTestProgress::default(), at), TestStatus::Goes(..)));
+            assert!(matches!(
+                queue.follow_test("1", SpeedTestProgress::default(), at),
+                TestStatus::Goes(..)
+            ));
         }
     }
 

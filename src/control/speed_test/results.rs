@@ -60,7 +60,12 @@ impl Results {
         let mut results = self.lock();
         let room = SPEED_TESTS_KEPT_MAX.saturating_sub(results.len());
         let existing: BTreeSet<String> = results.iter().map(|result| result.id.clone()).collect();
-        for result in earlier.into_iter().rev().filter(|result| !existing.contains(&result.id)).take(room) {
+        for result in earlier
+            .into_iter()
+            .rev()
+            .filter(|result| !existing.contains(&result.id))
+            .take(room)
+        {
             results.push_front(result);
         }
     }
@@ -83,8 +88,11 @@ impl Results {
             bytes += estimate_encoded_size(result);
             bytes <= QUERY_LIST_BYTES_MAX
         };
-        let mut selected: Vec<SpeedTestResult> =
-            selected.iter().take_while(fits).map(|result| SpeedTestResult::clone(result)).collect();
+        let mut selected: Vec<SpeedTestResult> = selected
+            .iter()
+            .take_while(fits)
+            .map(|result| SpeedTestResult::clone(result))
+            .collect();
         selected.reverse();
         selected
     }
@@ -98,16 +106,27 @@ pub fn select_latest_results(results: Vec<SpeedTestResult>, view: &View) -> Vec<
         SpeedTestSubject::Peer(peer) => view.members().contains(peer),
     };
     let key = |result: &SpeedTestResult| (result.of.peer().map(|_| result.peer.clone()), result_target(result));
-    let latest: BTreeMap<_, SpeedTestResult> =
-        results.into_iter().filter(is_current).map(|result| (key(&result), result)).collect();
+    let latest: BTreeMap<_, SpeedTestResult> = results
+        .into_iter()
+        .filter(is_current)
+        .map(|result| (key(&result), result))
+        .collect();
     latest.into_values().collect()
 }
 
 /// Tells the view the latency through nodes, as far as speed tests measure it.
 pub(super) fn report_latencies_through(context: &PeerContext, state: &State) {
     for pool in context.view.load().pools() {
-        let is_through = pool.pool.speed_test.as_ref().is_some_and(|test| test.way != SpeedTestPath::Direct);
-        for node in pool.nodes.iter().filter(|node| is_through || node.latency_through.is_some()) {
+        let is_through = pool
+            .pool
+            .speed_test
+            .as_ref()
+            .is_some_and(|test| test.way != SpeedTestPath::Direct);
+        for node in pool
+            .nodes
+            .iter()
+            .filter(|node| is_through || node.latency_through.is_some())
+        {
             let speed = state.speed_of(&node.node).filter(|_| is_through);
             // A test that failed says nothing new about the latency.
             let latency = speed.and_then(|(_, speed)| match speed.latency_ms {
@@ -116,7 +135,10 @@ pub(super) fn report_latencies_through(context: &PeerContext, state: &State) {
             });
             if latency != node.latency_through {
                 // If the queue is full, the next call sends it.
-                let _ = context.view_events.try_send(Event::LatencyThrough { node: node.key, latency });
+                let _ = context.view_events.try_send(Event::LatencyThrough {
+                    node: node.key,
+                    latency,
+                });
             }
         }
     }
@@ -157,7 +179,11 @@ pub(super) mod tests {
             at_ms: 0,
             peer: "ams-1".parse().unwrap(),
             peer_region: RegionName::default(),
-            of: SpeedTestSubject::Node { node: "n1".parse().unwrap(), pool: "web".parse().unwrap(), server: None },
+            of: SpeedTestSubject::Node {
+                node: "n1".parse().unwrap(),
+                pool: "web".parse().unwrap(),
+                server: None,
+            },
             region: RegionName::default(),
             way: SpeedTestPath::Direct,
             size: SpeedTestSize::Mb1,
@@ -174,17 +200,27 @@ pub(super) mod tests {
 
     #[test]
     fn the_latest_results_are_those_of_existing_nodes_and_peers() {
-        let member = |id: &str| Member { id: id.parse().unwrap(), region: RegionName::default() };
+        let member = |id: &str| Member {
+            id: id.parse().unwrap(),
+            region: RegionName::default(),
+        };
         let members = Members::new(member("ams-1"), [member("fra-1")]);
         let mut pool = Pool::new("web".parse().unwrap());
-        pool.nodes.push(Node::new("n1".parse().unwrap(), "192.0.2.1:80".parse().unwrap()));
+        pool.nodes
+            .push(Node::new("n1".parse().unwrap(), "192.0.2.1:80".parse().unwrap()));
         let view = first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(members), sys::now());
-        let node =
-            |id: &str| SpeedTestSubject::Node { node: id.parse().unwrap(), pool: "web".parse().unwrap(), server: None };
+        let node = |id: &str| SpeedTestSubject::Node {
+            node: id.parse().unwrap(),
+            pool: "web".parse().unwrap(),
+            server: None,
+        };
         let link = |id: &str| SpeedTestSubject::Peer(id.parse().unwrap());
         let results = [node("n1"), node("removed"), link("fra-1"), link("gone"), node("n1")];
-        let results =
-            results.into_iter().zip(1..).map(|(of, at_ms)| SpeedTestResult { of, at_ms, ..test_result(None) });
+        let results = results.into_iter().zip(1..).map(|(of, at_ms)| SpeedTestResult {
+            of,
+            at_ms,
+            ..test_result(None)
+        });
         let latest = select_latest_results(results.collect(), &view);
         assert_eq!(latest.iter().map(|result| result.at_ms).collect::<Vec<_>>(), [5, 3]);
     }

@@ -45,7 +45,12 @@ impl TestSchedule {
     /// within their interval.
     pub(super) fn replace_tests(&mut self, tests: Vec<RegularTest>, now: Instant, rng: &mut Rng) {
         let before = std::mem::take(&mut self.0);
-        for RegularTest { subject, placement, every } in tests {
+        for RegularTest {
+            subject,
+            placement,
+            every,
+        } in tests
+        {
             let (at, retry_delay) = match before.get(&subject).filter(|previous| previous.every == every) {
                 None => (now + every.mul_f64(rng.fraction()), RETRY_DELAY_MIN),
                 Some(previous) if previous.placement != placement => {
@@ -53,7 +58,15 @@ impl TestSchedule {
                 }
                 Some(previous) => (previous.at, previous.retry_delay),
             };
-            self.0.insert(subject, ScheduleEntry { placement, every, at, retry_delay });
+            self.0.insert(
+                subject,
+                ScheduleEntry {
+                    placement,
+                    every,
+                    at,
+                    retry_delay,
+                },
+            );
         }
     }
 
@@ -118,7 +131,11 @@ mod tests {
         let id = format!("n{number}").parse().unwrap();
         let server = server.map(|server| server.parse().unwrap());
         let key = NodeKey::of_placement(&id, &"192.0.2.1:80".parse().unwrap(), server.as_ref());
-        RegularTest { subject: TestTarget::Node(id), placement: Some(key), every: HOUR }
+        RegularTest {
+            subject: TestTarget::Node(id),
+            placement: Some(key),
+            every: HOUR,
+        }
     }
 
     #[test]
@@ -170,22 +187,41 @@ mod tests {
         let now = sys::now();
         let mut rng = Rng::from_seed(7);
         let (measured, refused) = (test_result(Some(90.0)), test_result(None));
-        let slow = SpeedTestResult { failure: Some("stopped at the timeout".to_owned()), ..measured.clone() };
-        let cut_off = SpeedTestResult { reaches_endpoints: Some(false), ..refused.clone() };
+        let slow = SpeedTestResult {
+            failure: Some("stopped at the timeout".to_owned()),
+            ..measured.clone()
+        };
+        let cut_off = SpeedTestResult {
+            reaches_endpoints: Some(false),
+            ..refused.clone()
+        };
         let failures = [Some(&refused); 8];
-        let others = [None, Some(&refused), Some(&slow), Some(&refused), Some(&cut_off), Some(&measured)];
+        let others = [
+            None,
+            Some(&refused),
+            Some(&slow),
+            Some(&refused),
+            Some(&cut_off),
+            Some(&measured),
+        ];
         for (every, minutes) in [
             (24 * HOUR, [1, 2, 4, 8, 16, 32, 60, 60, 5, 60, 1_440, 1, 5, 1_440]),
             (HOUR / 6, [1, 2, 4, 8, 10, 10, 10, 10, 5, 10, 10, 1, 5, 10]),
         ] {
             let mut schedule = TestSchedule::default();
-            let test = RegularTest { every, ..regular_test(1, None) };
+            let test = RegularTest {
+                every,
+                ..regular_test(1, None)
+            };
             let subject = test.subject.clone();
             schedule.replace_tests(vec![test], now, &mut rng);
             for (at, (result, minutes)) in failures.into_iter().chain(others).zip(minutes).enumerate() {
                 schedule.reschedule_test(&subject, result, now, &mut rng);
                 let delay = (schedule.0[&subject].at - now).as_secs_f64() / 60.0;
-                assert!((0.89..=1.11).contains(&(delay / f64::from(minutes))), "{delay} minutes after test {at}");
+                assert!(
+                    (0.89..=1.11).contains(&(delay / f64::from(minutes))),
+                    "{delay} minutes after test {at}"
+                );
             }
         }
     }

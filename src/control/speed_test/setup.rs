@@ -33,12 +33,21 @@ impl SpeedSetup {
     /// Lets the drivers of this peer measure, also for other peers, only what its own speed tests may reach.
     pub(super) fn guard_measurements(&self, state: StateCell) {
         let (settings, listens) = (self.settings.clone(), Arc::clone(&self.listens));
-        self.containers.executor().set_measurement_guard(Arc::new(move |measure: &MeasurementRequest| {
-            measure.path.starts_with('/').then_some(()).ok_or_else(|| "it is no path of a server".to_owned())?;
-            let guard = state.load().connection_guard();
-            settings.borrow().allowed.check_with_guard(measure.target(), &guard)?;
-            settings.borrow().allowed.allows(&measure.server.host, measure.target(), &listens())
-        }));
+        self.containers
+            .executor()
+            .set_measurement_guard(Arc::new(move |measure: &MeasurementRequest| {
+                measure
+                    .path
+                    .starts_with('/')
+                    .then_some(())
+                    .ok_or_else(|| "it is no path of a server".to_owned())?;
+                let guard = state.load().connection_guard();
+                settings.borrow().allowed.check_with_guard(measure.target(), &guard)?;
+                settings
+                    .borrow()
+                    .allowed
+                    .allows(&measure.server.host, measure.target(), &listens())
+            }));
     }
 }
 

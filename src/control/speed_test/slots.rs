@@ -83,7 +83,13 @@ struct GrantedSlot {
 impl SpeedTestSlots {
     /// Creates the speed test slots of a new leader. `unheard` are all peers that may hold a slot of an earlier leader.
     pub(super) fn new(term: Term, unheard: impl Iterator<Item = PeerId>, now: Instant) -> Self {
-        Self { term, given: BTreeMap::new(), unheard: unheard.collect(), settled_at: now + SLOT_LASTS, numbers: 0 }
+        Self {
+            term,
+            given: BTreeMap::new(),
+            unheard: unheard.collect(),
+            settled_at: now + SLOT_LASTS,
+            numbers: 0,
+        }
     }
 
     /// Returns the term of the leader that grants these slots.
@@ -104,7 +110,14 @@ impl SpeedTestSlots {
         if self.unheard.remove(peer) {
             for (subject, left) in measures {
                 let until = now + left.min(SLOT_LASTS);
-                self.given.insert(subject, GrantedSlot { to: peer.clone(), until, number: None });
+                self.given.insert(
+                    subject,
+                    GrantedSlot {
+                        to: peer.clone(),
+                        until,
+                        number: None,
+                    },
+                );
             }
         }
     }
@@ -128,9 +141,16 @@ impl SpeedTestSlots {
         let number = self.numbers;
         self.given.insert(
             subject.clone(),
-            GrantedSlot { to: requester.clone(), until: now + SLOT_LASTS, number: Some(number) },
+            GrantedSlot {
+                to: requester.clone(),
+                until: now + SLOT_LASTS,
+                number: Some(number),
+            },
         );
-        SlotResponse::Given { term: self.term, number }
+        SlotResponse::Given {
+            term: self.term,
+            number,
+        }
     }
 
     /// Releases the slot of a speed test. Slots of earlier leaders expire by themselves.
@@ -185,9 +205,15 @@ mod tests {
         let now = sys::now();
         let mut slots = SpeedTestSlots::new(term(1), std::iter::empty(), now);
         let first = slot_number(&slots.grant_slot(&node("n"), &peer("a"), now)).unwrap();
-        assert_eq!(slots.grant_slot(&node("n"), &peer("b"), now), SlotResponse::Taken { by: peer("a") });
+        assert_eq!(
+            slots.grant_slot(&node("n"), &peer("b"), now),
+            SlotResponse::Taken { by: peer("a") }
+        );
         assert!(slot_number(&slots.grant_slot(&node("m"), &peer("b"), now)).is_some());
-        assert_eq!(slots.grant_slot(&node("n"), &peer("b"), now), SlotResponse::Taken { by: peer("a") });
+        assert_eq!(
+            slots.grant_slot(&node("n"), &peer("b"), now),
+            SlotResponse::Taken { by: peer("a") }
+        );
         let later = now + SLOT_LASTS;
         assert_eq!(
             slots.grant_slot(&node("n"), &peer("b"), later - Duration::from_millis(1)),
@@ -196,7 +222,10 @@ mod tests {
         let second = slot_number(&slots.grant_slot(&node("n"), &peer("b"), later)).unwrap();
         // A late release of the expired slot has no effect.
         slots.release_slot(first);
-        assert_eq!(slots.grant_slot(&node("n"), &peer("c"), later), SlotResponse::Taken { by: peer("b") });
+        assert_eq!(
+            slots.grant_slot(&node("n"), &peer("c"), later),
+            SlotResponse::Taken { by: peer("b") }
+        );
         slots.release_slot(second);
         assert!(slot_number(&slots.grant_slot(&node("n"), &peer("c"), later)).is_some());
     }
@@ -208,7 +237,10 @@ mod tests {
         let mut slots = SpeedTestSlots::new(term(2), other_peers(), now);
         assert_eq!(slots.grant_slot(&node("n"), &peer("c"), now), SlotResponse::Unsettled);
         slots.add_report(&peer("a"), vec![(node("n"), Duration::from_secs(10))], now);
-        assert_eq!(slots.grant_slot(&node("n"), &peer("c"), now), SlotResponse::Taken { by: peer("a") });
+        assert_eq!(
+            slots.grant_slot(&node("n"), &peer("c"), now),
+            SlotResponse::Taken { by: peer("a") }
+        );
         assert_eq!(
             slots.grant_slot(&node("m"), &peer("c"), now),
             SlotResponse::Unsettled,
@@ -221,7 +253,10 @@ mod tests {
         let mut slots = SpeedTestSlots::new(term(3), other_peers(), now);
         slots.add_report(&peer("a"), vec![], now);
         let over = now + SLOT_LASTS;
-        assert_eq!(slots.grant_slot(&node("n"), &peer("c"), over - Duration::from_millis(1)), SlotResponse::Unsettled);
+        assert_eq!(
+            slots.grant_slot(&node("n"), &peer("c"), over - Duration::from_millis(1)),
+            SlotResponse::Unsettled
+        );
         assert!(
             slot_number(&slots.grant_slot(&node("n"), &peer("c"), over)).is_some(),
             "the slots of the silent peer b have expired"
@@ -276,8 +311,9 @@ mod tests {
                     }
                     1..=4 => {
                         fences[peer_index].raise_term(term(number));
-                        let report =
-                            running[peer_index].iter().map(|(subject, until, _)| (subject.clone(), *until - now));
+                        let report = running[peer_index]
+                            .iter()
+                            .map(|(subject, until, _)| (subject.clone(), *until - now));
                         slots.add_report(&peers[peer_index], report.collect(), now);
                     }
                     5..=8
@@ -318,8 +354,10 @@ mod tests {
                     false
                 });
                 let mut busy = Vec::new();
-                for (by, (subject, ..)) in
-                    peers.iter().zip(&running).filter_map(|(by, test)| Some((by, test.as_ref()?)))
+                for (by, (subject, ..)) in peers
+                    .iter()
+                    .zip(&running)
+                    .filter_map(|(by, test)| Some((by, test.as_ref()?)))
                 {
                     busy.push(subject.clone());
                     busy.extend(matches!(subject, TestTarget::Peer(_)).then(|| TestTarget::Peer(by.clone())));

@@ -60,14 +60,22 @@ pub(super) struct SpeedMeter {
 impl SpeedMeter {
     /// Starts to measure the speed of a transfer.
     pub(super) fn new(now: Instant) -> Self {
-        Self { bytes: 0, notes: vec![(now, 0)], last: now }
+        Self {
+            bytes: 0,
+            notes: vec![(now, 0)],
+            last: now,
+        }
     }
 
     /// Counts received bytes of the transfer.
     pub(super) fn add(&mut self, bytes: u64, now: Instant) {
         self.bytes += bytes;
         self.last = now;
-        if self.notes.last().is_none_or(|(_, noted)| self.bytes >= noted + BYTES_MIN.max(noted / NOTED_PARTS)) {
+        if self
+            .notes
+            .last()
+            .is_none_or(|(_, noted)| self.bytes >= noted + BYTES_MIN.max(noted / NOTED_PARTS))
+        {
             self.notes.push((now, self.bytes));
         }
     }
@@ -104,7 +112,11 @@ mod tests {
             if stalls.iter().any(|(from, to)| (*from..*to).contains(&ms)) {
                 continue;
             }
-            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a number of bytes")]
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "a number of bytes"
+            )]
             let available = (arrived(ms as f64 / 1e3) as u64).min(bytes);
             if available > meter.bytes() {
                 meter.add(available - meter.bytes(), begin + Duration::from_millis(ms));
@@ -118,13 +130,22 @@ mod tests {
         let bytes = 10_000_000;
         // 40 Mbit/s is 5 MB per second.
         let steady = |s: f64| s * 5e6;
-        let slow_start = |s: f64| if s < 0.3 { (s / 0.3).powi(2) * 0.75e6 } else { 0.75e6 + (s - 0.3) * 5e6 };
+        let slow_start = |s: f64| {
+            if s < 0.3 {
+                (s / 0.3).powi(2) * 0.75e6
+            } else {
+                0.75e6 + (s - 0.3) * 5e6
+            }
+        };
         let burst = |s: f64| 1.5e6 + s * 5e6;
         for (name, mbps) in [
             ("steady", measure_read(bytes, steady, &[])),
             ("slow start", measure_read(bytes, slow_start, &[])),
             ("burst", measure_read(bytes, burst, &[])),
-            ("late", measure_read(bytes, steady, &[(300, 360), (900, 980), (1_500, 1_540)])),
+            (
+                "late",
+                measure_read(bytes, steady, &[(300, 360), (900, 980), (1_500, 1_540)]),
+            ),
         ] {
             assert!((38.0..=42.0).contains(&mbps), "{name}: {mbps}");
         }

@@ -60,7 +60,13 @@ impl TransferRequest {
         connection_path: &ConnectionPath,
         tls: Option<TlsParameters>,
     ) -> Self {
-        Self { authority: target.authority(), path, at, authorization: connection_path.proxy_authorization(), tls }
+        Self {
+            authority: target.authority(),
+            path,
+            at,
+            authorization: connection_path.proxy_authorization(),
+            tls,
+        }
     }
 }
 
@@ -102,11 +108,21 @@ fn build_request<B>(
     is_forwarded_by_proxy: bool,
     body: B,
 ) -> Result<Request<B>, TestConnectError> {
-    let target =
-        if is_forwarded_by_proxy { format!("http://{}{}", transfer.at, transfer.path) } else { transfer.path.clone() };
-    let request = Request::builder().method(method).uri(target).header(USER_AGENT, http_client::USER_AGENT);
+    let target = if is_forwarded_by_proxy {
+        format!("http://{}{}", transfer.at, transfer.path)
+    } else {
+        transfer.path.clone()
+    };
+    let request = Request::builder()
+        .method(method)
+        .uri(target)
+        .header(USER_AGENT, http_client::USER_AGENT);
     // The `Host` header must match the target in the request line (RFC 9112 section 3.2.2).
-    let authority = if is_forwarded_by_proxy { transfer.at.to_string() } else { transfer.authority.clone() };
+    let authority = if is_forwarded_by_proxy {
+        transfer.at.to_string()
+    } else {
+        transfer.authority.clone()
+    };
     let request = request.header(HOST, authority).header(ACCEPT_ENCODING, "identity");
     let request = match transfer.authorization.as_ref().filter(|_| is_forwarded_by_proxy) {
         Some(authorization) => request.header(PROXY_AUTHORIZATION, authorization),
@@ -140,17 +156,25 @@ pub(super) async fn measure_request(
     let took = sys::now().saturating_duration_since(began);
     let status = answer.status();
     let server = answer.headers().get(SERVER).map(|server| server.as_bytes().to_vec());
-    if refused == Some(TunnelRefusal { status: status.as_u16(), server }) {
-        return Err(TestConnectError::Target(format!("the proxy responds with {}", status.as_u16())));
+    if refused
+        == Some(TunnelRefusal {
+            status: status.as_u16(),
+            server,
+        })
+    {
+        return Err(TestConnectError::Target(format!(
+            "the proxy responds with {}",
+            status.as_u16()
+        )));
     }
     match status {
         // The responses of a proxy that cannot reach the server.
-        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
-            Err(TestConnectError::Target(format!("the proxy responds with {}", status.as_u16())))
-        }
-        StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
-            Err(TestConnectError::Node("the proxy rejects the user or the password (407)".to_owned()))
-        }
+        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => Err(
+            TestConnectError::Target(format!("the proxy responds with {}", status.as_u16())),
+        ),
+        StatusCode::PROXY_AUTHENTICATION_REQUIRED => Err(TestConnectError::Node(
+            "the proxy rejects the user or the password (407)".to_owned(),
+        )),
         _ => Ok(took),
     }
 }
@@ -169,16 +193,24 @@ pub(super) async fn download(
     let answer = send_request(&mut client, request, deadline).await?;
     let status = answer.status();
     if status.is_redirection() {
-        let elsewhere = answer.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-        return elsewhere.map(|elsewhere| TransferOutcome::Elsewhere(elsewhere.to_owned())).ok_or_else(|| {
-            TestConnectError::Target(format!(
-                "the server responds with redirect {} without a Location header",
-                status.as_u16()
-            ))
-        });
+        let elsewhere = answer
+            .headers()
+            .get(LOCATION)
+            .and_then(|location| location.to_str().ok());
+        return elsewhere
+            .map(|elsewhere| TransferOutcome::Elsewhere(elsewhere.to_owned()))
+            .ok_or_else(|| {
+                TestConnectError::Target(format!(
+                    "the server responds with redirect {} without a Location header",
+                    status.as_u16()
+                ))
+            });
     }
     if !status.is_success() {
-        return Err(TestConnectError::Target(format!("the server responds with {}", status.as_u16())));
+        return Err(TestConnectError::Target(format!(
+            "the server responds with {}",
+            status.as_u16()
+        )));
     }
     let mut body = answer.into_body();
     let mut meter = SpeedMeter::new(sys::now());
@@ -197,7 +229,13 @@ pub(super) async fn download(
             }
         }
     };
-    Ok(TransferOutcome::Bytes(TransferStats { bytes: meter.bytes(), mbps: meter.mbps() }, why))
+    Ok(TransferOutcome::Bytes(
+        TransferStats {
+            bytes: meter.bytes(),
+            mbps: meter.mbps(),
+        },
+        why,
+    ))
 }
 
 /// Uploads `bytes` before the deadline. The first part has a request of its own, so that TCP has adapted to the path
@@ -228,20 +266,31 @@ pub(super) async fn upload(
         progress,
     };
     // An HTTP proxy that forwards requests closes the connection after each.
-    let ahead = if is_forwarded_by_proxy { bytes } else { bytes / AHEAD_PART };
+    let ahead = if is_forwarded_by_proxy {
+        bytes
+    } else {
+        bytes / AHEAD_PART
+    };
     // The response takes one round trip, which is subtracted. If the whole request took hardly longer than that, only
     // half of its time is subtracted, and the speed is a rough estimate.
     let moving = |took: Duration| took.saturating_sub(latency.min(took / 2));
     let first = moving(uploading.upload_part(ahead).await?);
-    let of_first = TransferStats { bytes: ahead, mbps: compute_mbps(ahead, first) };
+    let of_first = TransferStats {
+        bytes: ahead,
+        mbps: compute_mbps(ahead, first),
+    };
     // If the server closes the connection after one request, the speed of the first part is the result.
     if ahead == bytes || uploading.client.sender.ready().await.is_err() {
         return Ok(TransferOutcome::Bytes(of_first, None));
     }
     match uploading.upload_part(bytes - ahead).await {
-        Ok(took) => {
-            Ok(TransferOutcome::Bytes(TransferStats { bytes, mbps: compute_mbps(bytes - ahead, moving(took)) }, None))
-        }
+        Ok(took) => Ok(TransferOutcome::Bytes(
+            TransferStats {
+                bytes,
+                mbps: compute_mbps(bytes - ahead, moving(took)),
+            },
+            None,
+        )),
         Err(broken) => Ok(TransferOutcome::Bytes(of_first, Some(broken.to_string()))),
     }
 }
@@ -264,7 +313,9 @@ impl UploadSession<'_> {
         let body = self.random_body(bytes);
         let left = Arc::clone(&body.left);
         let mut request = build_request(self.transfer, Method::POST, self.is_forwarded_by_proxy, body)?;
-        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+        request
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         let began = sys::now();
         let answered = send_request(&mut self.client, request, self.deadline).await?;
         let took = sys::now().saturating_duration_since(began);
@@ -294,29 +345,40 @@ impl UploadSession<'_> {
             Ok(()) => Ok(took),
             // The server closes the connection after one response.
             Err(_) if is_sent => Ok(took),
-            Err(_) => {
-                Err(TestConnectError::Target("the server responds before it has read the whole upload".to_owned()))
-            }
+            Err(_) => Err(TestConnectError::Target(
+                "the server responds before it has read the whole upload".to_owned(),
+            )),
         }
     }
 
     /// Sends a second request after an upload. Its response shows that the server has read the first one completely.
     async fn confirm_upload(&mut self) -> Result<(), TestConnectError> {
         if self.is_forwarded_by_proxy {
-            return Err(TestConnectError::Target("the proxy closes the connection after each request".to_owned()));
+            return Err(TestConnectError::Target(
+                "the proxy closes the connection after each request".to_owned(),
+            ));
         }
         timeout_at(self.deadline.into(), self.client.sender.ready())
             .await
             .map_err(exchange_error)?
             .map_err(exchange_error)?;
-        let no_body = RandomBody { left: Arc::default(), ..self.random_body(0) };
+        let no_body = RandomBody {
+            left: Arc::default(),
+            ..self.random_body(0)
+        };
         let request = build_request(self.transfer, Method::HEAD, false, no_body)?;
         send_request(&mut self.client, request, self.deadline).await.map(drop)
     }
 
     fn random_body(&self, bytes: u64) -> RandomBody {
         let left = Arc::new(AtomicU64::new(bytes));
-        RandomBody { block: self.block.clone(), left, sent: self.sent, of: self.of, progress: self.progress.clone() }
+        RandomBody {
+            block: self.block.clone(),
+            left,
+            sent: self.sent,
+            of: self.of,
+            progress: self.progress.clone(),
+        }
     }
 }
 
@@ -381,7 +443,10 @@ mod tests {
                 continue;
             };
             let head = String::from_utf8_lossy(&read[..end]).to_ascii_lowercase();
-            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
+            let length = head
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())
+                .unwrap_or(0);
             stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
             read.drain(..end + 4);
             while read.len() < length {
@@ -406,9 +471,21 @@ mod tests {
             authorization: None,
             tls: None,
         };
-        let connection = ConnectionPath::Straight.open_connection(address, deadline).await.unwrap();
-        let outcome = upload(connection, &request, 4_000_000, deadline, &ProgressSender::new().0).await.unwrap();
-        let TransferOutcome::Bytes(TransferStats { bytes, mbps: Some(mbps) }, None) = outcome else {
+        let connection = ConnectionPath::Straight
+            .open_connection(address, deadline)
+            .await
+            .unwrap();
+        let outcome = upload(connection, &request, 4_000_000, deadline, &ProgressSender::new().0)
+            .await
+            .unwrap();
+        let TransferOutcome::Bytes(
+            TransferStats {
+                bytes,
+                mbps: Some(mbps),
+            },
+            None,
+        ) = outcome
+        else {
             panic!("{outcome:?}")
         };
         assert_eq!(bytes, 4_000_000);

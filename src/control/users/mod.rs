@@ -54,14 +54,20 @@ impl UsersHandle {
 
     /// Returns the names in a list of users, each with the time of its password in milliseconds since 1970.
     pub fn list(&self, kind: UserKind) -> Result<Vec<(String, u64)>, UsersError> {
-        Ok(read_users(&*self.table()?, kind).into_iter().map(|(user, set_ms)| (user.name, set_ms)).collect())
+        Ok(read_users(&*self.table()?, kind)
+            .into_iter()
+            .map(|(user, set_ms)| (user.name, set_ms))
+            .collect())
     }
 
     /// Returns true if the user exists, also if this peer has heard of the password only from a witness, or may not
     /// have saved its removal.
     pub fn can_remove(&self, kind: UserKind, name: &str) -> bool {
         let is_unsaved = self.secrets.disk_error().is_some();
-        self.secrets.table().get(&secret_name(kind, name)).is_some_and(|user| user.expires_ms == u64::MAX || is_unsaved)
+        self.secrets
+            .table()
+            .get(&secret_name(kind, name))
+            .is_some_and(|user| user.expires_ms == u64::MAX || is_unsaved)
     }
 
     /// Returns the origins of the passwords of which this peer has only heard from a witness. Their users are refused.
@@ -78,7 +84,10 @@ impl UsersHandle {
         let (table, forever) = (self.table()?, (SecretScope::Saved, u64::MAX));
         let change = |user: &UserLine| SecretChange::new(secret_name(kind, &user.name), user.to_string(), forever);
         let changes: Vec<SecretChange> = users.iter().map(change).collect();
-        let new = changes.iter().filter(|change| table.get(&change.name).is_none()).count();
+        let new = changes
+            .iter()
+            .filter(|change| table.get(&change.name).is_none())
+            .count();
         if new > 0 && table.with_prefix(USER_PREFIX).count() + new > USERS_MAX {
             return Err(UsersError::TooMany);
         }
@@ -89,7 +98,12 @@ impl UsersHandle {
     pub async fn remove(&self, kind: UserKind, name: &str) -> Delivery {
         let until = (SecretScope::Saved, sys::wall_now_ms() + REMOVAL_KEPT_MS);
         let removal = SecretChange::new(secret_name(kind, name), String::new(), until);
-        self.secrets.share(vec![SecretChange { precedence: 1, ..removal }]).await
+        self.secrets
+            .share(vec![SecretChange {
+                precedence: 1,
+                ..removal
+            }])
+            .await
     }
 
     /// Records an event for each password that has lost against another change since the table `before`.
@@ -97,30 +111,49 @@ impl UsersHandle {
         let context = self.secrets.context();
         for (name, winner) in table.with_prefix(USER_PREFIX) {
             let is_new = |loser: &&Secret| before.get(name).is_none_or(|known| !known.losers.contains(loser));
-            for loser in winner.losers.iter().filter(|loser| loser.value != winner.value).filter(is_new) {
+            for loser in winner
+                .losers
+                .iter()
+                .filter(|loser| loser.value != winner.value)
+                .filter(is_new)
+            {
                 let (Ok(user), Some(won), Some(lost)) =
                     (loser.value.parse::<UserLine>(), &winner.origin, &loser.origin)
                 else {
                     continue;
                 };
                 let (user, is_removed) = (user.name, winner.expires_ms != u64::MAX);
-                let happened =
-                    EventKind::UserChangeLost { user, loser: lost.peer.clone(), winner: won.peer.clone(), is_removed };
+                let happened = EventKind::UserChangeLost {
+                    user,
+                    loser: lost.peer.clone(),
+                    winner: won.peer.clone(),
+                    is_removed,
+                };
                 tracing::warn!("{happened}");
                 let (id, peer) = (format!("{name}-{}-{}", lost.peer, lost.at_ms), context.own.id.clone());
-                context.events.keep(Event { id, at_ms: sys::wall_now_ms(), peer, happened });
+                context.events.keep(Event {
+                    id,
+                    at_ms: sys::wall_now_ms(),
+                    peer,
+                    happened,
+                });
             }
         }
     }
 
     fn table(&self) -> Result<Arc<SecretTable>, UsersError> {
-        self.secrets.is_kept_here().then(|| self.secrets.table()).ok_or(UsersError::NotKeptHere)
+        self.secrets
+            .is_kept_here()
+            .then(|| self.secrets.table())
+            .ok_or(UsersError::NotKeptHere)
     }
 
     fn publish(&self) {
         let (table, mut users) = (self.secrets.table(), UserTable::default());
         for kind in [UserKind::Site, UserKind::Proxy] {
-            read_users(&table, kind).into_iter().for_each(|(user, _)| users.insert(kind, user));
+            read_users(&table, kind)
+                .into_iter()
+                .for_each(|(user, _)| users.insert(kind, user));
         }
         self.logins.set_users(users);
         // Failed logins are reported to other peers while there are users.
@@ -158,11 +191,18 @@ mod tests {
     use super::*;
 
     fn users_of(peer: &str) -> UsersHandle {
-        let own = Member { id: peer.parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: peer.parse().unwrap(),
+            region: RegionName::default(),
+        };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
         let limiter = Arc::new(Limiter::new(RandomState::new(), sys::now()));
         let logins = Logins::new(&limiter, ClientConfigs::trusting([]).unwrap().into());
-        UsersHandle::new(Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true)), Arc::new(logins)).0
+        UsersHandle::new(
+            Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true)),
+            Arc::new(logins),
+        )
+        .0
     }
 
     #[tokio::test]
@@ -172,9 +212,17 @@ mod tests {
         there.set(UserKind::Site, &ada).await.unwrap();
         let wanted = json!({ "knows_origins": true, "wanted": [secret_name(UserKind::Site, "ada")] });
         let witness = "witness".parse().unwrap();
-        let response = there.secrets.handle_request(&witness, serde_json::from_value(wanted).unwrap()).await;
-        here.secrets.handle_request(&witness, serde_json::from_value(json!(response)).unwrap()).await;
-        assert_eq!(Vec::from_iter(here.missing_passwords().iter().map(|of| of.peer.as_str())), ["lb-2"]);
+        let response = there
+            .secrets
+            .handle_request(&witness, serde_json::from_value(wanted).unwrap())
+            .await;
+        here.secrets
+            .handle_request(&witness, serde_json::from_value(json!(response)).unwrap())
+            .await;
+        assert_eq!(
+            Vec::from_iter(here.missing_passwords().iter().map(|of| of.peer.as_str())),
+            ["lb-2"]
+        );
         here.set(UserKind::Site, &ada).await.unwrap();
         assert_eq!(here.missing_passwords(), []);
     }
@@ -183,14 +231,27 @@ mod tests {
     async fn a_password_that_loses_against_a_removal_is_one_event_with_both_peers() {
         let (here, there) = (users_of("lb-1"), users_of("lb-2"));
         there.remove(UserKind::Site, "ada").await;
-        here.set(UserKind::Site, &[format!("ada:$apr1$salt${:022}", 1).parse().unwrap()]).await.unwrap();
+        here.set(UserKind::Site, &[format!("ada:$apr1$salt${:022}", 1).parse().unwrap()])
+            .await
+            .unwrap();
         let (before, theirs) = (here.secrets.table(), there.secrets.table());
         let request = json!({ "entries": theirs.with_prefix("").collect::<Vec<_>>() });
-        here.secrets.handle_request(&"lb-2".parse().unwrap(), serde_json::from_value(request).unwrap()).await;
+        here.secrets
+            .handle_request(&"lb-2".parse().unwrap(), serde_json::from_value(request).unwrap())
+            .await;
         assert_eq!(here.list(UserKind::Site), Ok(Vec::new()));
         here.record_losers(&before, &here.secrets.table());
-        let events: Vec<String> =
-            here.secrets.context().events.all().iter().map(|of| of.happened.to_string()).collect();
-        assert_eq!(events, ["the password that lb-1 set for user ada was dropped: lb-2 removed the user meanwhile"]);
+        let events: Vec<String> = here
+            .secrets
+            .context()
+            .events
+            .all()
+            .iter()
+            .map(|of| of.happened.to_string())
+            .collect();
+        assert_eq!(
+            events,
+            ["the password that lb-1 set for user ada was dropped: lb-2 removed the user meanwhile"]
+        );
     }
 }

@@ -11,7 +11,11 @@ pub fn excess_connections(loads: &[(f64, u32)]) -> Vec<u32> {
             return 0;
         }
         let share = (connections * weight.max(0.0) / weights).ceil();
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 0 and what it has")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "between 0 and what it has"
+        )]
         let beyond = (f64::from(has) - share).max(0.0) as u32;
         beyond
     };
@@ -33,16 +37,32 @@ mod tests {
     fn peers_together_close_the_excess_connections() {
         assert_eq!(own_share_of_excess(60, 90, 90), 60, "a single peer closes all of them");
         assert_eq!([45, 30, 15].map(|here| own_share_of_excess(60, here, 90)), [30, 20, 10]);
-        assert_eq!(own_share_of_excess(5, 0, 10), 0, "a peer without connections closes none");
-        assert_eq!(own_share_of_excess(5, 10, 7), 5, "the total may be older than the number of own connections");
+        assert_eq!(
+            own_share_of_excess(5, 0, 10),
+            0,
+            "a peer without connections closes none"
+        );
+        assert_eq!(
+            own_share_of_excess(5, 10, 7),
+            5,
+            "the total may be older than the number of own connections"
+        );
         assert_eq!(own_share_of_excess(0, 0, 0), 0);
     }
 
     #[test]
     fn connections_above_the_share_of_a_node_are_excess() {
         assert_eq!(excess_connections(&[(1.0, 90), (1.0, 0), (1.0, 0)]), [60, 0, 0]);
-        assert_eq!(excess_connections(&[(2.0, 40), (1.0, 20)]), [0, 0], "the distribution matches the weights");
-        assert_eq!(excess_connections(&[(1.0, 3), (1.0, 2)]), [0, 0], "a difference of one connection is no excess");
+        assert_eq!(
+            excess_connections(&[(2.0, 40), (1.0, 20)]),
+            [0, 0],
+            "the distribution matches the weights"
+        );
+        assert_eq!(
+            excess_connections(&[(1.0, 3), (1.0, 2)]),
+            [0, 0],
+            "a difference of one connection is no excess"
+        );
         assert_eq!(excess_connections(&[(1.0, 7)]), [0], "no other node can take them");
         assert_eq!(excess_connections(&[(0.0, 7), (0.0, 1)]), [0, 0]);
         assert_eq!(excess_connections(&[]), [0; 0]);

@@ -69,7 +69,8 @@ impl HangEvidence {
     pub fn silent_since(&self, latest_answered: Option<Instant>, slow_share: f64) -> Option<Instant> {
         let is_beyond_chance =
             self.unanswered >= UNANSWERED_MIN && slow_share.powf(self.unanswered.into()) <= CHANCE_MAX;
-        self.waiting_since.filter(|_| is_beyond_chance && self.latest_answered == latest_answered)
+        self.waiting_since
+            .filter(|_| is_beyond_chance && self.latest_answered == latest_answered)
     }
 
     /// Returns true if a request may be sent to another node as a trial.
@@ -128,7 +129,9 @@ impl HangEvidence {
     /// Returns true if no copy has shown for so long that the node still hangs that it has to get new requests again.
     /// There may be no requests to copy, or all of them may take long.
     pub fn is_probe_overdue(&self, now: Instant) -> bool {
-        self.probe_failed_at.max(self.hangs_since).is_none_or(|at| now >= at + PROBE_GAP_MAX)
+        self.probe_failed_at
+            .max(self.hangs_since)
+            .is_none_or(|at| now >= at + PROBE_GAP_MAX)
     }
 }
 
@@ -179,10 +182,22 @@ mod tests {
             evidence.end_trial(sent, latest_answered, now)
         };
         assert!(end_trial(None, trial + 20 * MS));
-        assert!(!end_trial(None, trial + 200 * MS), "the request takes long at the other node too");
-        assert!(!end_trial(Some(sent + 10 * MS), trial + 20 * MS), "the node has responded to a later request");
-        assert!(!end_trial(Some(sent - 10 * MS), trial + 20 * MS), "the node has responded to another waiting request");
-        assert!(!HangEvidence::default().end_trial(sent, None, trial), "there was no trial");
+        assert!(
+            !end_trial(None, trial + 200 * MS),
+            "the request takes long at the other node too"
+        );
+        assert!(
+            !end_trial(Some(sent + 10 * MS), trial + 20 * MS),
+            "the node has responded to a later request"
+        );
+        assert!(
+            !end_trial(Some(sent - 10 * MS), trial + 20 * MS),
+            "the node has responded to another waiting request"
+        );
+        assert!(
+            !HangEvidence::default().end_trial(sent, None, trial),
+            "there was no trial"
+        );
     }
 
     #[test]
@@ -192,7 +207,10 @@ mod tests {
         let second = report + Duration::from_secs(40);
         evidence.start_trial(second, None, second + 600 * MS);
         let now = second + 700 * MS;
-        assert!(!evidence.end_trial(report, None, now), "the other node needed 40 s for the report too");
+        assert!(
+            !evidence.end_trial(report, None, now),
+            "the other node needed 40 s for the report too"
+        );
         assert!(evidence.end_trial(second, None, now));
     }
 
@@ -211,7 +229,10 @@ mod tests {
         let now = start + Duration::from_secs(1_000);
         evidence.start_trial(now - 600 * MS, None, now);
         assert!(evidence.end_trial(now - 600 * MS, None, now + MS));
-        assert!(evidence.may_start_trial(now + 2 * MS), "a trial that shows it is no reason to wait");
+        assert!(
+            evidence.may_start_trial(now + 2 * MS),
+            "a trial that shows it is no reason to wait"
+        );
     }
 
     #[test]

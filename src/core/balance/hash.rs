@@ -30,7 +30,13 @@ mod tests {
     fn hashes_are_the_same_in_every_version() {
         assert_eq!(hash_bytes(b""), 0x2d06_8005_38d3_94c2);
         assert_eq!(hash_bytes(b"web-1"), 14_861_603_140_197_594_164);
-        assert_eq!(hash_address("203.0.113.7".parse().unwrap()), hash_bytes(&[203, 0, 113, 7]));
-        assert_eq!(hash_address("::ffff:203.0.113.7".parse().unwrap()), hash_bytes(&[203, 0, 113, 7]));
+        assert_eq!(
+            hash_address("203.0.113.7".parse().unwrap()),
+            hash_bytes(&[203, 0, 113, 7])
+        );
+        assert_eq!(
+            hash_address("::ffff:203.0.113.7".parse().unwrap()),
+            hash_bytes(&[203, 0, 113, 7])
+        );
     }
 }

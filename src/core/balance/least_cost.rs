@@ -119,7 +119,10 @@ mod tests {
         assert_eq!(least_of_all(4, &mut rng, |_| 1.0, |i| costs[i]), Some(2));
         let table = AliasTable::new(&[1.0; 4]);
         assert_eq!(least_of_drawn::<16>(&table, &mut rng, |i| costs[i]), Some(2));
-        assert_eq!(least_of_all(1_000, &mut rng, |_| 1.0, |i| if i == 777 { -1.0 } else { i as f32 }), Some(777));
+        assert_eq!(
+            least_of_all(1_000, &mut rng, |_| 1.0, |i| if i == 777 { -1.0 } else { i as f32 }),
+            Some(777)
+        );
         assert_eq!(least_of_all(0, &mut rng, |_| 1.0, |_| 0.0), None);
         assert_eq!(least_of_all(4, &mut rng, |_| 1.0, |_| f32::INFINITY), None);
         assert_eq!(least_of_drawn::<2>(&table, &mut rng, |_| f32::INFINITY), None);
@@ -137,7 +140,9 @@ mod tests {
         }
         // Two of 200 candidates share the lowest cost. They are in different batches.
         let costs = |i| if i == 3 || i == 150 { 1.0 } else { 2.0 };
-        let second_picks = (0..8_000).filter(|_| least_of_all(200, &mut rng, |_| 1.0, costs) == Some(150)).count();
+        let second_picks = (0..8_000)
+            .filter(|_| least_of_all(200, &mut rng, |_| 1.0, costs) == Some(150))
+            .count();
         assert!(second_picks.abs_diff(4_000) < 300, "{second_picks}");
         for counts in picks {
             for (count, expected) in counts.into_iter().zip([10_000, 20_000, 50_000]) {

@@ -17,7 +17,9 @@ pub struct MaglevTable {
 impl MaglevTable {
     /// Builds the table. `keys[i]` is the hash of the id of candidate `i`, and `weights[i]` its positive weight.
     pub fn new(keys: &[u64], weights: &[f64]) -> Self {
-        Self { table: build_table(keys, weights, SLOTS) }
+        Self {
+            table: build_table(keys, weights, SLOTS),
+        }
     }
 
     /// Returns the candidates for `hash` in order of preference. Some occur more than once.
@@ -102,8 +104,21 @@ mod tests {
         let ids = ["web-1", "web-2", "web-3", "web-4", "web-5"];
         let table = MaglevTable::new(&keys(&ids), &[1.0, 1.0, 1.0, 1.0, 2.0]);
         let picked = |key: &str| ids[table.candidates_for(hash::hash_bytes(key.as_bytes())).next().unwrap()];
-        let golden = ["", "/", "/cart", "alice", "bob", "10.0.0.1", "203.0.113.7", "2001:db8::1"].map(picked);
-        assert_eq!(golden, ["web-1", "web-5", "web-4", "web-1", "web-3", "web-5", "web-1", "web-4"]);
+        let golden = [
+            "",
+            "/",
+            "/cart",
+            "alice",
+            "bob",
+            "10.0.0.1",
+            "203.0.113.7",
+            "2001:db8::1",
+        ]
+        .map(picked);
+        assert_eq!(
+            golden,
+            ["web-1", "web-5", "web-4", "web-1", "web-3", "web-5", "web-1", "web-4"]
+        );
     }
 
     #[test]

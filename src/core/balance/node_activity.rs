@@ -99,7 +99,11 @@ impl NodeActivity {
 
     /// Returns the number of slots in use that do not count against `max_connections`.
     pub fn exempt_slots(&self) -> u32 {
-        if self.picking.exempts_relays.load(Relaxed) { self.picking.relays.load(Relaxed) } else { 0 }
+        if self.picking.exempts_relays.load(Relaxed) {
+            self.picking.relays.load(Relaxed)
+        } else {
+            0
+        }
     }
 
     /// Returns the number of slots in use that count against `max_connections`.
@@ -147,13 +151,17 @@ impl NodeActivity {
     /// Returns true if a connection is to be closed instead of kept, because idle ones may have blocked the node
     /// lately.
     pub fn take_close(&self) -> bool {
-        self.counts.closes_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+        self.counts
+            .closes_left
+            .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
+            .is_ok()
     }
 
     /// Returns the number of requests and connections in flight at the node, at all of its addresses, with those from
     /// before a restart. Picks and limits use [`Self::slots_in_use`].
     pub fn in_flight(&self) -> u32 {
-        self.slots_in_use().saturating_add(self.in_flight_without_slot.load(Relaxed))
+        self.slots_in_use()
+            .saturating_add(self.in_flight_without_slot.load(Relaxed))
     }
 
     /// Returns the counter of slots in use. Only the pool of the node changes it.
@@ -208,7 +216,11 @@ impl NodeActivity {
     /// Returns true if the calling connection has to close, and counts it as closed.
     pub fn claim_connection_to_close(&self) -> bool {
         self.connections_to_close() > 0
-            && self.picking.given_up.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok()
+            && self
+                .picking
+                .given_up
+                .fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1))
+                .is_ok()
     }
 
     /// Returns true after a failed connection, until a health check succeeds. Such a node is skipped while others are
@@ -263,7 +275,11 @@ impl NodeActivity {
     /// Records that another node has responded to a request that this one received at `sent_at`. If the request was
     /// sent there as a trial, that may show that this node hangs.
     pub fn record_faster_node(&self, sent_at: Instant, now: Instant) {
-        if self.silences().hang.end_trial(sent_at, self.latest_answered_request(), now) {
+        if self
+            .silences()
+            .hang
+            .end_trial(sent_at, self.latest_answered_request(), now)
+        {
             if !self.is_not_responding() {
                 self.unresponsive_at.store(now);
             }
@@ -366,7 +382,8 @@ impl NodeActivity {
     /// to it all the time.
     pub fn end_silence(&self, now: Instant, was_reachable: bool) {
         let requests = self.counts.requests.load(Relaxed);
-        self.silences().end_suspicion(now, self.last_response(), requests, was_reachable);
+        self.silences()
+            .end_suspicion(now, self.last_response(), requests, was_reachable);
         self.counts.last_response.store(now);
     }
 
@@ -408,7 +425,12 @@ impl NodeActivity {
     /// Returns the path for the next connection to the node: of those that take any, the one with the fewest streams.
     pub fn best_path(&self) -> Option<Arc<dyn PeerPath>> {
         let paths = self.paths.load();
-        paths.as_ref()?.iter().filter(|path| !path.is_retired()).min_by_key(|path| path.streams()).cloned()
+        paths
+            .as_ref()?
+            .iter()
+            .filter(|path| !path.is_retired())
+            .min_by_key(|path| path.streams())
+            .cloned()
     }
 
     /// Returns true if another process may respond at the address of the node. A connection that was opened meanwhile
@@ -454,14 +476,22 @@ impl NodeActivity {
     pub fn note_response_time(&self, time: Duration) {
         let sample = u32::try_from(time.as_micros()).unwrap_or(u32::MAX).max(1);
         let old = self.response_us();
-        let new = if old == 0 { sample } else { (old - (old >> AVERAGE_SHIFT) + (sample >> AVERAGE_SHIFT)).max(1) };
+        let new = if old == 0 {
+            sample
+        } else {
+            (old - (old >> AVERAGE_SHIFT) + (sample >> AVERAGE_SHIFT)).max(1)
+        };
         self.picking.response_us.store(new, Relaxed);
     }
 
     /// Adds the response time of a response with this status. A failure can be fast, and must not make the node look
     /// fast.
     pub fn record_response_time(&self, status: u16, time: Duration) {
-        let time = if status >= 500 { time.max(self.response_time().unwrap_or_default()) } else { time };
+        let time = if status >= 500 {
+            time.max(self.response_time().unwrap_or_default())
+        } else {
+            time
+        };
         self.note_response_time(time);
     }
 
@@ -496,7 +526,11 @@ mod tests {
         node.record_response_time(503, Duration::from_micros(100));
         assert_eq!(node.response_time(), Some(Duration::from_millis(8)));
         node.record_response_time(503, Duration::from_millis(16));
-        assert_eq!(node.response_time(), Some(Duration::from_millis(9)), "a slow server error raises the average");
+        assert_eq!(
+            node.response_time(),
+            Some(Duration::from_millis(9)),
+            "a slow server error raises the average"
+        );
         node.record_response_time(404, Duration::from_millis(1));
         assert_eq!(node.response_time(), Some(Duration::from_millis(8)));
     }
@@ -526,17 +560,26 @@ mod tests {
         let (node, now) = (NodeActivity::default(), crate::sys::now());
         assert!(node.suspect_silent());
         assert!(!node.suspect_silent());
-        assert_eq!((node.is_silent(), node.is_unresponsive(), node.must_move_sessions()), (true, false, false));
+        assert_eq!(
+            (node.is_silent(), node.is_unresponsive(), node.must_move_sessions()),
+            (true, false, false)
+        );
         assert_eq!(node.unresponsive_since(), None);
         assert!(node.confirm_silence(now));
-        assert!(!node.confirm_silence(now + Duration::from_secs(1)), "only the first failed check is news");
+        assert!(
+            !node.confirm_silence(now + Duration::from_secs(1)),
+            "only the first failed check is news"
+        );
         assert!(node.is_unresponsive() && node.must_move_sessions());
         assert_eq!(node.unresponsive_since(), Some(now));
         assert!(node.clear_suspicion());
         assert_eq!((node.is_silent(), node.is_unresponsive()), (false, false));
         assert_eq!(node.unresponsive_since(), None);
         assert!(node.suspect());
-        assert!(!node.is_silent() && node.must_move_sessions(), "a failed connection is another reason");
+        assert!(
+            !node.is_silent() && node.must_move_sessions(),
+            "a failed connection is another reason"
+        );
     }
 
     #[test]
@@ -569,7 +612,10 @@ mod tests {
         node.record_faster_node(at(100), at(800));
         assert!(node.is_hanging());
         node.note_response(first, at(802));
-        assert!(node.is_hanging(), "the node received this request before those that wait");
+        assert!(
+            node.is_hanging(),
+            "the node received this request before those that wait"
+        );
         node.note_response(at(200), at(805));
         assert!(!node.is_hanging());
     }

@@ -95,7 +95,10 @@ impl NodeCounts {
         let answered: u64 = self.answers[1..].iter().map(|count| count.load(Relaxed)).sum();
         let unsupported = self.unsupported.load(Relaxed);
         let finished = (answered + broken).saturating_sub(self.incomplete.load(Relaxed));
-        (finished, failed_answers.load(Relaxed).saturating_sub(unsupported) + broken)
+        (
+            finished,
+            failed_answers.load(Relaxed).saturating_sub(unsupported) + broken,
+        )
     }
 
     /// Counts the failure of a response that was counted by its status and did not arrive completely. A status that is

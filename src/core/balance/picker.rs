@@ -63,7 +63,10 @@ pub struct PickCandidate {
 }
 
 impl PickCandidate {
-    #[expect(clippy::float_cmp, reason = "asks whether anything was changed at all, not whether results agree")]
+    #[expect(
+        clippy::float_cmp,
+        reason = "asks whether anything was changed at all, not whether results agree"
+    )]
     fn is_equivalent_for(&self, other: &Self, strategy: Strategy) -> bool {
         let is_measured_alike = match strategy {
             Strategy::HealthScore => self.score == other.score,
@@ -128,7 +131,11 @@ struct CandidateStats {
 enum PickAlgorithm {
     RoundRobin(RoundRobinSchedule),
     WeightedRandom(AliasTable),
-    LeastCost { cost: PickCost, table: AliasTable, scope: ComparisonScope },
+    LeastCost {
+        cost: PickCost,
+        table: AliasTable,
+        scope: ComparisonScope,
+    },
     Hash(MaglevTable),
 }
 
@@ -162,13 +169,21 @@ impl Picker {
     /// Prepares `strategy`. `exact`: `health_score` picks the best score of all candidates instead of comparing two
     /// random ones.
     pub fn new(strategy: Strategy, exact: bool, candidates: Vec<PickCandidate>) -> Self {
-        let shares: Vec<f64> =
-            candidates.iter().map(|candidate| weight_for_draws(strategy, exact, candidate)).collect();
+        let shares: Vec<f64> = candidates
+            .iter()
+            .map(|candidate| weight_for_draws(strategy, exact, candidate))
+            .collect();
         let keys = || candidates.iter().map(|candidate| candidate.key).collect::<Vec<u64>>();
-        let least =
-            |cost| PickAlgorithm::LeastCost { cost, table: AliasTable::new(&shares), scope: ComparisonScope::All };
-        let better_of_two =
-            |cost| PickAlgorithm::LeastCost { cost, table: AliasTable::new(&shares), scope: ComparisonScope::Two };
+        let least = |cost| PickAlgorithm::LeastCost {
+            cost,
+            table: AliasTable::new(&shares),
+            scope: ComparisonScope::All,
+        };
+        let better_of_two = |cost| PickAlgorithm::LeastCost {
+            cost,
+            table: AliasTable::new(&shares),
+            scope: ComparisonScope::Two,
+        };
         let algorithm = match strategy {
             Strategy::RoundRobin => PickAlgorithm::RoundRobin(RoundRobinSchedule::new(&shares)),
             Strategy::Random | Strategy::Weighted | Strategy::WeightedLatency => {
@@ -183,7 +198,15 @@ impl Picker {
         };
         let stats = prepare_candidates(&candidates, &shares);
         let has_reduced_share = candidates.iter().any(|candidate| candidate.share < 1.0);
-        Self { strategy, exact, candidates, stats, algorithm, has_reduced_share, turns: Arc::default() }
+        Self {
+            strategy,
+            exact,
+            candidates,
+            stats,
+            algorithm,
+            has_reduced_share,
+            turns: Arc::default(),
+        }
     }
 
     /// Continues the turns of `round_robin` where `previous` is, which this picker replaces.
@@ -202,7 +225,11 @@ impl Picker {
         self.strategy == strategy
             && self.exact == exact
             && self.candidates.len() == candidates.len()
-            && self.candidates.iter().zip(candidates).all(|(old, new)| old.is_equivalent_for(new, strategy))
+            && self
+                .candidates
+                .iter()
+                .zip(candidates)
+                .all(|(old, new)| old.is_equivalent_for(new, strategy))
     }
 
     /// Picks a candidate and takes a slot at it, which the caller releases with [`PoolActivity::release_slot`]. `may`
@@ -217,7 +244,11 @@ impl Picker {
         if self.stats.is_empty() {
             return Err(PickError::NoCandidate);
         }
-        let pick = Pick { stats: &self.stats, pool, may: is_allowed };
+        let pick = Pick {
+            stats: &self.stats,
+            pool,
+            may: is_allowed,
+        };
         let proposed = match &self.algorithm {
             PickAlgorithm::RoundRobin(rotation) => {
                 pick.pick_first_free((0..PROPOSALS_MAX).map_while(|_| rotation.next(&self.turns)))
@@ -289,7 +320,11 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
     /// Returns a random candidate in one of [`EXPLORE_ONE_IN`] picks by response time.
     fn explore(&self, cost: PickCost, table: &AliasTable, rng: &mut Rng) -> Option<usize> {
         let is_random = matches!(cost, PickCost::ResponseTime) && rng.below(EXPLORE_ONE_IN) == 0;
-        if is_random { table.draw(rng).filter(|&index| self.try_take_slot(index)) } else { None }
+        if is_random {
+            table.draw(rng).filter(|&index| self.try_take_slot(index))
+        } else {
+            None
+        }
     }
 
     /// Returns the best of a few random candidates; `None` if the caller has to compare all.
@@ -334,7 +369,11 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
                 least_cost::least_of_all(self.stats.len(), rng, |index| self.stats[index].share, cost_of_others)
             }
         }?;
-        let picked = if is_reduced(drawn) && cost(drawn) <= cost(least) { drawn } else { least };
+        let picked = if is_reduced(drawn) && cost(drawn) <= cost(least) {
+            drawn
+        } else {
+            least
+        };
         self.try_take_slot(picked).then_some(picked)
     }
 
@@ -361,10 +400,16 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
                 |index| {
                     let candidate = &self.stats[index];
                     let in_flight = candidate.live.slots_in_use();
-                    let (may, room) =
-                        (self.is_allowed(index), in_flight < candidate.live.slots_max(candidate.max_in_flight));
+                    let (may, room) = (
+                        self.is_allowed(index),
+                        in_flight < candidate.live.slots_max(candidate.max_in_flight),
+                    );
                     full |= may & !room;
-                    if may & room { candidate.cost(cost, in_flight) } else { f32::INFINITY }
+                    if may & room {
+                        candidate.cost(cost, in_flight)
+                    } else {
+                        f32::INFINITY
+                    }
                 },
             );
             match least {
@@ -377,7 +422,8 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
         // Other requests always take the best candidate first, so use the first available one.
         let start = rng.below(self.stats.len());
         let mut all = (start..self.stats.len()).chain(0..start);
-        all.find(|&index| self.try_take_slot(index)).ok_or(if full { PickError::Full } else { PickError::NoCandidate })
+        all.find(|&index| self.try_take_slot(index))
+            .ok_or(if full { PickError::Full } else { PickError::NoCandidate })
     }
 }
 
@@ -413,12 +459,25 @@ fn weight_for_draws(strategy: Strategy, exact: bool, candidate: &PickCandidate) 
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "what is compared in a pick needs no more than 24 bits")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "what is compared in a pick needs no more than 24 bits"
+)]
 fn prepare_candidates(candidates: &[PickCandidate], shares: &[f64]) -> Vec<CandidateStats> {
     let mean_share = mean(shares.iter().copied()).unwrap_or(1.0);
-    let mean_latency_ms = mean(candidates.iter().filter_map(|candidate| candidate.latency).map(milliseconds));
-    let latency_ms =
-        |candidate: &PickCandidate| candidate.latency.map(milliseconds).or(mean_latency_ms).unwrap_or(LATENCY_MS_MIN);
+    let mean_latency_ms = mean(
+        candidates
+            .iter()
+            .filter_map(|candidate| candidate.latency)
+            .map(milliseconds),
+    );
+    let latency_ms = |candidate: &PickCandidate| {
+        candidate
+            .latency
+            .map(milliseconds)
+            .or(mean_latency_ms)
+            .unwrap_or(LATENCY_MS_MIN)
+    };
     candidates
         .iter()
         .zip(shares)

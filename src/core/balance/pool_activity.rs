@@ -107,8 +107,9 @@ impl PoolActivity {
         let (in_flight, max_in_flight) = (node.slot_counter(), node.slots_max(max_in_flight));
         // The counter never exceeds `max_in_flight`, not even for a moment: a request that read it in that moment would
         // queue although a slot is free.
-        let entered =
-            in_flight.fetch_update(SeqCst, Relaxed, |count| (count < max_in_flight).then_some(count + 1)).is_ok();
+        let entered = in_flight
+            .fetch_update(SeqCst, Relaxed, |count| (count < max_in_flight).then_some(count + 1))
+            .is_ok();
         if entered {
             self.in_flight.here.fetch_add(SLOT_TAKEN, Relaxed);
         }
@@ -140,7 +141,11 @@ impl PoolActivity {
     /// that wait for their response (as in Envoy), so that retries cannot multiply an overload.
     pub fn try_retry(self: &Arc<Self>) -> Option<RetryPermit> {
         let permit = self.try_acquire_retry_uncounted();
-        let counter = if permit.is_some() { &self.retries } else { &self.retries_refused };
+        let counter = if permit.is_some() {
+            &self.retries
+        } else {
+            &self.retries_refused
+        };
         counter.fetch_add(1, Relaxed);
         permit
     }
@@ -149,8 +154,10 @@ impl PoolActivity {
     /// the retry when it sends the request again.
     pub fn try_acquire_retry_uncounted(self: &Arc<Self>) -> Option<RetryPermit> {
         let max_retries = self.in_flight() / 5 + 3;
-        let granted =
-            self.retrying.fetch_update(Relaxed, Relaxed, |count| (count < max_retries).then_some(count + 1)).is_ok();
+        let granted = self
+            .retrying
+            .fetch_update(Relaxed, Relaxed, |count| (count < max_retries).then_some(count + 1))
+            .is_ok();
         granted.then(|| RetryPermit(Arc::clone(self)))
     }
 }

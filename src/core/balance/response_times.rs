@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Upper bounds of the buckets in milliseconds. Longer times have a bucket of their own.
-pub const BOUNDS_MS: [u32; 17] = [1, 2, 5, 10, 25, 50, 75, 100, 150, 250, 350, 500, 750, 1_000, 2_500, 5_000, 10_000];
+pub const BOUNDS_MS: [u32; 17] = [
+    1, 2, 5, 10, 25, 50, 75, 100, 150, 250, 350, 500, 750, 1_000, 2_500, 5_000, 10_000,
+];
 
 /// Number of responses in each bucket.
 pub type TimeCounts = [u64; BOUNDS_MS.len() + 1];
@@ -22,7 +24,8 @@ impl ResponseTimeHistogram {
     /// Adds a response time.
     pub fn note(&self, time: Duration) {
         self.counts[bucket_of(time)].fetch_add(1, Relaxed);
-        self.sum_us.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Relaxed);
+        self.sum_us
+            .fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 
     /// Returns the time that half of the responses did not exceed; `None` before the first one.
@@ -67,7 +70,9 @@ pub fn percentile_ms(counts: &[u64], percent: f64) -> Option<f64> {
     let target = all * percent / 100.0;
     let mut below = 0.0;
     for (at, count) in counts.iter().enumerate() {
-        let Some(high) = BOUNDS_MS.get(at).map(|bound| f64::from(*bound)) else { break };
+        let Some(high) = BOUNDS_MS.get(at).map(|bound| f64::from(*bound)) else {
+            break;
+        };
         if below + of(*count) >= target {
             let low = at.checked_sub(1).map_or(0.0, |before| f64::from(BOUNDS_MS[before]));
             return Some(low + (high - low) * (target - below) / of(*count).max(1.0));

@@ -33,7 +33,9 @@ impl RoundRobinSchedule {
             due.extend((0..quota).map(|k| ((k as f64 + phase) / quota as f64, node)));
         }
         due.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-        Self { slots: due.into_iter().map(|(_, node)| node).collect() }
+        Self {
+            slots: due.into_iter().map(|(_, node)| node).collect(),
+        }
     }
 
     /// Returns the next candidate; `None` if there are no candidates.
@@ -48,7 +50,11 @@ impl RoundRobinSchedule {
 
 /// Returns the number of slots of each candidate: exactly in proportion if weights are whole numbers and the schedule
 /// is long enough, otherwise by the largest remainder method (Hamilton 1792).
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "weights are positive and bounded by 1000")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "weights are positive and bounded by 1000"
+)]
 fn slot_quotas(weights: &[f64]) -> Vec<usize> {
     let slots_max = SLOTS.max(2 * weights.len());
     if weights.iter().all(|weight| weight.fract() == 0.0) {
@@ -81,7 +87,9 @@ mod tests {
     fn pick_one_round(weights: &[f64]) -> Vec<usize> {
         let schedule = RoundRobinSchedule::new(weights);
         let cursor = AtomicUsize::new(0);
-        (0..schedule.slots.len()).map(|_| schedule.next(&cursor).unwrap()).collect()
+        (0..schedule.slots.len())
+            .map(|_| schedule.next(&cursor).unwrap())
+            .collect()
     }
 
     #[test]
@@ -98,17 +106,28 @@ mod tests {
         let mut weights = vec![1.0; 100];
         weights.push(100.0);
         let order = pick_one_round(&weights);
-        assert!(order.windows(3).all(|three| three.iter().any(|&node| node != 100)), "{order:?}");
+        assert!(
+            order.windows(3).all(|three| three.iter().any(|&node| node != 100)),
+            "{order:?}"
+        );
     }
 
     #[test]
     fn the_share_of_a_node_matches_its_weight() {
-        for weights in [vec![0.1, 1.0, 1.0], vec![1_000.0, 999.0, 7.0], vec![1.0, 2.5, 0.5], vec![1_000.0, 0.1]] {
+        for weights in [
+            vec![0.1, 1.0, 1.0],
+            vec![1_000.0, 999.0, 7.0],
+            vec![1.0, 2.5, 0.5],
+            vec![1_000.0, 0.1],
+        ] {
             let order = pick_one_round(&weights);
             let sum: f64 = weights.iter().sum();
             for (i, weight) in weights.iter().enumerate() {
                 let share = order.iter().filter(|&&node| node == i).count() as f64 / order.len() as f64;
-                assert!((share - weight / sum).abs() < 2.0 / SLOTS as f64, "{weights:?} node {i}: {share}");
+                assert!(
+                    (share - weight / sum).abs() < 2.0 / SLOTS as f64,
+                    "{weights:?} node {i}: {share}"
+                );
                 assert!(share > 0.0);
             }
         }

@@ -39,9 +39,13 @@ impl HealthScore {
             (MEMORY_SHARE, usage.memory_mb.map(memory_points)),
         ];
         let measured = factors.iter().filter_map(|(share, points)| Some((share, (*points)?)));
-        let (shares, points) = measured
-            .fold((CONNECTIONS_SHARE, 0.0), |(shares, sum), (share, points)| (shares + share, sum + share * points));
-        Self { settled: points / shares, connections_share: CONNECTIONS_SHARE / shares }
+        let (shares, points) = measured.fold((CONNECTIONS_SHARE, 0.0), |(shares, sum), (share, points)| {
+            (shares + share, sum + share * points)
+        });
+        Self {
+            settled: points / shares,
+            connections_share: CONNECTIONS_SHARE / shares,
+        }
     }
 
     /// Returns the score with `connections` in flight.
@@ -152,9 +156,12 @@ mod tests {
     type Metrics = (Option<u64>, Option<f64>, Option<f64>);
 
     fn score((latency_ms, cpu_percent, memory_mb): Metrics, connections: u32) -> f64 {
-        HealthScore::new(latency_ms.map(Duration::from_millis), ResourceUsage { cpu_percent, memory_mb })
-            .for_connections(connections)
-            .into()
+        HealthScore::new(
+            latency_ms.map(Duration::from_millis),
+            ResourceUsage { cpu_percent, memory_mb },
+        )
+        .for_connections(connections)
+        .into()
     }
 
     #[test]
@@ -163,10 +170,20 @@ mod tests {
         for (case, metrics, connections, expected) in [
             ("no load", best, 0, 100.0),
             // 0.40 of clamp(100 - (ms - 50) / 2, 50, 100).
-            ("latency: no effect up to 50 ms", (Some(50), Some(0.0), Some(0.0)), 0, 100.0),
+            (
+                "latency: no effect up to 50 ms",
+                (Some(50), Some(0.0), Some(0.0)),
+                0,
+                100.0,
+            ),
             ("latency: 100 ms", (Some(100), Some(0.0), Some(0.0)), 0, 90.0),
             ("latency: 150 ms", (Some(150), Some(0.0), Some(0.0)), 0, 80.0),
-            ("latency: never below 50 points", (Some(60_000), Some(0.0), Some(0.0)), 0, 80.0),
+            (
+                "latency: never below 50 points",
+                (Some(60_000), Some(0.0), Some(0.0)),
+                0,
+                80.0,
+            ),
             // 0.30 of max(60, 100 - 2 n).
             ("connections: one", best, 1, 99.4),
             ("connections: twenty", best, 20, 88.0),
@@ -176,28 +193,58 @@ mod tests {
             ("cpu: 40 %", (Some(0), Some(40.0), Some(0.0)), 0, 92.0),
             ("cpu: never below 60 points", (Some(0), Some(100.0), Some(0.0)), 0, 92.0),
             // 0.10 of max(70, 100 - max(0, (MB - 300) / 10)).
-            ("memory: no effect up to 300 MB", (Some(0), Some(0.0), Some(300.0)), 0, 100.0),
+            (
+                "memory: no effect up to 300 MB",
+                (Some(0), Some(0.0), Some(300.0)),
+                0,
+                100.0,
+            ),
             ("memory: 400 MB", (Some(0), Some(0.0), Some(400.0)), 0, 99.0),
             ("memory: 600 MB", (Some(0), Some(0.0), Some(600.0)), 0, 97.0),
-            ("memory: never below 70 points", (Some(0), Some(0.0), Some(64_000.0)), 0, 97.0),
-            ("all at their minimum", (Some(60_000), Some(100.0), Some(64_000.0)), 5_000, 57.0),
+            (
+                "memory: never below 70 points",
+                (Some(0), Some(0.0), Some(64_000.0)),
+                0,
+                97.0,
+            ),
+            (
+                "all at their minimum",
+                (Some(60_000), Some(100.0), Some(64_000.0)),
+                5_000,
+                57.0,
+            ),
         ] {
             let actual = score(metrics, connections);
-            assert!((actual - expected).abs() < 0.001, "{case}: expected {expected}, got {actual}");
+            assert!(
+                (actual - expected).abs() < 0.001,
+                "{case}: expected {expected}, got {actual}"
+            );
         }
     }
 
     #[test]
     fn the_factors_add_up_to_the_score() {
-        for (metrics, connections) in
-            [((Some(100), Some(10.0), Some(400.0)), 7), ((Some(100), None, None), 90), ((None, None, None), 0)]
-        {
-            let (latency, usage) =
-                (metrics.0.map(Duration::from_millis), ResourceUsage { cpu_percent: metrics.1, memory_mb: metrics.2 });
+        for (metrics, connections) in [
+            ((Some(100), Some(10.0), Some(400.0)), 7),
+            ((Some(100), None, None), 90),
+            ((None, None, None), 0),
+        ] {
+            let (latency, usage) = (
+                metrics.0.map(Duration::from_millis),
+                ResourceUsage {
+                    cpu_percent: metrics.1,
+                    memory_mb: metrics.2,
+                },
+            );
             let factors = score_factors(latency, usage, connections);
-            let known = factors.iter().filter_map(|factor| Some((factor.weight, factor.points?)));
+            let known = factors
+                .iter()
+                .filter_map(|factor| Some((factor.weight, factor.points?)));
             let (weights, points) = known.fold((0.0, 0.0), |sum, of| (sum.0 + of.0, sum.1 + of.0 * of.1));
-            assert!((points / weights - score(metrics, connections)).abs() < 0.001, "{factors:?}");
+            assert!(
+                (points / weights - score(metrics, connections)).abs() < 0.001,
+                "{factors:?}"
+            );
         }
     }
 
@@ -210,12 +257,27 @@ mod tests {
             ((Some(150), None, None), 10, (0.4 * 50.0 + 0.3 * 80.0) / 0.7),
             ((None, Some(40.0), None), 10, (0.2 * 60.0 + 0.3 * 80.0) / 0.5),
             ((None, None, Some(600.0)), 10, (0.1 * 70.0 + 0.3 * 80.0) / 0.4),
-            ((Some(150), Some(40.0), None), 10, (0.4 * 50.0 + 0.2 * 60.0 + 0.3 * 80.0) / 0.9),
-            ((Some(150), None, Some(600.0)), 10, (0.4 * 50.0 + 0.1 * 70.0 + 0.3 * 80.0) / 0.8),
-            ((None, Some(40.0), Some(600.0)), 10, (0.2 * 60.0 + 0.1 * 70.0 + 0.3 * 80.0) / 0.6),
+            (
+                (Some(150), Some(40.0), None),
+                10,
+                (0.4 * 50.0 + 0.2 * 60.0 + 0.3 * 80.0) / 0.9,
+            ),
+            (
+                (Some(150), None, Some(600.0)),
+                10,
+                (0.4 * 50.0 + 0.1 * 70.0 + 0.3 * 80.0) / 0.8,
+            ),
+            (
+                (None, Some(40.0), Some(600.0)),
+                10,
+                (0.2 * 60.0 + 0.1 * 70.0 + 0.3 * 80.0) / 0.6,
+            ),
         ] {
             let actual = score(metrics, connections);
-            assert!((actual - expected).abs() < 0.001, "{metrics:?}, {connections}: expected {expected}, got {actual}");
+            assert!(
+                (actual - expected).abs() < 0.001,
+                "{metrics:?}, {connections}: expected {expected}, got {actual}"
+            );
         }
     }
 
@@ -224,7 +286,12 @@ mod tests {
         for (metrics, connections, expected, rating) in [
             ((Some(50), Some(5.0), Some(100.0)), 0, 99.0, HealthRating::Excellent),
             ((Some(70), None, None), 5, 90.0, HealthRating::Excellent),
-            ((Some(100), Some(20.0), None), 5, (30.0 + 16.0 + 27.0) / 0.9, HealthRating::Good),
+            (
+                (Some(100), Some(20.0), None),
+                5,
+                (30.0 + 16.0 + 27.0) / 0.9,
+                HealthRating::Good,
+            ),
             ((Some(70), None, None), 10, 85.714, HealthRating::Good),
             ((Some(150), Some(30.0), Some(400.0)), 3, 71.2, HealthRating::Acceptable),
             ((Some(150), None, None), 0, 71.429, HealthRating::Acceptable),
@@ -233,7 +300,10 @@ mod tests {
             ((Some(150), Some(40.0), Some(600.0)), 20, 57.0, HealthRating::Critical),
         ] {
             let actual = score(metrics, connections);
-            assert!((actual - expected).abs() < 0.01, "{metrics:?}, {connections}: expected {expected}, got {actual}");
+            assert!(
+                (actual - expected).abs() < 0.01,
+                "{metrics:?}, {connections}: expected {expected}, got {actual}"
+            );
             assert_eq!(HealthRating::of(actual), rating, "{metrics:?}, {connections}");
         }
     }

@@ -45,7 +45,10 @@ pub struct SilenceHistory {
 impl SilenceHistory {
     /// Returns the minimum time without any response until the node is suspected, as recent false alarms require it.
     pub fn silence_timeout(&self, now: Instant) -> Duration {
-        let doublings = self.recent_false_alarms(now).saturating_sub(FALSE_ALARMS_FREE).min(DOUBLINGS_MAX);
+        let doublings = self
+            .recent_false_alarms(now)
+            .saturating_sub(FALSE_ALARMS_FREE)
+            .min(DOUBLINGS_MAX);
         SUSPECTED_MIN.saturating_mul(1 << doublings)
     }
 
@@ -57,7 +60,11 @@ impl SilenceHistory {
     /// Returns how long a suspected node may remain silent before its requests are sent to other nodes. `check_time`:
     /// time for its health check. `request_count`: number of requests to the node so far.
     pub fn retry_delay(&self, check_time: Duration, request_count: u64) -> Duration {
-        if request_count < self.usual_until { check_time.max(self.usual.saturating_mul(2)) } else { check_time }
+        if request_count < self.usual_until {
+            check_time.max(self.usual.saturating_mul(2))
+        } else {
+            check_time
+        }
     }
 
     /// Counts a request that was sent to another node because this one is silent.
@@ -68,7 +75,9 @@ impl SilenceHistory {
     /// Returns the time of the last response to a request. `last_response`: the last response to a request or to the
     /// health check of a suspected node.
     pub fn last_response_to_request(&self, last_response: Option<Instant>) -> Option<Instant> {
-        last_response.filter(|last| self.passed_at.is_none_or(|passed| *last > passed)).or(self.responded_at)
+        last_response
+            .filter(|last| self.passed_at.is_none_or(|passed| *last > passed))
+            .or(self.responded_at)
     }
 
     /// Returns true if a health check has ended a suspicion since this time.
@@ -82,7 +91,9 @@ impl SilenceHistory {
         self.responded_at = self.last_response_to_request(last_response);
         self.passed_at = Some(now);
         let retried = std::mem::take(&mut self.retried);
-        let Some(suspected_at) = self.suspected_at.take().filter(|_| was_reachable) else { return };
+        let Some(suspected_at) = self.suspected_at.take().filter(|_| was_reachable) else {
+            return;
+        };
         let suspected_for = now.saturating_duration_since(suspected_at);
         let silent_since = last_response.map_or(suspected_at, |last| last.max(suspected_at));
         if retried == 0 {
@@ -95,12 +106,16 @@ impl SilenceHistory {
                 (self.usual, self.usual_until) = (Duration::ZERO, requests);
             }
             self.usual = self.usual.max(suspected_for.min(FROZEN_MIN));
-            self.usual_until = self.usual_until.saturating_add(MEMORY_PER_RETRY.saturating_mul(retried.into()));
+            self.usual_until = self
+                .usual_until
+                .saturating_add(MEMORY_PER_RETRY.saturating_mul(retried.into()));
         }
     }
 
     fn recent_false_alarms(&self, now: Instant) -> u32 {
-        let age = self.false_alarm_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
+        let age = self
+            .false_alarm_at
+            .map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         let forgotten = u32::try_from(age.as_secs() / FALSE_ALARM_MEMORY.as_secs()).unwrap_or(u32::MAX);
         self.false_alarms.saturating_sub(forgotten)
     }
@@ -142,12 +157,24 @@ mod tests {
         let (mut history, mut now) = (SilenceHistory::default(), sys::now());
         assert_eq!(history.retry_delay(CHECK, 0), CHECK);
         suspect(&mut history, &mut now, 1_000 * MS, 3, 50);
-        assert_eq!(history.retry_delay(CHECK, 349), 2_000 * MS, "300 requests after 3 retries");
+        assert_eq!(
+            history.retry_delay(CHECK, 349),
+            2_000 * MS,
+            "300 requests after 3 retries"
+        );
         assert_eq!(history.retry_delay(CHECK, 350), CHECK);
         suspect(&mut history, &mut now, 700 * MS, 1, 100);
-        assert_eq!(history.retry_delay(CHECK, 449), 2_000 * MS, "the longest suspicion counts");
+        assert_eq!(
+            history.retry_delay(CHECK, 449),
+            2_000 * MS,
+            "the longest suspicion counts"
+        );
         suspect(&mut history, &mut now, 300 * MS, 1, 1_000);
-        assert_eq!(history.retry_delay(CHECK, 1_000), 600 * MS, "earlier suspicions are forgotten");
+        assert_eq!(
+            history.retry_delay(CHECK, 1_000),
+            600 * MS,
+            "earlier suspicions are forgotten"
+        );
     }
 
     #[test]
@@ -175,6 +202,9 @@ mod tests {
         history.suspect(now);
         history.count_retry();
         history.end_suspicion(now + 9_500 * MS, Some(now + 7_000 * MS), 50, true);
-        assert!(history.retry_delay(CHECK, 50) > CHECK, "the node was busy and went on responding");
+        assert!(
+            history.retry_delay(CHECK, 50) > CHECK,
+            "the node was busy and went on responding"
+        );
     }
 }

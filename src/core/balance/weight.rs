@@ -37,7 +37,10 @@ mod tests {
     #[test]
     fn slow_start_raises_the_weight_linearly_from_ten_percent() {
         for (age_s, expected) in [(0, 0.1), (10, 0.4), (15, 0.55), (30, 1.0), (3_000, 1.0)] {
-            assert!((slow_start_factor(Duration::from_secs(age_s), SLOW_START) - expected).abs() < 1e-9, "{age_s} s");
+            assert!(
+                (slow_start_factor(Duration::from_secs(age_s), SLOW_START) - expected).abs() < 1e-9,
+                "{age_s} s"
+            );
         }
         assert!(
             (slow_start_factor(Duration::ZERO, Duration::ZERO) - 1.0).abs() < f64::EPSILON,
@@ -48,9 +51,12 @@ mod tests {
     #[test]
     fn slow_start_reduces_the_weight_only_next_to_older_nodes() {
         let weight = Weight::new(10).unwrap();
-        for (ramp, top_ramp, degraded, expected) in
-            [(0.1, 1.0, false, 1.0), (1.0, 1.0, false, 10.0), (0.1, 0.1, false, 10.0), (0.2, 0.4, true, 2.5)]
-        {
+        for (ramp, top_ramp, degraded, expected) in [
+            (0.1, 1.0, false, 1.0),
+            (1.0, 1.0, false, 10.0),
+            (0.1, 0.1, false, 10.0),
+            (0.2, 0.4, true, 2.5),
+        ] {
             assert!((effective_weight(weight, ramp, top_ramp, degraded) - expected).abs() < 1e-9);
         }
     }

@@ -23,11 +23,18 @@ impl AliasTable {
         let mean = weights.iter().sum::<f64>() / weights.len().max(1) as f64;
         let mut fill: Vec<f64> = weights.iter().map(|weight| weight / mean).collect();
         let (mut small, mut large): (Vec<usize>, Vec<usize>) = (0..fill.len()).partition(|&i| fill[i] < 1.0);
-        let mut lots: Vec<AliasColumn> =
-            (0..fill.len()).map(|i| AliasColumn { threshold: u32::MAX, alias: candidate_index(i) }).collect();
+        let mut lots: Vec<AliasColumn> = (0..fill.len())
+            .map(|i| AliasColumn {
+                threshold: u32::MAX,
+                alias: candidate_index(i),
+            })
+            .collect();
         while let (Some(&poor), Some(&rich)) = (small.last(), large.last()) {
             small.pop();
-            lots[poor] = AliasColumn { threshold: threshold(fill[poor]), alias: candidate_index(rich) };
+            lots[poor] = AliasColumn {
+                threshold: threshold(fill[poor]),
+                alias: candidate_index(rich),
+            };
             fill[rich] -= 1.0 - fill[poor];
             if fill[rich] < 1.0 {
                 large.pop();
@@ -45,7 +52,11 @@ impl AliasTable {
         let at = ((bits >> 32) * self.lots.len() as u64) >> 32;
         let lot = self.lots.get(usize::try_from(at).ok()?)?;
         let low = bits & u64::from(u32::MAX);
-        Some(if low <= u64::from(lot.threshold) { usize::try_from(at).ok()? } else { lot.alias as usize })
+        Some(if low <= u64::from(lot.threshold) {
+            usize::try_from(at).ok()?
+        } else {
+            lot.alias as usize
+        })
     }
 }
 
@@ -68,7 +79,13 @@ mod tests {
 
     #[test]
     fn candidates_are_drawn_in_proportion_to_their_weights() {
-        for weights in [vec![1.0], vec![1.0, 1.0], vec![3.0, 1.0], vec![0.1, 1.0, 10.0], vec![1.0, 1_000.0, 5.0, 5.0]] {
+        for weights in [
+            vec![1.0],
+            vec![1.0, 1.0],
+            vec![3.0, 1.0],
+            vec![0.1, 1.0, 10.0],
+            vec![1.0, 1_000.0, 5.0, 5.0],
+        ] {
             let table = AliasTable::new(&weights);
             let mut rng = Rng::from_seed(7);
             let mut picks = vec![0_u32; weights.len()];
@@ -78,7 +95,10 @@ mod tests {
             let sum: f64 = weights.iter().sum();
             for (weight, count) in weights.iter().zip(picks) {
                 let (expected, actual) = (weight / sum, f64::from(count) / 200_000.0);
-                assert!((expected - actual).abs() < 0.005, "{weights:?}: expected {expected}, got {actual}");
+                assert!(
+                    (expected - actual).abs() < 0.005,
+                    "{weights:?}: expected {expected}, got {actual}"
+                );
             }
         }
     }

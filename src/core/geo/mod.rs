@@ -40,7 +40,10 @@ impl GeoDatabase {
         let reader = Reader::from_source(bytes).map_err(unreadable)?;
         reader.verify().map_err(unreadable)?;
         let kind = &reader.metadata().database_type;
-        if !["Country", "City", "Enterprise", "Insights", "Location"].iter().any(|supported| kind.contains(supported)) {
+        if !["Country", "City", "Enterprise", "Insights", "Location"]
+            .iter()
+            .any(|supported| kind.contains(supported))
+        {
             return Err(GeoError::NoCountries(kind.clone()));
         }
         Ok(Self { reader, hash })
@@ -48,7 +51,9 @@ impl GeoDatabase {
 
     /// Returns the country and continent of an address, as far as the database has them.
     pub fn whereabouts(&self, address: IpAddr) -> GeoLocation {
-        let Ok(found) = self.reader.lookup(address.to_canonical()) else { return GeoLocation::default() };
+        let Ok(found) = self.reader.lookup(address.to_canonical()) else {
+            return GeoLocation::default();
+        };
         let text = |path: &[PathElement<'_>]| found.decode_path::<&str>(path).ok().flatten();
         GeoLocation {
             country: text(&COUNTRY).and_then(|code| code.parse().ok()),
@@ -104,8 +109,11 @@ mod tests {
     fn locate(address: &str) -> [String; 2] {
         let geo = GeoDatabase::new(FIXTURE.to_vec()).unwrap();
         let found = geo.whereabouts(address.parse().unwrap());
-        [found.country.map(|it| it.to_string()), found.continent.map(|it| it.to_string())]
-            .map(Option::unwrap_or_default)
+        [
+            found.country.map(|it| it.to_string()),
+            found.continent.map(|it| it.to_string()),
+        ]
+        .map(Option::unwrap_or_default)
     }
 
     #[test]
@@ -120,8 +128,14 @@ mod tests {
 
     #[test]
     fn invalid_databases_are_rejected() {
-        assert!(matches!(GeoDatabase::new(b"hello".to_vec()), Err(GeoError::Unreadable(_))));
-        assert!(matches!(GeoDatabase::new(FIXTURE[..FIXTURE.len() / 2].to_vec()), Err(GeoError::Unreadable(_))));
+        assert!(matches!(
+            GeoDatabase::new(b"hello".to_vec()),
+            Err(GeoError::Unreadable(_))
+        ));
+        assert!(matches!(
+            GeoDatabase::new(FIXTURE[..FIXTURE.len() / 2].to_vec()),
+            Err(GeoError::Unreadable(_))
+        ));
         let has_type = String::from_utf8_lossy(FIXTURE).contains("Test-Country");
         assert!(has_type, "the fixture must name its database type");
         let invalid: Vec<u8> = replaced(FIXTURE, b"Test-Country", b"Test-Numbers");

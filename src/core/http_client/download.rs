@@ -23,7 +23,9 @@ type Trust<'a> = (&'a NodeTls, Option<&'a TlsName>);
 /// Returns the body of a response with status 200, and follows redirects. Has no time limit of its own. The error does
 /// not contain the path.
 pub async fn download(url: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Result<Bytes, String> {
-    try_download(url, tls, bytes_max).await.map_err(|error| sanitize_line(&error.to_string()))
+    try_download(url, tls, bytes_max)
+        .await
+        .map_err(|error| sanitize_line(&error.to_string()))
 }
 
 async fn try_download(first: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Result<Bytes, BoxError> {
@@ -42,7 +44,9 @@ async fn try_download(first: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Re
         if next.starts_with('/') {
             url.path = next.into();
         } else {
-            url = next.parse().map_err(|error| format!("cannot follow a redirect: {error}"))?;
+            url = next
+                .parse()
+                .map_err(|error| format!("cannot follow a redirect: {error}"))?;
         }
     }
     Err(format!("there are more than {REDIRECTS_MAX} redirects").into())
@@ -71,7 +75,9 @@ pub async fn request_url(
         let response = send(url, ips, tls, request).await?;
         Ok((response.status(), response.into_body().read_to_end(bytes_max).await?))
     };
-    exchange.await.map_err(|error: BoxError| sanitize_line(&error.to_string()))
+    exchange
+        .await
+        .map_err(|error: BoxError| sanitize_line(&error.to_string()))
 }
 
 /// Sends a request for a URL to one of the addresses of its host.
@@ -82,13 +88,20 @@ async fn send(
     (head, body): (Builder, Bytes),
 ) -> Result<Response<ResponseBody>, BoxError> {
     let secure = profile.cloned().map_or(Transport::Tls, Transport::Profile);
-    let tls = tls.of(if address.tls { &secure } else { &Transport::Plain }, InnerProtocol::Http, &address.host)?;
+    let tls = tls.of(
+        if address.tls { &secure } else { &Transport::Plain },
+        InnerProtocol::Http,
+        &address.host,
+    )?;
     let stream = connect_to_any(ips, address.port).await?;
     let stream: BoxedStream = match tls {
         None => Box::new(stream),
         Some((config, name)) => Box::new(TlsConnector::from(config).connect(name, stream).await?),
     };
-    let head = head.uri(&**path).header(HOST, address.authority()).header(USER_AGENT, super::USER_AGENT);
+    let head = head
+        .uri(&**path)
+        .header(HOST, address.authority())
+        .header(USER_AGENT, super::USER_AGENT);
     Ok(send_request(stream, head.body(Full::new(body))?).await?)
 }
 
@@ -102,16 +115,50 @@ mod tests {
         for (before, to, ips, expected) in [
             ("http://a.test", "https://b.test", "203.0.113.1 10.0.0.1", None),
             ("http://a.test", "http://a.test", "127.0.0.1", None),
-            ("https://b.test", "http://a.test", "203.0.113.1", Some("from HTTPS to HTTP")),
-            ("http://a.test", "http://a.test:81", "127.0.0.1", Some("to a loopback address")),
-            ("http://a.test", "http://b.test", "203.0.113.1 ::ffff:127.0.0.2", Some("to a loopback address")),
-            ("http://a.test", "http://b.test", "169.254.7.7", Some("to a link-local address")),
-            ("http://a.test", "http://b.test", "fe80::7", Some("to a link-local address")),
-            ("http://a.test", "http://b.test", "0.0.0.0", Some("to the unspecified address")),
+            (
+                "https://b.test",
+                "http://a.test",
+                "203.0.113.1",
+                Some("from HTTPS to HTTP"),
+            ),
+            (
+                "http://a.test",
+                "http://a.test:81",
+                "127.0.0.1",
+                Some("to a loopback address"),
+            ),
+            (
+                "http://a.test",
+                "http://b.test",
+                "203.0.113.1 ::ffff:127.0.0.2",
+                Some("to a loopback address"),
+            ),
+            (
+                "http://a.test",
+                "http://b.test",
+                "169.254.7.7",
+                Some("to a link-local address"),
+            ),
+            (
+                "http://a.test",
+                "http://b.test",
+                "fe80::7",
+                Some("to a link-local address"),
+            ),
+            (
+                "http://a.test",
+                "http://b.test",
+                "0.0.0.0",
+                Some("to the unspecified address"),
+            ),
         ] {
             let ips: Vec<IpAddr> = ips.split(' ').map(|ip| ip.parse().unwrap()).collect();
             let result = check_redirect(&server("http://a.test"), &server(before), &server(to), &ips);
-            assert_eq!(result.err(), expected.map(|why| format!("a redirect leads {why}")), "{to} {ips:?}");
+            assert_eq!(
+                result.err(),
+                expected.map(|why| format!("a redirect leads {why}")),
+                "{to} {ips:?}"
+            );
         }
     }
 }

@@ -71,14 +71,22 @@ pub async fn resolve(host: &Host, names: &NameResolver) -> Result<Vec<IpAddr>, H
         Host::Ip(ip) => Ok(vec![*ip]),
         Host::Name(name) => {
             let resolved = names.resolve(name).await;
-            Ok(resolved.map_err(|error| HostConnectError { ip: None, reason: error.to_string() })?.addresses)
+            Ok(resolved
+                .map_err(|error| HostConnectError {
+                    ip: None,
+                    reason: error.to_string(),
+                })?
+                .addresses)
         }
     }
 }
 
 /// Connects to the first of these addresses that accepts a connection, like [`connect`].
 pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStream, HostConnectError> {
-    let mut failed = HostConnectError { ip: None, reason: "the host name has no IP address".to_owned() };
+    let mut failed = HostConnectError {
+        ip: None,
+        reason: "the host name has no IP address".to_owned(),
+    };
     let mut waiting = addresses.into_iter();
     let mut connecting = JoinSet::new();
     loop {
@@ -96,7 +104,12 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
         };
         match connected {
             Some(Ok((_, Ok(stream)))) => return Ok(stream),
-            Some(Ok((ip, Err(error)))) => failed = HostConnectError { ip: Some(ip), reason: error.to_string() },
+            Some(Ok((ip, Err(error)))) => {
+                failed = HostConnectError {
+                    ip: Some(ip),
+                    reason: error.to_string(),
+                }
+            }
             // The attempt panicked.
             Some(Err(_)) => {}
             None => return Err(failed),
@@ -141,7 +154,11 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> HttpConnection<
 pub async fn send_request(stream: BoxedStream, request: Request<Full<Bytes>>) -> hyper::Result<Response<ResponseBody>> {
     let HttpConnection { mut sender, driver } = HttpConnection::open(stream).await?;
     let response = sender.send_request(request).await?;
-    Ok(response.map(|incoming| ResponseBody { buffer: BytesMut::new(), incoming, _driver: driver }))
+    Ok(response.map(|incoming| ResponseBody {
+        buffer: BytesMut::new(),
+        incoming,
+        _driver: driver,
+    }))
 }
 
 /// The body of an HTTP response, which is read while it arrives.
@@ -155,7 +172,9 @@ pub struct ResponseBody {
 impl ResponseBody {
     /// Waits for data of the body and appends it to the buffer. Returns false at the end of the body.
     pub async fn fill_buffer(&mut self) -> hyper::Result<bool> {
-        let Some(frame) = self.incoming.frame().await else { return Ok(false) };
+        let Some(frame) = self.incoming.frame().await else {
+            return Ok(false);
+        };
         self.buffer.extend_from_slice(&frame?.into_data().unwrap_or_default());
         Ok(true)
     }
@@ -185,7 +204,11 @@ impl ResponseBody {
 }
 
 fn check_length(read: &[u8], bytes_max: usize) -> Result<(), BoxError> {
-    if read.len() > bytes_max { Err(format!("its response is longer than {bytes_max} bytes").into()) } else { Ok(()) }
+    if read.len() > bytes_max {
+        Err(format!("its response is longer than {bytes_max} bytes").into())
+    } else {
+        Ok(())
+    }
 }
 
 /// Percent-encodes a value for a URL. Only unreserved characters stay as they are (RFC 3986 section 2.3).
@@ -193,7 +216,13 @@ pub fn percent_encode(value: &str) -> String {
     let unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     value
         .bytes()
-        .map(|byte| if unreserved(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .map(|byte| {
+            if unreserved(byte) {
+                char::from(byte).to_string()
+            } else {
+                format!("%{byte:02X}")
+            }
+        })
         .collect()
 }
 
@@ -220,7 +249,10 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         });
-        send_request(Box::new(client), Request::new(Full::default())).await.unwrap().into_body()
+        send_request(Box::new(client), Request::new(Full::default()))
+            .await
+            .unwrap()
+            .into_body()
     }
 
     #[tokio::test]
@@ -237,7 +269,14 @@ mod tests {
         let names = NameResolver::with_name_servers(&[start_name_server(ips, 60).await]);
         let host = Host::Name("hooks.test".into());
         let connected = timeout(Duration::from_secs(10), connect(&host, address.port(), &names)).await;
-        assert_eq!(connected.expect("the second address accepts").unwrap().peer_addr().unwrap(), address);
+        assert_eq!(
+            connected
+                .expect("the second address accepts")
+                .unwrap()
+                .peer_addr()
+                .unwrap(),
+            address
+        );
         drop((silent, listener));
         let error = connect(&host, address.port(), &names).await.unwrap_err();
         assert!(error.ip.is_some() && error.to_string().contains("refused"), "{error}");
@@ -255,7 +294,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_over_the_limit_is_an_error() {
-        assert_eq!(receive(&["1234", "5678"]).await.read_to_end(8).await.unwrap(), "12345678");
+        assert_eq!(
+            receive(&["1234", "5678"]).await.read_to_end(8).await.unwrap(),
+            "12345678"
+        );
         let error = receive(&["1234", "56789"]).await.read_to_end(8).await.unwrap_err();
         assert_eq!(error.to_string(), "its response is longer than 8 bytes");
     }

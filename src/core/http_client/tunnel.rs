@@ -69,7 +69,9 @@ pub async fn open_http_tunnel(
     NodeAddress { host, port, .. }: &NodeAddress,
     login: Option<&ProxyLogin>,
 ) -> io::Result<Result<Vec<u8>, TunnelRefusal>> {
-    let login = login.map(|login| format!("Proxy-Authorization: {}\r\n", basic_credentials(login))).unwrap_or_default();
+    let login = login
+        .map(|login| format!("Proxy-Authorization: {}\r\n", basic_credentials(login)))
+        .unwrap_or_default();
     let head = format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\n{login}\r\n");
     stream.write_all(head.as_bytes()).await?;
     stream.flush().await?;
@@ -80,8 +82,9 @@ pub async fn open_http_tunnel(
         }
         let mut fields = [httparse::EMPTY_HEADER; HEAD_FIELDS_MAX];
         let mut answer = httparse::Response::new(&mut fields);
-        let parsed =
-            answer.parse(&read).map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
+        let parsed = answer
+            .parse(&read)
+            .map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
         let status = answer.code.unwrap_or_default();
         match parsed {
             httparse::Status::Partial if read.len() <= HEAD_BYTES_MAX => {}
@@ -90,8 +93,14 @@ pub async fn open_http_tunnel(
                 return Ok(Ok(read[length..].to_vec()));
             }
             httparse::Status::Complete(_) => {
-                let server = answer.headers.iter().find(|field| field.name.eq_ignore_ascii_case("server"));
-                return Ok(Err(TunnelRefusal { status, server: server.map(|field| field.value.to_vec()) }));
+                let server = answer
+                    .headers
+                    .iter()
+                    .find(|field| field.name.eq_ignore_ascii_case("server"));
+                return Ok(Err(TunnelRefusal {
+                    status,
+                    server: server.map(|field| field.value.to_vec()),
+                }));
             }
         }
     }
@@ -103,7 +112,11 @@ pub async fn authenticate_socks5(
     login: Option<&ProxyLogin>,
 ) -> io::Result<()> {
     use socks::{NOBODY, PASSWORD};
-    let methods: &[u8] = if login.is_some() { &[5, 2, NOBODY, PASSWORD] } else { &[5, 1, NOBODY] };
+    let methods: &[u8] = if login.is_some() {
+        &[5, 2, NOBODY, PASSWORD]
+    } else {
+        &[5, 1, NOBODY]
+    };
     stream.write_all(methods).await?;
     stream.flush().await?;
     let mut chosen = [0; 2];
@@ -122,10 +135,16 @@ pub async fn authenticate_socks5(
             stream.flush().await?;
             let mut status = [0; 2];
             stream.read_exact(&mut status).await?;
-            if status[1] == 0 { Ok(()) } else { Err(protocol_error("the proxy rejects the user or the password")) }
+            if status[1] == 0 {
+                Ok(())
+            } else {
+                Err(protocol_error("the proxy rejects the user or the password"))
+            }
         }
         ([5, _], None) => Err(protocol_error("the proxy requires a user and a password")),
-        ([5, _], Some(_)) => Err(protocol_error("the proxy does not support login with user and password")),
+        ([5, _], Some(_)) => Err(protocol_error(
+            "the proxy does not support login with user and password",
+        )),
         _ => Err(protocol_error("it is not a SOCKS5 proxy")),
     }
 }
@@ -138,11 +157,15 @@ pub async fn connect_socks5(
     let address = match &target.host {
         Host::Ip(IpAddr::V4(ip)) => [&[socks::IPV4][..], &ip.octets()].concat(),
         Host::Ip(IpAddr::V6(ip)) => [&[socks::IPV6][..], &ip.octets()].concat(),
-        Host::Name(name) => {
-            [&[socks::NAME, u8::try_from(name.len()).map_err(io::Error::other)?], name.as_bytes()].concat()
-        }
+        Host::Name(name) => [
+            &[socks::NAME, u8::try_from(name.len()).map_err(io::Error::other)?],
+            name.as_bytes(),
+        ]
+        .concat(),
     };
-    stream.write_all(&[&[5, 1, 0][..], &address, &target.port.to_be_bytes()].concat()).await?;
+    stream
+        .write_all(&[&[5, 1, 0][..], &address, &target.port.to_be_bytes()].concat())
+        .await?;
     stream.flush().await?;
     let mut head = [0; 4];
     stream.read_exact(&mut head).await?;

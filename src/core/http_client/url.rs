@@ -53,9 +53,18 @@ impl FromStr for SecretUrl {
             AddressError::Port(_) => AddressError::Port("***".to_owned()),
             _ => AddressError::Host("***".to_owned()),
         };
-        let address = format!("{scheme}://{authority}").parse::<NodeAddress>().map_err(hide_text)?;
-        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        Ok(Self { address, path: path.into() })
+        let address = format!("{scheme}://{authority}")
+            .parse::<NodeAddress>()
+            .map_err(hide_text)?;
+        let path = if path.starts_with('/') {
+            path.to_owned()
+        } else {
+            format!("/{path}")
+        };
+        Ok(Self {
+            address,
+            path: path.into(),
+        })
     }
 }
 
@@ -92,7 +101,9 @@ pub fn complete_url(path: &str, tls: bool, location: &str) -> String {
         return format!("{}:{location}", if tls { "https" } else { "http" });
     }
     // There may be another URL in the query.
-    let has_scheme = location.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?']));
+    let has_scheme = location
+        .split_once("://")
+        .is_some_and(|(scheme, _)| !scheme.contains(['/', '?']));
     if location.starts_with('/') || has_scheme {
         return location.to_owned();
     }

@@ -30,7 +30,12 @@ pub(super) struct CachedDocument<T> {
 impl<T: Send + Sync + 'static> CachedDocument<T> {
     pub(super) fn new(section: &str) -> Self {
         let reads_at = Arc::new(Mutex::new(sys::now()));
-        Self { current: Arc::default(), failure: Arc::default(), section: section.into(), reads_at }
+        Self {
+            current: Arc::default(),
+            failure: Arc::default(),
+            section: section.into(),
+            reads_at,
+        }
     }
 
     /// Returns the error of the last read, if it has failed.
@@ -43,7 +48,13 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
     where
         F: Future<Output = Result<T, String>> + Send + 'static,
     {
-        let usable = || self.current.load().as_deref().filter(|(document, _)| is_enough(document)).cloned();
+        let usable = || {
+            self.current
+                .load()
+                .as_deref()
+                .filter(|(document, _)| is_enough(document))
+                .cloned()
+        };
         if let Some((document, read_at)) = usable() {
             if sys::now() >= read_at + AGE_MAX
                 && let Ok(turn) = Arc::clone(&self.reads_at).try_lock_owned()

@@ -68,7 +68,8 @@ impl PasswordHash {
         let mut salt = [0; SALT_BYTES];
         rand::fill(&mut salt).map_err(|_| CredentialError::Machine)?;
         let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), &salt);
-        hash.map(|hash| Self(hash.to_string().into())).map_err(|_| CredentialError::Machine)
+        hash.map(|hash| Self(hash.to_string().into()))
+            .map_err(|_| CredentialError::Machine)
     }
 
     /// Returns true if this is the hash of `password`. This takes about 20 ms of CPU time, so do not call it on a
@@ -145,7 +146,10 @@ impl FromStr for TokenHash {
             let pair = std::str::from_utf8(pair).map_err(|_| CredentialError::NoDigest)?;
             // `from_str_radix` also accepts a sign.
             let is_hex = pair.bytes().all(|digit| digit.is_ascii_hexdigit());
-            *byte = u8::from_str_radix(pair, 16).ok().filter(|_| is_hex).ok_or(CredentialError::NoDigest)?;
+            *byte = u8::from_str_radix(pair, 16)
+                .ok()
+                .filter(|_| is_hex)
+                .ok_or(CredentialError::NoDigest)?;
         }
         Ok(Self(hash))
     }
@@ -184,7 +188,10 @@ mod tests {
         let parsed: PasswordHash = a.to_string().parse().unwrap();
         assert!(parsed.is_of("correct horse") && !parsed.is_of("correct horse ") && !parsed.is_of(""));
         assert!(a.to_string().starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{a}");
-        assert!(!format!("{a:?}").contains("argon2"), "Debug output does not contain the hash");
+        assert!(
+            !format!("{a:?}").contains("argon2"),
+            "Debug output does not contain the hash"
+        );
     }
 
     #[test]
@@ -208,8 +215,19 @@ mod tests {
         assert!(token.starts_with("evk_") && token.len() == 47, "{}", token.len());
         let parsed: TokenHash = hash.to_string().parse().unwrap();
         assert!(parsed.is_same(&TokenHash::of(&token)) && !parsed.is_same(&TokenHash::of("evk_")));
-        for invalid in ["", "ab", &"+f".repeat(32), &"g0".repeat(32), &format!("{hash}0"), &"\u{fc}".repeat(32)] {
-            assert_eq!(invalid.parse::<TokenHash>().unwrap_err(), CredentialError::NoDigest, "{invalid}");
+        for invalid in [
+            "",
+            "ab",
+            &"+f".repeat(32),
+            &"g0".repeat(32),
+            &format!("{hash}0"),
+            &"\u{fc}".repeat(32),
+        ] {
+            assert_eq!(
+                invalid.parse::<TokenHash>().unwrap_err(),
+                CredentialError::NoDigest,
+                "{invalid}"
+            );
         }
         assert_eq!(
             TokenHash::of("abc").to_string(),

@@ -53,7 +53,11 @@ fn apr1(password: &[u8], salt: &[u8]) -> Vec<u8> {
     input.extend(bits.map(|length| if length & 1 == 1 { 0 } else { password[0] }));
     let mut digest = Md5::digest(input);
     for round in 0..1_000 {
-        let (first, last) = if round % 2 == 1 { (password, &digest[..]) } else { (&digest[..], password) };
+        let (first, last) = if round % 2 == 1 {
+            (password, &digest[..])
+        } else {
+            (&digest[..], password)
+        };
         let [salt, again] = [(salt, 3), (password, 7)].map(|(part, n)| if round % n == 0 { &[] } else { part });
         digest = Md5::digest([first, salt, again, last].concat());
     }

@@ -19,7 +19,8 @@ impl Claims {
     pub fn values(&self, name: &str) -> Vec<Cow<'_, str>> {
         let nested = || {
             let (first, rest) = name.split_once('.')?;
-            rest.split('.').try_fold(self.0.get(first)?, |value, key| value.get(key))
+            rest.split('.')
+                .try_fold(self.0.get(first)?, |value, key| value.get(key))
         };
         match self.0.get(name).or_else(nested) {
             Some(Value::Array(values)) => values.iter().filter_map(as_text).collect(),
@@ -31,8 +32,11 @@ impl Claims {
     /// Returns whether the provider has verified the email address; `None`: it does not say. Microsoft Entra ID says it
     /// in `xms_edov`, for some accounts as text.
     pub(super) fn is_email_verified(&self) -> Option<bool> {
-        let said = ["email_verified", "xms_edov"].into_iter().flat_map(|name| self.values(name));
-        said.map(|value| value == "1" || value.eq_ignore_ascii_case("true")).min()
+        let said = ["email_verified", "xms_edov"]
+            .into_iter()
+            .flat_map(|name| self.values(name));
+        said.map(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+            .min()
     }
 
     /// Returns the user that the claims describe. Values that cannot stand in a header as they are do not count.
@@ -43,13 +47,21 @@ impl Claims {
         };
         let is_verified = self.is_email_verified();
         let lacks_verified_email = &*keys.user_claim == "email" && !is_verified.unwrap_or(keys.trust_email);
-        let mut names = texts(&keys.user_claim).filter(|_| !lacks_verified_email).chain(texts("sub"));
+        let mut names = texts(&keys.user_claim)
+            .filter(|_| !lacks_verified_email)
+            .chain(texts("sub"));
         let groups: Vec<String> = texts(&keys.groups_claim).collect();
         // A distributed claim only names a URL with its values (OpenID Connect Core 1.0 section 5.6.2).
-        let is_elsewhere = self.0.get("_claim_names").is_some_and(|names| names.get(&*keys.groups_claim).is_some());
+        let is_elsewhere = self
+            .0
+            .get("_claim_names")
+            .is_some_and(|names| names.get(&*keys.groups_claim).is_some());
         Identity {
             name: names.find(|name| !name.is_empty()).unwrap_or_default(),
-            email: texts("email").next().filter(|_| is_verified != Some(false)).unwrap_or_default(),
+            email: texts("email")
+                .next()
+                .filter(|_| is_verified != Some(false))
+                .unwrap_or_default(),
             lacks_groups: groups.is_empty() && (is_elsewhere || self.0.contains_key("hasgroups")),
             groups,
             lacks_verified_email,
@@ -113,7 +125,9 @@ impl Identity {
 
 /// Returns true if one of the patterns matches the name of a user or a group.
 pub fn is_named_in(name: &str, patterns: &[TextPattern]) -> bool {
-    patterns.iter().any(|pattern| matches_pattern(pattern.as_str().as_bytes(), name.as_bytes(), false))
+    patterns
+        .iter()
+        .any(|pattern| matches_pattern(pattern.as_str().as_bytes(), name.as_bytes(), false))
 }
 
 #[cfg(test)]
@@ -134,12 +148,32 @@ mod tests {
             timeout: Duration::MAX,
         };
         for (claims, name, email, groups) in [
-            (json!({ "sub": "7", "email": "a@b", "realm": { "roles": ["x", 1, []] } }), "a@b", "a@b", &["x", "1"][..]),
-            (json!({ "sub": "7", "email": "a@b", "email_verified": false, "realm.roles": "x y" }), "7", "", &["x y"]),
-            (json!({ "sub": "7", "email": "a@b\r\nX: y", "realm": { "roles": [" admin", "a\n"] } }), "7", "", &[]),
+            (
+                json!({ "sub": "7", "email": "a@b", "realm": { "roles": ["x", 1, []] } }),
+                "a@b",
+                "a@b",
+                &["x", "1"][..],
+            ),
+            (
+                json!({ "sub": "7", "email": "a@b", "email_verified": false, "realm.roles": "x y" }),
+                "7",
+                "",
+                &["x y"],
+            ),
+            (
+                json!({ "sub": "7", "email": "a@b\r\nX: y", "realm": { "roles": [" admin", "a\n"] } }),
+                "7",
+                "",
+                &[],
+            ),
         ] {
-            let found = serde_json::from_value::<Claims>(claims.clone()).unwrap().to_identity(&keys);
-            assert!(found.name == name && found.email == email && found.groups == groups, "{claims}: {found:?}");
+            let found = serde_json::from_value::<Claims>(claims.clone())
+                .unwrap()
+                .to_identity(&keys);
+            assert!(
+                found.name == name && found.email == email && found.groups == groups,
+                "{claims}: {found:?}"
+            );
         }
     }
 }

@@ -70,9 +70,13 @@ impl Logins {
 
     /// Replaces the OpenID providers and the issuers of tokens.
     pub fn set_providers(&self, ProviderSettings { oidc, jwt }: &ProviderSettings) {
-        let providers = oidc.iter().map(|of| (of.name.clone(), Arc::new(OidcProvider::new(of, &self.tls))));
+        let providers = oidc
+            .iter()
+            .map(|of| (of.name.clone(), Arc::new(OidcProvider::new(of, &self.tls))));
         self.providers.store(Arc::new(providers.collect()));
-        let issuers = jwt.iter().map(|of| (of.name.clone(), Arc::new(TokenIssuer::new(of, &self.tls))));
+        let issuers = jwt
+            .iter()
+            .map(|of| (of.name.clone(), Arc::new(TokenIssuer::new(of, &self.tls))));
         self.issuers.store(Arc::new(issuers.collect()));
     }
 
@@ -103,14 +107,29 @@ impl Logins {
         // An unknown user name is not logged, because it may be a password in the wrong field.
         let user = hash.as_ref().map(|_| name.to_owned());
         let log = move || tracing::info!(from = %client, user, kind = kind.as_str(), "Login failed: wrong password");
-        self.passwords.check(LimitKey::client(client, Ipv6Prefix::DEFAULT), (name, hash), password, log).await
+        self.passwords
+            .check(
+                LimitKey::client(client, Ipv6Prefix::DEFAULT),
+                (name, hash),
+                password,
+                log,
+            )
+            .await
     }
 
     /// Logs that a route has refused a user, at most once in ten seconds for each user.
     pub fn log_refusal(&self, user: &Identity, route: &RouteName, reason: &str) {
         let rate = Rate::new(6, RatePeriod::Minute).expect("a legal rate");
         let limit = RateLimit::new(LimitKeySource::Route, rate, NonZeroU32::MIN, 429).expect("a legal limit");
-        if self.limiter.pass(CounterScope::Refusals, &limit, LimitKey::Field(user.name.as_bytes()), sys::now()).is_ok()
+        if self
+            .limiter
+            .pass(
+                CounterScope::Refusals,
+                &limit,
+                LimitKey::Field(user.name.as_bytes()),
+                sys::now(),
+            )
+            .is_ok()
         {
             let (user, email) = (sanitize_line(&user.name), sanitize_line(&user.email));
             tracing::info!(user, email, %route, reason, "Refused a user who has logged in");
@@ -124,7 +143,12 @@ impl Logins {
 
     /// Returns the claims of a token that one of the issuers accepts.
     pub async fn verify_with_any_issuer(&self, token: &[u8]) -> Option<Claims> {
-        for issuer in self.issuers.load_full().values().filter(|issuer| issuer.is_named_in(token)) {
+        for issuer in self
+            .issuers
+            .load_full()
+            .values()
+            .filter(|issuer| issuer.is_named_in(token))
+        {
             if let Ok(claims) = issuer.verify(token).await {
                 return Some(claims);
             }

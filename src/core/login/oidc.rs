@@ -82,7 +82,10 @@ pub struct OidcProvider {
 
 impl OidcProvider {
     pub(super) fn new(settings: &OidcSettings, tls: &NodeTlsCell) -> Self {
-        let (metadata, logins) = (CachedDocument::new(&format!("oidc {}", settings.name)), Semaphore::new(LOGINS_MAX));
+        let (metadata, logins) = (
+            CachedDocument::new(&format!("oidc {}", settings.name)),
+            Semaphore::new(LOGINS_MAX),
+        );
         Self {
             settings: settings.clone(),
             metadata,
@@ -94,16 +97,29 @@ impl OidcProvider {
 
     /// Returns a secret text that changes with the provider and the client. Cookies are signed together with it.
     pub fn binding(&self) -> String {
-        let OidcSettings { issuer, client_id, secret, .. } = &self.settings;
+        let OidcSettings {
+            issuer,
+            client_id,
+            secret,
+            ..
+        } = &self.settings;
         format!("{issuer}\n{client_id}\n{}", *secret.0)
     }
 
     /// Returns the URL at which a browser logs in; `None`: the provider has never responded.
     pub async fn login_url(&self, redirect_uri: &str, verifier: &CodeVerifier) -> Option<String> {
         let metadata = self.metadata().await?;
-        let has_groups = metadata.scopes_supported.iter().flatten().any(|scope| scope == "groups");
+        let has_groups = metadata
+            .scopes_supported
+            .iter()
+            .flatten()
+            .any(|scope| scope == "groups");
         let usual = || format!("profile email{}", if has_groups { " groups" } else { "" });
-        let scopes = self.settings.scopes.as_ref().map_or_else(usual, |scopes| scopes.join(" "));
+        let scopes = self
+            .settings
+            .scopes
+            .as_ref()
+            .map_or_else(usual, |scopes| scopes.join(" "));
         let parameters = [
             ("response_type", "code"),
             ("client_id", &self.settings.client_id),
@@ -119,7 +135,10 @@ impl OidcProvider {
 
     /// Returns the URL at which a browser logs out of the provider, if there is one.
     pub async fn logout_url(&self) -> Option<String> {
-        with_query(self.metadata().await?.end_session_endpoint.as_ref()?, &[("client_id", &self.settings.client_id)])
+        with_query(
+            self.metadata().await?.end_session_endpoint.as_ref()?,
+            &[("client_id", &self.settings.client_id)],
+        )
     }
 
     /// Exchanges the code of a login for the identity of its user. `issuer`: the provider that the answer names (RFC
@@ -131,7 +150,10 @@ impl OidcProvider {
         verifier: &CodeVerifier,
     ) -> Result<Identity, String> {
         let OidcSettings { client_id, shared, .. } = &self.settings;
-        let _place = self.logins.try_acquire().map_err(|_| "too many logins wait for the provider")?;
+        let _place = self
+            .logins
+            .try_acquire()
+            .map_err(|_| "too many logins wait for the provider")?;
         let metadata = self.metadata().await.ok_or("its configuration cannot be read")?;
         if issuer.is_some_and(|issuer| issuer != metadata.issuer) {
             return Err("the answer is from another provider".to_owned());
@@ -140,11 +162,16 @@ impl OidcProvider {
         let exchanged = self.exchange_code(&metadata, request).await;
         match &exchanged {
             Err(error) if is_code_rejected(error) => {}
-            Err(error) => self.exchange_failure.store(Some(Arc::new((Arc::new(error.clone()), sys::now())))),
+            Err(error) => self
+                .exchange_failure
+                .store(Some(Arc::new((Arc::new(error.clone()), sys::now())))),
             Ok(_) => self.exchange_failure.store(None),
         }
         let (tokens, keys) = exchanged?;
-        let (token, algorithms) = (tokens.id_token.as_bytes(), ALGORITHMS.iter().map(|(_, algorithm)| *algorithm));
+        let (token, algorithms) = (
+            tokens.id_token.as_bytes(),
+            ALGORITHMS.iter().map(|(_, algorithm)| *algorithm),
+        );
         let claims = read_header(token, &algorithms.collect::<Vec<_>>())
             .and_then(|header| keys.verify((token, &header), (&metadata.issuer, "aud", client_id)));
         let mut claims = claims.map_err(|error| format!("ID token: {error}"))?;
@@ -152,15 +179,27 @@ impl OidcProvider {
         if claims.values("nonce") != [verifier.derive("nonce ")] || is_for_others || claims.values("sub").is_empty() {
             return Err("the ID token is not for this login".to_owned());
         }
-        let lacks_some =
-            [&shared.user_claim, "email", &shared.groups_claim].iter().any(|of| claims.values(of).is_empty());
+        let lacks_some = [&shared.user_claim, "email", &shared.groups_claim]
+            .iter()
+            .any(|of| claims.values(of).is_empty());
         let lacks_proof = &*shared.user_claim == "email" && claims.is_email_verified().is_none();
-        if let Some(endpoint) = metadata.userinfo_endpoint.as_ref().filter(|_| lacks_some || lacks_proof) {
+        if let Some(endpoint) = metadata
+            .userinfo_endpoint
+            .as_ref()
+            .filter(|_| lacks_some || lacks_proof)
+        {
             let head = Request::builder().header("authorization", format!("Bearer {}", tokens.access_token));
-            match self.request::<Claims>("userinfo endpoint", endpoint, (head, Bytes::new())).await {
+            match self
+                .request::<Claims>("userinfo endpoint", endpoint, (head, Bytes::new()))
+                .await
+            {
                 Ok(mut more) if more.values("sub") == claims.values("sub") => {
                     // The proof of one address does not count for another one.
-                    if claims.0.get("email").is_some_and(|email| more.0.get("email") != Some(email)) {
+                    if claims
+                        .0
+                        .get("email")
+                        .is_some_and(|email| more.0.get("email") != Some(email))
+                    {
                         more.0.retain(|name, _| name != "email_verified" && name != "xms_edov");
                     }
                     more.0.extend(claims.0);
@@ -183,7 +222,9 @@ impl OidcProvider {
         metadata: &ProviderMetadata,
         request: (Builder, Bytes),
     ) -> Result<(TokenResponse, KeySet), String> {
-        let tokens = self.request("token endpoint", &metadata.token_endpoint, request).await?;
+        let tokens = self
+            .request("token endpoint", &metadata.token_endpoint, request)
+            .await?;
         let keys_url = parse_safe_url(&metadata.jwks_uri).map_err(|error| format!("jwks_uri: {}", error.why))?;
         let keys = KeySet::read(&keys_url, &self.tls, &self.settings.shared).await;
         Ok((tokens, keys.map_err(|why| format!("jwks_uri: {why}"))?))
@@ -197,8 +238,14 @@ impl OidcProvider {
         verifier: &CodeVerifier,
     ) -> (Builder, Bytes) {
         let (id, secret) = (&*self.settings.client_id, self.settings.secret.0.as_str());
-        let mut head = Request::builder().method("POST").header("content-type", "application/x-www-form-urlencoded");
-        let mut form = vec![("grant_type", "authorization_code"), ("code", code), ("redirect_uri", redirect_uri)];
+        let mut head = Request::builder()
+            .method("POST")
+            .header("content-type", "application/x-www-form-urlencoded");
+        let mut form = vec![
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", redirect_uri),
+        ];
         form.push(("code_verifier", &verifier.0));
         let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
         if methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic")) {
@@ -217,28 +264,41 @@ impl OidcProvider {
         request: (Builder, Bytes),
     ) -> Result<T, String> {
         let url = parse_safe_url(url).map_err(|error| format!("{what}: {}", error.why))?;
-        request_json(&url, &self.tls, request, &self.settings.shared).await.map_err(|why| format!("{what}: {why}"))
+        request_json(&url, &self.tls, request, &self.settings.shared)
+            .await
+            .map_err(|why| format!("{what}: {why}"))
     }
 
     /// Reads the discovery document, at most once a minute if there is one, to find out whether the provider responds.
     pub async fn refresh(&self) {
-        self.metadata.get(|_| false, || read_metadata(self.settings.clone(), self.tls.clone())).await;
+        self.metadata
+            .get(|_| false, || read_metadata(self.settings.clone(), self.tls.clone()))
+            .await;
     }
 
     /// Returns the reason why the last read of the discovery document has failed, or the last login.
     pub fn failure(&self) -> Option<Arc<String>> {
-        let of_login = self.exchange_failure.load_full().filter(|failure| sys::now() < failure.1 + FAILURE_LASTS);
-        self.metadata.failure().or(of_login.map(|failure| Arc::clone(&failure.0)))
+        let of_login = self
+            .exchange_failure
+            .load_full()
+            .filter(|failure| sys::now() < failure.1 + FAILURE_LASTS);
+        self.metadata
+            .failure()
+            .or(of_login.map(|failure| Arc::clone(&failure.0)))
     }
 
     async fn metadata(&self) -> Option<Arc<ProviderMetadata>> {
-        self.metadata.get(|_| true, || read_metadata(self.settings.clone(), self.tls.clone())).await
+        self.metadata
+            .get(|_| true, || read_metadata(self.settings.clone(), self.tls.clone()))
+            .await
     }
 }
 
 /// Returns true if an error may only say that the code of a visitor is not valid (RFC 6749 section 5.2).
 fn is_code_rejected(error: &str) -> bool {
-    let is_client_rejected = ["invalid_client", "unauthorized_client"].iter().any(|code| error.ends_with(code));
+    let is_client_rejected = ["invalid_client", "unauthorized_client"]
+        .iter()
+        .any(|code| error.ends_with(code));
     error.starts_with("token endpoint: the server responded with 4") && !is_client_rejected
 }
 
@@ -248,7 +308,10 @@ async fn read_metadata(settings: OidcSettings, tls: NodeTlsCell) -> Result<Provi
     let metadata: ProviderMetadata =
         request_json(&url, &tls, (Request::builder(), Bytes::new()), &settings.shared).await?;
     if metadata.issuer.trim_end_matches('/') != issuer {
-        return Err(format!("it has the issuer {}; write that as `issuer`", sanitize_line(&metadata.issuer)));
+        return Err(format!(
+            "it has the issuer {}; write that as `issuer`",
+            sanitize_line(&metadata.issuer)
+        ));
     }
     parse_safe_url(&metadata.authorization_endpoint)
         .map_err(|error| format!("authorization_endpoint: {}", error.why))?;
@@ -256,15 +319,21 @@ async fn read_metadata(settings: OidcSettings, tls: NodeTlsCell) -> Result<Provi
 }
 
 fn encode_form(parameters: &[(&str, &str)]) -> String {
-    let pairs: Vec<String> =
-        parameters.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))).collect();
+    let pairs: Vec<String> = parameters
+        .iter()
+        .map(|(name, value)| format!("{name}={}", percent_encode(value)))
+        .collect();
     pairs.join("&")
 }
 
 /// Appends parameters to the URL of an endpoint; `None` if no browser may be sent there.
 fn with_query(url: &str, parameters: &[(&str, &str)]) -> Option<String> {
     parse_safe_url(url).ok()?;
-    Some(format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, encode_form(parameters)))
+    Some(format!(
+        "{url}{}{}",
+        if url.contains('?') { '&' } else { '?' },
+        encode_form(parameters)
+    ))
 }
 
 impl fmt::Debug for OidcProvider {

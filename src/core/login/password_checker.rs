@@ -139,13 +139,21 @@ impl PasswordChecker {
         // The limits come first: otherwise a blocked client could find out by guessing that a password is right.
         let remembered = || {
             self.check_limits(client, LoginAttempt::Password(name))?;
-            let is_verified = self.0.verified.load().get(&digest).is_some_and(|until| sys::now() < *until);
+            let is_verified = self
+                .0
+                .verified
+                .load()
+                .get(&digest)
+                .is_some_and(|until| sys::now() < *until);
             Ok::<_, PasswordError>(hash.clone().filter(|_| is_verified))
         };
         if let Some(hash) = remembered()? {
             return Ok(hash);
         }
-        let turn = timeout(CHECK_WAITS_MAX, self.wait_for_turn(client)).await.ok().flatten();
+        let turn = timeout(CHECK_WAITS_MAX, self.wait_for_turn(client))
+            .await
+            .ok()
+            .flatten();
         // Meanwhile the limit may have been reached, or another request may have verified the same password.
         if let Some(hash) = remembered()? {
             return Ok(hash);
@@ -154,7 +162,10 @@ impl PasswordChecker {
         let (sender, result) = oneshot::channel();
         // The thread continues if the client disconnects, so it holds the turn and counts the failure itself.
         let verify = move || {
-            let is_right = hash.as_ref().or(NOBODY.as_ref()).is_some_and(|hash| hash.is_of(&password));
+            let is_right = hash
+                .as_ref()
+                .or(NOBODY.as_ref())
+                .is_some_and(|hash| hash.is_of(&password));
             let hash = hash.filter(|_| is_right);
             if hash.is_some() {
                 checker.remember(digest);
@@ -179,7 +190,11 @@ impl PasswordChecker {
         let reached = self.limits(tried).filter_map(|(scope, limit, counted)| {
             let left = self.0.limiter.left(scope, limit, client, now);
             let max_per_minute = limit.burst().get();
-            (left.requests == 0).then_some(TooManyFailuresError { counted, max_per_minute, wait: left.wait })
+            (left.requests == 0).then_some(TooManyFailuresError {
+                counted,
+                max_per_minute,
+                wait: left.wait,
+            })
         });
         reached.max_by_key(|error| error.wait).map_or(Ok(()), Err)
     }
@@ -187,7 +202,9 @@ impl PasswordChecker {
     /// Counts a failed login.
     pub fn record_failure(&self, client: LimitKey<'_>, tried: LoginAttempt<'_>) {
         // The mark lasts for a minute from the last failure.
-        self.0.limiter.take_back(CounterScope::Attempts(""), &self.0.of_first_failure, client);
+        self.0
+            .limiter
+            .take_back(CounterScope::Attempts(""), &self.0.of_first_failure, client);
         let limits = self.limits(tried).map(|(scope, limit, _)| (scope, limit));
         for (scope, limit) in limits.chain([(CounterScope::Attempts(""), &self.0.of_first_failure)]) {
             // The result does not matter here: `check_limits` rejects the next attempt.
@@ -201,23 +218,44 @@ impl PasswordChecker {
         &self,
         tried: LoginAttempt<'a>,
     ) -> impl Iterator<Item = (CounterScope<'a>, &RateLimit, &'static str)> {
-        let CheckerState { of_address, of_user, .. } = &*self.0;
+        let CheckerState {
+            of_address, of_user, ..
+        } = &*self.0;
         let limits = match tried {
-            LoginAttempt::Token => {
-                [Some((CounterScope::Tokens, of_address, "requests with an invalid token from this client")), None]
-            }
+            LoginAttempt::Token => [
+                Some((
+                    CounterScope::Tokens,
+                    of_address,
+                    "requests with an invalid token from this client",
+                )),
+                None,
+            ],
             LoginAttempt::Password(name) => [
                 Some((CounterScope::Attempts(""), of_address, "failed logins from this client")),
-                Some((CounterScope::Attempts(name), of_user, "failed logins as this user from this client")),
+                Some((
+                    CounterScope::Attempts(name),
+                    of_user,
+                    "failed logins as this user from this client",
+                )),
             ],
         };
         limits.into_iter().flatten()
     }
 
     async fn wait_for_turn(&self, client: LimitKey<'static>) -> Option<OwnedSemaphorePermit> {
-        let CheckerState { limiter, of_first_failure, after_failure, turns, .. } = &*self.0;
-        let has_failed =
-            || limiter.left(CounterScope::Attempts(""), of_first_failure, client, sys::now()).requests == 0;
+        let CheckerState {
+            limiter,
+            of_first_failure,
+            after_failure,
+            turns,
+            ..
+        } = &*self.0;
+        let has_failed = || {
+            limiter
+                .left(CounterScope::Attempts(""), of_first_failure, client, sys::now())
+                .requests
+                == 0
+        };
         if !has_failed() {
             let turn = Arc::clone(turns).acquire_owned().await.ok();
             // The client may have sent many passwords at once.
@@ -245,7 +283,9 @@ impl PasswordChecker {
         self.0.verified.rcu(|verified| {
             let others = verified.iter().filter(|(_, until)| now < **until).take(USERS_MAX);
             let others = others.map(|(digest, until)| (*digest, *until));
-            others.chain([(digest, now + VERIFIED_PASSWORD_LIFETIME)]).collect::<HashMap<_, _>>()
+            others
+                .chain([(digest, now + VERIFIED_PASSWORD_LIFETIME)])
+                .collect::<HashMap<_, _>>()
         });
     }
 }
@@ -268,7 +308,9 @@ fn spawn_with_low_priority(work: impl FnOnce() + Send + 'static) -> std::io::Res
 
 /// Returns the user name and the password in the value of a header for Basic authentication (RFC 7617).
 pub fn parse_basic(value: &[u8]) -> Option<(String, Zeroizing<String>)> {
-    let (_, encoded) = value.split_at_checked(6).filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"basic "))?;
+    let (_, encoded) = value
+        .split_at_checked(6)
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"basic "))?;
     let decoded = Zeroizing::new(STANDARD.decode(encoded.trim_ascii()).ok()?);
     let (user, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
     Some((user.to_owned(), Zeroizing::new(password.to_owned())))

@@ -42,7 +42,11 @@ pub(super) fn parse_safe_url(text: &str) -> Result<SecretUrl, ValueError> {
         Host::Ip(ip) => ip.is_loopback(),
         Host::Name(name) => &**name == "localhost",
     };
-    if url.address.tls || is_loopback { Ok(url) } else { Err(ValueError::new("it does not begin with https://")) }
+    if url.address.tls || is_loopback {
+        Ok(url)
+    } else {
+        Err(ValueError::new("it does not begin with https://"))
+    }
 }
 
 section! {

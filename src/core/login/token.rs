@@ -46,10 +46,18 @@ impl KeySet {
     /// Reads the key set at a URL. Keys that are not for signatures, or of an unknown type, are ignored.
     pub(super) async fn read(url: &SecretUrl, tls: &NodeTlsCell, shared: &SharedProviderKeys) -> Result<Self, String> {
         let document: Value = request_json(url, tls, (Request::builder(), Bytes::new()), shared).await?;
-        let signing = document["keys"].as_array().into_iter().flatten().filter(|key| key["use"] != "enc");
+        let signing = document["keys"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|key| key["use"] != "enc");
         let parse = |key: &Value| DecodingKey::from_jwk(&serde_json::from_value::<Jwk>(key.clone()).ok()?).ok();
         let keys: Vec<_> = signing.filter_map(|key| Some((key.clone(), parse(key)?))).collect();
-        if keys.is_empty() { Err("it has no key for signatures".to_owned()) } else { Ok(Self(keys)) }
+        if keys.is_empty() {
+            Err("it has no key for signatures".to_owned())
+        } else {
+            Ok(Self(keys))
+        }
     }
 
     /// Returns the keys that may have signed a token with this header.
@@ -80,7 +88,9 @@ impl KeySet {
             {
                 Ok(decoded) => {
                     return match &decoded.claims.values(audience_claim)[..] {
-                        [] => Err(TokenError::Invalid("the token has no audience in the claim `audience_claim`")),
+                        [] => Err(TokenError::Invalid(
+                            "the token has no audience in the claim `audience_claim`",
+                        )),
                         named if named.iter().any(|named| named == audience) => Ok(decoded.claims),
                         _ => Err(TokenError::Invalid("the token has another audience")),
                     };
@@ -117,7 +127,11 @@ pub(super) async fn request_json<T: DeserializeOwned>(
     url: &SecretUrl,
     tls: &NodeTlsCell,
     (head, body): (Builder, Bytes),
-    SharedProviderKeys { tls: profile, timeout: time_max, .. }: &SharedProviderKeys,
+    SharedProviderKeys {
+        tls: profile,
+        timeout: time_max,
+        ..
+    }: &SharedProviderKeys,
 ) -> Result<T, String> {
     let (head, tls) = (head.header("accept", "application/json"), tls.load());
     let request = request_url(url, (&*tls, profile.as_ref()), (head, body), DOCUMENT_BYTES_MAX);
@@ -125,7 +139,10 @@ pub(super) async fn request_json<T: DeserializeOwned>(
     let (status, body) = response.map_err(|_| format!("no response within {time_max:?}"))??;
     if status != 200 {
         let error = serde_json::from_slice::<Value>(&body).unwrap_or_default();
-        let code = error["error"].as_str().map(|code| format!(": {}", sanitize_line(code))).unwrap_or_default();
+        let code = error["error"]
+            .as_str()
+            .map(|code| format!(": {}", sanitize_line(code)))
+            .unwrap_or_default();
         return Err(format!("the server responded with {status}{code}"));
     }
     // The error of the parser could quote a token.
@@ -166,8 +183,14 @@ impl TokenIssuer {
         }
         let header = read_header(token, &self.settings.algorithms)?;
         let keys = self.keys(|keys| keys.candidates(&header).next().is_some()).await;
-        let JwtSettings { issuer, audience_claim, audience, .. } = &self.settings;
-        keys.ok_or(TokenError::NoKeys)?.verify((token, &header), (issuer, audience_claim, audience))
+        let JwtSettings {
+            issuer,
+            audience_claim,
+            audience,
+            ..
+        } = &self.settings;
+        keys.ok_or(TokenError::NoKeys)?
+            .verify((token, &header), (issuer, audience_claim, audience))
     }
 
     /// Reads the keys if they are missing or old, or their last read has failed.
@@ -183,7 +206,11 @@ impl TokenIssuer {
     async fn keys(&self, is_enough: impl Fn(&KeySet) -> bool) -> Option<Arc<KeySet>> {
         let read = || {
             let (JwtSettings { keys_url, shared, .. }, tls) = (self.settings.clone(), self.tls.clone());
-            async move { KeySet::read(&keys_url, &tls, &shared).await.map_err(|why| format!("keys_url: {why}")) }
+            async move {
+                KeySet::read(&keys_url, &tls, &shared)
+                    .await
+                    .map_err(|why| format!("keys_url: {why}"))
+            }
         };
         self.keys.get(is_enough, read).await
     }

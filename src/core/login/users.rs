@@ -68,7 +68,10 @@ impl UserLine {
                 false => return Err(UserError::TooCostly),
             },
         };
-        Ok(Self { name: name.to_owned(), hash })
+        Ok(Self {
+            name: name.to_owned(),
+            hash,
+        })
     }
 
     /// Checks that a name can be sent in Basic authentication and in a header.
@@ -85,7 +88,10 @@ impl FromStr for UserLine {
     /// Parses a line. A third field is a comment.
     fn from_str(line: &str) -> Result<Self, UserError> {
         let mut fields = line.trim().split(':');
-        fields.next().zip(fields.next()).map_or(Err(UserError::Form), |(name, hash)| Self::new(name, hash))
+        fields
+            .next()
+            .zip(fields.next())
+            .map_or(Err(UserError::Form), |(name, hash)| Self::new(name, hash))
     }
 }
 
@@ -133,7 +139,10 @@ mod tests {
             ),
         ] {
             let user: UserLine = format!("ada:{hash}:a comment\r").parse().unwrap();
-            assert!(user.hash.is_of(password) && !user.hash.is_of("wrong") && !user.hash.is_of(""), "{hash}");
+            assert!(
+                user.hash.is_of(password) && !user.hash.is_of("wrong") && !user.hash.is_of(""),
+                "{hash}"
+            );
             assert_eq!(user.to_string(), format!("ada:{hash}"));
         }
     }

@@ -36,8 +36,11 @@ const EMAIL: Text<Arc<str>> = Text::new(
     quote,
 );
 const NAME: Text<SiteName> = Text::parsed("a host name, \"shop.example.com\", or a wildcard, \"*.example.com\"");
-const CHALLENGE: Choice<ChallengeKind> =
-    Choice::new(&[("http", ChallengeKind::Http), ("tls-alpn", ChallengeKind::TlsAlpn), ("dns", ChallengeKind::Dns)]);
+const CHALLENGE: Choice<ChallengeKind> = Choice::new(&[
+    ("http", ChallengeKind::Http),
+    ("tls-alpn", ChallengeKind::TlsAlpn),
+    ("dns", ChallengeKind::Dns),
+]);
 
 section! {
     /// The certificate authority of the cluster.
@@ -99,7 +102,11 @@ section! {
 impl WantedCertificate {
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.names.is_empty() {
-            s.error("names", "the certificate has no name", "write names = [\"shop.example.com\"]");
+            s.error(
+                "names",
+                "the certificate has no name",
+                "write names = [\"shop.example.com\"]",
+            );
         }
     }
 
@@ -122,13 +129,18 @@ impl WantedCertificate {
 
     /// Returns the names of an order. Authorities refuse a name that a wildcard of the same order covers.
     pub fn ordered_names(&self) -> impl Iterator<Item = &SiteName> {
-        self.names.iter().filter(|name| name.covering_wildcard().is_none_or(|wildcard| !self.names.contains(&wildcard)))
+        self.names.iter().filter(|name| {
+            name.covering_wildcard()
+                .is_none_or(|wildcard| !self.names.contains(&wildcard))
+        })
     }
 
     /// Returns the DNS records with which the peers get the queries of its DNS challenges.
     pub fn dns_records(&self, acme: &AcmeAuthority) -> Vec<String> {
-        let mut names: Vec<&SiteName> =
-            self.ordered_names().filter(|name| self.uses_dns(name) && acme.dns_command.is_none()).collect();
+        let mut names: Vec<&SiteName> = self
+            .ordered_names()
+            .filter(|name| self.uses_dns(name) && acme.dns_command.is_none())
+            .collect();
         // A wildcard and its base share one record.
         names.sort_by_key(|name| (name.host(), !name.is_wildcard()));
         names.dedup_by_key(|name| name.host());
@@ -257,12 +269,28 @@ mod tests {
 
     #[test]
     fn a_wildcard_covers_one_label_and_needs_one_record() {
-        let names = ["a.b.example", "b.example", "*.b.example", "c.a.b.example", "*.a.b.example", "d.e.b.example"];
+        let names = [
+            "a.b.example",
+            "b.example",
+            "*.b.example",
+            "c.a.b.example",
+            "*.a.b.example",
+            "d.e.b.example",
+        ];
         let names = names.map(|name| name.parse().unwrap()).to_vec();
-        let wanted = WantedCertificate { names, challenge: Some(ChallengeKind::Dns), site: None };
+        let wanted = WantedCertificate {
+            names,
+            challenge: Some(ChallengeKind::Dns),
+            site: None,
+        };
         let ordered: Vec<&str> = wanted.ordered_names().map(SiteName::as_str).collect();
         assert_eq!(ordered, ["b.example", "*.b.example", "*.a.b.example", "d.e.b.example"]);
-        let acme = AcmeAuthority { email: None, directory: "https://a.example".into(), tls: None, dns_command: None };
+        let acme = AcmeAuthority {
+            email: None,
+            directory: "https://a.example".into(),
+            tls: None,
+            dns_command: None,
+        };
         let expected = [
             "_acme-challenge.a.b.example. NS peers.a.b.example.",
             "_acme-challenge.b.example. NS peers.b.example.",
@@ -285,7 +313,11 @@ mod tests {
             ("192.0.2.1", Err(SiteNameError::Address)),
             ("m\u{fc}nchen.example", Err(SiteNameError::NotAscii)),
         ] {
-            assert_eq!(text.parse::<SiteName>().map(|name| name.to_string()), expected.map(str::to_owned), "{text}");
+            assert_eq!(
+                text.parse::<SiteName>().map(|name| name.to_string()),
+                expected.map(str::to_owned),
+                "{text}"
+            );
         }
     }
 }

@@ -100,9 +100,15 @@ impl NodeAddress {
     /// Reads an address without a port, which only nodes can have: the name of a service, or the path of a Unix socket.
     /// `None` for any other text.
     pub fn from_text_without_port(text: &str) -> Option<Self> {
-        let path = text.strip_prefix("unix:").map(|path| path.strip_prefix("//").unwrap_or(path));
+        let path = text
+            .strip_prefix("unix:")
+            .map(|path| path.strip_prefix("//").unwrap_or(path));
         let is_path = |path: &&str| path.starts_with('/') && !path.ends_with('/') && !path.contains(char::is_control);
-        let socket = path.filter(is_path).map(|path| Self { tls: false, host: Host::Name(path.into()), port: 0 });
+        let socket = path.filter(is_path).map(|path| Self {
+            tls: false,
+            host: Host::Name(path.into()),
+            port: 0,
+        });
         socket.or_else(|| Self::from_service_name(text))
     }
 
@@ -110,7 +116,11 @@ impl NodeAddress {
     /// for any other text.
     pub fn from_service_name(text: &str) -> Option<Self> {
         let is_service = is_host_name(text) && !service_domain(text)?.is_empty();
-        is_service.then(|| Self { tls: false, host: Host::Name(Arc::from(text.to_ascii_lowercase())), port: 0 })
+        is_service.then(|| Self {
+            tls: false,
+            host: Host::Name(Arc::from(text.to_ascii_lowercase())),
+            port: 0,
+        })
     }
 
     /// Returns the domain of a service with SRV records: `web.internal` for `_http._tcp.web.internal`. `None` if the
@@ -128,7 +138,11 @@ impl NodeAddress {
             return "localhost".to_owned();
         }
         let implied = if self.tls { 443 } else { 80 };
-        if self.port == implied { self.host.to_string() } else { format!("{}:{}", self.host, self.port) }
+        if self.port == implied {
+            self.host.to_string()
+        } else {
+            format!("{}:{}", self.host, self.port)
+        }
     }
 
     /// Returns the node's IP address and port, or `None` if the host is a name. A Unix socket has an address that
@@ -155,7 +169,11 @@ pub(super) fn placeholder_address(name: &str) -> SocketAddr {
 
 impl From<SocketAddr> for NodeAddress {
     fn from(address: SocketAddr) -> Self {
-        Self { tls: false, host: Host::Ip(address.ip()), port: address.port() }
+        Self {
+            tls: false,
+            host: Host::Ip(address.ip()),
+            port: address.port(),
+        }
     }
 }
 
@@ -209,7 +227,11 @@ impl FromStr for NodeAddress {
             None if text.starts_with("unix:/") => return Err(AddressError::Scheme("unix".to_owned())),
             None => (false, None, text),
         };
-        let rest = if implied.is_some() { rest.strip_suffix('/').unwrap_or(rest) } else { rest };
+        let rest = if implied.is_some() {
+            rest.strip_suffix('/').unwrap_or(rest)
+        } else {
+            rest
+        };
         if let Some(at) = rest.find(['/', '?', '#']) {
             return Err(AddressError::Trailing(rest[at..].to_owned()));
         }
@@ -217,7 +239,9 @@ impl FromStr for NodeAddress {
             return Err(AddressError::BracketsMissing(address));
         }
         let (host, port) = if let Some(bracketed) = rest.strip_prefix('[') {
-            let (host, after) = bracketed.split_once(']').ok_or_else(|| AddressError::Host(rest.to_owned()))?;
+            let (host, after) = bracketed
+                .split_once(']')
+                .ok_or_else(|| AddressError::Host(rest.to_owned()))?;
             let ip = host.parse().map_err(|_| AddressError::Host(host.to_owned()))?;
             let port = match after.strip_prefix(':') {
                 Some(port) => Some(port),
@@ -278,7 +302,11 @@ impl<'de> Deserialize<'de> for NodeAddress {
 
 /// Returns the port at the end of an invalid address, or a valid port, so that a hint can be copied as it is.
 pub fn port_for_hint(address: &str) -> u16 {
-    address.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(8000)
+    address
+        .rsplit(':')
+        .next()
+        .and_then(|port| port.parse().ok())
+        .unwrap_or(8000)
 }
 
 /// Setting type for an address to listen on.
@@ -307,7 +335,11 @@ mod tests {
             ("Web.Internal:80", "web.internal:80", "web.internal"),
             ("[::1]:9000", "[::1]:9000", "[::1]:9000"),
             ("https://eu.example.com", "https://eu.example.com:443", "eu.example.com"),
-            ("https://eu.example.com/", "https://eu.example.com:443", "eu.example.com"),
+            (
+                "https://eu.example.com/",
+                "https://eu.example.com:443",
+                "eu.example.com",
+            ),
             ("https://[::1]:8443", "https://[::1]:8443", "[::1]:8443"),
             ("http://a_b.example", "a_b.example:80", "a_b.example"),
         ] {
@@ -320,17 +352,30 @@ mod tests {
     #[test]
     fn a_service_name_has_no_port_and_a_domain() {
         let service = NodeAddress::from_service_name("_HTTP._tcp.Web.Internal").unwrap();
-        assert_eq!((service.to_string().as_str(), service.port), ("_http._tcp.web.internal", 0));
+        assert_eq!(
+            (service.to_string().as_str(), service.port),
+            ("_http._tcp.web.internal", 0)
+        );
         assert_eq!(service.service_domain(), Some("web.internal"));
         let json = serde_json::to_string(&service).unwrap();
         assert_eq!(serde_json::from_str::<NodeAddress>(&json).unwrap(), service);
-        for text in ["web.internal", "_http._tcp", "_http._udp.web", "_._tcp.web", "_http._tcp.web:80", "_http._tcp."] {
+        for text in [
+            "web.internal",
+            "_http._tcp",
+            "_http._udp.web",
+            "_._tcp.web",
+            "_http._tcp.web:80",
+            "_http._tcp.",
+        ] {
             assert_eq!(NodeAddress::from_service_name(text), None, "{text}");
         }
         // With a port, it is a host name like any other.
         let host: NodeAddress = "_http._tcp.web.internal:80".parse().unwrap();
         assert_eq!(host.service_domain(), None);
-        assert_eq!("_http._tcp.web.internal".parse::<NodeAddress>(), Err(AddressError::PortMissing));
+        assert_eq!(
+            "_http._tcp.web.internal".parse::<NodeAddress>(),
+            Err(AddressError::PortMissing)
+        );
     }
 
     #[test]
@@ -338,12 +383,25 @@ mod tests {
         let read = NodeAddress::from_text_without_port;
         let socket = read("unix:/run/App.sock").unwrap();
         assert_eq!(socket, read("unix:///run/App.sock").unwrap());
-        assert_eq!((socket.to_string(), socket.authority()), ("unix:/run/App.sock".into(), "localhost".into()));
+        assert_eq!(
+            (socket.to_string(), socket.authority()),
+            ("unix:/run/App.sock".into(), "localhost".into())
+        );
         assert_eq!(socket.host.socket_path(), Some(Path::new("/run/App.sock")));
-        assert_eq!(serde_json::from_str::<NodeAddress>("\"unix:/run/App.sock\"").unwrap(), socket);
+        assert_eq!(
+            serde_json::from_str::<NodeAddress>("\"unix:/run/App.sock\"").unwrap(),
+            socket
+        );
         assert!(socket.literal().unwrap().to_string().starts_with("[100::"));
         assert_ne!(socket.literal(), read("unix:/run/app.sock").unwrap().literal());
-        for text in ["unix:", "unix:app.sock", "unix:/run/", "unix://app.sock", "unix:/run/a\nb", "/run/app.sock"] {
+        for text in [
+            "unix:",
+            "unix:app.sock",
+            "unix:/run/",
+            "unix://app.sock",
+            "unix:/run/a\nb",
+            "/run/app.sock",
+        ] {
             assert_eq!(read(text), None, "{text:?}");
         }
     }
@@ -363,7 +421,10 @@ mod tests {
             ("::1:80", AddressError::BracketsMissing("[::1]:80".into())),
             ("fd00::1:8000", AddressError::BracketsMissing("[fd00::1]:8000".into())),
             ("fd00::1", AddressError::BracketsMissing("[fd00::1]".into())),
-            ("https://fd00::1:8443", AddressError::BracketsMissing("[fd00::1]:8443".into())),
+            (
+                "https://fd00::1:8443",
+                AddressError::BracketsMissing("[fd00::1]:8443".into()),
+            ),
             ("[::1", AddressError::Host("[::1".into())),
             ("user@web:80", AddressError::Host("user@web".into())),
         ] {

@@ -95,8 +95,10 @@ fn classify_ipv4(ip: Ipv4Addr) -> AddressKind {
 
 fn classify_ipv6(ip: Ipv6Addr) -> AddressKind {
     /// Metadata addresses of Amazon and Google.
-    const METADATA: [Ipv6Addr; 2] =
-        [Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254), Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)];
+    const METADATA: [Ipv6Addr; 2] = [
+        Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254),
+        Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254),
+    ];
     match ip.segments() {
         _ if METADATA.contains(&ip) => AddressKind::Metadata,
         [0, 0, 0, 0, 0, 0, 0, 0] => AddressKind::Unspecified,

@@ -158,7 +158,11 @@ pub struct AlertSubject {
 /// Writes the subject as one word, which is its key in the catalog: `node_down:web:eu-west`.
 impl fmt::Display for AlertSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { condition, pool, region } = self;
+        let Self {
+            condition,
+            pool,
+            region,
+        } = self;
         f.write_str(condition.name())?;
         match (pool, region) {
             (None, None) => Ok(()),
@@ -203,8 +207,11 @@ pub enum Remedy {
 
 impl Remedy {
     /// All automatic reactions to alerts, with their names in settings and JSON.
-    pub const ALL: [(&'static str, Self); 3] =
-        [("switch_strategy", Self::SwitchStrategy), ("scale", Self::Scale), ("failover", Self::Failover)];
+    pub const ALL: [(&'static str, Self); 3] = [
+        ("switch_strategy", Self::SwitchStrategy),
+        ("scale", Self::Scale),
+        ("failover", Self::Failover),
+    ];
 }
 
 #[cfg(test)]
@@ -214,8 +221,16 @@ mod tests {
     #[test]
     fn a_subject_is_named_by_condition_pool_and_region() {
         let of = |pool: Option<&str>, region: Option<&str>| {
-            let (pool, region) = (pool.map(|name| name.parse().unwrap()), region.map(|name| name.parse().unwrap()));
-            AlertSubject { condition: AlertCondition::NodeDown, pool, region }.to_string()
+            let (pool, region) = (
+                pool.map(|name| name.parse().unwrap()),
+                region.map(|name| name.parse().unwrap()),
+            );
+            AlertSubject {
+                condition: AlertCondition::NodeDown,
+                pool,
+                region,
+            }
+            .to_string()
         };
         assert_eq!(of(Some("web"), Some("eu")), "node_down:web:eu");
         assert_eq!(of(Some("web"), None), "node_down:web");

@@ -366,19 +366,37 @@ pub const QUESTIONS_PER_PEER_MAX: usize = 14;
 /// [`QUESTIONS_PER_PEER_MAX`] is reserved for queries that are answered at once.
 pub const PATIENT_QUESTIONS_PER_PEER_MAX: usize = 8;
 
-const _: () = assert!(PATIENT_QUESTIONS_PER_PEER_MAX < QUESTIONS_PER_PEER_MAX, "none waits for one that waits");
+const _: () = assert!(
+    PATIENT_QUESTIONS_PER_PEER_MAX < QUESTIONS_PER_PEER_MAX,
+    "none waits for one that waits"
+);
 const _: () = assert!(TARGET_BYTES_MAX < HEAD_BYTES_MAX);
 const _: () = assert!(HEAD_BYTES_MAX <= RELAY_BUFFER_BYTES, "a head fits one relay buffer");
-const _: () = assert!(HEARD_PAGES_MAX * OBSERVATIONS_PER_PAGE_MAX >= NODES_MAX, "a peer can tell of every node");
+const _: () = assert!(
+    HEARD_PAGES_MAX * OBSERVATIONS_PER_PAGE_MAX >= NODES_MAX,
+    "a peer can tell of every node"
+);
 const _: () = assert!(TRAILER_BYTES_MAX <= RELAY_BUFFER_BYTES);
 // Each id takes 29 bytes beside its name, and 24 bytes in a digest. Messages of chitchat have at most 65,507 bytes. A
 // digest that leaves no room in them would make chitchat panic when it responds.
-const _: () = assert!(GOSSIP_IDS_MAX * (ID_BYTES_MAX + 53) < 65_507 - 4_096, "a full digest leaves room");
+const _: () = assert!(
+    GOSSIP_IDS_MAX * (ID_BYTES_MAX + 53) < 65_507 - 4_096,
+    "a full digest leaves room"
+);
 const _: () = assert!(
     PEERS_MAX * HEARD_PAGES_MAX * (OBSERVATIONS_PER_PAGE_MAX * 20) <= GOSSIP_HELD_BYTES_MAX,
     "every peer can tell of every node"
 );
 const _: () = assert!(HINT_NODES_MAX * (ID_BYTES_MAX + 1) < HINT_BYTES_MAX, "a full hint fits");
-const _: () = assert!(5 * (ID_BYTES_MAX + 8) + SOFTWARE_BYTES_MAX + 64 < HELLO_BYTES_MAX, "a full hello fits");
-const _: () = assert!(4 * ELECTORS_MAX * (ID_BYTES_MAX + 1) + 1024 < BALLOT_BYTES_MAX, "a full ballot fits");
-const _: () = assert!(BALLOT_BYTES_MAX < ELECTION_BYTES_MAX, "a peer can tell its ballot in one message");
+const _: () = assert!(
+    5 * (ID_BYTES_MAX + 8) + SOFTWARE_BYTES_MAX + 64 < HELLO_BYTES_MAX,
+    "a full hello fits"
+);
+const _: () = assert!(
+    4 * ELECTORS_MAX * (ID_BYTES_MAX + 1) + 1024 < BALLOT_BYTES_MAX,
+    "a full ballot fits"
+);
+const _: () = assert!(
+    BALLOT_BYTES_MAX < ELECTION_BYTES_MAX,
+    "a peer can tell its ballot in one message"
+);

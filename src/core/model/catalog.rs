@@ -104,8 +104,17 @@ impl CatalogParts {
             s.error("certificate", "there is no authority from which to order it", hint);
         }
         let mut seen = HashSet::new();
-        for name in self.certificates.iter().flat_map(|of| &of.names).filter(|name| !seen.insert(*name)) {
-            s.error("certificate", format!("the name {name} is listed twice"), "remove one of them");
+        for name in self
+            .certificates
+            .iter()
+            .flat_map(|of| &of.names)
+            .filter(|name| !seen.insert(*name))
+        {
+            s.error(
+                "certificate",
+                format!("the name {name} is listed twice"),
+                "remove one of them",
+            );
         }
 
         if let Some(acme) = &self.acme {
@@ -124,12 +133,21 @@ pub struct Catalog(CatalogParts);
 impl Catalog {
     /// Creates a catalog that has only these pools.
     pub fn new(pools: Vec<Pool>) -> Result<Self, CatalogError> {
-        Self::of(CatalogParts { pools, ..CatalogParts::default() })
+        Self::of(CatalogParts {
+            pools,
+            ..CatalogParts::default()
+        })
     }
 
     /// Creates a catalog from its parts, if they are valid.
     pub fn of(parts: CatalogParts) -> Result<Self, CatalogError> {
-        let CatalogParts { pools, regions, servers, routes, .. } = &parts;
+        let CatalogParts {
+            pools,
+            regions,
+            servers,
+            routes,
+            ..
+        } = &parts;
         if pools.len() > POOLS_MAX {
             return Err(CatalogError::PoolsTooMany(pools.len()));
         }
@@ -219,7 +237,11 @@ impl Catalog {
     pub fn with_imported_names(&self, names: &[SiteName]) -> Self {
         let mut catalog = self.clone();
         for name in names {
-            catalog.0.certificates.push(WantedCertificate { names: vec![name.clone()], challenge: None, site: None });
+            catalog.0.certificates.push(WantedCertificate {
+                names: vec![name.clone()],
+                challenge: None,
+                site: None,
+            });
         }
         catalog
     }
@@ -241,7 +263,8 @@ impl Catalog {
 
     /// Returns the alert settings of this pool, or those of the cluster if the pool has none or `pool` is `None`.
     pub fn alerts(&self, pool: Option<&PoolName>) -> &Arc<AlertPolicy> {
-        pool.and_then(|pool| self.pool(pool)).map_or(&self.0.alerts, |pool| self.alerts_of(pool))
+        pool.and_then(|pool| self.pool(pool))
+            .map_or(&self.0.alerts, |pool| self.alerts_of(pool))
     }
 
     /// Returns the alert settings of this pool, or those of the cluster if it has none.
@@ -262,19 +285,31 @@ impl Catalog {
 
     /// Returns whether only the peers of a region connect to its nodes.
     pub fn is_private(&self, name: &RegionName) -> bool {
-        self.0.regions.iter().any(|region| region.private && region.name == *name)
+        self.0
+            .regions
+            .iter()
+            .any(|region| region.private && region.name == *name)
     }
 
     /// Returns the catalog with the scope of each node, and whether a peer reaches it only through others; `None`: all
     /// peers connect to all nodes.
     pub fn for_peer(&self, peer: &Member) -> Option<Self> {
-        let private: HashSet<&RegionName> = self.0.regions.iter().filter(|of| of.private).map(|of| &of.name).collect();
+        let private: HashSet<&RegionName> = self
+            .0
+            .regions
+            .iter()
+            .filter(|of| of.private)
+            .map(|of| &of.name)
+            .collect();
         if private.is_empty() && self.nodes().all(|(_, node)| node.scope == NodeScope::Cluster) {
             return None;
         }
         let mut catalog = self.clone();
         catalog.change_nodes(|node| {
-            let is_private = node.region.as_ref().map_or(!private.is_empty(), |region| private.contains(region));
+            let is_private = node
+                .region
+                .as_ref()
+                .map_or(!private.is_empty(), |region| private.contains(region));
             if is_private && node.scope == NodeScope::Cluster {
                 node.scope = NodeScope::Region;
             }
@@ -293,7 +328,9 @@ impl Catalog {
         if self.nodes().any(|(_, existing)| existing.id == node.id) || self.nodes().count() >= NODES_MAX {
             return false;
         }
-        let Some(pool) = self.0.pools.iter_mut().find(|entry| entry.name == *pool) else { return false };
+        let Some(pool) = self.0.pools.iter_mut().find(|entry| entry.name == *pool) else {
+            return false;
+        };
         pool.nodes.push(node);
         true
     }
@@ -304,17 +341,33 @@ impl Catalog {
         fn append<T: Clone, K: Eq + Hash>(list: &mut Vec<T>, more: Vec<&T>, max: usize, key: impl Fn(&T) -> K) {
             let mut keys: HashSet<K> = list.iter().map(&key).collect();
             let room = max.saturating_sub(list.len());
-            list.extend(more.into_iter().filter(|part| keys.insert(key(part))).take(room).cloned());
+            list.extend(
+                more.into_iter()
+                    .filter(|part| keys.insert(key(part)))
+                    .take(room)
+                    .cloned(),
+            );
         }
         let mut parts = self.0.clone();
-        append(&mut parts.pools, pools.iter().collect(), POOLS_MAX, |pool| pool.name.clone());
-        append(&mut parts.servers, servers.iter().collect(), SERVERS_MAX, |server| server.id.clone());
+        append(&mut parts.pools, pools.iter().collect(), POOLS_MAX, |pool| {
+            pool.name.clone()
+        });
+        append(&mut parts.servers, servers.iter().collect(), SERVERS_MAX, |server| {
+            server.id.clone()
+        });
         let places: HashMap<PoolName, usize> = parts.pools.iter().map(|pool| pool.name.clone()).zip(0..).collect();
-        let complete = routes.iter().filter(|route| route.then.pools().all(|pool| places.contains_key(pool)));
-        append(&mut parts.routes, complete.collect(), ROUTES_MAX, |route| route.name.clone());
+        let complete = routes
+            .iter()
+            .filter(|route| route.then.pools().all(|pool| places.contains_key(pool)));
+        append(&mut parts.routes, complete.collect(), ROUTES_MAX, |route| {
+            route.name.clone()
+        });
         let mut ids: HashSet<&NodeId> = self.nodes().map(|(_, node)| &node.id).collect();
         for (pool, node) in nodes {
-            if let Some(&at) = places.get(pool).filter(|_| ids.len() < NODES_MAX && ids.insert(&node.id)) {
+            if let Some(&at) = places
+                .get(pool)
+                .filter(|_| ids.len() < NODES_MAX && ids.insert(&node.id))
+            {
                 parts.pools[at].nodes.push(node.clone());
             }
         }
@@ -345,6 +398,9 @@ impl Catalog {
 
     /// Returns every node with its pool.
     pub fn nodes(&self) -> impl Iterator<Item = (&Pool, &Node)> {
-        self.0.pools.iter().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
+        self.0
+            .pools
+            .iter()
+            .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
     }
 }

@@ -87,7 +87,11 @@ impl Default for Check {
 impl Check {
     /// Creates a health check of this type with default settings.
     pub fn of(kind: CheckKind) -> Self {
-        Self { name: CheckName::of(&kind), kind, ..Self::default() }
+        Self {
+            name: CheckName::of(&kind),
+            kind,
+            ..Self::default()
+        }
     }
 
     fn check(&self, s: &mut SectionReader<'_>) {
@@ -95,7 +99,11 @@ impl Check {
         for key in ["port", "tls"] {
             s.warn_if_unused(key, is_docker, "the container engine reports the state of the node");
         }
-        s.warn_if_unused("tls", matches!(self.kind, CheckKind::Exec(_)), "the command connects to the node itself");
+        s.warn_if_unused(
+            "tls",
+            matches!(self.kind, CheckKind::Exec(_)),
+            "the command connects to the node itself",
+        );
         let is_tls_off = matches!(self.kind, CheckKind::Tls(_)) && self.transport == Some(Transport::Plain);
         s.warn_if_unused("tls", is_tls_off, "a check of type \"tls\" always uses TLS");
     }
@@ -133,7 +141,11 @@ impl Check {
     /// get HTTP requests.
     #[must_use]
     pub fn to_response_check(&self) -> Self {
-        Self { kind: CheckKind::Http(HttpCheck::any_response()), port: None, ..self.clone() }
+        Self {
+            kind: CheckKind::Http(HttpCheck::any_response()),
+            port: None,
+            ..self.clone()
+        }
     }
 
     /// Returns the maximum replication lag; `None` if this is no PostgreSQL check.
@@ -152,7 +164,11 @@ impl Check {
     /// Returns the value of the `Host` header for this check of a node.
     pub fn authority(&self, address: &NodeAddress) -> String {
         let port = self.port.map_or(address.port, NonZeroU16::get);
-        NodeAddress { port, ..address.clone() }.authority()
+        NodeAddress {
+            port,
+            ..address.clone()
+        }
+        .authority()
     }
 }
 
@@ -169,10 +185,18 @@ impl Checks {
         let checks = one_or_more(CHECKS_PER_POOL_MAX, Check::read).read(s, key)?;
         let mut names = HashSet::new();
         if let Some(twice) = checks.iter().find(|check| !names.insert(&check.name)) {
-            s.error(key.name, format!("two checks have the name {}", twice.name), "give one of them another `name`");
+            s.error(
+                key.name,
+                format!("two checks have the name {}", twice.name),
+                "give one of them another `name`",
+            );
         }
         if checks.len() > 1 && checks.iter().any(|check| check.kind == CheckKind::None) {
-            s.error(key.name, "a check of type \"none\" cannot be combined with others", "remove that check");
+            s.error(
+                key.name,
+                "a check of type \"none\" cannot be combined with others",
+                "remove that check",
+            );
         }
         Self::new(checks)
     }

@@ -17,8 +17,16 @@ const HEADERS_MAX: usize = 16;
 const VALUE_BYTES_MAX: usize = 4_096;
 
 /// Headers that control the connection or announce a body.
-const RESERVED: [&str; 8] =
-    ["connection", "content-length", "expect", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
+const RESERVED: [&str; 8] = [
+    "connection",
+    "content-length",
+    "expect",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "transfer-encoding",
+    "upgrade",
+];
 
 /// The further headers of a health check.
 #[derive(Clone, Default, Eq, PartialEq)]

@@ -14,9 +14,14 @@ use crate::settings::{
 
 /// Default user of a check that logs in to a database.
 const DATABASE_USER: &str = "evenkeel";
-const TYPE: OneOf = OneOf(&["tcp", "http", "tls", "grpc", "mqtt", "mysql", "postgres", "docker", "exec", "none"]);
-const NAME: Text<Arc<str>> =
-    Text::new("a string of 1 to 1024 bytes", |text| Ok(check_printable(text, 1, 1_024)?.into()), quote);
+const TYPE: OneOf = OneOf(&[
+    "tcp", "http", "tls", "grpc", "mqtt", "mysql", "postgres", "docker", "exec", "none",
+]);
+const NAME: Text<Arc<str>> = Text::new(
+    "a string of 1 to 1024 bytes",
+    |text| Ok(check_printable(text, 1, 1_024)?.into()),
+    quote,
+);
 const PASSWORD: Text<Arc<[u8]>> =
     Text::new(NAME.allowed, |text| parse_secret(text, 1, 1_024), SENT.show).hiding(|_| true);
 const SERVICE: Text<Arc<str>> = Text::new(
@@ -35,7 +40,13 @@ const EXPECTED: Text<Arc<[u8]>> = Text::new(
 const SENT: Text<Arc<[u8]>> = Text::new(
     EXPECTED.allowed,
     |text| parse_secret(text, 0, CHECK_ANSWER_BYTES_MAX),
-    |bytes| if bytes.is_empty() { "\"\"".to_owned() } else { format!("({} bytes, not shown)", bytes.len()) },
+    |bytes| {
+        if bytes.is_empty() {
+            "\"\"".to_owned()
+        } else {
+            format!("({} bytes, not shown)", bytes.len())
+        }
+    },
 )
 .hiding(|_| true);
 
@@ -137,7 +148,18 @@ section! {
 
 impl CheckKind {
     pub(super) fn read(s: &mut SectionReader<'_>) -> Option<Self> {
-        let KindKeys { kind, http, tcp, tls, grpc, user, password, postgres, driver, command } = KindKeys::read(s)?;
+        let KindKeys {
+            kind,
+            http,
+            tcp,
+            tls,
+            grpc,
+            user,
+            password,
+            postgres,
+            driver,
+            command,
+        } = KindKeys::read(s)?;
         let database_user = || user.clone().unwrap_or_else(|| DATABASE_USER.into());
         Some(match kind {
             "tcp" => Self::Tcp(tcp),
@@ -149,7 +171,11 @@ impl CheckKind {
             }
             "mqtt" => Self::Mqtt(MqttCheck { user, password }),
             "mysql" => Self::Mysql(database_user()),
-            "postgres" => Self::Postgres(PostgresCheck { user: database_user(), password, ..postgres }),
+            "postgres" => Self::Postgres(PostgresCheck {
+                user: database_user(),
+                password,
+                ..postgres
+            }),
             "docker" => Self::Docker(driver),
             "exec" => Self::Exec(command),
             _ => Self::None,
@@ -204,7 +230,9 @@ pub struct MqttCheck {
 
 impl fmt::Debug for MqttCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MqttCheck").field("user", &self.user).finish_non_exhaustive()
+        f.debug_struct("MqttCheck")
+            .field("user", &self.user)
+            .finish_non_exhaustive()
     }
 }
 

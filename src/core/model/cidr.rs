@@ -42,7 +42,10 @@ impl Cidr {
         }
         let is_mapped = network.is_ipv6() && network.to_canonical().is_ipv4() && prefix_bits >= MAPPED_BITS;
         Some(if is_mapped {
-            Self { network: network.to_canonical(), prefix_bits: prefix_bits - MAPPED_BITS }
+            Self {
+                network: network.to_canonical(),
+                prefix_bits: prefix_bits - MAPPED_BITS,
+            }
         } else {
             Self { network, prefix_bits }
         })
@@ -111,7 +114,10 @@ impl fmt::Display for Cidr {
 impl From<IpAddr> for Cidr {
     fn from(ip: IpAddr) -> Self {
         let network = ip.to_canonical();
-        Self { network, prefix_bits: bits_and_width(network).1 }
+        Self {
+            network,
+            prefix_bits: bits_and_width(network).1,
+        }
     }
 }
 

@@ -168,7 +168,10 @@ mod tests {
     fn electors_are_sorted_and_unique() {
         assert_eq!(electors("c,a,b").to_string(), "a,b,c");
         let id = |id: &str| id.parse::<PeerId>().unwrap();
-        assert_eq!(Electors::new([id("a"), id("b"), id("a")]), Err(ElectorsError::Twice(id("a"))));
+        assert_eq!(
+            Electors::new([id("a"), id("b"), id("a")]),
+            Err(ElectorsError::Twice(id("a")))
+        );
         assert_eq!(Electors::new([]), Err(ElectorsError::Nobody));
         let many = (0..=ELECTORS_MAX).map(|number| id(&format!("p{number}")));
         assert_eq!(Electors::new(many), Err(ElectorsError::TooMany(ELECTORS_MAX + 1)));
@@ -185,8 +188,10 @@ mod tests {
 
     #[test]
     fn one_two_and_even_numbers_of_electors_cause_a_warning() {
-        let warnings: Vec<_> =
-            ["a", "a,b", "a,b,c", "a,b,c,d", "a,b,c,d,e"].iter().map(|ids| electors(ids).warning()).collect();
+        let warnings: Vec<_> = ["a", "a,b", "a,b,c", "a,b,c,d", "a,b,c,d,e"]
+            .iter()
+            .map(|ids| electors(ids).warning())
+            .collect();
         let (single, pair, even) = (ElectorsWarning::Single, ElectorsWarning::Pair, ElectorsWarning::Even);
         assert_eq!(warnings, [Some(single), Some(pair), None, Some(even), None]);
     }

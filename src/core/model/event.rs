@@ -469,47 +469,137 @@ impl fmt::Display for EventKind {
         };
         match self {
             Self::PlanBegun(plan) => {
-                let to = plan.to.as_ref().map(|to| format!(" to server {to}")).unwrap_or_default();
-                let PlanEvent { intent, plan: kind, node, trigger, evidence, .. } = plan;
-                write!(f, "plan {intent}: {} of node {node}{to}, {trigger}{}", kind.name(), because(Some(evidence)))
+                let to = plan
+                    .to
+                    .as_ref()
+                    .map(|to| format!(" to server {to}"))
+                    .unwrap_or_default();
+                let PlanEvent {
+                    intent,
+                    plan: kind,
+                    node,
+                    trigger,
+                    evidence,
+                    ..
+                } = plan;
+                write!(
+                    f,
+                    "plan {intent}: {} of node {node}{to}, {trigger}{}",
+                    kind.name(),
+                    because(Some(evidence))
+                )
             }
-            Self::PlanStep { intent, node, step, failure, .. } => {
-                write!(f, "plan {intent} for node {node} is at step {}{}", step.name(), because(failure.as_deref()))
+            Self::PlanStep {
+                intent,
+                node,
+                step,
+                failure,
+                ..
+            } => {
+                write!(
+                    f,
+                    "plan {intent} for node {node} is at step {}{}",
+                    step.name(),
+                    because(failure.as_deref())
+                )
             }
-            Self::PlanEnded { plan: PlanEvent { intent, plan, node, .. }, outcome, failure, .. } => {
+            Self::PlanEnded {
+                plan: PlanEvent { intent, plan, node, .. },
+                outcome,
+                failure,
+                ..
+            } => {
                 let (plan, outcome) = (plan.name(), outcome.name());
-                write!(f, "plan {intent}: {plan} of node {node} ended: {outcome}{}", because(failure.as_deref()))
+                write!(
+                    f,
+                    "plan {intent}: {plan} of node {node} ended: {outcome}{}",
+                    because(failure.as_deref())
+                )
             }
-            Self::PlanRefused { plan, node, pool, constraint, reason, .. } => {
-                let of = node.as_ref().map_or_else(|| format!("in pool {pool}"), |node| format!("of node {node}"));
-                write!(f, "{} {of} refused ({constraint}){}", plan.name(), because(Some(reason)))
+            Self::PlanRefused {
+                plan,
+                node,
+                pool,
+                constraint,
+                reason,
+                ..
+            } => {
+                let of = node
+                    .as_ref()
+                    .map_or_else(|| format!("in pool {pool}"), |node| format!("of node {node}"));
+                write!(
+                    f,
+                    "{} {of} refused ({constraint}){}",
+                    plan.name(),
+                    because(Some(reason))
+                )
             }
-            Self::OrderRefused { node, intent, term, highest } => {
+            Self::OrderRefused {
+                node,
+                intent,
+                term,
+                highest,
+            } => {
                 write!(
                     f,
                     "rejected an outdated order of plan {intent} for node {node}: its term is {term}, the latest is \
                         {highest}"
                 )
             }
-            Self::ShiftBegun(ShiftEvent { region, shift, stays_percent, why, .. }) => {
+            Self::ShiftBegun(ShiftEvent {
+                region,
+                shift,
+                stays_percent,
+                why,
+                ..
+            }) => {
                 let (kind, why) = (shift.name(), because(Some(why)));
                 write!(
                     f,
                     "traffic of region {region} is shifted to other regions, {stays_percent} % stay ({kind}){why}"
                 )
             }
-            Self::ShiftTurned(ShiftEvent { region, stays_percent: 0, why, .. }) => {
-                write!(f, "traffic of region {region} is shifted away again{}", because(Some(why)))
+            Self::ShiftTurned(ShiftEvent {
+                region,
+                stays_percent: 0,
+                why,
+                ..
+            }) => {
+                write!(
+                    f,
+                    "traffic of region {region} is shifted away again{}",
+                    because(Some(why))
+                )
             }
-            Self::ShiftTurned(ShiftEvent { region, stays_percent, .. }) => {
-                write!(f, "traffic is returning to region {region}: {stays_percent} % stay there")
+            Self::ShiftTurned(ShiftEvent {
+                region, stays_percent, ..
+            }) => {
+                write!(
+                    f,
+                    "traffic is returning to region {region}: {stays_percent} % stay there"
+                )
             }
             Self::ShiftEnded(ShiftEvent { region, .. }) => write!(f, "region {region} has all of its traffic again"),
-            Self::DrillEnded(DrillEvent { region, outcome, why, .. }) => {
-                write!(f, "a drill of region {region}: {}{}", outcome.name(), because(Some(why)))
+            Self::DrillEnded(DrillEvent {
+                region, outcome, why, ..
+            }) => {
+                write!(
+                    f,
+                    "a drill of region {region}: {}{}",
+                    outcome.name(),
+                    because(Some(why))
+                )
             }
-            Self::PrimaryChanged { pool, node, timeline, before } => {
-                write!(f, "node {node} is now the primary of pool {pool}, instead of {before}; timeline {timeline}")
+            Self::PrimaryChanged {
+                pool,
+                node,
+                timeline,
+                before,
+            } => {
+                write!(
+                    f,
+                    "node {node} is now the primary of pool {pool}, instead of {before}; timeline {timeline}"
+                )
             }
             Self::PrimariesRival { pool, nodes, timeline } => {
                 let nodes: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
@@ -525,7 +615,10 @@ impl fmt::Display for EventKind {
                 write!(f, "alert resolved: {}", alert.summary.trim_start_matches("resolved: "))
             }
             Self::VerdictChanged(judged) => judged.fmt(f),
-            Self::LeaderChanged { leader: Some(leader), term } => {
+            Self::LeaderChanged {
+                leader: Some(leader),
+                term,
+            } => {
                 write!(f, "peer {leader} is the leader of term {term}")
             }
             Self::LeaderChanged { leader: None, term } => write!(f, "no leader in term {term}"),
@@ -533,10 +626,19 @@ impl fmt::Display for EventKind {
             Self::PeerStopped(PeerEvent { member, .. }) => write!(f, "peer {member} stopped"),
             Self::PeerLost(PeerEvent { member, .. }) => write!(f, "peer {member} is lost"),
             Self::PeerBack(PeerEvent { member, .. }) => write!(f, "peer {member} is back"),
-            Self::CatalogChanged { revision, by, via, what } => {
+            Self::CatalogChanged {
+                revision,
+                by,
+                via,
+                what,
+            } => {
                 write!(f, "the catalog is at revision {revision}: {what}, by ")?;
                 // The leader also makes changes that nobody requested.
-                if by.is_empty() { write!(f, "peer {via}") } else { write!(f, "{by} at peer {via}") }
+                if by.is_empty() {
+                    write!(f, "peer {via}")
+                } else {
+                    write!(f, "{by} at peer {via}")
+                }
             }
             Self::NodeTested { node, test, by } => write!(f, "{test} of node {node}, by {by}"),
             Self::HistoryDamaged { lost } => write!(f, "part of the history is damaged: {lost}"),
@@ -549,9 +651,21 @@ impl fmt::Display for EventKind {
             Self::InvitationUsed { member, address } => {
                 write!(f, "{member} at {address} has got the cluster key by an invitation")
             }
-            Self::UserChangeLost { user, loser, winner, is_removed } => {
-                let change = if *is_removed { "removed the user" } else { "set another one" };
-                write!(f, "the password that {loser} set for user {user} was dropped: {winner} {change} meanwhile")
+            Self::UserChangeLost {
+                user,
+                loser,
+                winner,
+                is_removed,
+            } => {
+                let change = if *is_removed {
+                    "removed the user"
+                } else {
+                    "set another one"
+                };
+                write!(
+                    f,
+                    "the password that {loser} set for user {user} was dropped: {winner} {change} meanwhile"
+                )
             }
         }
     }
@@ -564,7 +678,9 @@ mod tests {
     #[test]
     fn filters_accept_every_kind() {
         // The error lists all variants.
-        let error = serde_json::from_str::<EventKind>(r#"{"kind": "?"}"#).unwrap_err().to_string();
+        let error = serde_json::from_str::<EventKind>(r#"{"kind": "?"}"#)
+            .unwrap_err()
+            .to_string();
         let mut variants: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
         let mut kinds = EventKind::KINDS;
         variants.sort_unstable();
@@ -576,7 +692,12 @@ mod tests {
     fn a_change_of_the_catalog_names_its_author_or_else_the_leader() {
         for (by, author) in [("ada", "ada at peer ams-1"), ("", "peer ams-1")] {
             let (by, what) = (by.to_owned(), "shift region \"us\"".to_owned());
-            let changed = EventKind::CatalogChanged { revision: 7, by, via: "ams-1".parse().unwrap(), what };
+            let changed = EventKind::CatalogChanged {
+                revision: 7,
+                by,
+                via: "ams-1".parse().unwrap(),
+                what,
+            };
             let expected = format!("the catalog is at revision 7: shift region \"us\", by {author}");
             assert_eq!(changed.to_string(), expected);
         }

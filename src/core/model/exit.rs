@@ -65,12 +65,14 @@ section! {
 
 pub(super) fn read_login(s: &mut SectionReader<'_>) -> Option<Option<ProxyLogin>> {
     match LoginKeys::read(s)? {
-        LoginKeys { user: None, password: Some(_) } => {
-            s.reject("password", "a password needs a user name", "add user = \"...\"")
-        }
-        LoginKeys { user, password } => {
-            Some(user.map(|user| ProxyLogin { user, password: password.unwrap_or_default() }))
-        }
+        LoginKeys {
+            user: None,
+            password: Some(_),
+        } => s.reject("password", "a password needs a user name", "add user = \"...\""),
+        LoginKeys { user, password } => Some(user.map(|user| ProxyLogin {
+            user,
+            password: password.unwrap_or_default(),
+        })),
     }
 }
 
@@ -86,6 +88,8 @@ pub struct ProxyLogin {
 /// Formats the login without its password.
 impl fmt::Debug for ProxyLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProxyLogin").field("user", &self.user).finish_non_exhaustive()
+        f.debug_struct("ProxyLogin")
+            .field("user", &self.user)
+            .finish_non_exhaustive()
     }
 }

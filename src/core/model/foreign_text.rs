@@ -30,7 +30,10 @@ mod tests {
 
     #[test]
     fn foreign_text_becomes_one_short_printable_line() {
-        assert_eq!(sanitize_line(" two\nlines\u{1b}[31m \u{202e}turned\n"), "two lines?[31m ?turned");
+        assert_eq!(
+            sanitize_line(" two\nlines\u{1b}[31m \u{202e}turned\n"),
+            "two lines?[31m ?turned"
+        );
         let long = sanitize_line(&"ä".repeat(10_000));
         assert_eq!(long.chars().count(), WORDS_CHARS_MAX);
         assert!(long.ends_with('…'));

@@ -28,7 +28,9 @@ const CONTINENTS: [[u8; 2]; 7] = [*b"AF", *b"AN", *b"AS", *b"EU", *b"NA", *b"OC"
 
 fn parse_two_letters(text: &str) -> Option<[u8; 2]> {
     let code: [u8; 2] = text.as_bytes().try_into().ok()?;
-    code.iter().all(u8::is_ascii_alphabetic).then(|| code.map(|letter| letter.to_ascii_uppercase()))
+    code.iter()
+        .all(u8::is_ascii_alphabetic)
+        .then(|| code.map(|letter| letter.to_ascii_uppercase()))
 }
 
 impl FromStr for Country {
@@ -43,7 +45,10 @@ impl FromStr for Continent {
     type Err = GeoCodeError;
 
     fn from_str(text: &str) -> Result<Self, GeoCodeError> {
-        parse_two_letters(text).filter(|code| CONTINENTS.contains(code)).map(Self).ok_or(GeoCodeError::Continent)
+        parse_two_letters(text)
+            .filter(|code| CONTINENTS.contains(code))
+            .map(Self)
+            .ok_or(GeoCodeError::Continent)
     }
 }
 

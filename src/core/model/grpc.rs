@@ -46,7 +46,8 @@ impl GrpcStatus {
     /// Parses the value of `grpc-status`. Clients take any other text for `UNKNOWN`.
     pub fn parse(text: &[u8]) -> Self {
         let code = std::str::from_utf8(text).ok().and_then(|text| text.parse::<u8>().ok());
-        code.filter(|code| usize::from(*code) < Self::COUNT).map_or(Self::UNKNOWN, Self)
+        code.filter(|code| usize::from(*code) < Self::COUNT)
+            .map_or(Self::UNKNOWN, Self)
     }
 
     /// Returns the status for which clients take an HTTP response without `grpc-status`.

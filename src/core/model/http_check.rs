@@ -26,7 +26,10 @@ pub(super) fn parse_target(text: &str, forbidden: &[char]) -> Result<Arc<str>, V
     if !text.starts_with('/') {
         return Err(ValueError::new("it does not begin with /").with_hint("write only the path, such as \"/health\""));
     }
-    match text.chars().find(|character| !character.is_ascii_graphic() || forbidden.contains(character)) {
+    match text
+        .chars()
+        .find(|character| !character.is_ascii_graphic() || forbidden.contains(character))
+    {
         Some(character) => {
             Err(ValueError::new(format!("{character:?} is not allowed in a path"))
                 .with_hint("write it percent-encoded"))
@@ -52,12 +55,17 @@ const HOST: Text<Arc<str>> = Text::new(
 const HEADER: Text<ExpectedField> = Text::new(
     "a header name, \"x-ready\", optionally with a value, \"x-ready: yes\"",
     |text| {
-        let (name, value) = text.split_once(':').map_or((text, None), |(name, value)| (name, Some(value.trim())));
+        let (name, value) = text
+            .split_once(':')
+            .map_or((text, None), |(name, value)| (name, Some(value.trim())));
         if value.is_some_and(|value| value.is_empty() || value.chars().any(char::is_control)) {
             return Err(ValueError::new("the value after the colon is missing or invalid")
                 .with_hint("write \"x-ready: yes\", or \"x-ready\" for any value"));
         }
-        Ok(ExpectedField { name: parse_text(name.trim())?, value: value.map(Arc::from) })
+        Ok(ExpectedField {
+            name: parse_text(name.trim())?,
+            value: value.map(Arc::from),
+        })
     },
     |field| match &field.value {
         Some(value) => quote(&format!("{}: {value}", field.name)),
@@ -118,9 +126,15 @@ section! {
 fn read_body(s: &mut SectionReader<'_>) -> Option<BodyCheck> {
     match BodyKeys::read(s)? {
         BodyKeys { contains, json: None } => Some(contains.map_or(BodyCheck::Any, BodyCheck::Contains)),
-        BodyKeys { contains: None, json: Some(field) } => {
+        BodyKeys {
+            contains: None,
+            json: Some(field),
+        } => {
             if let Some(rest) = field.to_string().strip_prefix("$.") {
-                s.warn("json", format!("it is no JSONPath, so $ is the name of a field; write \"{rest}\""));
+                s.warn(
+                    "json",
+                    format!("it is no JSONPath, so $ is the name of a field; write \"{rest}\""),
+                );
             }
             Some(BodyCheck::Json(field))
         }
@@ -131,7 +145,10 @@ fn read_body(s: &mut SectionReader<'_>) -> Option<BodyCheck> {
 impl HttpCheck {
     /// Creates an HTTP health check that requests this path and looks only at the status.
     pub fn of(path: impl Into<Arc<str>>) -> Self {
-        Self { path: path.into(), ..defaults(Self::read) }
+        Self {
+            path: path.into(),
+            ..defaults(Self::read)
+        }
     }
 
     /// Creates an HTTP health check that any response passes. It sends `OPTIONS *`, which requests no resource, or
@@ -209,8 +226,14 @@ impl std::str::FromStr for JsonField {
 
     fn from_str(text: &str) -> Result<Self, JsonFieldError> {
         let names: Box<[Arc<str>]> = text.split('.').map(Arc::from).collect();
-        let are_names = names.iter().all(|name| !name.is_empty() && !name.chars().any(char::is_control));
-        if are_names && names.len() <= Self::DEPTH_MAX { Ok(Self(names)) } else { Err(JsonFieldError) }
+        let are_names = names
+            .iter()
+            .all(|name| !name.is_empty() && !name.chars().any(char::is_control));
+        if are_names && names.len() <= Self::DEPTH_MAX {
+            Ok(Self(names))
+        } else {
+            Err(JsonFieldError)
+        }
     }
 }
 
@@ -241,7 +264,13 @@ impl StatusRange {
                     .with_hint("write a range such as \"200-299\"")),
             }
         },
-        |range| if range.low == range.high { range.to_string() } else { quote(range) },
+        |range| {
+            if range.low == range.high {
+                range.to_string()
+            } else {
+                quote(range)
+            }
+        },
     )
     .or_number();
 
@@ -267,6 +296,10 @@ impl StatusRange {
 /// Writes the range as in settings: `200-399`, or `200` for a single status.
 impl fmt::Display for StatusRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.low == self.high { write!(f, "{}", self.low) } else { write!(f, "{}-{}", self.low, self.high) }
+        if self.low == self.high {
+            write!(f, "{}", self.low)
+        } else {
+            write!(f, "{}-{}", self.low, self.high)
+        }
     }
 }

@@ -41,16 +41,28 @@ impl Instance {
     pub fn address(&self, of_node: &NodeAddress) -> NodeAddress {
         let port = self.addresses.first().map_or(of_node.port, SocketAddr::port);
         match of_node.service_domain() {
-            Some(domain) => NodeAddress { host: Host::Name(Arc::from(domain)), port, tls: of_node.tls },
+            Some(domain) => NodeAddress {
+                host: Host::Name(Arc::from(domain)),
+                port,
+                tls: of_node.tls,
+            },
             None => of_node.clone(),
         }
     }
 
     /// Returns the settings of the node as they apply to this instance.
     pub fn settings(&self, node: &Node) -> Node {
-        let rank = self.rank.unwrap_or(ServiceRank { weight: node.weight, backup: node.backup });
+        let rank = self.rank.unwrap_or(ServiceRank {
+            weight: node.weight,
+            backup: node.backup,
+        });
         let address = self.address(&node.address);
-        Node { address, weight: rank.weight, backup: rank.backup || node.backup, ..node.clone() }
+        Node {
+            address,
+            weight: rank.weight,
+            backup: rank.backup || node.backup,
+            ..node.clone()
+        }
     }
 }
 
@@ -59,7 +71,10 @@ mod tests {
     use super::*;
 
     fn instance(addresses: &[&str], rank: Option<ServiceRank>) -> Instance {
-        Instance { addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(), rank }
+        Instance {
+            addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
+            rank,
+        }
     }
 
     #[test]
@@ -77,7 +92,10 @@ mod tests {
     fn an_srv_record_sets_port_weight_and_priority() {
         let address = NodeAddress::from_service_name("_http._tcp.web.internal").unwrap();
         let node = Node::new("web".parse().unwrap(), address);
-        let rank = ServiceRank { weight: Weight::new(7).unwrap(), backup: true };
+        let rank = ServiceRank {
+            weight: Weight::new(7).unwrap(),
+            backup: true,
+        };
         let settings = instance(&["10.0.0.1:8000"], Some(rank)).settings(&node);
         assert_eq!(settings.address.to_string(), "web.internal:8000");
         assert_eq!((settings.weight.get(), settings.backup), (7, true));

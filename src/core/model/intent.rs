@@ -37,10 +37,19 @@ impl FromStr for PlanId {
     type Err = PlanIdError;
 
     fn from_str(text: &str) -> Result<Self, PlanIdError> {
-        let number = text.strip_prefix('i').filter(|number| number.bytes().all(|b| b.is_ascii_digit()));
-        let id = number.and_then(|number| number.parse().ok()).map(Self).ok_or(PlanIdError)?;
+        let number = text
+            .strip_prefix('i')
+            .filter(|number| number.bytes().all(|b| b.is_ascii_digit()));
+        let id = number
+            .and_then(|number| number.parse().ok())
+            .map(Self)
+            .ok_or(PlanIdError)?;
         // Each id has only one spelling: leading zeros are not allowed.
-        if id.to_string() == text { Ok(id) } else { Err(PlanIdError) }
+        if id.to_string() == text {
+            Ok(id)
+        } else {
+            Err(PlanIdError)
+        }
     }
 }
 

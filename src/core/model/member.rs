@@ -61,7 +61,9 @@ impl Members {
     pub fn with_transient(mut self, transient: BTreeSet<PeerId>) -> Self {
         self.transient = transient;
         let served: BTreeSet<&RegionName> = self.ordinary().map(|member| &member.region).collect();
-        let off_duty = self.iter().filter(|of| self.transient.contains(&of.id) && served.contains(&of.region));
+        let off_duty = self
+            .iter()
+            .filter(|of| self.transient.contains(&of.id) && served.contains(&of.region));
         self.off_duty = off_duty.map(|member| member.id.clone()).collect();
         self
     }
@@ -117,7 +119,11 @@ impl Members {
 
     /// Returns all living peers except this one, sorted by id.
     pub fn others(&self) -> impl Iterator<Item = &Member> {
-        self.sorted.iter().enumerate().filter(|(at, _)| *at != self.own).map(|(_, member)| member)
+        self.sorted
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| *at != self.own)
+            .map(|(_, member)| member)
     }
 
     /// Returns the number of living peers, which is never 0.
@@ -147,7 +153,10 @@ mod tests {
     use super::*;
 
     fn member(id: &str) -> Member {
-        Member { id: id.parse().unwrap(), region: RegionName::default() }
+        Member {
+            id: id.parse().unwrap(),
+            region: RegionName::default(),
+        }
     }
 
     fn ids(members: &Members) -> Vec<&str> {
@@ -159,7 +168,10 @@ mod tests {
         let members = Members::new(member("m"), ["z", "a", "z", "m"].map(member));
         assert_eq!(ids(&members), ["a", "m", "z"]);
         assert_eq!(members.own(), &member("m"));
-        assert_eq!(members.others().map(|other| other.id.as_str()).collect::<Vec<_>>(), ["a", "z"]);
+        assert_eq!(
+            members.others().map(|other| other.id.as_str()).collect::<Vec<_>>(),
+            ["a", "z"]
+        );
         assert!(members.contains(&"z".parse().unwrap()) && !members.contains(&"b".parse().unwrap()));
         assert_eq!(Members::new(member("m"), []), Members::alone(member("m")));
         assert!(Members::alone(member("m")).is_alone() && !members.is_alone());

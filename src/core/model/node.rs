@@ -212,13 +212,21 @@ section! {
 impl Node {
     /// Creates a node with default settings.
     pub fn new(id: NodeId, address: NodeAddress) -> Self {
-        Self { id, address, ..defaults(Self::read) }
+        Self {
+            id,
+            address,
+            ..defaults(Self::read)
+        }
     }
 
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.server.is_some() && self.address.port == 0 {
             let why = "a Unix socket or a service with SRV records has no server of its own";
-            s.error("server", why, "remove \"server\", or write the address of a single machine");
+            s.error(
+                "server",
+                why,
+                "remove \"server\", or write the address of a single machine",
+            );
         }
     }
 
@@ -243,7 +251,11 @@ impl Node {
     /// Returns the address of the node for this peer; `None`: its host name has to be resolved. The address of a
     /// carried node may belong to another machine here, so this is one that leads nowhere.
     pub fn fixed_address(&self) -> Option<SocketAddr> {
-        if self.is_carried { Some(placeholder_address(self.id.as_str())) } else { self.address.literal() }
+        if self.is_carried {
+            Some(placeholder_address(self.id.as_str()))
+        } else {
+            self.address.literal()
+        }
     }
 
     /// Returns whether [`Self::fixed_address`] leads nowhere, and is not for people or DNS answers.

@@ -15,17 +15,30 @@ impl Pool {
     pub fn checks_of(&self, node: &Node) -> Vec<Arc<Check>> {
         let mut checks: Vec<Arc<Check>> = self.checks.iter().cloned().collect();
         if let (Some(port), Some(first)) = (node.check_port, checks.first_mut()) {
-            *first = Arc::new(Check { port: Some(port), ..Check::clone(first) });
+            *first = Arc::new(Check {
+                port: Some(port),
+                ..Check::clone(first)
+            });
         }
         let is_at_the_door = |check: &Arc<Check>| {
             check.critical && check.kind.connects() && check.port.is_none_or(|port| port.get() == node.address.port)
         };
         match checks.iter().position(is_at_the_door) {
             Some(at) => checks[..=at].rotate_right(1),
-            None => checks.insert(0, Arc::new(Check { name: connection_check_name(), ..Check::of(CheckKind::None) })),
+            None => checks.insert(
+                0,
+                Arc::new(Check {
+                    name: connection_check_name(),
+                    ..Check::of(CheckKind::None)
+                }),
+            ),
         }
         let is_for_requests = |check: &&mut Arc<Check>| check.port.is_none_or(|port| port.get() == node.address.port);
-        for check in checks.iter_mut().filter(|_| self.http2 || self.proxy_protocol.is_some()).filter(is_for_requests) {
+        for check in checks
+            .iter_mut()
+            .filter(|_| self.http2 || self.proxy_protocol.is_some())
+            .filter(is_for_requests)
+        {
             let check = Arc::make_mut(check);
             (check.http2, check.proxy_protocol) = (self.http2, self.proxy_protocol);
         }
@@ -54,14 +67,33 @@ mod tests {
             ..Check::default()
         };
         let names = |checks: Vec<Check>, check_port| {
-            let pool = Pool { checks: Checks::new(checks).unwrap(), ..Pool::new("web".parse().unwrap()) };
+            let pool = Pool {
+                checks: Checks::new(checks).unwrap(),
+                ..Pool::new("web".parse().unwrap())
+            };
             let node = Node::new("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap());
-            let checks = pool.checks_of(&Node { check_port: NonZeroU16::new(check_port), ..node });
-            checks.iter().map(|check| check.name.to_string()).collect::<Vec<_>>().join(" ")
+            let checks = pool.checks_of(&Node {
+                check_port: NonZeroU16::new(check_port),
+                ..node
+            });
+            checks
+                .iter()
+                .map(|check| check.name.to_string())
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         assert_eq!(names(vec![check("a", 0, true)], 0), "a");
-        assert_eq!(names(vec![check("a", 9_000, true), check("b", 0, false), check("c", 80, true)], 0), "c a b");
-        assert_eq!(names(vec![check("a", 9_000, true), check("b", 0, false)], 0), "connection a b");
+        assert_eq!(
+            names(
+                vec![check("a", 9_000, true), check("b", 0, false), check("c", 80, true)],
+                0
+            ),
+            "c a b"
+        );
+        assert_eq!(
+            names(vec![check("a", 9_000, true), check("b", 0, false)], 0),
+            "connection a b"
+        );
         assert_eq!(names(vec![check("a", 0, true)], 9_000), "connection a");
         assert_eq!(names(vec![check("a", 9_000, true)], 80), "a");
     }

@@ -122,7 +122,11 @@ mod tests {
     #[test]
     fn each_machine_of_a_node_has_a_key_that_is_the_same_in_all_versions() {
         let key_at = |machine: &str| {
-            NodeKey::of_instance(&"a".parse().unwrap(), &"web.internal:80".parse().unwrap(), machine.parse().unwrap())
+            NodeKey::of_instance(
+                &"a".parse().unwrap(),
+                &"web.internal:80".parse().unwrap(),
+                machine.parse().unwrap(),
+            )
         };
         assert_ne!(key_at("10.0.0.1:80"), key_at("10.0.0.2:80"));
         assert_ne!(key_at("10.0.0.1:80"), key("a", "web.internal:80"));

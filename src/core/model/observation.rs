@@ -108,8 +108,22 @@ impl Observation {
     /// Returns the report about the node for other peers. `ejected` is not known here, because it depends on the peer's
     /// traffic.
     pub fn to_report(&self) -> NodeHealthReport {
-        let Self { vote, reached_before, latency, usage, replication, .. } = *self;
-        NodeHealthReport { vote, reached_before, latency, usage, replication, ejected: false }
+        let Self {
+            vote,
+            reached_before,
+            latency,
+            usage,
+            replication,
+            ..
+        } = *self;
+        NodeHealthReport {
+            vote,
+            reached_before,
+            latency,
+            usage,
+            replication,
+            ejected: false,
+        }
     }
 
     /// Earlier name of [`Self::to_report`], for programs that embed a peer.

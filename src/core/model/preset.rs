@@ -38,6 +38,9 @@ impl FromStr for Preset {
     type Err = PresetError;
 
     fn from_str(text: &str) -> Result<Self, PresetError> {
-        Self::ALL.into_iter().find(|preset| preset.name() == text).ok_or(PresetError)
+        Self::ALL
+            .into_iter()
+            .find(|preset| preset.name() == text)
+            .ok_or(PresetError)
     }
 }

@@ -38,7 +38,11 @@ impl ConnectionInfo {
     /// Creates the description of a connection without a server name.
     pub fn new(client: SocketAddr, destination: SocketAddr) -> Self {
         let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-        Self { client: canonical(client), destination: canonical(destination), server_name: None }
+        Self {
+            client: canonical(client),
+            destination: canonical(destination),
+            server_name: None,
+        }
     }
 }
 
@@ -87,7 +91,12 @@ impl ProxyVersion {
 
     /// Returns the header for a connection; `None`: one without addresses.
     pub fn header(self, connection: Option<&ConnectionInfo>) -> Vec<u8> {
-        let Some(ConnectionInfo { client, destination, server_name }) = connection else {
+        let Some(ConnectionInfo {
+            client,
+            destination,
+            server_name,
+        }) = connection
+        else {
             return match self {
                 Self::V1 => b"PROXY UNKNOWN\r\n".to_vec(),
                 Self::V2 => v2_header(LOCAL, UNSPECIFIED, &[]),
@@ -138,7 +147,11 @@ fn v2_header(command: u8, family: u8, content: &[u8]) -> Vec<u8> {
 }
 
 fn push_with_length(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.extend(u16::try_from(bytes.len()).expect("addresses and names are short").to_be_bytes());
+    out.extend(
+        u16::try_from(bytes.len())
+            .expect("addresses and names are short")
+            .to_be_bytes(),
+    );
     out.extend_from_slice(bytes);
 }
 
@@ -193,14 +206,23 @@ impl ProxyHeader {
             [_, "UNKNOWN", ..] => None,
             [_, family @ ("TCP4" | "TCP6"), from, to, from_port, to_port] => {
                 let address = |ip: &str, port: &str| {
-                    let ip = ip.parse::<IpAddr>().ok().filter(|ip| ip.is_ipv4() == (family == "TCP4"))?;
-                    Some(SocketAddr::new(ip, port.parse().ok().filter(|_| !port.starts_with('+'))?))
+                    let ip = ip
+                        .parse::<IpAddr>()
+                        .ok()
+                        .filter(|ip| ip.is_ipv4() == (family == "TCP4"))?;
+                    Some(SocketAddr::new(
+                        ip,
+                        port.parse().ok().filter(|_| !port.starts_with('+'))?,
+                    ))
                 };
                 Some(ConnectionInfo::new(address(from, from_port)?, address(to, to_port)?))
             }
             _ => return None,
         };
-        Some(Self { length: line.len(), connection })
+        Some(Self {
+            length: line.len(),
+            connection,
+        })
     }
 
     fn from_v2(command: u8, family: u8, content: &[u8]) -> Option<Self> {
@@ -211,7 +233,10 @@ impl ProxyHeader {
             (LOCAL, _) | (PROXY, UNSPECIFIED | 0x12 | 0x22 | 0x31 | 0x32) => None,
             _ => return None,
         };
-        Some(Self { length: V2_FIXED_BYTES + content.len(), connection })
+        Some(Self {
+            length: V2_FIXED_BYTES + content.len(),
+            connection,
+        })
     }
 }
 
@@ -243,7 +268,10 @@ mod tests {
 
     fn connection(client: &str, destination: &str, name: Option<&str>) -> Option<ConnectionInfo> {
         let addresses = ConnectionInfo::new(client.parse().unwrap(), destination.parse().unwrap());
-        Some(ConnectionInfo { server_name: name.map(Arc::from), ..addresses })
+        Some(ConnectionInfo {
+            server_name: name.map(Arc::from),
+            ..addresses
+        })
     }
 
     const ADDRESSES: &[u8] = &[203, 0, 113, 7, 192, 0, 2, 1, 0x13, 0x88, 0x01, 0xbb];
@@ -258,12 +286,21 @@ mod tests {
         let longest = format!("PROXY UNKNOWN {0} {0} 65535 65535\r\n", ["ffff"; 8].join(":"));
         for (header, connection) in [
             (b"PROXY TCP4 203.0.113.7 192.0.2.1 5000 443\r\n".to_vec(), ipv4(None)),
-            (b"PROXY TCP6 2001:db8::7 ::1 5000 443\r\n".to_vec(), connection("[2001:db8::7]:5000", "[::1]:443", None)),
-            (b"PROXY TCP6 ::ffff:203.0.113.7 ::ffff:192.0.2.1 5000 443\r\n".to_vec(), ipv4(None)),
+            (
+                b"PROXY TCP6 2001:db8::7 ::1 5000 443\r\n".to_vec(),
+                connection("[2001:db8::7]:5000", "[::1]:443", None),
+            ),
+            (
+                b"PROXY TCP6 ::ffff:203.0.113.7 ::ffff:192.0.2.1 5000 443\r\n".to_vec(),
+                ipv4(None),
+            ),
             (b"PROXY UNKNOWN\r\n".to_vec(), None),
             (longest.into_bytes(), None),
             (v2_with_fields(b""), ipv4(None)),
-            (v2_with_fields(b"\xea\0\x02ab\x02\0\x07A.Test.\x04\0\0"), ipv4(Some("a.test"))),
+            (
+                v2_with_fields(b"\xea\0\x02ab\x02\0\x07A.Test.\x04\0\0"),
+                ipv4(Some("a.test")),
+            ),
             (v2_with_fields(b"\x02\0\x03a\nb"), ipv4(None)),
             (v2_header(LOCAL, TCP4, ADDRESSES), None),
             (v2_header(LOCAL, TCP4, b""), None),
@@ -272,8 +309,15 @@ mod tests {
             for end in 0..header.len() {
                 assert_eq!(ProxyHeader::parse(&header[..end]), None, "{end} bytes of {header:?}");
             }
-            let expected = ProxyHeader { length: header.len(), connection };
-            assert_eq!(ProxyHeader::parse(&[&header, &b"GET /\r\n"[..]].concat()), Some(Ok(expected)), "{header:?}");
+            let expected = ProxyHeader {
+                length: header.len(),
+                connection,
+            };
+            assert_eq!(
+                ProxyHeader::parse(&[&header, &b"GET /\r\n"[..]].concat()),
+                Some(Ok(expected)),
+                "{header:?}"
+            );
         }
     }
 
@@ -295,7 +339,10 @@ mod tests {
             (v2_header(PROXY, 0x41, ADDRESSES), Malformed),
             (v2_header(PROXY, TCP6, ADDRESSES), Malformed),
             (v2_with_fields(b"\x02\0\x05a"), Malformed),
-            (v2_with_fields(&[0; PROXY_HEADER_BYTES_MAX])[..V2_FIXED_BYTES].to_vec(), Malformed),
+            (
+                v2_with_fields(&[0; PROXY_HEADER_BYTES_MAX])[..V2_FIXED_BYTES].to_vec(),
+                Malformed,
+            ),
         ] {
             assert_eq!(ProxyHeader::parse(&bytes), Some(Err(error)), "{}", bytes.escape_ascii());
         }
@@ -319,6 +366,12 @@ mod tests {
         ] {
             assert_eq!(version.header(connection.as_ref()), expected);
         }
-        assert_eq!(ProxyHeader::parse(&V2.header(mixed.as_ref())).unwrap().unwrap().connection, mixed);
+        assert_eq!(
+            ProxyHeader::parse(&V2.header(mixed.as_ref()))
+                .unwrap()
+                .unwrap()
+                .connection,
+            mixed
+        );
     }
 }

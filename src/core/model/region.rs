@@ -88,14 +88,20 @@ impl RegionStrategy {
 
     /// Returns the name of the region strategy in settings.
     pub fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, strategy)| *strategy == self).map_or("", |(name, _)| name)
+        Self::ALL
+            .iter()
+            .find(|(_, strategy)| *strategy == self)
+            .map_or("", |(name, _)| name)
     }
 }
 
 const CAPACITY: Text<Capacity> = Text::new(
     "1 to 4294967295 requests per second: \"1000/s\"",
     |text| {
-        let number = text.strip_suffix("/s").map(str::trim_end).filter(|number| !number.starts_with('+'));
+        let number = text
+            .strip_suffix("/s")
+            .map(str::trim_end)
+            .filter(|number| !number.starts_with('+'));
         let capacity = number.and_then(|number| number.parse().ok()).map(Capacity);
         capacity.ok_or_else(|| ValueError::new("it is not a whole number in this range, followed by /s"))
     },
@@ -145,20 +151,38 @@ section! {
 impl Region {
     /// Creates a region with default settings.
     pub fn new(name: RegionName) -> Self {
-        Self { name, ..defaults(Self::read) }
+        Self {
+            name,
+            ..defaults(Self::read)
+        }
     }
 
     fn check(&self, s: &mut SectionReader<'_>) {
         let mut regions = HashSet::from([&self.name]);
         if let Some(again) = self.prefer.iter().find(|preferred| !regions.insert(preferred)) {
-            let why = if *again == self.name { "it contains the region itself" } else { "it contains a region twice" };
+            let why = if *again == self.name {
+                "it contains the region itself"
+            } else {
+                "it contains a region twice"
+            };
             s.error("prefer", why, "list each other region once, the preferred ones first");
         }
-        if self.drill.as_ref().is_some_and(|scheduled| scheduled.drill.to.as_ref() == Some(&self.name)) {
-            s.error("drill.to", "it is the region itself", "write another region, or remove the key");
+        if self
+            .drill
+            .as_ref()
+            .is_some_and(|scheduled| scheduled.drill.to.as_ref() == Some(&self.name))
+        {
+            s.error(
+                "drill.to",
+                "it is the region itself",
+                "write another region, or remove the key",
+            );
         }
         if self.countries.iter().any(|country| country.to_string() == "UK") {
-            s.warn("countries", "no client matches UK, because the code of the United Kingdom is GB; write \"GB\"");
+            s.warn(
+                "countries",
+                "no client matches UK, because the code of the United Kingdom is GB; write \"GB\"",
+            );
         }
     }
 }

@@ -33,8 +33,10 @@ section! {
 impl LoadThresholds {
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.down >= self.up {
-            let why =
-                format!("it must be less than up ({}); otherwise nodes would be started and stopped in turn", self.up);
+            let why = format!(
+                "it must be less than up ({}); otherwise nodes would be started and stopped in turn",
+                self.up
+            );
             s.error("down", why, "write a lower `down`, or a higher `up`");
         }
     }
@@ -54,12 +56,18 @@ pub enum LoadMetric {
 
 impl LoadMetric {
     /// All kinds of load by which a pool is scaled, with their names in settings.
-    pub const ALL: [(&'static str, Self); 3] =
-        [("connections", Self::Connections), ("cpu", Self::Cpu), ("memory", Self::Memory)];
+    pub const ALL: [(&'static str, Self); 3] = [
+        ("connections", Self::Connections),
+        ("cpu", Self::Cpu),
+        ("memory", Self::Memory),
+    ];
 
     /// Returns the name of this kind of load in settings.
     pub fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, load)| *load == self).map_or("", |(name, _)| name)
+        Self::ALL
+            .iter()
+            .find(|(_, load)| *load == self)
+            .map_or("", |(name, _)| name)
     }
 }
 
@@ -127,7 +135,11 @@ section! {
 
 fn read_cpu(s: &mut SectionReader<'_>) -> Option<LoadThresholds> {
     match LoadThresholds::read(s, 80, 20)? {
-        load if load.up > 100.0 => s.reject("up", "it is a percentage, so it cannot be above 100", "write at most 100"),
+        load if load.up > 100.0 => s.reject(
+            "up",
+            "it is a percentage, so it cannot be above 100",
+            "write at most 100",
+        ),
         load => Some(load),
     }
 }
@@ -135,7 +147,10 @@ fn read_cpu(s: &mut SectionReader<'_>) -> Option<LoadThresholds> {
 impl Scaling {
     /// Creates default settings for scaling a pool with this driver.
     pub fn new(driver: DriverName) -> Self {
-        Self { driver, ..defaults(Self::read) }
+        Self {
+            driver,
+            ..defaults(Self::read)
+        }
     }
 
     /// Returns true if the pool has no node while it gets no requests.
@@ -145,13 +160,25 @@ impl Scaling {
 
     fn check(&self, s: &mut SectionReader<'_>) {
         for key in ["wake_timeout", "wake_page"] {
-            s.warn_if_unused(key, !self.sleeps(), "only a pool with min_nodes = 0 and `regions` sleeps");
+            s.warn_if_unused(
+                key,
+                !self.sleeps(),
+                "only a pool with min_nodes = 0 and `regions` sleeps",
+            );
         }
         if self.driver.as_str() == FailoverDriver::STATIC {
-            s.error("driver", "\"static\" cannot start nodes", "write the name of a [[driver]]");
+            s.error(
+                "driver",
+                "\"static\" cannot start nodes",
+                "write the name of a [[driver]]",
+            );
         }
         if self.max_nodes < self.min_nodes {
-            s.error("max_nodes", format!("it is less than min_nodes ({})", self.min_nodes), "write a higher number");
+            s.error(
+                "max_nodes",
+                format!("it is less than min_nodes ({})", self.min_nodes),
+                "write a higher number",
+            );
         }
         for key in ["connections", "cpu", "memory"] {
             s.warn_if_unused(key, self.target.is_some(), "`target` replaces it");

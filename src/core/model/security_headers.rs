@@ -35,7 +35,10 @@ const STRICT: [(&str, &str); 8] = [
         "Content-Security-Policy",
         "default-src 'self'; base-uri 'self'; form-action 'self'; frame-ancestors 'none'; object-src 'none'",
     ),
-    ("Permissions-Policy", "camera=(), geolocation=(), microphone=(), payment=(), usb=()"),
+    (
+        "Permissions-Policy",
+        "camera=(), geolocation=(), microphone=(), payment=(), usb=()",
+    ),
     ("Cross-Origin-Opener-Policy", "same-origin"),
     ("Cross-Origin-Resource-Policy", "same-origin"),
     (STRICT_TRANSPORT, "max-age=63072000; includeSubDomains"),
@@ -53,7 +56,9 @@ impl SecurityHeaders {
             Self::Basic => &BASIC,
             Self::Strict => &STRICT,
         };
-        all.iter().copied().filter(move |(name, _)| over_tls || *name != STRICT_TRANSPORT)
+        all.iter()
+            .copied()
+            .filter(move |(name, _)| over_tls || *name != STRICT_TRANSPORT)
     }
 }
 

@@ -26,7 +26,11 @@ impl ServerAddress {
     /// address that users wrote for the node.
     pub fn node_address(&self, written: &NodeAddress) -> NodeAddress {
         let port = self.port.map_or(written.port, NonZeroU16::get);
-        NodeAddress { tls: written.tls, host: self.host.clone(), port }
+        NodeAddress {
+            tls: written.tls,
+            host: self.host.clone(),
+            port,
+        }
     }
 }
 
@@ -35,17 +39,24 @@ impl FromStr for ServerAddress {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         if let Ok(ip) = text.parse::<IpAddr>() {
-            return Ok(Self { host: Host::Ip(ip), port: None });
+            return Ok(Self {
+                host: Host::Ip(ip),
+                port: None,
+            });
         }
         if let Some((scheme, _)) = text.split_once("://") {
             return Err(AddressError::Scheme(scheme.to_owned()));
         }
         match text.parse::<NodeAddress>() {
-            Ok(address) => Ok(Self { host: address.host, port: NonZeroU16::new(address.port) }),
+            Ok(address) => Ok(Self {
+                host: address.host,
+                port: NonZeroU16::new(address.port),
+            }),
             // The host has the same syntax as that of a node.
-            Err(AddressError::PortMissing) => {
-                Ok(Self { host: format!("http://{text}").parse::<NodeAddress>()?.host, port: None })
-            }
+            Err(AddressError::PortMissing) => Ok(Self {
+                host: format!("http://{text}").parse::<NodeAddress>()?.host,
+                port: None,
+            }),
             Err(error) => Err(error),
         }
     }
@@ -97,7 +108,11 @@ mod tests {
             ("VPN-1.example", "vpn-1.example"),
             ("vpn-1.example:80", "vpn-1.example:80"),
         ] {
-            assert_eq!(text.parse::<ServerAddress>().map(|read| read.to_string()), Ok(shown.to_owned()), "{text}");
+            assert_eq!(
+                text.parse::<ServerAddress>().map(|read| read.to_string()),
+                Ok(shown.to_owned()),
+                "{text}"
+            );
         }
         for text in ["", "http://a", "a b", "a:0", "a:99999", "a/b"] {
             assert!(text.parse::<ServerAddress>().is_err(), "{text}");

@@ -71,5 +71,10 @@ impl Default for RegionFailoverPolicy {
 
 impl RegionFailoverPolicy {
     /// Parts of the traffic that stay in the region in each step while it returns.
-    pub const STEPS: [RetainedShare; 4] = [RetainedShare(10), RetainedShare(25), RetainedShare(50), RetainedShare::ALL];
+    pub const STEPS: [RetainedShare; 4] = [
+        RetainedShare(10),
+        RetainedShare(25),
+        RetainedShare(50),
+        RetainedShare::ALL,
+    ];
 }

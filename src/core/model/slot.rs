@@ -109,7 +109,10 @@ pub struct EntryHeader {
 impl EntryHeader {
     /// Returns the position of the value in the order of proposals.
     pub fn newness(&self) -> EntryId {
-        EntryId { stamp: self.stamp, revision: self.revision }
+        EntryId {
+            stamp: self.stamp,
+            revision: self.revision,
+        }
     }
 
     /// Returns whether both headers describe the same version with the same electors. The terms may differ.
@@ -128,7 +131,10 @@ mod tests {
     #[test]
     fn hashes_survive_a_round_trip() {
         let hash = ValueHash::of(b"abc");
-        assert_eq!(hash.to_string(), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+        assert_eq!(
+            hash.to_string(),
+            "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
+        );
         assert_eq!(hash.to_string().parse(), Ok(hash));
         for bad in ["", "BA", &"g".repeat(64), &"a".repeat(63), &"ä".repeat(32)] {
             assert_eq!(bad.parse::<ValueHash>(), Err(ValueHashError), "{bad}");
@@ -137,8 +143,10 @@ mod tests {
 
     #[test]
     fn entry_ids_are_ordered_by_term_and_then_revision() {
-        let new =
-            |stamp, revision| EntryId { stamp: Term::new(stamp).unwrap(), revision: Revision::new(revision).unwrap() };
+        let new = |stamp, revision| EntryId {
+            stamp: Term::new(stamp).unwrap(),
+            revision: Revision::new(revision).unwrap(),
+        };
         assert!(new(2, 5) > new(1, 9) && new(2, 6) > new(2, 5) && EntryId::default() < new(1, 1));
     }
 

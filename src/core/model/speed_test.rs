@@ -102,7 +102,10 @@ impl SpeedTestSize {
 
     /// Returns the name of the test's size in settings.
     pub fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, size)| *size == self).map_or("", |(name, _)| name)
+        Self::ALL
+            .iter()
+            .find(|(_, size)| *size == self)
+            .map_or("", |(name, _)| name)
     }
 }
 
@@ -200,14 +203,29 @@ pub struct NodeSpeed {
 
 impl From<&SpeedTestResult> for NodeSpeed {
     fn from(test: &SpeedTestResult) -> Self {
-        let SpeedTestResult { latency_ms, download_mbps, upload_mbps, reaches_endpoints, .. } = *test;
+        let SpeedTestResult {
+            latency_ms,
+            download_mbps,
+            upload_mbps,
+            reaches_endpoints,
+            ..
+        } = *test;
         let at_s = u32::try_from(test.at_ms / 1_000).unwrap_or(u32::MAX);
-        Self { at_s, latency_ms, download_mbps, upload_mbps, reaches_endpoints }
+        Self {
+            at_s,
+            latency_ms,
+            download_mbps,
+            upload_mbps,
+            reaches_endpoints,
+        }
     }
 }
 
 fn shorten(text: &mut String, bytes_max: usize) {
-    let end = (0..=bytes_max.min(text.len())).rev().find(|&at| text.is_char_boundary(at)).unwrap_or(0);
+    let end = (0..=bytes_max.min(text.len()))
+        .rev()
+        .find(|&at| text.is_char_boundary(at))
+        .unwrap_or(0);
     text.truncate(end);
 }
 
@@ -218,13 +236,20 @@ mod tests {
     use super::*;
 
     fn result() -> SpeedTestResult {
-        let endpoint_result = |endpoint: &str, found| EndpointResult { endpoint: endpoint.to_owned(), found };
+        let endpoint_result = |endpoint: &str, found| EndpointResult {
+            endpoint: endpoint.to_owned(),
+            found,
+        };
         SpeedTestResult {
             id: "ams-1-7".to_owned(),
             at_ms: 1_800_000_000_000,
             peer: "ams-1".parse().unwrap(),
             peer_region: "eu-west".parse().unwrap(),
-            of: SpeedTestSubject::Node { node: "us-1".parse().unwrap(), pool: "exits".parse().unwrap(), server: None },
+            of: SpeedTestSubject::Node {
+                node: "us-1".parse().unwrap(),
+                pool: "exits".parse().unwrap(),
+                server: None,
+            },
             region: "us".parse().unwrap(),
             way: SpeedTestPath::Socks5,
             size: SpeedTestSize::Mb10,

@@ -61,7 +61,12 @@ impl SpeedTarget {
 /// Returns whether some programs read the host name as an IPv4 address: its last part is a decimal or hexadecimal
 /// number (WHATWG URL, "ends in a number").
 fn ends_in_a_number(name: &str) -> bool {
-    let last = name.strip_suffix('.').unwrap_or(name).rsplit('.').next().unwrap_or_default();
+    let last = name
+        .strip_suffix('.')
+        .unwrap_or(name)
+        .rsplit('.')
+        .next()
+        .unwrap_or_default();
     let hex = last.strip_prefix("0x").or_else(|| last.strip_prefix("0X"));
     (!last.is_empty() && last.bytes().all(|byte| byte.is_ascii_digit()))
         || hex.is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
@@ -74,13 +79,17 @@ impl FromStr for SpeedTarget {
         if text.len() > SPEED_TARGET_BYTES_MAX {
             return Err(SpeedTargetError::TooLong);
         }
-        if let Some(character) =
-            text.chars().find(|c| !c.is_ascii_graphic() || matches!(c, '#' | '\\' | '"' | '<' | '>'))
+        if let Some(character) = text
+            .chars()
+            .find(|c| !c.is_ascii_graphic() || matches!(c, '#' | '\\' | '"' | '<' | '>'))
         {
             return Err(SpeedTargetError::Character(character));
         }
         if text.starts_with('/') && !text.starts_with("//") {
-            return Ok(Self { address: None, path: text.into() });
+            return Ok(Self {
+                address: None,
+                path: text.into(),
+            });
         }
         let (scheme, rest) = text.split_once("://").ok_or(SpeedTargetError::Scheme)?;
         if !matches!(scheme, "http" | "https") {
@@ -93,15 +102,27 @@ impl FromStr for SpeedTarget {
         {
             return Err(SpeedTargetError::Number(name.to_string()));
         }
-        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        Ok(Self { address: Some(address), path: path.into() })
+        let path = if path.starts_with('/') {
+            path.to_owned()
+        } else {
+            format!("/{path}")
+        };
+        Ok(Self {
+            address: Some(address),
+            path: path.into(),
+        })
     }
 }
 
 impl fmt::Display for SpeedTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(address) = &self.address {
-            write!(f, "{}://{}", if address.tls { "https" } else { "http" }, address.authority())?;
+            write!(
+                f,
+                "{}://{}",
+                if address.tls { "https" } else { "http" },
+                address.authority()
+            )?;
         }
         f.write_str(&self.path)
     }
@@ -132,10 +153,10 @@ const NOT_DIRECT: &str = "a `way` other than \"direct\"";
 const ENDPOINT: Text<SpeedTarget> = Text::new(
     "URLs that begin with http:// or https://",
     |text| match parse_text::<SpeedTarget>(text)? {
-        SpeedTarget { address: None, .. } => {
-            Err(ValueError::new("it is only a path, but a test through a node needs a URL")
-                .with_hint("write a URL: \"https://www.example.com\""))
-        }
+        SpeedTarget { address: None, .. } => Err(ValueError::new(
+            "it is only a path, but a test through a node needs a URL",
+        )
+        .with_hint("write a URL: \"https://www.example.com\"")),
         endpoint => Ok(endpoint),
     },
     quote,
@@ -189,19 +210,35 @@ impl SpeedTestSettings {
         for (key, target) in [("download", &self.download), ("upload", &self.upload)] {
             match target.as_ref().map(|target| target.address.is_some()) {
                 Some(true) if is_direct => {
-                    s.error(key, "way = \"direct\" tests only the node itself", "write the path without the host");
+                    s.error(
+                        key,
+                        "way = \"direct\" tests only the node itself",
+                        "write the path without the host",
+                    );
                 }
                 Some(false) if !is_direct => {
-                    s.error(key, "it is only a path, but a test through a node needs a URL", "write the whole URL");
+                    s.error(
+                        key,
+                        "it is only a path, but a test through a node needs a URL",
+                        "write the whole URL",
+                    );
                 }
                 _ => {}
             }
         }
         if !is_direct && self.download.is_none() && self.upload.is_none() && !s.is_set("endpoints") {
-            s.error("", "there is nothing to test through the node", "write endpoints = [\"https://www.example.com\"]");
+            s.error(
+                "",
+                "there is nothing to test through the node",
+                "write endpoints = [\"https://www.example.com\"]",
+            );
         }
         if self.way == SpeedTestPath::Container && self.login.is_some() {
-            s.error("user", "way = \"container\" uses no proxy, so there is no login", "remove it");
+            s.error(
+                "user",
+                "way = \"container\" uses no proxy, so there is no login",
+                "remove it",
+            );
         }
     }
 }
@@ -219,7 +256,10 @@ mod tests {
     #[test]
     fn a_target_is_a_url_or_a_path_on_the_node() {
         for (text, shown) in [
-            ("https://speed.example/down?bytes={bytes}", "https://speed.example/down?bytes={bytes}"),
+            (
+                "https://speed.example/down?bytes={bytes}",
+                "https://speed.example/down?bytes={bytes}",
+            ),
             ("http://speed.example:8080", "http://speed.example:8080/"),
             ("https://speed.example?x=1", "https://speed.example/?x=1"),
             ("https://[2001:db8::1]/a", "https://[2001:db8::1]/a"),
@@ -234,8 +274,14 @@ mod tests {
 
     #[test]
     fn other_schemes_and_numeric_hosts_are_rejected() {
-        for scheme in ["ftp://a.example/", "file:///etc/passwd", "gopher://a.example/", "a.example", "//a.example/", ""]
-        {
+        for scheme in [
+            "ftp://a.example/",
+            "file:///etc/passwd",
+            "gopher://a.example/",
+            "a.example",
+            "//a.example/",
+            "",
+        ] {
             assert_eq!(scheme.parse::<SpeedTarget>(), Err(SpeedTargetError::Scheme), "{scheme}");
         }
         for number in [
@@ -253,17 +299,26 @@ mod tests {
         ] {
             assert!(number.parse::<SpeedTarget>().is_err(), "{number}");
         }
-        for odd in
-            ["http://a.example/\r\nHost: b", "http://a.example\\@b/", "http://a.example/#b", "http://１２７.0.0.1/"]
-        {
-            assert!(matches!(odd.parse::<SpeedTarget>(), Err(SpeedTargetError::Character(_))), "{odd}");
+        for odd in [
+            "http://a.example/\r\nHost: b",
+            "http://a.example\\@b/",
+            "http://a.example/#b",
+            "http://１２７.0.0.1/",
+        ] {
+            assert!(
+                matches!(odd.parse::<SpeedTarget>(), Err(SpeedTargetError::Character(_))),
+                "{odd}"
+            );
         }
         assert_eq!("/".repeat(2_000).parse::<SpeedTarget>(), Err(SpeedTargetError::TooLong));
     }
 
     #[test]
     fn debug_output_does_not_contain_the_password() {
-        let login = ProxyLogin { user: "probe".into(), password: b"s3cr3t".as_slice().into() };
+        let login = ProxyLogin {
+            user: "probe".into(),
+            password: b"s3cr3t".as_slice().into(),
+        };
         assert!(!format!("{login:?}").contains("s3cr3t"));
     }
 }

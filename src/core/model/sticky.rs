@@ -75,14 +75,19 @@ const COOKIE_NAME: Text<Arc<str>> = Text::new(
 
 /// Returns true if the text contains no character that ends an attribute of a cookie (RFC 6265 section 4.1.1).
 fn is_cookie_attribute_value(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';' && byte != b',')
+    text.bytes()
+        .all(|byte| byte.is_ascii_graphic() && byte != b';' && byte != b',')
 }
 
 const PATH: Text<Arc<str>> = Text::new(
     "a path, \"/\" or \"/shop\", at most 255 bytes",
     |text| {
         let is_path = text.starts_with('/') && is_cookie_attribute_value(text) && text.len() <= COOKIE_PATH_BYTES_MAX;
-        if is_path { Ok(text.into()) } else { Err(ValueError::new("it is not a valid cookie path")) }
+        if is_path {
+            Ok(text.into())
+        } else {
+            Err(ValueError::new("it is not a valid cookie path"))
+        }
     },
     quote,
 );
@@ -95,7 +100,11 @@ const DOMAIN: Text<Arc<str>> = Text::new(
             && text.split('.').all(|label| {
                 !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
             });
-        if is_host { Ok(text.to_ascii_lowercase().into()) } else { Err(ValueError::new("it is not a valid domain")) }
+        if is_host {
+            Ok(text.to_ascii_lowercase().into())
+        } else {
+            Err(ValueError::new("it is not a valid domain"))
+        }
     },
     quote,
 );
@@ -135,13 +144,19 @@ pub struct StickySettings {
 impl StickySettings {
     pub(super) fn read(s: &mut SectionReader<'_>, pool: Option<&PoolName>) -> Option<Self> {
         let StickyKeys { by, fallback, cookie } = StickyKeys::read(s, pool)?;
-        Some(Self { by: by.map_or(Sticky::Cookie(cookie), Sticky::Key), fallback: fallback.unwrap_or_default() })
+        Some(Self {
+            by: by.map_or(Sticky::Cookie(cookie), Sticky::Key),
+            fallback: fallback.unwrap_or_default(),
+        })
     }
 }
 
 impl From<Sticky> for StickySettings {
     fn from(by: Sticky) -> Self {
-        Self { by, fallback: Vec::new() }
+        Self {
+            by,
+            fallback: Vec::new(),
+        }
     }
 }
 

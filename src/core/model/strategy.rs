@@ -49,19 +49,24 @@ impl Strategy {
                 .to_owned()
         },
         parse: |content| {
-            parse_entries(content, 256, |region, value| match Self::SETTING.parse_value(value)? {
-                strategy if strategy.is_by_hash() => {
-                    Err(ValueError::new(format!("{strategy} can only be set for a whole pool"))
-                        .with_hint("set `strategy` of the pool, or choose another one here"))
+            parse_entries(content, 256, |region, value| {
+                match Self::SETTING.parse_value(value)? {
+                    strategy if strategy.is_by_hash() => {
+                        Err(ValueError::new(format!("{strategy} can only be set for a whole pool"))
+                            .with_hint("set `strategy` of the pool, or choose another one here"))
+                    }
+                    strategy => Ok((parse_text(region)?, strategy)),
                 }
-                strategy => Ok((parse_text(region)?, strategy)),
             })
         },
         show: |strategies| format_entries(strategies.iter().map(|(region, of)| format!("{region} = \"{of}\""))),
     };
 
     /// Setting type for a strategy.
-    pub const SETTING: Choice<Self> = Choice { words: &Self::ALL, aliases: &Self::ALIASES };
+    pub const SETTING: Choice<Self> = Choice {
+        words: &Self::ALL,
+        aliases: &Self::ALIASES,
+    };
 
     /// All balancing strategies, with their names in settings.
     pub const ALL: [(&'static str, Self); 11] = [
@@ -92,7 +97,10 @@ impl Strategy {
 
     /// Returns the name of the balancing strategy in settings.
     pub fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, strategy)| *strategy == self).map_or("", |(name, _)| name)
+        Self::ALL
+            .iter()
+            .find(|(_, strategy)| *strategy == self)
+            .map_or("", |(name, _)| name)
     }
 }
 
@@ -156,7 +164,10 @@ impl HashKey {
 
 /// Returns true if the text is a valid name of a header or cookie (RFC 9110 section 5.6.2).
 pub(super) fn is_http_token(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
+    !text.is_empty()
+        && text
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
 impl HashKey {

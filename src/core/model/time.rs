@@ -50,11 +50,19 @@ impl FromStr for MinuteOfDay {
         let (hours, minutes) = text.split_once(':').ok_or(TimeError::Minute)?;
         let number = |text: &str| {
             let is_one = matches!(text.len(), 1 | 2) && text.bytes().all(|b| b.is_ascii_digit());
-            if is_one { text.parse::<u16>().map_err(|_| TimeError::Minute) } else { Err(TimeError::Minute) }
+            if is_one {
+                text.parse::<u16>().map_err(|_| TimeError::Minute)
+            } else {
+                Err(TimeError::Minute)
+            }
         };
         let (hours, minutes) = (number(hours)?, number(minutes)?);
         let minute = hours * 60 + minutes;
-        if minutes < 60 && minute <= Self::END.0 { Ok(Self(minute)) } else { Err(TimeError::Minute) }
+        if minutes < 60 && minute <= Self::END.0 {
+            Ok(Self(minute))
+        } else {
+            Err(TimeError::Minute)
+        }
     }
 }
 
@@ -87,7 +95,10 @@ impl FromStr for Day {
     type Err = TimeError;
 
     fn from_str(text: &str) -> Result<Self, TimeError> {
-        DAYS.iter().find(|(name, _)| *name == text).map(|(_, day)| Self(*day)).ok_or(TimeError::Day)
+        DAYS.iter()
+            .find(|(name, _)| *name == text)
+            .map(|(_, day)| Self(*day))
+            .ok_or(TimeError::Day)
     }
 }
 
@@ -208,7 +219,9 @@ impl DailyTime {
             let is_one_of_them = self.days.is_empty() || self.days.iter().any(|weekday| weekday.0 == day.weekday());
             let moment = || {
                 let midnight = day.to_datetime(civil::Time::midnight());
-                let at = midnight.checked_add(jiff::SignedDuration::from_mins(i64::from(self.at.get()))).ok()?;
+                let at = midnight
+                    .checked_add(jiff::SignedDuration::from_mins(i64::from(self.at.get())))
+                    .ok()?;
                 // A time that clocks skip is shifted by the skipped time. If a time occurs twice, the first one counts.
                 Some(at.to_zoned(self.zone.0.clone()).ok()?.timestamp())
             };
@@ -253,7 +266,14 @@ mod tests {
             ("09:00", "10:00", &[], "Europe/Berlin", "2026-03-27T08:30:00Z", true),
             // Two days later, Berlin has daylight saving time.
             ("09:00", "10:00", &[], "Europe/Berlin", "2026-03-29T07:30:00Z", true),
-            ("00:00", "01:00", &["sat"], "Pacific/Auckland", "2026-03-27T11:30:00Z", true),
+            (
+                "00:00",
+                "01:00",
+                &["sat"],
+                "Pacific/Auckland",
+                "2026-03-27T11:30:00Z",
+                true,
+            ),
         ] {
             let open = window(from, to, days, zone).holds(at.parse().unwrap());
             assert_eq!(open, holds, "{from}-{to} {days:?} {zone} at {at}");
@@ -263,16 +283,72 @@ mod tests {
     #[test]
     fn daily_times_respect_weekdays_and_daylight_saving_time() {
         for (at, days, zone, now, last, next) in [
-            ("03:00", &[][..], "UTC", "2026-03-27T03:00:00Z", "2026-03-27T03:00:00Z", "2026-03-28T03:00:00Z"),
-            ("03:00", &[], "UTC", "2026-03-27T02:59:59Z", "2026-03-26T03:00:00Z", "2026-03-27T03:00:00Z"),
-            ("03:00", &["sun"], "UTC", "2026-03-27T12:00:00Z", "2026-03-22T03:00:00Z", "2026-03-29T03:00:00Z"),
-            ("24:00", &["fri"], "UTC", "2026-03-27T23:59:00Z", "2026-03-21T00:00:00Z", "2026-03-28T00:00:00Z"),
-            ("00:00", &["sat"], "UTC", "2026-03-28T00:00:00Z", "2026-03-28T00:00:00Z", "2026-04-04T00:00:00Z"),
+            (
+                "03:00",
+                &[][..],
+                "UTC",
+                "2026-03-27T03:00:00Z",
+                "2026-03-27T03:00:00Z",
+                "2026-03-28T03:00:00Z",
+            ),
+            (
+                "03:00",
+                &[],
+                "UTC",
+                "2026-03-27T02:59:59Z",
+                "2026-03-26T03:00:00Z",
+                "2026-03-27T03:00:00Z",
+            ),
+            (
+                "03:00",
+                &["sun"],
+                "UTC",
+                "2026-03-27T12:00:00Z",
+                "2026-03-22T03:00:00Z",
+                "2026-03-29T03:00:00Z",
+            ),
+            (
+                "24:00",
+                &["fri"],
+                "UTC",
+                "2026-03-27T23:59:00Z",
+                "2026-03-21T00:00:00Z",
+                "2026-03-28T00:00:00Z",
+            ),
+            (
+                "00:00",
+                &["sat"],
+                "UTC",
+                "2026-03-28T00:00:00Z",
+                "2026-03-28T00:00:00Z",
+                "2026-04-04T00:00:00Z",
+            ),
             // On 2026-03-29, clocks in Berlin skip from 2 to 3.
-            ("02:30", &[], "Europe/Berlin", "2026-03-28T12:00:00Z", "2026-03-28T01:30:00Z", "2026-03-29T01:30:00Z"),
+            (
+                "02:30",
+                &[],
+                "Europe/Berlin",
+                "2026-03-28T12:00:00Z",
+                "2026-03-28T01:30:00Z",
+                "2026-03-29T01:30:00Z",
+            ),
             // On 2026-10-25 they are set back from 3 to 2.
-            ("02:30", &[], "Europe/Berlin", "2026-10-25T00:00:00Z", "2026-10-24T00:30:00Z", "2026-10-25T00:30:00Z"),
-            ("02:30", &[], "Europe/Berlin", "2026-10-25T01:45:00Z", "2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"),
+            (
+                "02:30",
+                &[],
+                "Europe/Berlin",
+                "2026-10-25T00:00:00Z",
+                "2026-10-24T00:30:00Z",
+                "2026-10-25T00:30:00Z",
+            ),
+            (
+                "02:30",
+                &[],
+                "Europe/Berlin",
+                "2026-10-25T01:45:00Z",
+                "2026-10-25T00:30:00Z",
+                "2026-10-26T01:30:00Z",
+            ),
         ] {
             let daily = DailyTime {
                 at: at.parse().unwrap(),
@@ -280,8 +356,16 @@ mod tests {
                 zone: zone.parse().unwrap(),
             };
             let now: jiff::Timestamp = now.parse().unwrap();
-            assert_eq!(daily.last(now), Some(last.parse().unwrap()), "last {at} {days:?} {zone} at {now}");
-            assert_eq!(daily.next(now), Some(next.parse().unwrap()), "next {at} {days:?} {zone} at {now}");
+            assert_eq!(
+                daily.last(now),
+                Some(last.parse().unwrap()),
+                "last {at} {days:?} {zone} at {now}"
+            );
+            assert_eq!(
+                daily.next(now),
+                Some(next.parse().unwrap()),
+                "next {at} {days:?} {zone} at {now}"
+            );
         }
     }
 

@@ -24,7 +24,11 @@ impl Transport {
         allowed: || "true, false, or the name of a [[tls]] profile".to_owned(),
         parse: |content| match content {
             ValueContent::Text(name) => parse_text(name).map(Self::Profile),
-            other => Ok(if Bool.parse_value(other)? { Self::Tls } else { Self::Plain }),
+            other => Ok(if Bool.parse_value(other)? {
+                Self::Tls
+            } else {
+                Self::Plain
+            }),
         },
         show: |transport| match transport {
             Self::Plain => "false".to_owned(),

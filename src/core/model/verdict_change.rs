@@ -39,7 +39,14 @@ pub struct PeerVote {
 
 impl fmt::Display for VerdictChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { node, was, verdict, found, votes, .. } = self;
+        let Self {
+            node,
+            was,
+            verdict,
+            found,
+            votes,
+            ..
+        } = self;
         write!(f, "node {node} is {}, it was {}", verdict.name(), was.name())?;
         let mut before = ": ";
         for PeerVote { by, vote, counts } in votes {
@@ -47,6 +54,10 @@ impl fmt::Display for VerdictChange {
             write!(f, "{before}{by} says {}{counts}", vote.name())?;
             before = ", ";
         }
-        if found.is_empty() { Ok(()) } else { write!(f, "; last check: {found}") }
+        if found.is_empty() {
+            Ok(())
+        } else {
+            write!(f, "; last check: {found}")
+        }
     }
 }

@@ -54,7 +54,9 @@ pub(super) async fn with_deadline<T>(
     phase: ProbePhase,
     step: impl Future<Output = Result<T, ProbeError>>,
 ) -> Result<T, ProbeError> {
-    timeout_at(deadline.into(), step).await.unwrap_or(Err(ProbeError::TimedOut(phase)))
+    timeout_at(deadline.into(), step)
+        .await
+        .unwrap_or(Err(ProbeError::TimedOut(phase)))
 }
 
 /// Message that asks a PostgreSQL server to switch to TLS (PostgreSQL manual, "SSL Session Encryption").
@@ -68,8 +70,9 @@ pub(super) async fn open(
     measurements: &mut ProbeMeasurements,
 ) -> Result<ProbeConnection, ProbeError> {
     // If the node's TLS profile is missing, no connection is opened.
-    let tls =
-        tls.of(&target.transport, inside, &target.host).map_err(|error| ProbeError::Own(sanitize_message(error)))?;
+    let tls = tls
+        .of(&target.transport, inside, &target.host)
+        .map_err(|error| ProbeError::Own(sanitize_message(error)))?;
     let began = sys::now();
     let mut tcp = with_deadline(deadline, ProbePhase::Connect, async {
         let connected = sys::connect_to_node(&target.host, target.address).await;
@@ -82,7 +85,10 @@ pub(super) async fn open(
     let _ = tcp.set_nodelay(true);
     if let Some(version) = target.proxy_protocol {
         // Not every server accepts a header without addresses. A Unix socket has none.
-        let own = tcp.local_addr().ok().map(|local| ConnectionInfo::new(local, target.address));
+        let own = tcp
+            .local_addr()
+            .ok()
+            .map(|local| ConnectionInfo::new(local, target.address));
         // The header is the first data on this connection, so the kernel has room for it.
         let sent = tcp.write_all(&version.header(own.as_ref())).await;
         sent.map_err(|error| ProbeError::from_io(&error, ProbePhase::Connect))?;
@@ -97,7 +103,9 @@ pub(super) async fn open(
                 request_postgres_tls(&mut tcp).await?;
             }
             let handshake = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp);
-            handshake.await.map_err(|error| ProbeError::from_handshake(&ClientHandshakeError::new(error, name)))
+            handshake
+                .await
+                .map_err(|error| ProbeError::from_handshake(&ClientHandshakeError::new(error, name)))
         })
         .await?;
         measurements.tls = Some(sys::now() - connected);
@@ -105,7 +113,10 @@ pub(super) async fn open(
     } else {
         ProbeStream::Tcp(tcp)
     };
-    Ok(ProbeConnection { stream, left: CHECK_ANSWER_BYTES_MAX })
+    Ok(ProbeConnection {
+        stream,
+        left: CHECK_ANSWER_BYTES_MAX,
+    })
 }
 
 impl ProbeError {
@@ -142,7 +153,9 @@ async fn request_postgres_tls(tcp: &mut TcpStream) -> Result<(), ProbeError> {
     match tcp.read_u8().await.map_err(broken)? {
         b'S' => Ok(()),
         b'N' => Err(ProbeError::Tls("the server does not support TLS".to_owned())),
-        _ => Err(ProbeError::Tls("the server sent an invalid response to the request for TLS".to_owned())),
+        _ => Err(ProbeError::Tls(
+            "the server sent an invalid response to the request for TLS".to_owned(),
+        )),
     }
 }
 

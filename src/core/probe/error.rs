@@ -111,8 +111,17 @@ impl ProbeError {
     pub fn of_connect(error: &io::Error) -> Self {
         use io::ErrorKind as Kind;
         use rustix::io::Errno;
-        let own = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
-        if error.raw_os_error().is_some_and(|raw| own.iter().any(|errno| errno.raw_os_error() == raw)) {
+        let own = [
+            Errno::MFILE,
+            Errno::NFILE,
+            Errno::NOBUFS,
+            Errno::NOMEM,
+            Errno::ADDRNOTAVAIL,
+        ];
+        if error
+            .raw_os_error()
+            .is_some_and(|raw| own.iter().any(|errno| errno.raw_os_error() == raw))
+        {
             return Self::Own(sanitize_message(error));
         }
         match error.kind() {
@@ -172,7 +181,10 @@ impl ProbeError {
 }
 
 fn is_tls(error: &io::Error) -> bool {
-    error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()).is_some()
+    error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<rustls::Error>())
+        .is_some()
 }
 
 /// Returns a message that may come from a node in one line, shortened to a length that can be displayed.

@@ -52,8 +52,13 @@ pub(super) async fn check(
     let mut last_outcome = None;
     let outcome = with_deadline(deadline, ProbePhase::Answer, async {
         let mut builder = Builder::new();
-        builder.enable_push(false).max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
-        let (sender, connection) = builder.handshake(connection).await.map_err(|error| convert_error(&error))?;
+        builder
+            .enable_push(false)
+            .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
+        let (sender, connection) = builder
+            .handshake(connection)
+            .await
+            .map_err(|error| convert_error(&error))?;
         let mut connection = pin!(connection);
         let outcome = {
             let mut response = pin!(call_health_check(sender, request, &check.service));
@@ -77,9 +82,21 @@ pub(super) async fn check(
 
 fn build_request(target: &CheckTarget, deadline: Instant) -> Result<Request<()>, ProbeError> {
     let own = |error: http::Error| ProbeError::Own(sanitize_message(error));
-    let scheme = if target.transport == Transport::Plain { Scheme::HTTP } else { Scheme::HTTPS };
-    let authority: Authority = target.authority.parse().map_err(|error| own(http::Error::from(error)))?;
-    let uri = Uri::builder().scheme(scheme).authority(authority).path_and_query(METHOD).build().map_err(own)?;
+    let scheme = if target.transport == Transport::Plain {
+        Scheme::HTTP
+    } else {
+        Scheme::HTTPS
+    };
+    let authority: Authority = target
+        .authority
+        .parse()
+        .map_err(|error| own(http::Error::from(error)))?;
+    let uri = Uri::builder()
+        .scheme(scheme)
+        .authority(authority)
+        .path_and_query(METHOD)
+        .build()
+        .map_err(own)?;
     let left_ms = deadline.saturating_duration_since(sys::now()).as_millis().max(1);
     Request::post(uri)
         .version(Version::HTTP_2)
@@ -97,8 +114,11 @@ async fn call_health_check(
     service: &str,
 ) -> Result<ProbeSuccess, ProbeError> {
     let mut sender = sender.ready().await.map_err(|error| convert_error(&error))?;
-    let (answer, mut body) = sender.send_request(request, false).map_err(|error| convert_error(&error))?;
-    body.send_data(encode_request(service).into(), true).map_err(|error| convert_error(&error))?;
+    let (answer, mut body) = sender
+        .send_request(request, false)
+        .map_err(|error| convert_error(&error))?;
+    body.send_data(encode_request(service).into(), true)
+        .map_err(|error| convert_error(&error))?;
     let (head, mut body) = answer.await.map_err(|error| convert_error(&error))?.into_parts();
     let head = Response::from_parts(head, ());
     if head.status() != StatusCode::OK {
@@ -125,7 +145,9 @@ async fn receive(body: &mut RecvStream) -> Result<Vec<u8>, ProbeError> {
         let data = data.map_err(|error| convert_error(&error))?;
         let _ = body.flow_control().release_capacity(data.len());
         if message.len() + data.len() > ANSWER_BYTES_MAX {
-            return Err(ProbeError::Malformed(format!("it is longer than {ANSWER_BYTES_MAX} bytes")));
+            return Err(ProbeError::Malformed(format!(
+                "it is longer than {ANSWER_BYTES_MAX} bytes"
+            )));
         }
         message.extend_from_slice(&data);
     }
@@ -136,17 +158,24 @@ const STATUS: &str = "grpc-status";
 
 /// Returns an error unless these headers or trailers of a gRPC response report success.
 fn check_status(fields: &HeaderMap, service: &str) -> Result<(), ProbeError> {
-    let code = fields.get(STATUS).and_then(|code| code.to_str().ok()).and_then(|code| code.parse::<u8>().ok());
+    let code = fields
+        .get(STATUS)
+        .and_then(|code| code.to_str().ok())
+        .and_then(|code| code.parse::<u8>().ok());
     let why = match code {
         Some(0) => return Ok(()),
         None => return Err(ProbeError::Malformed("it has no valid grpc-status".to_owned())),
         Some(5) => format!("the server does not know the service {service:?}"),
         Some(12) => "the server has no health service (grpc.health.v1)".to_owned(),
         Some(code) => {
-            let message =
-                fields.get("grpc-message").map(|message| sanitize_message(String::from_utf8_lossy(message.as_bytes())));
+            let message = fields
+                .get("grpc-message")
+                .map(|message| sanitize_message(String::from_utf8_lossy(message.as_bytes())));
             let message = message.map(|message| format!(": {message}")).unwrap_or_default();
-            format!("{}{message}", GrpcStatus::name_of(code.into()).unwrap_or("an unknown gRPC status"))
+            format!(
+                "{}{message}",
+                GrpcStatus::name_of(code.into()).unwrap_or("an unknown gRPC status")
+            )
         }
     };
     Err(ProbeError::Declined(why))
@@ -168,8 +197,9 @@ fn encode_request(service: &str) -> Vec<u8> {
 /// Decodes a `HealthCheckResponse`. Field 1 is the status.
 fn decode_response(answer: &[u8]) -> Result<ProbeSuccess, ProbeError> {
     let malformed = |why: &str| ProbeError::Malformed(why.to_owned());
-    let (&[compressed, a, b, c, d], message) =
-        answer.split_first_chunk::<PREFIX_BYTES>().ok_or_else(|| malformed("it has no message"))?;
+    let (&[compressed, a, b, c, d], message) = answer
+        .split_first_chunk::<PREFIX_BYTES>()
+        .ok_or_else(|| malformed("it has no message"))?;
     if compressed != 0 || usize::try_from(u32::from_be_bytes([a, b, c, d])) != Ok(message.len()) {
         return Err(malformed("its message is incomplete"));
     }
@@ -262,11 +292,17 @@ mod tests {
             decode_response(&[&[0], &length[..], message].concat())
         };
         assert_eq!(decode(&[8, 1]), Ok(ProbeSuccess::Well("SERVING".into())));
-        assert_eq!(decode(&[]), Err(ProbeError::Unwell("UNKNOWN".into())), "an omitted field means 0");
+        assert_eq!(
+            decode(&[]),
+            Err(ProbeError::Unwell("UNKNOWN".into())),
+            "an omitted field means 0"
+        );
         assert_eq!(decode(&[8, 2]), Err(ProbeError::Unwell("NOT_SERVING".into())));
         assert_eq!(decode(&[8, 3]), Err(ProbeError::Unwell("SERVICE_UNKNOWN".into())));
         assert_eq!(decode(&[8, 99]), Err(ProbeError::Unwell("99".into())));
-        let with_unknown_fields = [0x12, 2, 8, 2, 0x1d, 1, 2, 3, 4, 0x21, 1, 2, 3, 4, 5, 6, 7, 8, 8, 1, 0x28, 0xff, 1];
+        let with_unknown_fields = [
+            0x12, 2, 8, 2, 0x1d, 1, 2, 3, 4, 0x21, 1, 2, 3, 4, 5, 6, 7, 8, 8, 1, 0x28, 0xff, 1,
+        ];
         assert_eq!(decode(&with_unknown_fields), Ok(ProbeSuccess::Well("SERVING".into())));
         for malformed in [
             &[8][..],
@@ -276,7 +312,10 @@ mod tests {
             &[0xff; 11],
             &[0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1],
         ] {
-            assert!(matches!(decode(malformed), Err(ProbeError::Malformed(_))), "{malformed:?}");
+            assert!(
+                matches!(decode(malformed), Err(ProbeError::Malformed(_))),
+                "{malformed:?}"
+            );
         }
         assert!(
             decode_response(&[0, 0, 0, 0]).is_err()
@@ -288,12 +327,20 @@ mod tests {
     #[test]
     fn grpc_errors_have_readable_messages() {
         let error_text = |fields: &[(&'static str, &str)]| {
-            let fields = fields.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+            let fields = fields
+                .iter()
+                .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
             check_status(&fields.collect(), "shop").unwrap_err().to_string()
         };
-        assert_eq!(error_text(&[(STATUS, "5")]), "response: the server does not know the service \"shop\"");
+        assert_eq!(
+            error_text(&[(STATUS, "5")]),
+            "response: the server does not know the service \"shop\""
+        );
         assert!(error_text(&[(STATUS, "12")]).contains("no health service"));
-        assert_eq!(error_text(&[(STATUS, "14"), ("grpc-message", "not now")]), "response: UNAVAILABLE: not now");
+        assert_eq!(
+            error_text(&[(STATUS, "14"), ("grpc-message", "not now")]),
+            "response: UNAVAILABLE: not now"
+        );
         assert!(
             error_text(&[(STATUS, "x")]).contains("no valid grpc-status")
                 && error_text(&[]).contains("no valid grpc-status")

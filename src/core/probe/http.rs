@@ -43,7 +43,11 @@ pub(super) async fn check(
         Ok(request) => request,
         Err(error) => return (Err(error), sys::now()),
     };
-    let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
+    let protocol = if is_http2 {
+        InnerProtocol::Http2
+    } else {
+        InnerProtocol::Http
+    };
     let connection = match open(target, (tls, protocol), deadline, measurements).await {
         Ok(connection) => connection,
         Err(error) => return (Err(error), sys::now()),
@@ -52,7 +56,10 @@ pub(super) async fn check(
     let outcome = with_deadline(deadline, ProbePhase::Answer, async {
         let sent = send_request(connection, request, is_http2).await;
         let (answer, connection) = sent.map_err(|error| ProbeError::from_hyper(&error))?;
-        let mut connection = DrivenConnection { connection, is_open: true };
+        let mut connection = DrivenConnection {
+            connection,
+            is_open: true,
+        };
         let answer = connection.drive(answer).await;
         let answer = answer.map_err(|error| ProbeError::from_hyper(&error))?;
         let outcome = check_head(&answer, check, &target.node);
@@ -82,7 +89,9 @@ pub(super) async fn check(
             }
             return outcome;
         }
-        let whole = connection.drive(Limited::new(answer.into_body(), CHECK_ANSWER_BYTES_MAX).collect()).await;
+        let whole = connection
+            .drive(Limited::new(answer.into_body(), CHECK_ANSWER_BYTES_MAX).collect())
+            .await;
         let whole = whole.map_err(|error| match error.downcast_ref() {
             Some(error) => ProbeError::from_hyper(error),
             None => ProbeError::Malformed(RESPONSE_TOO_LARGE.to_owned()),
@@ -97,7 +106,11 @@ pub(super) async fn check(
     .await;
     let (outcome, at) = last_outcome.unwrap_or_else(|| (outcome, sys::now()));
     let has_responded = !matches!(outcome, Err(ProbeError::TimedOut(_) | ProbeError::Own(_)));
-    if check.accepts_any_response() && has_responded { (Ok(ProbeSuccess::Connected), at) } else { (outcome, at) }
+    if check.accepts_any_response() && has_responded {
+        (Ok(ProbeSuccess::Connected), at)
+    } else {
+        (outcome, at)
+    }
 }
 
 /// A future of hyper.
@@ -111,20 +124,38 @@ async fn send_request(
 ) -> hyper::Result<(Pending<Response<Incoming>>, Pending<()>)> {
     if !is_http2 {
         let (mut sender, connection) = http_client::handshake(connection, HEAD_BYTES_MAX).await?;
-        return Ok((Box::pin(async move { sender.send_request(request).await }), Box::pin(connection)));
+        return Ok((
+            Box::pin(async move { sender.send_request(request).await }),
+            Box::pin(connection),
+        ));
     }
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
     let (mut sender, connection) = builder.handshake(TokioIo::new(connection)).await?;
-    Ok((Box::pin(async move { sender.send_request(request).await }), Box::pin(connection)))
+    Ok((
+        Box::pin(async move { sender.send_request(request).await }),
+        Box::pin(connection),
+    ))
 }
 
 fn build_request(target: &CheckTarget, check: &HttpCheck, is_http2: bool) -> Result<Request<Empty<Bytes>>, ProbeError> {
     let authority = check.host.as_deref().unwrap_or(&target.authority);
-    let method = if check.accepts_any_response() { Method::OPTIONS } else { Method::GET };
+    let method = if check.accepts_any_response() {
+        Method::OPTIONS
+    } else {
+        Method::GET
+    };
     let request = if is_http2 {
-        let scheme = if target.transport == Transport::Plain { "http" } else { "https" };
-        let uri = Uri::builder().scheme(scheme).authority(authority).path_and_query(&*check.path).build();
+        let scheme = if target.transport == Transport::Plain {
+            "http"
+        } else {
+            "https"
+        };
+        let uri = Uri::builder()
+            .scheme(scheme)
+            .authority(authority)
+            .path_and_query(&*check.path)
+            .build();
         Request::builder().uri(uri.map_err(|error| ProbeError::Own(sanitize_message(error)))?)
     } else {
         Request::builder().uri(&*check.path).header(HOST, authority)
@@ -175,8 +206,11 @@ fn check_header(
 ) -> Result<(), ProbeError> {
     let mut received = answer.headers().get_all(name.as_str()).iter();
     let expected = value.as_ref().map(|value| ExpectedText::new(value.as_bytes(), node));
-    let is_it =
-        |received: &HeaderValue| expected.as_ref().is_none_or(|expected| received.as_bytes() == &*expected.text);
+    let is_it = |received: &HeaderValue| {
+        expected
+            .as_ref()
+            .is_none_or(|expected| received.as_bytes() == &*expected.text)
+    };
     if received.any(is_it) {
         return Ok(());
     }

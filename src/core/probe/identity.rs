@@ -31,17 +31,25 @@ impl<'a> ExpectedText<'a> {
             copied = at + Check::NODE_PLACEHOLDER.len();
         }
         if copied == 0 {
-            return Self { text: Cow::Borrowed(text), names_node: false };
+            return Self {
+                text: Cow::Borrowed(text),
+                names_node: false,
+            };
         }
         filled.extend_from_slice(&text[copied..]);
-        Self { text: Cow::Owned(filled), names_node: true }
+        Self {
+            text: Cow::Owned(filled),
+            names_node: true,
+        }
     }
 
     /// Returns the error for a response without the expected text: [`ProbeError::OtherServer`] if the text contains the
     /// id of the node, and else `otherwise`.
     pub(super) fn other_server_error_or(&self, otherwise: ProbeError) -> ProbeError {
         if self.names_node {
-            ProbeError::OtherServer { expected: sanitize_message(String::from_utf8_lossy(&self.text)) }
+            ProbeError::OtherServer {
+                expected: sanitize_message(String::from_utf8_lossy(&self.text)),
+            }
         } else {
             otherwise
         }
@@ -62,7 +70,11 @@ mod tests {
             ("", "", false),
         ] {
             let expected = ExpectedText::new(text.as_bytes(), &node);
-            assert_eq!((&*expected.text, expected.names_node), (filled.as_bytes(), names_node), "{text}");
+            assert_eq!(
+                (&*expected.text, expected.names_node),
+                (filled.as_bytes(), names_node),
+                "{text}"
+            );
             let error = expected.other_server_error_or(ProbeError::ExpectedMissing { received: 7 });
             assert_eq!(error.is_other_server(), names_node, "{error}");
         }

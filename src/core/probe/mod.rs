@@ -66,8 +66,23 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
         }
     };
     let (outcome, at) = exchange.await;
-    let ProbeMeasurements { connect, tls, usage, replication, log_position, refused } = seen;
-    ProbeReport { connect, tls, usage, replication, log_position, refused, ..ProbeReport::of(outcome, at - began) }
+    let ProbeMeasurements {
+        connect,
+        tls,
+        usage,
+        replication,
+        log_position,
+        refused,
+    } = seen;
+    ProbeReport {
+        connect,
+        tls,
+        usage,
+        replication,
+        log_position,
+        refused,
+        ..ProbeReport::of(outcome, at - began)
+    }
 }
 
 #[cfg(test)]

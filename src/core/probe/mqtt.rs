@@ -141,19 +141,33 @@ mod tests {
         let anonymous = encode_connect(&MqttCheck::default(), 0x1234).unwrap();
         let expected = b"\x10\x1d\0\x04MQTT\x04\x02\0\x0a\0\x11evenkeel-00001234";
         assert_eq!(anonymous, expected);
-        let with_login = MqttCheck { user: Some("u".into()), password: Some(b"pw".as_slice().into()) };
+        let with_login = MqttCheck {
+            user: Some("u".into()),
+            password: Some(b"pw".as_slice().into()),
+        };
         let connect = encode_connect(&with_login, 0x1234).unwrap();
         assert_eq!(connect[9], CLEAN_SESSION | WITH_USER | WITH_PASSWORD);
         assert!(connect.ends_with(b"\0\x01u\0\x02pw"), "{connect:?}");
-        let only_password = MqttCheck { user: None, password: with_login.password };
-        assert_eq!(encode_connect(&only_password, 0x1234).unwrap(), expected, "a password without a user is not sent");
+        let only_password = MqttCheck {
+            user: None,
+            password: with_login.password,
+        };
+        assert_eq!(
+            encode_connect(&only_password, 0x1234).unwrap(),
+            expected,
+            "a password without a user is not sent"
+        );
     }
 
     #[test]
     fn lengths_are_encoded_with_seven_bits_per_byte() {
-        for (length, bytes) in
-            [(0, &[0][..]), (127, &[127]), (128, &[0x80, 1]), (16_383, &[0xff, 0x7f]), (16_384, &[0x80, 0x80, 1])]
-        {
+        for (length, bytes) in [
+            (0, &[0][..]),
+            (127, &[127]),
+            (128, &[0x80, 1]),
+            (16_383, &[0xff, 0x7f]),
+            (16_384, &[0x80, 0x80, 1]),
+        ] {
             assert_eq!(encode_remaining_length(length), bytes);
         }
     }
@@ -161,9 +175,16 @@ mod tests {
     #[test]
     fn rejected_connections_have_readable_errors() {
         assert_eq!(check_connack([0x20, 2, 0, 0]), Ok(()));
-        assert_eq!(check_connack([0x20, 2, 1, 0]), Ok(()), "an existing session is accepted");
+        assert_eq!(
+            check_connack([0x20, 2, 1, 0]),
+            Ok(()),
+            "an existing session is accepted"
+        );
         let error_text = |response| check_connack(response).unwrap_err().to_string();
-        assert_eq!(error_text([0x20, 2, 0, 5]), "response: the client is not allowed to connect");
+        assert_eq!(
+            error_text([0x20, 2, 0, 5]),
+            "response: the client is not allowed to connect"
+        );
         assert!(error_text([0x20, 2, 0, 99]).contains("unknown code"));
         assert!(error_text(*b"HTTP").contains("not an MQTT 3.1.1 CONNACK"));
     }

@@ -56,7 +56,11 @@ async fn log_in(
         // The length of a packet has three bytes, and its number one.
         let head = connection.read_u32_le().await.map_err(broken)?;
         let mut packet = Vec::new();
-        (&mut *connection).take(u64::from(head & 0x00ff_ffff)).read_to_end(&mut packet).await.map_err(broken)?;
+        (&mut *connection)
+            .take(u64::from(head & 0x00ff_ffff))
+            .read_to_end(&mut packet)
+            .await
+            .map_err(broken)?;
         let response = match packet.first() {
             Some(&OK) => return Ok(ProbeSuccess::Accepted),
             Some(&ERROR) => return read_error(&packet),
@@ -67,7 +71,10 @@ async fn log_in(
         };
         let length = u32::try_from(response.len()).unwrap_or_default();
         let head = (length | (head & 0xff00_0000).wrapping_add(0x0100_0000)).to_le_bytes();
-        connection.write_all(&[&head, &response[..]].concat()).await.map_err(broken)?;
+        connection
+            .write_all(&[&head, &response[..]].concat())
+            .await
+            .map_err(broken)?;
         connection.flush().await.map_err(broken)?;
     }
 }
@@ -77,17 +84,33 @@ async fn log_in(
 fn encode_login(user: &str) -> Vec<u8> {
     const UTF8: u8 = 33;
     let (capabilities, reserved) = (CAPABILITIES.to_le_bytes(), [0; 23]);
-    [&capabilities, &[0; 4], &[UTF8][..], &reserved, user.as_bytes(), b"\0\0mysql_native_password\0"].concat()
+    [
+        &capabilities,
+        &[0; 4],
+        &[UTF8][..],
+        &reserved,
+        user.as_bytes(),
+        b"\0\0mysql_native_password\0",
+    ]
+    .concat()
 }
 
 /// Reads an error: its number in two bytes, the SQL state after a `#`, which is missing before the login, and a text.
 fn read_error(packet: &[u8]) -> Result<ProbeSuccess, ProbeError> {
     let (number, text) = packet[1..].split_first_chunk().unwrap_or((&[0; 2], &[]));
-    let text = if text.starts_with(b"#") { text.get(6..).unwrap_or_default() } else { text };
+    let text = if text.starts_with(b"#") {
+        text.get(6..).unwrap_or_default()
+    } else {
+        text
+    };
     let text = sanitize_message(String::from_utf8_lossy(text));
     // The server runs, and serves its existing sessions.
     let is_full = u16::from_le_bytes(*number) == TOO_MANY_CONNECTIONS;
-    if is_full { Ok(ProbeSuccess::Degraded(text)) } else { Err(ProbeError::Declined(text)) }
+    if is_full {
+        Ok(ProbeSuccess::Degraded(text))
+    } else {
+        Err(ProbeError::Declined(text))
+    }
 }
 
 #[cfg(test)]
@@ -107,11 +130,18 @@ mod tests {
         for (responses, result, sent_later) in [
             (vec![packet(2, b"\0\0\0\x02\0\0\0")], Ok(ProbeSuccess::Accepted), vec![]),
             (
-                vec![packet(2, b"\xfecaching_sha2_password\0salt"), packet(4, b"\0\0\0\x02\0\0\0")],
+                vec![
+                    packet(2, b"\xfecaching_sha2_password\0salt"),
+                    packet(4, b"\0\0\0\x02\0\0\0"),
+                ],
                 Ok(ProbeSuccess::Accepted),
                 packet(3, b""),
             ),
-            (vec![packet(2, b"\xff\x15\x04#28000Access denied")], declined("Access denied"), vec![]),
+            (
+                vec![packet(2, b"\xff\x15\x04#28000Access denied")],
+                declined("Access denied"),
+                vec![],
+            ),
             (
                 vec![packet(2, b"\xff\x10\x04#08004Too many connections")],
                 Ok(ProbeSuccess::Degraded("Too many connections".to_owned())),
@@ -119,7 +149,10 @@ mod tests {
             ),
         ] {
             let (mut client, mut server) = tokio::io::duplex(1_024);
-            server.write_all(&[&greeting[..], &responses.concat()].concat()).await.unwrap();
+            server
+                .write_all(&[&greeting[..], &responses.concat()].concat())
+                .await
+                .unwrap();
             assert_eq!(log_in(&mut client, "probe").await, result);
             drop(client);
             let mut sent = Vec::new();

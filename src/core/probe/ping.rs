@@ -42,7 +42,11 @@ async fn ping(connection: &mut ProbeConnection) -> io::Result<()> {
         let mut header = [0; 9];
         connection.read_exact(&mut header).await?;
         let [high, middle, low, kind, flags, ..] = header;
-        copy(&mut (&mut *connection).take(u32::from_be_bytes([0, high, middle, low]).into()), &mut sink()).await?;
+        copy(
+            &mut (&mut *connection).take(u32::from_be_bytes([0, high, middle, low]).into()),
+            &mut sink(),
+        )
+        .await?;
         if [kind, flags] == PING_ACK {
             return connection.shutdown().await;
         }

@@ -60,7 +60,10 @@ pub(super) async fn check(
     let (awaited, given_up) = oneshot::channel::<Infallible>();
     let config = client_config(check);
     let session = spawn_blocking(move || {
-        let runtime = Builder::new_current_thread().enable_time().build().map_err(|error| local_error(&error))?;
+        let runtime = Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .map_err(|error| local_error(&error))?;
         runtime.block_on(async {
             tokio::select! {
                 biased;
@@ -71,7 +74,9 @@ pub(super) async fn check(
     });
     let answer = with_deadline(deadline, ProbePhase::Answer, async {
         // Data from a server can make the library panic. The server counts as the cause.
-        session.await.unwrap_or_else(|_| Err(ProbeError::Malformed("it cannot be read".to_owned())))
+        session
+            .await
+            .unwrap_or_else(|_| Err(ProbeError::Malformed("it cannot be read".to_owned())))
     })
     .await;
     drop(awaited);
@@ -89,7 +94,11 @@ pub(super) async fn check(
 fn client_config(check: &PostgresCheck) -> Config {
     let mut config = Config::new();
     // The connection below already uses TLS, if the node does.
-    config.user(&*check.user).dbname(&*check.database).application_name("evenkeel").ssl_mode(SslMode::Disable);
+    config
+        .user(&*check.user)
+        .dbname(&*check.database)
+        .application_name("evenkeel")
+        .ssl_mode(SslMode::Disable);
     if let Some(password) = &check.password {
         config.password(password);
     }
@@ -142,9 +151,16 @@ async fn run_session(connection: ProbeConnection, config: &Config) -> Result<(Po
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,
     });
-    let answered =
-        row.and_then(|row| Some(PostgresResult::Replicates(parse_replication(row)?, parse_log_position(row))));
-    Ok((answered.ok_or_else(|| ProbeError::Malformed("it is not from a PostgreSQL server".to_owned()))?, decided_at))
+    let answered = row.and_then(|row| {
+        Some(PostgresResult::Replicates(
+            parse_replication(row)?,
+            parse_log_position(row),
+        ))
+    });
+    Ok((
+        answered.ok_or_else(|| ProbeError::Malformed("it is not from a PostgreSQL server".to_owned()))?,
+        decided_at,
+    ))
 }
 
 fn parse_replication(row: &SimpleQueryRow) -> Option<ReplicationState> {

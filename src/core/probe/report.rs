@@ -106,7 +106,11 @@ impl fmt::Display for ProbeSuccess {
                 PostgresRole::Replica { lag_ms: Some(0) } => write!(f, "replica of timeline {timeline}"),
                 // The replica may be up to date all the same, if nothing is written.
                 PostgresRole::Replica { lag_ms: Some(ms) } => {
-                    write!(f, "replica of timeline {timeline}, last transaction {:.1} s ago", f64::from(*ms) / 1e3)
+                    write!(
+                        f,
+                        "replica of timeline {timeline}, last transaction {:.1} s ago",
+                        f64::from(*ms) / 1e3
+                    )
                 }
                 PostgresRole::Replica { lag_ms: None } => write!(f, "replica of timeline {timeline}, lag unknown"),
             },

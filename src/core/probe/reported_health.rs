@@ -18,11 +18,18 @@ const DEGRADED: [&str; 5] = ["degraded", "warn", "warning", "impaired", "yellow"
 
 /// Returns the health of a node that the word in this field of its JSON stands for.
 pub(super) fn read_health(json: &Value, field: &JsonField) -> Result<ProbeSuccess, ProbeError> {
-    let value = field.of(json).ok_or_else(|| ProbeError::Silent(format!("its JSON has no field {field}")))?;
+    let value = field
+        .of(json)
+        .ok_or_else(|| ProbeError::Silent(format!("its JSON has no field {field}")))?;
     let word = match value {
         Value::String(word) => sanitize_message(word),
         Value::Bool(is_well) => is_well.to_string(),
-        other => return Err(ProbeError::Silent(format!("field {field} is {}, not a word", sanitize_message(other)))),
+        other => {
+            return Err(ProbeError::Silent(format!(
+                "field {field} is {}, not a word",
+                sanitize_message(other)
+            )));
+        }
     };
     let is = |synonym: &&str| word.eq_ignore_ascii_case(synonym);
     if WELL.iter().any(is) {
@@ -41,7 +48,10 @@ pub(super) fn read_usage(json: &Value, fields: &UsageFields) -> (ResourceUsage, 
         let value = field.of(json).filter(|value| !value.is_null())?;
         let number = value.as_f64().filter(|number| (0.0..=most).contains(number));
         if number.is_none() {
-            refused = Some(format!("field {field} is {}, not a number from 0 to {most}", sanitize_message(value)));
+            refused = Some(format!(
+                "field {field} is {}, not a number from 0 to {most}",
+                sanitize_message(value)
+            ));
         }
         number
     };

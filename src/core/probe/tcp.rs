@@ -28,7 +28,9 @@ pub(super) async fn check_port(
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
     let began = sys::now();
     let outcome = with_deadline(deadline, ProbePhase::Connect, async {
-        let connected = sys::connect_with_delayed_ack(&target.host, target.address).await.map(drop);
+        let connected = sys::connect_with_delayed_ack(&target.host, target.address)
+            .await
+            .map(drop);
         connected.map_err(|error| ProbeError::from_connect(&error, target.address))
     })
     .await;
@@ -70,8 +72,14 @@ async fn exchange(
     let mut connection = open(target, (tls, InnerProtocol::Bytes), deadline, measurements).await?;
     with_deadline(deadline, ProbePhase::Answer, async {
         if !check.send.is_empty() {
-            connection.write_all(&check.send).await.map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))?;
-            connection.flush().await.map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))?;
+            connection
+                .write_all(&check.send)
+                .await
+                .map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))?;
+            connection
+                .flush()
+                .await
+                .map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))?;
         }
         if check.expect.is_empty() {
             return Ok((ProbeSuccess::Connected, connection));
@@ -91,7 +99,9 @@ async fn exchange(
                 _ => {}
             }
         }
-        Err(expected.other_server_error_or(ProbeError::ExpectedMissing { received: received.len() }))
+        Err(expected.other_server_error_or(ProbeError::ExpectedMissing {
+            received: received.len(),
+        }))
     })
     .await
 }

@@ -78,11 +78,17 @@ fn http() -> Check {
 }
 
 fn tcp(send: &[u8], expect: &[u8]) -> Check {
-    Check::of(CheckKind::Tcp(TcpCheck { send: send.into(), expect: expect.into() }))
+    Check::of(CheckKind::Tcp(TcpCheck {
+        send: send.into(),
+        expect: expect.into(),
+    }))
 }
 
 fn short(check: Check) -> Check {
-    Check { timeout: SHORT, ..check }
+    Check {
+        timeout: SHORT,
+        ..check
+    }
 }
 
 async fn run_probe(address: SocketAddr, check: &Check) -> ProbeReport {
@@ -114,7 +120,10 @@ async fn the_request_has_the_path_host_and_user_agent() {
         let sent = sent.clone();
         async move {
             sent.send(read_head(&mut stream).await).await.unwrap();
-            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+            stream
+                .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                .await
+                .unwrap();
         }
     })
     .await;
@@ -126,9 +135,19 @@ async fn the_request_has_the_path_host_and_user_agent() {
         assert!(head.contains(field), "{field} in {head}");
     }
 
-    let named = HttpCheck { host: Some("shop.test".into()), ..HttpCheck::of("/") };
+    let named = HttpCheck {
+        host: Some("shop.test".into()),
+        ..HttpCheck::of("/")
+    };
     probe(address, &Check::of(CheckKind::Http(named))).await.unwrap();
-    assert!(heads.recv().await.unwrap().to_lowercase().contains("host: shop.test\r\n"));
+    assert!(
+        heads
+            .recv()
+            .await
+            .unwrap()
+            .to_lowercase()
+            .contains("host: shop.test\r\n")
+    );
 }
 
 #[tokio::test]
@@ -137,19 +156,34 @@ async fn a_status_outside_of_the_range_fails_the_check() {
     let report = run_probe(address, &http()).await;
     assert_eq!(report.outcome, Err(ProbeError::Status(503)));
     assert_eq!(report.to_string(), "status 503");
-    let only_503 = HttpCheck { statuses: StatusRange::new(503, 503).unwrap(), ..HttpCheck::of("/") };
-    assert_eq!(probe(address, &Check::of(CheckKind::Http(only_503))).await, Ok(ProbeSuccess::Status(503)));
+    let only_503 = HttpCheck {
+        statuses: StatusRange::new(503, 503).unwrap(),
+        ..HttpCheck::of("/")
+    };
+    assert_eq!(
+        probe(address, &Check::of(CheckKind::Http(only_503))).await,
+        Ok(ProbeSuccess::Status(503))
+    );
 }
 
 #[tokio::test]
 async fn a_response_must_have_the_expected_header() {
     let address =
         start_server_with(b"HTTP/1.1 200 OK\r\nX-Ready: no\r\nx-ready: yes\r\nContent-Length: 0\r\n\r\n").await;
-    for (name, value, is_there) in
-        [("x-ready", None, true), ("x-ready", Some("yes"), true), ("x-ready", Some("ye"), false), ("x-up", None, false)]
-    {
-        let header = Some(ExpectedField { name: name.parse().unwrap(), value: value.map(Into::into) });
-        let check = Check::of(CheckKind::Http(HttpCheck { header, ..HttpCheck::of("/") }));
+    for (name, value, is_there) in [
+        ("x-ready", None, true),
+        ("x-ready", Some("yes"), true),
+        ("x-ready", Some("ye"), false),
+        ("x-up", None, false),
+    ] {
+        let header = Some(ExpectedField {
+            name: name.parse().unwrap(),
+            value: value.map(Into::into),
+        });
+        let check = Check::of(CheckKind::Http(HttpCheck {
+            header,
+            ..HttpCheck::of("/")
+        }));
         let outcome = probe(address, &check).await;
         assert_eq!(outcome.is_ok(), is_there, "{name} {value:?}: {outcome:?}");
     }
@@ -167,11 +201,20 @@ async fn a_response_without_the_node_id_is_from_another_server() {
             }
         })
         .await;
-        let header = Some(ExpectedField { name: "x-node".parse().unwrap(), value: Some("{node}".into()) });
+        let header = Some(ExpectedField {
+            name: "x-node".parse().unwrap(),
+            value: Some("{node}".into()),
+        });
         let body = BodyCheck::Contains(b"{node}".as_slice().into());
         for check in [
-            Check::of(CheckKind::Http(HttpCheck { header, ..HttpCheck::of("/") })),
-            Check::of(CheckKind::Http(HttpCheck { body, ..HttpCheck::of("/") })),
+            Check::of(CheckKind::Http(HttpCheck {
+                header,
+                ..HttpCheck::of("/")
+            })),
+            Check::of(CheckKind::Http(HttpCheck {
+                body,
+                ..HttpCheck::of("/")
+            })),
             tcp(b"GET / HTTP/1.1\r\n\r\n", b"X-Node: {node}\r\n"),
         ] {
             let outcome = probe(address, &check).await;
@@ -183,8 +226,14 @@ async fn a_response_without_the_node_id_is_from_another_server() {
 
 #[tokio::test]
 async fn another_id_in_the_header_counts_more_than_a_bad_status() {
-    let header = Some(ExpectedField { name: "x-node".parse().unwrap(), value: Some("{node}".into()) });
-    let check = Check::of(CheckKind::Http(HttpCheck { header, ..HttpCheck::of("/") }));
+    let header = Some(ExpectedField {
+        name: "x-node".parse().unwrap(),
+        value: Some("{node}".into()),
+    });
+    let check = Check::of(CheckKind::Http(HttpCheck {
+        header,
+        ..HttpCheck::of("/")
+    }));
     // The other server is just starting.
     let other =
         start_server_with(b"HTTP/1.1 503 Service Unavailable\r\nX-Node: web-2\r\nContent-Length: 0\r\n\r\n").await;
@@ -209,7 +258,10 @@ async fn a_silent_server_causes_a_timeout_in_the_current_phase() {
     let report = run_probe(address, &short(http())).await;
     assert_eq!(report.outcome, Err(ProbeError::TimedOut(ProbePhase::Answer)));
     assert!(report.connect.is_some());
-    assert_eq!(probe(address, &short(tcp(b"PING\r\n", b"PONG"))).await, Err(ProbeError::TimedOut(ProbePhase::Answer)));
+    assert_eq!(
+        probe(address, &short(tcp(b"PING\r\n", b"PONG"))).await,
+        Err(ProbeError::TimedOut(ProbePhase::Answer))
+    );
     let mut tls = target(address);
     tls.transport = Transport::Tls;
     let report = run_check(&tls, &short(http()), &ClientConfigs::trusting([]).unwrap().into()).await;
@@ -223,12 +275,17 @@ async fn early_closes_and_resets_are_distinguished() {
         read_head(&mut stream).await;
     })
     .await;
-    assert_eq!(probe(closes, &http()).await, Err(ProbeError::Closed(ProbePhase::Answer)));
+    assert_eq!(
+        probe(closes, &http()).await,
+        Err(ProbeError::Closed(ProbePhase::Answer))
+    );
     let cut = start_server_with(b"HTTP/1.1 200 OK\r\nContent-").await;
     assert_eq!(probe(cut, &http()).await, Err(ProbeError::Closed(ProbePhase::Answer)));
     let resets = start_server(|mut stream| async move {
         read_head(&mut stream).await;
-        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+        socket2::SockRef::from(&stream)
+            .set_linger(Some(Duration::ZERO))
+            .unwrap();
     })
     .await;
     assert_eq!(probe(resets, &http()).await, Err(ProbeError::Reset(ProbePhase::Answer)));
@@ -243,13 +300,19 @@ async fn invalid_http_responses_are_malformed() {
         b"\x00\x01\x02\x03\x04\x05\x06\x07\x08\r\n\r\n",
     ] {
         let outcome = probe(start_server_with(garbage).await, &http()).await;
-        assert!(matches!(outcome, Err(ProbeError::Malformed(_))), "{outcome:?} for {garbage:?}");
+        assert!(
+            matches!(outcome, Err(ProbeError::Malformed(_))),
+            "{outcome:?} for {garbage:?}"
+        );
     }
 }
 
 #[tokio::test]
 async fn an_endless_response_head_is_malformed() {
-    for endless in [&b"X-Filler: 0123456789012345678901234567890123456789\r\n"[..], b"0123456789"] {
+    for endless in [
+        &b"X-Filler: 0123456789012345678901234567890123456789\r\n"[..],
+        b"0123456789",
+    ] {
         let address = start_server(move |mut stream| async move {
             read_head(&mut stream).await;
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nX: ").await;
@@ -269,7 +332,10 @@ async fn endless_interim_responses_are_malformed() {
     })
     .await;
     let report = run_probe(address, &http()).await;
-    assert_eq!(report.outcome, Err(ProbeError::Malformed("the response is too large for a check".into())));
+    assert_eq!(
+        report.outcome,
+        Err(ProbeError::Malformed("the response is too large for a check".into()))
+    );
     assert!(report.total < Check::default().timeout);
 }
 
@@ -292,26 +358,39 @@ async fn a_slow_response_head_causes_a_timeout() {
         }
     })
     .await;
-    assert_eq!(probe(address, &short(http())).await, Err(ProbeError::TimedOut(ProbePhase::Answer)));
+    assert_eq!(
+        probe(address, &short(http())).await,
+        Err(ProbeError::TimedOut(ProbePhase::Answer))
+    );
 }
 
 #[tokio::test]
 async fn an_incomplete_body_does_not_delay_a_good_status() {
     let endless = start_server(|mut stream| async move {
         read_head(&mut stream).await;
-        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n").await;
+        let _ = stream
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n")
+            .await;
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
     })
     .await;
     assert_eq!(probe(endless, &http()).await, Ok(ProbeSuccess::Status(200)));
     let stalled = start_server(|mut stream| async move {
         read_head(&mut stream).await;
-        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab").await;
+        let _ = stream
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
+            .await;
         wait_until_closed(stream).await;
     })
     .await;
     assert_eq!(probe(stalled, &short(http())).await, Ok(ProbeSuccess::Status(200)));
-    let (began, patient) = (sys::now(), Check { timeout: Duration::from_secs(60), ..http() });
+    let (began, patient) = (
+        sys::now(),
+        Check {
+            timeout: Duration::from_secs(60),
+            ..http()
+        },
+    );
     assert_eq!(probe(stalled, &patient).await, Ok(ProbeSuccess::Status(200)));
     assert!(sys::now() - began < patient.timeout);
 }
@@ -330,9 +409,15 @@ async fn a_tcp_check_finds_bytes_that_arrive_in_parts() {
         wait_until_closed(stream).await;
     })
     .await;
-    assert_eq!(probe(pong, &tcp(b"PING\r\n", b"+PONG\r\n")).await, Ok(ProbeSuccess::Expected));
+    assert_eq!(
+        probe(pong, &tcp(b"PING\r\n", b"+PONG\r\n")).await,
+        Ok(ProbeSuccess::Expected)
+    );
     assert_eq!(probe(pong, &tcp(b"", b"")).await, Ok(ProbeSuccess::Connected));
-    assert_eq!(probe(pong, &Check::of(CheckKind::None)).await, Ok(ProbeSuccess::Connected));
+    assert_eq!(
+        probe(pong, &Check::of(CheckKind::None)).await,
+        Ok(ProbeSuccess::Connected)
+    );
 }
 
 /// The id of a node is usually longer than its placeholder.
@@ -347,21 +432,38 @@ async fn a_tcp_check_finds_a_node_id_that_arrives_in_parts() {
         wait_until_closed(stream).await;
     })
     .await;
-    let node = CheckTarget { node: "mail-frankfurt-1".parse().unwrap(), ..target(server) };
-    let report = run_check(&node, &tcp(b"", b"220 {node}"), &ClientConfigs::trusting([]).unwrap().into()).await;
+    let node = CheckTarget {
+        node: "mail-frankfurt-1".parse().unwrap(),
+        ..target(server)
+    };
+    let report = run_check(
+        &node,
+        &tcp(b"", b"220 {node}"),
+        &ClientConfigs::trusting([]).unwrap().into(),
+    )
+    .await;
     assert_eq!(report.outcome, Ok(ProbeSuccess::Expected), "{report}");
 }
 
 #[tokio::test]
 async fn a_tcp_check_fails_without_the_expected_bytes() {
     let silent = start_server_with(b"").await;
-    assert_eq!(probe(silent, &tcp(b"\r\n\r\n", b"x")).await, Err(ProbeError::Closed(ProbePhase::Answer)));
+    assert_eq!(
+        probe(silent, &tcp(b"\r\n\r\n", b"x")).await,
+        Err(ProbeError::Closed(ProbePhase::Answer))
+    );
     let server = start_server(|mut stream| async move { stream.write_all(b"-ERR").await.unwrap() }).await;
-    assert_eq!(probe(server, &tcp(b"", b"+OK")).await, Err(ProbeError::ExpectedMissing { received: 4 }));
+    assert_eq!(
+        probe(server, &tcp(b"", b"+OK")).await,
+        Err(ProbeError::ExpectedMissing { received: 4 })
+    );
     let endless =
         start_server(|mut stream| async move { while stream.write_all(&[b'x'; 4096]).await.is_ok() {} }).await;
     let outcome = probe(endless, &tcp(b"", b"+OK")).await;
-    assert!(matches!(outcome, Err(ProbeError::ExpectedMissing { received }) if received >= 64 * 1024), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(ProbeError::ExpectedMissing { received }) if received >= 64 * 1024),
+        "{outcome:?}"
+    );
 }
 
 /// Starts a TLS server with a certificate for `names`, and returns the certificate.
@@ -398,23 +500,40 @@ async fn a_tls_certificate_must_be_trusted_and_match_the_name() {
     let (address, certificate) =
         start_tls_server(&["node.test"], b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await;
     let trusting = NodeTls::from(ClientConfigs::trusting([certificate]).unwrap());
-    let named =
-        |name: &str| CheckTarget { transport: Transport::Tls, host: Host::Name(name.into()), ..target(address) };
+    let named = |name: &str| CheckTarget {
+        transport: Transport::Tls,
+        host: Host::Name(name.into()),
+        ..target(address)
+    };
 
     let report = run_check(&named("node.test"), &http(), &trusting).await;
     assert_eq!(report.outcome, Ok(ProbeSuccess::Status(200)), "{report}");
-    assert_eq!(run_check(&named("node.test"), &tcp(b"", b""), &trusting).await.outcome, Ok(ProbeSuccess::Connected));
+    assert_eq!(
+        run_check(&named("node.test"), &tcp(b"", b""), &trusting).await.outcome,
+        Ok(ProbeSuccess::Connected)
+    );
 
     let report = run_check(&named("other.test"), &http(), &trusting).await;
-    assert!(matches!(&report.outcome, Err(ProbeError::Tls(why)) if why.contains("not valid for name")), "{report}");
+    assert!(
+        matches!(&report.outcome, Err(ProbeError::Tls(why)) if why.contains("not valid for name")),
+        "{report}"
+    );
     assert!(
         report.to_string().contains("'subjectAltName=DNS:other.test'"),
         "the report explains how to create a valid certificate: {report}"
     );
     assert!(report.connect.is_some(), "the TCP connection was established");
 
-    let report = run_check(&named("node.test"), &http(), &ClientConfigs::trusting([]).unwrap().into()).await;
-    assert!(matches!(&report.outcome, Err(ProbeError::Tls(why)) if why.contains("UnknownIssuer")), "{report}");
+    let report = run_check(
+        &named("node.test"),
+        &http(),
+        &ClientConfigs::trusting([]).unwrap().into(),
+    )
+    .await;
+    assert!(
+        matches!(&report.outcome, Err(ProbeError::Tls(why)) if why.contains("UnknownIssuer")),
+        "{report}"
+    );
 }
 
 #[tokio::test]
@@ -426,7 +545,11 @@ async fn a_tls_check_of_a_plain_server_fails() {
         wait_until_closed(stream).await;
     })
     .await;
-    let tls = CheckTarget { transport: Transport::Tls, host: Host::Name("node.test".into()), ..target(address) };
+    let tls = CheckTarget {
+        transport: Transport::Tls,
+        host: Host::Name("node.test".into()),
+        ..target(address)
+    };
     let report = run_check(&tls, &http(), &ClientConfigs::trusting([]).unwrap().into()).await;
     assert!(matches!(report.outcome, Err(ProbeError::Tls(_))), "{report}");
 }
@@ -436,7 +559,9 @@ async fn errors_of_this_peer_are_not_failures_of_the_node() {
     let too_many_files = std::io::Error::from_raw_os_error(rustix::io::Errno::MFILE.raw_os_error());
     assert!(ProbeError::of_connect(&too_many_files).is_own());
     let invalid_path = HttpCheck::of("/a b");
-    let error = probe(closed_port().await, &Check::of(CheckKind::Http(invalid_path))).await.unwrap_err();
+    let error = probe(closed_port().await, &Check::of(CheckKind::Http(invalid_path)))
+        .await
+        .unwrap_err();
     assert!(error.is_own(), "{error}");
 }
 
@@ -450,31 +575,58 @@ fn ipv6_addresses_are_unreachable_without_ipv6() {
         ("192.0.2.1:80", false, true),
     ] {
         let error = connect::convert_connect_error(&error, address.parse().unwrap(), |_| lacks_source);
-        assert_eq!((error.is_own(), error.is_hard()), (is_own, !is_own), "{address}: {error}");
+        assert_eq!(
+            (error.is_own(), error.is_hard()),
+            (is_own, !is_own),
+            "{address}: {error}"
+        );
     }
 }
 
 fn json(field: &str) -> Check {
     let body = BodyCheck::Json(field.parse().unwrap());
-    Check::of(CheckKind::Http(HttpCheck { body, ..HttpCheck::of("/health") }))
+    Check::of(CheckKind::Http(HttpCheck {
+        body,
+        ..HttpCheck::of("/health")
+    }))
 }
 
 #[tokio::test]
 async fn a_json_field_determines_the_health() {
     let text = |found: &str| found.to_owned();
     for (body, field, expected) in [
-        (r#"{"status":"healthy"}"#, "status", Ok(ProbeSuccess::Well(text("healthy")))),
+        (
+            r#"{"status":"healthy"}"#,
+            "status",
+            Ok(ProbeSuccess::Well(text("healthy"))),
+        ),
         (
             r#"{"status":"UP","checks":{"db":{"state":"warn"}}}"#,
             "checks.db.state",
             Ok(ProbeSuccess::Degraded(text("warn"))),
         ),
-        (r#"{"status":"Degraded"}"#, "status", Ok(ProbeSuccess::Degraded(text("Degraded")))),
+        (
+            r#"{"status":"Degraded"}"#,
+            "status",
+            Ok(ProbeSuccess::Degraded(text("Degraded"))),
+        ),
         (r#"{"ok":true}"#, "ok", Ok(ProbeSuccess::Well(text("true")))),
         (r#"{"ok":false}"#, "ok", Err(ProbeError::Unwell(text("false")))),
-        (r#"{"status":"unhealthy"}"#, "status", Err(ProbeError::Unwell(text("unhealthy")))),
-        (r#"{"state":"up"}"#, "status", Err(ProbeError::Silent(text("its JSON has no field status")))),
-        (r#"{"status":{"a":1}}"#, "status", Err(ProbeError::Silent(text(r#"field status is {"a":1}, not a word"#)))),
+        (
+            r#"{"status":"unhealthy"}"#,
+            "status",
+            Err(ProbeError::Unwell(text("unhealthy"))),
+        ),
+        (
+            r#"{"state":"up"}"#,
+            "status",
+            Err(ProbeError::Silent(text("its JSON has no field status"))),
+        ),
+        (
+            r#"{"status":{"a":1}}"#,
+            "status",
+            Err(ProbeError::Silent(text(r#"field status is {"a":1}, not a word"#))),
+        ),
     ] {
         let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes();
         let address = start_server_with(Box::leak(response.into_boxed_slice())).await;
@@ -492,13 +644,21 @@ async fn a_json_field_determines_the_health() {
     // The next server stalls in the middle of the body; the one after it closes the connection there.
     let address = start_server(|mut stream| async move {
         read_head(&mut stream).await;
-        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 50\r\n\r\n{\"status\":").await;
+        let _ = stream
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 50\r\n\r\n{\"status\":")
+            .await;
         wait_until_closed(stream).await;
     })
     .await;
-    assert_eq!(probe(address, &short(json("status"))).await, Err(ProbeError::TimedOut(ProbePhase::Answer)));
+    assert_eq!(
+        probe(address, &short(json("status"))).await,
+        Err(ProbeError::TimedOut(ProbePhase::Answer))
+    );
     let address = start_server_with(b"HTTP/1.1 200 OK\r\nContent-Length: 50\r\n\r\n{\"status\":").await;
-    assert_eq!(probe(address, &json("status")).await, Err(ProbeError::Closed(ProbePhase::Answer)));
+    assert_eq!(
+        probe(address, &json("status")).await,
+        Err(ProbeError::Closed(ProbePhase::Answer))
+    );
     let address = start_server(|mut stream| async move {
         read_head(&mut stream).await;
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n").await;
@@ -506,7 +666,10 @@ async fn a_json_field_determines_the_health() {
     })
     .await;
     let error = probe(address, &json("status")).await.unwrap_err().to_string();
-    assert_eq!(error, "response: malformed (the response is too large for a check)", "the body is limited");
+    assert_eq!(
+        error, "response: malformed (the response is too large for a check)",
+        "the body is limited"
+    );
 }
 
 #[tokio::test]
@@ -514,8 +677,18 @@ async fn resource_usage_is_read_from_json() {
     for (body, cpu_percent, memory_mb, warning) in [
         (r#"{"cpu_percent":12.5,"memory_mb":640}"#, Some(12.5), Some(640.0), None),
         (r#"{"cpu_percent":250}"#, Some(100.0), None, None),
-        (r#"{"cpu_percent":null,"memory_mb":-1}"#, None, None, Some("field memory_mb is -1, not a number")),
-        (r#"{"cpu_percent":"much"}"#, None, None, Some("field cpu_percent is \"much\", not a number")),
+        (
+            r#"{"cpu_percent":null,"memory_mb":-1}"#,
+            None,
+            None,
+            Some("field memory_mb is -1, not a number"),
+        ),
+        (
+            r#"{"cpu_percent":"much"}"#,
+            None,
+            None,
+            Some("field cpu_percent is \"much\", not a number"),
+        ),
         ("[1]", None, None, None),
         ("<html>", None, None, None),
     ] {
@@ -524,14 +697,32 @@ async fn resource_usage_is_read_from_json() {
         let report = run_probe(start_server_with(Box::leak(response.into_boxed_slice())).await, &http()).await;
         assert_eq!(report.outcome, Ok(ProbeSuccess::Status(200)), "{body}");
         assert_eq!(report.usage, ResourceUsage { cpu_percent, memory_mb }, "{body}");
-        assert!(warning.is_none_or(|warning| report.to_string().contains(warning)), "{report}");
+        assert!(
+            warning.is_none_or(|warning| report.to_string().contains(warning)),
+            "{report}"
+        );
     }
     // The content type does not matter, and only JSON has a maximum length.
     let long = |begin: &str| format!("{begin}{}", " ".repeat(CHECK_ANSWER_BYTES_MAX));
     for (kind, body, memory_mb, warning) in [
-        ("Content-Type: text/plain\r\n", r#"{"status":"up","memory_mb":512}"#.to_owned(), Some(512.0), None),
-        ("Content-Type: text/html\r\n", r#" {"memory_mb":96.5}"#.to_owned(), Some(96.5), None),
-        ("", r#"{"memory_mb":"all"}"#.to_owned(), None, Some("field memory_mb is \"all\", not a number")),
+        (
+            "Content-Type: text/plain\r\n",
+            r#"{"status":"up","memory_mb":512}"#.to_owned(),
+            Some(512.0),
+            None,
+        ),
+        (
+            "Content-Type: text/html\r\n",
+            r#" {"memory_mb":96.5}"#.to_owned(),
+            Some(96.5),
+            None,
+        ),
+        (
+            "",
+            r#"{"memory_mb":"all"}"#.to_owned(),
+            None,
+            Some("field memory_mb is \"all\", not a number"),
+        ),
         (
             "Content-Type: text/plain\r\n",
             long(r#"{"memory_mb":512,"rest":""#),
@@ -561,31 +752,51 @@ async fn resource_usage_is_read_from_json() {
     })
     .await;
     let report = run_probe(address, &short(http())).await;
-    assert_eq!((report.outcome, report.usage), (Ok(ProbeSuccess::Status(200)), ResourceUsage::default()));
+    assert_eq!(
+        (report.outcome, report.usage),
+        (Ok(ProbeSuccess::Status(200)), ResourceUsage::default())
+    );
 }
 
 #[tokio::test]
 async fn a_body_must_contain_the_expected_text() {
     let body = BodyCheck::Contains(b"all well".as_slice().into());
-    let check = Check::of(CheckKind::Http(HttpCheck { body, ..HttpCheck::of("/") }));
+    let check = Check::of(CheckKind::Http(HttpCheck {
+        body,
+        ..HttpCheck::of("/")
+    }));
     let address = start_server_with(b"HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nall well, yo").await;
     assert_eq!(probe(address, &check).await, Ok(ProbeSuccess::Expected));
     let address = start_server_with(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nnope").await;
-    assert_eq!(probe(address, &check).await, Err(ProbeError::ExpectedMissing { received: 4 }));
+    assert_eq!(
+        probe(address, &check).await,
+        Err(ProbeError::ExpectedMissing { received: 4 })
+    );
     let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nall w\r\n3\r\nell\r\n0\r\n\r\n";
     let address = start_server_with(chunked).await;
-    assert_eq!(probe(address, &check).await, Ok(ProbeSuccess::Expected), "the text is in two chunks");
+    assert_eq!(
+        probe(address, &check).await,
+        Ok(ProbeSuccess::Expected),
+        "the text is in two chunks"
+    );
 }
 
 #[tokio::test]
 async fn a_tls_check_verifies_trust_and_expiry_of_the_certificate() {
     let (address, certificate) = start_tls_server(&["node.test"], b"").await;
     let trusting = NodeTls::from(ClientConfigs::trusting([certificate]).unwrap());
-    let at = |transport| CheckTarget { transport, host: Host::Name("node.test".into()), ..target(address) };
+    let at = |transport| CheckTarget {
+        transport,
+        host: Host::Name("node.test".into()),
+        ..target(address)
+    };
     let check = |min_days| Check::of(CheckKind::Tls(TlsCheck { min_days }));
     for transport in [Transport::Plain, Transport::Tls] {
         let report = run_check(&at(transport.clone()), &check(7), &trusting).await;
-        assert!(matches!(report.outcome, Ok(ProbeSuccess::Certified { days_left: 8.. })), "{transport:?}: {report}");
+        assert!(
+            matches!(report.outcome, Ok(ProbeSuccess::Certified { days_left: 8.. })),
+            "{transport:?}: {report}"
+        );
     }
     let report = run_check(&at(Transport::Tls), &check(u16::MAX), &trusting).await;
     // Certificates by rcgen are valid for 2,000 years.
@@ -594,7 +805,15 @@ async fn a_tls_check_verifies_trust_and_expiry_of_the_certificate() {
     let report = run_check(&at(Transport::Tls), &check(7), &nobody_trusted).await;
     assert!(matches!(report.outcome, Err(ProbeError::Tls(_))), "{report}");
     let plain = start_server_with(b"HTTP/1.1 200 OK\r\n\r\n").await;
-    let report = run_check(&CheckTarget { address: plain, ..at(Transport::Tls) }, &short(check(7)), &trusting).await;
+    let report = run_check(
+        &CheckTarget {
+            address: plain,
+            ..at(Transport::Tls)
+        },
+        &short(check(7)),
+        &trusting,
+    )
+    .await;
     assert!(report.outcome.is_err(), "the server does not support TLS: {report}");
 }
 
@@ -637,7 +856,11 @@ async fn a_tls_check_notices_a_renewed_certificate() {
         }
     })
     .await;
-    let node = CheckTarget { transport: Transport::Tls, host: Host::Name("node.test".into()), ..target(address) };
+    let node = CheckTarget {
+        transport: Transport::Tls,
+        host: Host::Name("node.test".into()),
+        ..target(address)
+    };
     let check = Check::of(CheckKind::Tls(TlsCheck { min_days: u16::MAX }));
     let report = run_check(&node, &check, &trusting).await;
     assert!(matches!(report.outcome, Ok(ProbeSuccess::Ending { .. })), "{report}");
@@ -652,18 +875,27 @@ async fn a_grpc_check_fails_without_http2() {
     let http1 = start_server_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let outcome = probe(http1, &grpc).await;
     assert!(
-        matches!(outcome, Err(ProbeError::Malformed(_) | ProbeError::Closed(_) | ProbeError::Reset(_))),
+        matches!(
+            outcome,
+            Err(ProbeError::Malformed(_) | ProbeError::Closed(_) | ProbeError::Reset(_))
+        ),
         "{outcome:?}"
     );
     let silent = start_server(wait_until_closed).await;
-    assert_eq!(probe(silent, &short(grpc.clone())).await, Err(ProbeError::TimedOut(ProbePhase::Answer)));
+    assert_eq!(
+        probe(silent, &short(grpc.clone())).await,
+        Err(ProbeError::TimedOut(ProbePhase::Answer))
+    );
     let endless = start_server(|mut stream| async move { while stream.write_all(&[0; 4096]).await.is_ok() {} }).await;
     assert!(probe(endless, &grpc).await.is_err());
 }
 
 fn postgres() -> Check {
     let password = Some(b"secret".as_slice().into());
-    Check::of(CheckKind::Postgres(PostgresCheck { password, ..PostgresCheck::default() }))
+    Check::of(CheckKind::Postgres(PostgresCheck {
+        password,
+        ..PostgresCheck::default()
+    }))
 }
 
 /// Returns a message of a PostgreSQL server.
@@ -707,34 +939,57 @@ async fn invalid_postgres_responses_fail_the_check_in_time() {
         b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec(),
         message(b'R', &[0, 0, 0, 99]),
         message(b'R', &[0, 0, 0, 0]),
-        [message(b'R', &[0, 0, 0, 0]), message(b'Z', b"I"), message(b'D', &[0xff, 0xff, 0xff])].concat(),
+        [
+            message(b'R', &[0, 0, 0, 0]),
+            message(b'Z', b"I"),
+            message(b'D', &[0xff, 0xff, 0xff]),
+        ]
+        .concat(),
         vec![b'N', 0x7f, 0xff, 0xff, 0xff],
         rounds,
     ] {
         let report = run_probe(start_database(response.clone()).await, &short(postgres())).await;
-        assert!(report.outcome.is_err() && report.total < 20 * SHORT, "{response:?}: {report}");
+        assert!(
+            report.outcome.is_err() && report.total < 20 * SHORT,
+            "{response:?}: {report}"
+        );
     }
     let plain = start_database(b"N".to_vec()).await;
-    let tls = CheckTarget { transport: Transport::Tls, ..target(plain) };
+    let tls = CheckTarget {
+        transport: Transport::Tls,
+        ..target(plain)
+    };
     let report = run_check(&tls, &postgres(), &ClientConfigs::trusting([]).unwrap().into()).await;
-    assert_eq!(report.outcome, Err(ProbeError::Tls("the server does not support TLS".into())));
+    assert_eq!(
+        report.outcome,
+        Err(ProbeError::Tls("the server does not support TLS".into()))
+    );
 }
 
 #[tokio::test]
 async fn a_check_for_any_response_sends_only_a_ping_over_http_2() {
-    let check = Check { http2: true, ..http().to_response_check() };
+    let check = Check {
+        http2: true,
+        ..http().to_response_check()
+    };
     let address = start_server(|mut stream| async move {
         let mut greeting = [0; 24 + 9 + 9 + 8];
         stream.read_exact(&mut greeting).await.unwrap();
         // Without a PING after the settings, the check times out.
         if greeting[33..42] == [0, 0, 8, 6, 0, 0, 0, 0, 0] {
-            let frames =
-                [&[0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 3, 0, 0, 6, 1][..], &[0, 0, 8, 6, 1, 0, 0, 0, 0], &greeting[42..]];
+            let frames = [
+                &[0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 3, 0, 0, 6, 1][..],
+                &[0, 0, 8, 6, 1, 0, 0, 0, 0],
+                &greeting[42..],
+            ];
             stream.write_all(&frames.concat()).await.unwrap();
         }
         wait_until_closed(stream).await;
     });
     assert_eq!(probe(address.await, &check).await, Ok(ProbeSuccess::Connected));
     let frozen = start_server(wait_until_closed).await;
-    assert_eq!(probe(frozen, &short(check)).await, Err(ProbeError::TimedOut(ProbePhase::Answer)));
+    assert_eq!(
+        probe(frozen, &short(check)).await,
+        Err(ProbeError::TimedOut(ProbePhase::Answer))
+    );
 }

@@ -29,7 +29,10 @@ pub(super) async fn check(
         Transport::Plain => Transport::Tls,
         spoken => spoken.clone(),
     };
-    let target = CheckTarget { transport, ..target.clone() };
+    let target = CheckTarget {
+        transport,
+        ..target.clone()
+    };
     let opened = open(&target, (tls, InnerProtocol::Bytes), deadline, measurements).await;
     let decided_at = sys::now();
     let mut connection = match opened {
@@ -37,7 +40,11 @@ pub(super) async fn check(
         Err(error) => return (Err(error), decided_at),
     };
     let outcome = connection.certificate().and_then(expires_at_ms).map_or_else(
-        || Err(ProbeError::Malformed("its certificate has no valid expiry date".to_owned())),
+        || {
+            Err(ProbeError::Malformed(
+                "its certificate has no valid expiry date".to_owned(),
+            ))
+        },
         |until_ms| Ok(judge_expiry(until_ms, sys::wall_now_ms(), check)),
     );
     let _ = timeout(CLOSE_TIME_MAX, connection.shutdown()).await;
@@ -61,8 +68,14 @@ mod tests {
     fn a_certificate_that_expires_soon_is_reported() {
         let check = TlsCheck { min_days: 7 };
         let days = |days: u64| 1_000 + days * DAY_MS;
-        assert_eq!(judge_expiry(days(7), 1_000, &check), ProbeSuccess::Certified { days_left: 7 });
-        assert_eq!(judge_expiry(days(7) - 1, 1_000, &check), ProbeSuccess::Ending { days_left: 6 });
+        assert_eq!(
+            judge_expiry(days(7), 1_000, &check),
+            ProbeSuccess::Certified { days_left: 7 }
+        );
+        assert_eq!(
+            judge_expiry(days(7) - 1, 1_000, &check),
+            ProbeSuccess::Ending { days_left: 6 }
+        );
         assert_eq!(judge_expiry(0, 1_000, &check), ProbeSuccess::Ending { days_left: 0 });
         assert_eq!(
             judge_expiry(0, 1_000, &TlsCheck { min_days: 0 }),

@@ -27,10 +27,15 @@ impl<B: Default> BucketLevels<B> {
     pub(super) fn new(buckets: &[usize]) -> Self {
         let level = |&buckets: &usize| {
             debug_assert!(buckets.is_power_of_two());
-            let segments = (0..buckets.div_ceil(SEGMENT_BUCKETS)).map(|_| OnceLock::new()).collect();
+            let segments = (0..buckets.div_ceil(SEGMENT_BUCKETS))
+                .map(|_| OnceLock::new())
+                .collect();
             BucketLevel { segments, buckets }
         };
-        Self { levels: buckets.iter().map(level).collect(), newest: AtomicUsize::new(0) }
+        Self {
+            levels: buckets.iter().map(level).collect(),
+            newest: AtomicUsize::new(0),
+        }
     }
 
     /// Returns the level for new keys.
@@ -54,7 +59,9 @@ impl<B: Default> BucketLevels<B> {
     /// Returns the bucket for a hash if its segment is allocated.
     pub(super) fn existing_bucket(&self, level: usize, hash: u64) -> Option<&B> {
         let (segment, bucket) = self.locate(level, hash);
-        self.levels[level].segments[segment].get().map(|buckets| &buckets[bucket])
+        self.levels[level].segments[segment]
+            .get()
+            .map(|buckets| &buckets[bucket])
     }
 
     fn locate(&self, level: usize, hash: u64) -> (usize, usize) {
@@ -69,14 +76,20 @@ impl<B: Default> BucketLevels<B> {
             return false;
         }
         // Another thread may have done so already.
-        let _ = self.newest.compare_exchange(full_level, full_level + 1, Relaxed, Relaxed);
+        let _ = self
+            .newest
+            .compare_exchange(full_level, full_level + 1, Relaxed, Relaxed);
         true
     }
 
     /// Returns the allocated memory in bytes.
     pub(super) fn bytes(&self) -> usize {
         let level_bytes = |level: &BucketLevel<B>| {
-            let segments = level.segments.iter().filter_map(OnceLock::get).map(|buckets| size_of_val(&**buckets));
+            let segments = level
+                .segments
+                .iter()
+                .filter_map(OnceLock::get)
+                .map(|buckets| size_of_val(&**buckets));
             size_of_val(&*level.segments) + segments.sum::<usize>()
         };
         self.levels.iter().map(level_bytes).sum()

@@ -47,7 +47,10 @@ pub(super) struct ConcurrencyTable {
 
 impl Default for ConcurrencyTable {
     fn default() -> Self {
-        Self { levels: BucketLevels::new(&BUCKETS), uncounted: AtomicU64::new(0) }
+        Self {
+            levels: BucketLevels::new(&BUCKETS),
+            uncounted: AtomicU64::new(0),
+        }
     }
 }
 
@@ -78,7 +81,10 @@ impl ConcurrencyTable {
             };
             let counted = (hash & !COUNT_MASK) | ((word & COUNT_MASK) + 1);
             let CountBucket(slots) = self.levels.bucket(level, hash);
-            if slots[slot].compare_exchange_weak(word, counted, AcqRel, Relaxed).is_ok() {
+            if slots[slot]
+                .compare_exchange_weak(word, counted, AcqRel, Relaxed)
+                .is_ok()
+            {
                 return Ok(Some(CountSlot { hash, level, slot }));
             }
         }
@@ -99,7 +105,9 @@ impl ConcurrencyTable {
     fn count_and_slot(&self, hash: u64, newest: usize) -> (u64, Option<(usize, usize, u64)>) {
         let (mut count, mut own) = (0, None);
         for level in 0..=newest {
-            let Some(CountBucket(slots)) = self.levels.existing_bucket(level, hash) else { continue };
+            let Some(CountBucket(slots)) = self.levels.existing_bucket(level, hash) else {
+                continue;
+            };
             for (slot, word) in slots.iter().map(|slot| slot.load(Acquire)).enumerate() {
                 if word & COUNT_MASK > 0 && word & !COUNT_MASK == hash & !COUNT_MASK {
                     count += word & COUNT_MASK;

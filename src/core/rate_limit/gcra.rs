@@ -25,13 +25,20 @@ impl Gcra {
     pub(super) fn new(limit: &RateLimit) -> Self {
         // The burst of a limit lasts at most a day.
         let interval_ns = u64::try_from(limit.rate().interval().as_nanos()).unwrap_or(u64::MAX);
-        Self { interval_ns, tolerance_ns: interval_ns.saturating_mul(limit.burst().get().into()), lag_ns: 0 }
+        Self {
+            interval_ns,
+            tolerance_ns: interval_ns.saturating_mul(limit.burst().get().into()),
+            lag_ns: 0,
+        }
     }
 
     /// Returns the same rate for one of this number of peers. A key then stays in the table until it has been idle for
     /// as long as it would be if it used the whole rate, spread evenly over all peers.
     pub(super) fn at_one_of(self, peers: u32) -> Self {
-        Self { lag_ns: self.interval_ns.saturating_mul(peers.saturating_sub(1).into()), ..self }
+        Self {
+            lag_ns: self.interval_ns.saturating_mul(peers.saturating_sub(1).into()),
+            ..self
+        }
     }
 
     /// Returns the time of the rate that this number of requests uses.
@@ -62,7 +69,9 @@ impl Gcra {
 
     /// Returns the number of requests that are allowed at once.
     pub(super) fn remaining(self, arrival: u64, now: u64) -> u64 {
-        self.tolerance_ns.saturating_sub(arrival.saturating_sub(now).saturating_sub(self.lag_ns)) / self.interval_ns
+        self.tolerance_ns
+            .saturating_sub(arrival.saturating_sub(now).saturating_sub(self.lag_ns))
+            / self.interval_ns
     }
 
     /// Returns the binary logarithm of the tolerance, rounded down.
@@ -82,7 +91,15 @@ mod tests {
 
     fn gcra(rate: &str, burst: u32) -> Gcra {
         let burst = NonZeroU32::new(burst).unwrap();
-        Gcra::new(&RateLimit::new(LimitKeySource::Route, rate.parse().unwrap(), burst, LIMITED_STATUS_DEFAULT).unwrap())
+        Gcra::new(
+            &RateLimit::new(
+                LimitKeySource::Route,
+                rate.parse().unwrap(),
+                burst,
+                LIMITED_STATUS_DEFAULT,
+            )
+            .unwrap(),
+        )
     }
 
     const SECOND: u64 = 1_000_000_000;
@@ -97,10 +114,17 @@ mod tests {
         }
         assert_eq!(gcra.remaining(next, 5 * SECOND), 0);
         assert_eq!(gcra.admit(next, 5 * SECOND), Err(Duration::from_millis(100)));
-        assert_eq!(gcra.admit(next, 5 * SECOND + SECOND / 20), Err(Duration::from_millis(50)));
+        assert_eq!(
+            gcra.admit(next, 5 * SECOND + SECOND / 20),
+            Err(Duration::from_millis(50))
+        );
         let next = gcra.admit(next, 5 * SECOND + SECOND / 10).unwrap();
         assert!(gcra.admit(next, 5 * SECOND + SECOND / 10).is_err());
-        assert_eq!(gcra.remaining(next, 6 * SECOND), 3, "after a pause, the full burst is available again");
+        assert_eq!(
+            gcra.remaining(next, 6 * SECOND),
+            3,
+            "after a pause, the full burst is available again"
+        );
     }
 
     #[test]

@@ -132,12 +132,17 @@ impl Limiter {
             return self.pass_shared(SharedKey::of_rate(scope, limit, limit_key), limit, now);
         }
         let gcra = Gcra::new(limit);
-        self.rates.count_request(self.rate_key(scope, limit, limit_key), gcra, self.nanos_since_start(now))
+        self.rates.count_request(
+            self.rate_key(scope, limit, limit_key),
+            gcra,
+            self.nanos_since_start(now),
+        )
     }
 
     /// Takes back a request that [`Self::pass`] has counted, at this peer.
     pub fn take_back(&self, scope: CounterScope<'_>, limit: &RateLimit, limit_key: LimitKey<'_>) {
-        self.rates.take_back(self.rate_key(scope, limit, limit_key), Gcra::new(limit));
+        self.rates
+            .take_back(self.rate_key(scope, limit, limit_key), Gcra::new(limit));
     }
 
     /// Forgets all requests of a key, at this peer.
@@ -153,8 +158,11 @@ impl Limiter {
         limit_key: LimitKey<'_>,
         now: Instant,
     ) -> RateLimitStatus {
-        let (requests, wait) =
-            self.rates.status(self.rate_key(scope, limit, limit_key), self.gcra(limit), self.nanos_since_start(now));
+        let (requests, wait) = self.rates.status(
+            self.rate_key(scope, limit, limit_key),
+            self.gcra(limit),
+            self.nanos_since_start(now),
+        );
         RateLimitStatus { requests, wait }
     }
 
@@ -168,7 +176,8 @@ impl Limiter {
         let slot = if limit.policy.is_shared {
             self.enter_shared(SharedKey::of_connections(scope, limit_key), limit.max.get())?
         } else {
-            self.in_flight.enter(self.in_flight_key(scope, &limit.per, limit_key), limit.max.get())?
+            self.in_flight
+                .enter(self.in_flight_key(scope, &limit.per, limit_key), limit.max.get())?
         };
         Ok(ConcurrencyPermit(slot.map(|slot| (Arc::clone(self), slot))))
     }
@@ -211,7 +220,12 @@ impl Limiter {
         if limit.policy.is_shared {
             return self.secret.hash_one(SharedKey::of_rate(scope, limit, limit_key));
         }
-        self.hash_key((0u8, limit.rate().interval(), limit.burst()), scope, limit.per(), limit_key)
+        self.hash_key(
+            (0u8, limit.rate().interval(), limit.burst()),
+            scope,
+            limit.per(),
+            limit_key,
+        )
     }
 
     /// Returns the hash of a key in a limit on concurrent requests. It does not include the maximum, so counters remain
@@ -227,7 +241,9 @@ impl Limiter {
 
 impl std::fmt::Debug for Limiter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Limiter").field("bytes", &self.bytes()).finish_non_exhaustive()
+        f.debug_struct("Limiter")
+            .field("bytes", &self.bytes())
+            .finish_non_exhaustive()
     }
 }
 

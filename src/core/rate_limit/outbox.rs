@@ -113,7 +113,10 @@ impl Outbox {
             static OWN_SHARD: usize = THREADS.fetch_add(1, Relaxed) % SHARDS;
         }
         let own = OWN_SHARD.with(|own| *own);
-        let free = self.0[own..].iter().chain(&self.0[..own]).find_map(|shard| shard.0.try_lock().ok());
+        let free = self.0[own..]
+            .iter()
+            .chain(&self.0[..own])
+            .find_map(|shard| shard.0.try_lock().ok());
         change(&mut free.unwrap_or_else(|| self.0[own].0.lock().unwrap_or_else(PoisonError::into_inner)));
     }
 
@@ -121,7 +124,9 @@ impl Outbox {
         let mut all = OutboxContent::default();
         for shard in &self.0 {
             let part = std::mem::take(&mut *shard.0.lock().unwrap_or_else(PoisonError::into_inner));
-            part.requests.into_iter().for_each(|(key, (gcra, count))| all.add_requests(key, gcra, count));
+            part.requests
+                .into_iter()
+                .for_each(|(key, (gcra, count))| all.add_requests(key, gcra, count));
             part.crowded.into_iter().for_each(|key| all.add_crowded(key));
             part.offenses.into_values().for_each(|offense| all.add_offense(offense));
         }

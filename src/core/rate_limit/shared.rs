@@ -44,7 +44,9 @@ pub struct RecentUse {
 impl Limiter {
     /// Sets the number of peers that share limits.
     pub fn set_peers(&self, peers: usize) {
-        self.shared.peers.fetch_max(u32::try_from(peers).unwrap_or(u32::MAX), Relaxed);
+        self.shared
+            .peers
+            .fetch_max(u32::try_from(peers).unwrap_or(u32::MAX), Relaxed);
     }
 
     /// Sets whether there are users, whose failed logins count at all peers.
@@ -69,15 +71,23 @@ impl Limiter {
         for (key, (gcra, count)) in content.requests {
             by_rate.entry(gcra).or_default().push((key, count));
         }
-        let rates = by_rate.into_iter().map(|(gcra, requests)| RateCounts { gcra, requests }).collect();
-        RecentUse { rates, crowded: content.crowded, offenses: content.offenses.into_values().collect() }
+        let rates = by_rate
+            .into_iter()
+            .map(|(gcra, requests)| RateCounts { gcra, requests })
+            .collect();
+        RecentUse {
+            rates,
+            crowded: content.crowded,
+            offenses: content.offenses.into_values().collect(),
+        }
     }
 
     /// Counts the requests that another peer has let through.
     pub fn charge(&self, counts: &RateCounts, now: Instant) {
         let (gcra, now) = (counts.gcra.at_one_of(self.peers()), self.nanos_since_start(now));
         for &(key, requests) in &counts.requests {
-            self.rates.charge(self.secret.hash_one(key), gcra, gcra.cost(requests), now);
+            self.rates
+                .charge(self.secret.hash_one(key), gcra, gcra.cost(requests), now);
         }
     }
 
@@ -111,7 +121,9 @@ impl Limiter {
 
     pub(super) fn enter_shared(&self, key: SharedKey, max: u32) -> Result<Option<CountSlot>, ConcurrencyLimitError> {
         let (hash, peers) = (self.secret.hash_one(key), u64::from(self.peers()));
-        let slot = self.in_flight.enter(hash, max.saturating_sub(self.in_flight_elsewhere(key)))?;
+        let slot = self
+            .in_flight
+            .enter(hash, max.saturating_sub(self.in_flight_elsewhere(key)))?;
         if peers > 1 && self.in_flight.count(hash) * peers > u64::from(max) {
             self.shared.outbox.add(|outbox| outbox.add_crowded(key));
         }

@@ -14,7 +14,13 @@ fn limiter() -> (Arc<Limiter>, Instant) {
 }
 
 fn rate(per: LimitKeySource, rate: &str, burst: u32) -> RateLimit {
-    RateLimit::new(per, rate.parse().unwrap(), NonZeroU32::new(burst).unwrap(), LIMITED_STATUS_DEFAULT).unwrap()
+    RateLimit::new(
+        per,
+        rate.parse().unwrap(),
+        NonZeroU32::new(burst).unwrap(),
+        LIMITED_STATUS_DEFAULT,
+    )
+    .unwrap()
 }
 
 fn connections(per: LimitKeySource, max: u32) -> ConnectionLimit {
@@ -61,10 +67,16 @@ fn each_limit_has_its_own_counters() {
     let (limiter, now) = limiter();
     let limit = rate(CLIENT, "1/m", 1);
     assert_eq!(limiter.pass(ROUTE, &limit, client("203.0.113.7"), now), Ok(()));
-    assert_eq!(limiter.pass(ROUTE, &limit.clone(), client("203.0.113.7"), now), Err(Duration::from_secs(60)));
+    assert_eq!(
+        limiter.pass(ROUTE, &limit.clone(), client("203.0.113.7"), now),
+        Err(Duration::from_secs(60))
+    );
     assert_eq!(
         limiter.left(ROUTE, &limit, client("203.0.113.8"), now),
-        RateLimitStatus { requests: 1, wait: Duration::ZERO }
+        RateLimitStatus {
+            requests: 1,
+            wait: Duration::ZERO
+        }
     );
     for (scope, limit, key) in [
         (ROUTE, &limit, client("203.0.113.8")),
@@ -74,7 +86,11 @@ fn each_limit_has_its_own_counters() {
         (ROUTE, &limit, LimitKey::Field(b"203.0.113.7")),
         (ROUTE, &limit, LimitKey::All),
     ] {
-        assert_eq!(limiter.pass(scope, limit, key, now), Ok(()), "{scope:?} {limit:?} {key:?}");
+        assert_eq!(
+            limiter.pass(scope, limit, key, now),
+            Ok(()),
+            "{scope:?} {limit:?} {key:?}"
+        );
     }
 }
 
@@ -118,8 +134,15 @@ fn a_full_limiter_stays_within_its_memory_limit() {
         let _ = limiter.pass(ROUTE, &requests, key, now);
         permits.extend(limiter.enter(ROUTE, &concurrency, key));
     }
-    assert!(limiter.forgotten() > 0 && limiter.uncounted() > 0, "the limiter must be full");
-    assert!(limiter.bytes() > 56 << 20 && limiter.bytes() <= LIMITER_BYTES_MAX, "{}", limiter.bytes());
+    assert!(
+        limiter.forgotten() > 0 && limiter.uncounted() > 0,
+        "the limiter must be full"
+    );
+    assert!(
+        limiter.bytes() > 56 << 20 && limiter.bytes() <= LIMITER_BYTES_MAX,
+        "{}",
+        limiter.bytes()
+    );
 }
 
 proptest! {

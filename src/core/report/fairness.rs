@@ -10,7 +10,9 @@ pub fn fairness(work: impl IntoIterator<Item = (u64, f64)>) -> Option<f64> {
 /// Returns the fairness index of nodes that were not all there for the same time, each with its work, its weight and
 /// this time. The rate of its work is compared, and counts for as long as the node was there.
 pub(super) fn fairness_over_time(work: impl IntoIterator<Item = (u64, f64, f64)>) -> Option<f64> {
-    let shares = work.into_iter().filter(|(_, weight, time)| *weight > 0.0 && *time > 0.0);
+    let shares = work
+        .into_iter()
+        .filter(|(_, weight, time)| *weight > 0.0 && *time > 0.0);
     let (times, sum, squares) = shares.fold((0.0, 0.0, 0.0), |(times, sum, squares), (work, weight, time)| {
         let share = work as f64 / weight;
         (times + time, sum + share, squares + share * share / time)
@@ -37,7 +39,13 @@ mod tests {
 
     #[test]
     fn a_node_does_its_share_while_it_is_there() {
-        near(fairness_over_time([(2_400, 1.0, 24.0), (2_400, 1.0, 24.0), (600, 2.0, 3.0)]), 1.0);
-        near(fairness_over_time([(2_400, 1.0, 24.0), (0, 1.0, 24.0), (9, 1.0, 0.0)]), 0.5);
+        near(
+            fairness_over_time([(2_400, 1.0, 24.0), (2_400, 1.0, 24.0), (600, 2.0, 3.0)]),
+            1.0,
+        );
+        near(
+            fairness_over_time([(2_400, 1.0, 24.0), (0, 1.0, 24.0), (9, 1.0, 0.0)]),
+            0.5,
+        );
     }
 }

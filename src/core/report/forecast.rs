@@ -72,7 +72,10 @@ fn format_minutes(ms: u64) -> String {
 pub fn forecast(series: &TimeSeries, steps: usize) -> Result<Forecast, ForecastError> {
     let values = &series.values[series.values.len().saturating_sub(VALUES_MAX)..];
     if values.len() < VALUES_MIN {
-        return Err(ForecastError::TooFewValues { values: values.len(), step_ms: series.step_ms });
+        return Err(ForecastError::TooFewValues {
+            values: values.len(),
+            step_ms: series.step_ms,
+        });
     }
     let day = usize::try_from(DAY_MS / series.step_ms.max(1)).unwrap_or(usize::MAX);
     let is_daily = day > 1 && DAY_MS.is_multiple_of(series.step_ms) && values.len() >= day.saturating_mul(2);
@@ -83,14 +86,23 @@ pub fn forecast(series: &TimeSeries, steps: usize) -> Result<Forecast, ForecastE
         let daily = is_daily.then(|| predict_daily(values, day, steps)).flatten();
         daily.or_else(|| predict(values, steps)).ok_or(ForecastError::NoModel)?
     };
-    let points = predicted.into_iter().zip(1..).map(|((value, low, high), step)| ForecastPoint {
-        at_ms: series.last_at_ms + step * series.step_ms,
-        value: value.max(0.0),
-        low: low.max(0.0),
-        high: high.max(0.0),
-    });
+    let points = predicted
+        .into_iter()
+        .zip(1..)
+        .map(|((value, low, high), step)| ForecastPoint {
+            at_ms: series.last_at_ms + step * series.step_ms,
+            value: value.max(0.0),
+            low: low.max(0.0),
+            high: high.max(0.0),
+        });
     let points = points.collect();
-    Ok(Forecast { points, level: LEVEL, is_daily, values: values.len(), step_s: series.step_ms / 1_000 })
+    Ok(Forecast {
+        points,
+        level: LEVEL,
+        is_daily,
+        values: values.len(),
+        step_s: series.step_ms / 1_000,
+    })
 }
 
 /// Forecasts the next `steps` values of a series, each with both ends of its interval; `None` if a result is not
@@ -101,7 +113,10 @@ fn predict(values: &[f64], steps: usize) -> Option<Vec<(f64, f64, f64)>> {
         (step.value, step.value - margin, step.value + margin)
     });
     let ahead: Vec<(f64, f64, f64)> = ahead.collect();
-    ahead.iter().all(|(value, low, high)| value.is_finite() && low.is_finite() && high.is_finite()).then_some(ahead)
+    ahead
+        .iter()
+        .all(|(value, low, high)| value.is_finite() && low.is_finite() && high.is_finite())
+        .then_some(ahead)
 }
 
 /// Works as [`predict`] for values that repeat every `day` steps: removes the daily pattern, forecasts the rest, and
@@ -109,10 +124,19 @@ fn predict(values: &[f64], steps: usize) -> Option<Vec<(f64, f64, f64)>> {
 fn predict_daily(values: &[f64], day: usize, steps: usize) -> Option<Vec<(f64, f64, f64)>> {
     let parts = stlrs::Mstl::fit(values, &[day]).ok()?;
     let pattern = parts.seasonal().first()?;
-    let rest: Vec<f64> = parts.trend().iter().zip(parts.remainder()).map(|(trend, noise)| trend + noise).collect();
+    let rest: Vec<f64> = parts
+        .trend()
+        .iter()
+        .zip(parts.remainder())
+        .map(|(trend, noise)| trend + noise)
+        .collect();
     let last_day = pattern.get(pattern.len().checked_sub(day)?..)?;
     let ahead = predict(&rest, steps)?.into_iter().zip(last_day.iter().cycle());
-    Some(ahead.map(|((value, low, high), hour)| (value + hour, low + hour, high + hour)).collect())
+    Some(
+        ahead
+            .map(|((value, low, high), hour)| (value + hour, low + hour, high + hour))
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -123,7 +147,11 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn series(values: Vec<f64>, step_ms: u64) -> TimeSeries {
-        TimeSeries { last_at_ms: values.len() as u64 * step_ms, step_ms, values }
+        TimeSeries {
+            last_at_ms: values.len() as u64 * step_ms,
+            step_ms,
+            values,
+        }
     }
 
     #[test]
@@ -135,7 +163,10 @@ mod tests {
         assert_eq!((result.points.len(), result.is_daily, result.step_s), (12, false, 300));
         for (ahead, point) in result.points.iter().enumerate() {
             let expected = expected(100 + ahead);
-            assert!(point.low <= expected && expected <= point.high, "{expected} at {ahead}: {point:?}");
+            assert!(
+                point.low <= expected && expected <= point.high,
+                "{expected} at {ahead}: {point:?}"
+            );
             assert!((point.value / expected - 1.0).abs() < 0.05, "{expected}: {point:?}");
         }
     }
@@ -144,7 +175,9 @@ mod tests {
     fn a_daily_pattern_is_used_after_two_days() {
         let mut rng = Rng::from_seed(2);
         let expected = |hour: usize| 500.0 + 400.0 * (hour as f64 / 24.0 * std::f64::consts::TAU).sin();
-        let values = (0..96).map(|hour| expected(hour) + 20.0 * (rng.fraction() - 0.5)).collect();
+        let values = (0..96)
+            .map(|hour| expected(hour) + 20.0 * (rng.fraction() - 0.5))
+            .collect();
         let result = forecast(&series(values, HOUR_MS), 24).unwrap();
         assert!(result.is_daily);
         for (ahead, point) in result.points.iter().enumerate() {
@@ -169,7 +202,11 @@ mod tests {
                 300_000,
                 "it needs 12 consecutive samples of 5 minutes each, and has 11 so far. Try again in 5 minutes.",
             ),
-            (11, 60_000, "it needs 12 consecutive samples of 1 minute each, and has 11 so far. Try again in 1 minute."),
+            (
+                11,
+                60_000,
+                "it needs 12 consecutive samples of 1 minute each, and has 11 so far. Try again in 1 minute.",
+            ),
         ] {
             assert_eq!(ForecastError::TooFewValues { values, step_ms }.to_string(), expected);
         }
@@ -177,12 +214,26 @@ mod tests {
 
     #[test]
     fn forecasts_need_enough_samples_and_are_never_negative() {
-        let too_few = ForecastError::TooFewValues { values: 11, step_ms: HOUR_MS };
+        let too_few = ForecastError::TooFewValues {
+            values: 11,
+            step_ms: HOUR_MS,
+        };
         assert_eq!(forecast(&series(vec![1.0; 11], HOUR_MS), 3), Err(too_few));
         let constant = forecast(&series(vec![7.0; 30], HOUR_MS), 3).unwrap();
-        assert!(constant.points.iter().all(|point| (point.low, point.value, point.high) == (7.0, 7.0, 7.0)));
+        assert!(
+            constant
+                .points
+                .iter()
+                .all(|point| (point.low, point.value, point.high) == (7.0, 7.0, 7.0))
+        );
         let falling = (0..40).map(|at| 400.0 - 10.0 * f64::from(at)).collect();
         let falling = forecast(&series(falling, HOUR_MS), 24).unwrap();
-        assert!(falling.points.iter().all(|point| 0.0 <= point.low && point.low <= point.high), "{falling:?}");
+        assert!(
+            falling
+                .points
+                .iter()
+                .all(|point| 0.0 <= point.low && point.low <= point.high),
+            "{falling:?}"
+        );
     }
 }

@@ -54,17 +54,26 @@ impl TimeSeries {
         // over all nodes.
         let mut by_step: BTreeMap<u64, BTreeMap<&str, (f64, u32)>> = BTreeMap::new();
         for sample in samples {
-            let Some(value) = figure.value_of(sample).filter(|value| value.is_finite()) else { continue };
+            let Some(value) = figure.value_of(sample).filter(|value| value.is_finite()) else {
+                continue;
+            };
             let step = sample.at_ms / step_ms;
             if (step + 1) * step_ms > now_ms {
                 continue;
             }
-            let mean = by_step.entry(step).or_default().entry(sample.node.as_str()).or_insert((0.0, 0));
+            let mean = by_step
+                .entry(step)
+                .or_default()
+                .entry(sample.node.as_str())
+                .or_insert((0.0, 0));
             *mean = (mean.0 + value, mean.1 + 1);
         }
-        let sums = by_step
-            .into_iter()
-            .map(|(step, nodes)| (step, nodes.values().map(|(sum, count)| sum / f64::from(*count)).sum::<f64>()));
+        let sums = by_step.into_iter().map(|(step, nodes)| {
+            (
+                step,
+                nodes.values().map(|(sum, count)| sum / f64::from(*count)).sum::<f64>(),
+            )
+        });
         let mut values: Vec<f64> = Vec::new();
         let mut last: Option<(u64, f64)> = None;
         for (step, value) in sums {
@@ -79,7 +88,11 @@ impl TimeSeries {
             last = Some((step, value));
         }
         let (last, _) = last?;
-        Some(Self { last_at_ms: last * step_ms, step_ms, values })
+        Some(Self {
+            last_at_ms: last * step_ms,
+            step_ms,
+            values,
+        })
     }
 }
 
@@ -118,7 +131,14 @@ pub(super) mod tests {
             sample("a", 120_000, 99.0),
         ];
         let series = TimeSeries::from_samples(&samples, SeriesMetric::Connections, 60_000, 150_000).unwrap();
-        assert_eq!(series, TimeSeries { last_at_ms: 60_000, step_ms: 60_000, values: vec![20.0, 30.0] });
+        assert_eq!(
+            series,
+            TimeSeries {
+                last_at_ms: 60_000,
+                step_ms: 60_000,
+                values: vec![20.0, 30.0]
+            }
+        );
         let requests = TimeSeries::from_samples(&samples, SeriesMetric::RequestsPerSecond, 60_000, 150_000).unwrap();
         assert_eq!(requests.values, [20.0, 10.0]);
     }
@@ -126,7 +146,10 @@ pub(super) mod tests {
     #[test]
     fn only_short_gaps_are_filled() {
         let at = |steps: &[u64]| {
-            let samples: Vec<NodeSample> = steps.iter().map(|step| sample("a", step * 30_000, *step as f64)).collect();
+            let samples: Vec<NodeSample> = steps
+                .iter()
+                .map(|step| sample("a", step * 30_000, *step as f64))
+                .collect();
             TimeSeries::from_samples(&samples, SeriesMetric::Connections, 30_000, u64::MAX / 2)
                 .map(|series| series.values)
         };

@@ -66,7 +66,10 @@ impl Smoothing {
             .map(|_| {
                 trend *= phi;
                 value += trend;
-                let step = Prediction { value, deviation: variance.sqrt() };
+                let step = Prediction {
+                    value,
+                    deviation: variance.sqrt(),
+                };
                 // The error of this step affects later ones through the level and the trend.
                 fading = phi * (1.0 + fading);
                 variance += self.variance * (alpha + beta * fading).powi(2);
@@ -107,7 +110,15 @@ fn fit_shape(shape: ModelShape, values: &[f64]) -> (f64, Smoothing) {
     // A series that a model fits without any error must not win by an infinite margin.
     let likelihood = count * (error / count).max(f64::MIN_POSITIVE).ln();
     let criterion = likelihood + 2.0 * free + 2.0 * free * (free + 1.0) / (count - free - 1.0).max(1.0);
-    (criterion, Smoothing { parameters: best, level, trend, variance })
+    (
+        criterion,
+        Smoothing {
+            parameters: best,
+            level,
+            trend,
+            variance,
+        },
+    )
 }
 
 /// Returns smoothing parameters that differ from `from` in one value by `width`, each within its bounds.
@@ -117,7 +128,11 @@ fn neighbors(shape: ModelShape, from: SmoothingParameters, width: f64) -> impl I
         let beta = (from.beta + by).clamp(0.0, from.alpha);
         let phi = (from.phi + by * (DAMPING.1 - DAMPING.0)).clamp(DAMPING.0, DAMPING.1);
         let changed = [
-            Some(SmoothingParameters { alpha, beta: from.beta.min(alpha), ..from }),
+            Some(SmoothingParameters {
+                alpha,
+                beta: from.beta.min(alpha),
+                ..from
+            }),
             (shape != ModelShape::Level).then_some(SmoothingParameters { beta, ..from }),
             (shape == ModelShape::DampedTrend).then_some(SmoothingParameters { phi, ..from }),
         ];
@@ -168,12 +183,16 @@ mod tests {
     /// Returns the values of `truth` with random noise of this width.
     fn noisy(count: usize, width: f64, truth: impl Fn(f64) -> f64) -> Vec<f64> {
         let mut rng = Rng::from_seed(7);
-        (0..count).map(|at| truth(at as f64) + width * (rng.fraction() - 0.5)).collect()
+        (0..count)
+            .map(|at| truth(at as f64) + width * (rng.fraction() - 0.5))
+            .collect()
     }
 
     #[test]
     fn a_linear_trend_continues_and_noise_is_averaged() {
-        let line = Smoothing::fit(&noisy(100, 1.0, |at| 50.0 + 3.0 * at)).unwrap().predict(10);
+        let line = Smoothing::fit(&noisy(100, 1.0, |at| 50.0 + 3.0 * at))
+            .unwrap()
+            .predict(10);
         assert!((line[9].value - (50.0 + 3.0 * 109.0)).abs() < 3.0, "{line:?}");
         let noise = Smoothing::fit(&noisy(200, 10.0, |_| 80.0)).unwrap().predict(10);
         assert!(noise.iter().all(|step| (step.value - 80.0).abs() < 2.0), "{noise:?}");
@@ -192,9 +211,15 @@ mod tests {
             })
             .collect();
         let steps = Smoothing::fit(&walk).unwrap().predict(16);
-        assert!((steps[0].value - walk[299]).abs() < 1.0, "the last value is the best prediction: {steps:?}");
+        assert!(
+            (steps[0].value - walk[299]).abs() < 1.0,
+            "the last value is the best prediction: {steps:?}"
+        );
         // The error of a random walk grows with the square root of its steps.
-        assert!((steps[15].deviation / steps[0].deviation / 4.0 - 1.0).abs() < 0.25, "{steps:?}");
+        assert!(
+            (steps[15].deviation / steps[0].deviation / 4.0 - 1.0).abs() < 0.25,
+            "{steps:?}"
+        );
     }
 
     #[test]
@@ -209,12 +234,20 @@ mod tests {
                     level + 4.0 * (rng.fraction() - 0.5)
                 })
                 .collect();
-            for (step, truth) in Smoothing::fit(&values[..72]).unwrap().predict(8).iter().zip(&values[72..]) {
+            for (step, truth) in Smoothing::fit(&values[..72])
+                .unwrap()
+                .predict(8)
+                .iter()
+                .zip(&values[72..])
+            {
                 inside += i32::from((truth - step.value).abs() <= 1.645 * step.deviation);
                 all += 1;
             }
         }
         let share = f64::from(inside) / f64::from(all);
-        assert!((0.84..=0.96).contains(&share), "{share} of the values are within the 90 % interval");
+        assert!(
+            (0.84..=0.96).contains(&share),
+            "{share} of the values are within the 90 % interval"
+        );
     }
 }

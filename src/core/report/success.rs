@@ -39,7 +39,10 @@ mod tests {
             (200, 900, None, 0, 0.0),
         ] {
             let score = success_score(responses, errors, response, moves);
-            assert!((score - expected).abs() < 1e-9, "{errors} of {responses}, {response:?}, {moves}: {score}");
+            assert!(
+                (score - expected).abs() < 1e-9,
+                "{errors} of {responses}, {response:?}, {moves}: {score}"
+            );
         }
     }
 }

@@ -23,7 +23,11 @@ pub fn nodes_lacking_values(samples: &[NodeSample]) -> BTreeSet<NodeId> {
     for sample in samples.iter().filter(|sample| sample.latency_ms.is_some()) {
         *counts.entry(&sample.node).or_default() += 1;
     }
-    counts.into_iter().filter(|(_, count)| *count < POINTS_MIN).map(|(node, _)| node.clone()).collect()
+    counts
+        .into_iter()
+        .filter(|(_, count)| *count < POINTS_MIN)
+        .map(|(node, _)| node.clone())
+        .collect()
 }
 
 /// Number of connections per node above which a region needs another node.
@@ -177,13 +181,23 @@ struct NodeTotals {
 /// Creates the report on a period. Data about nodes that are no longer in the catalog counts only for their regions and
 /// pools.
 pub fn create_report(evidence: &ReportInputs<'_>) -> Report {
-    let ReportInputs { period_hours, nodes, samples, finer, speed_tests, events } = *evidence;
+    let ReportInputs {
+        period_hours,
+        nodes,
+        samples,
+        finer,
+        speed_tests,
+        events,
+    } = *evidence;
     let has_finer: BTreeSet<&NodeId> = finer.iter().map(|sample| &sample.node).collect();
     let mut by_node: BTreeMap<&NodeId, NodeTotals> =
         nodes.iter().map(|node| (&node.node, NodeTotals::default())).collect();
     let mut by_region: BTreeMap<RegionName, (RegionReport, WeightedMean, WeightedMean)> = BTreeMap::new();
     let mut by_pool: BTreeMap<PoolName, PoolReport> = BTreeMap::new();
-    let mut summary = ReportSummary { node_count: nodes.len(), ..ReportSummary::default() };
+    let mut summary = ReportSummary {
+        node_count: nodes.len(),
+        ..ReportSummary::default()
+    };
     for node in nodes {
         let region = &mut by_region.entry(node.region.clone()).or_default().0;
         region.node_count += 1;
@@ -218,11 +232,18 @@ pub fn create_report(evidence: &ReportInputs<'_>) -> Report {
         }
     }
     for test in speed_tests {
-        let SpeedTestSubject::Node { node, .. } = &test.of else { continue };
-        by_region.entry(test.region.clone()).or_default().2.add(test.download_mbps, 1.0);
+        let SpeedTestSubject::Node { node, .. } = &test.of else {
+            continue;
+        };
+        by_region
+            .entry(test.region.clone())
+            .or_default()
+            .2
+            .add(test.download_mbps, 1.0);
         if let Some(node) = by_node.get_mut(node) {
             node.speed.add(test.download_mbps, 1.0);
-            node.speeds.extend(test.download_mbps.map(|mbps| (test.at_ms as f64 / HOUR_MS, mbps)));
+            node.speeds
+                .extend(test.download_mbps.map(|mbps| (test.at_ms as f64 / HOUR_MS, mbps)));
         }
     }
     for plan in completed_moves(events) {
@@ -244,7 +265,12 @@ pub fn create_report(evidence: &ReportInputs<'_>) -> Report {
         .map(|(id, gathered)| {
             let avg_response_ms = gathered.response.get();
             let response = avg_response_ms.map(|ms| Duration::from_secs_f64(ms / 1e3));
-            let NodeReport { requests, errors, moves, .. } = gathered.report;
+            let NodeReport {
+                requests,
+                errors,
+                moves,
+                ..
+            } = gathered.report;
             let report = NodeReport {
                 success_score: round_hundredths(success_score(requests, errors, response, moves)),
                 avg_response_ms,
@@ -262,10 +288,24 @@ pub fn create_report(evidence: &ReportInputs<'_>) -> Report {
     let by_region = by_region
         .into_iter()
         .map(|(name, (region, latency, speed))| {
-            (name, RegionReport { avg_latency_ms: latency.get(), avg_speed_mbps: speed.get(), ..region })
+            (
+                name,
+                RegionReport {
+                    avg_latency_ms: latency.get(),
+                    avg_speed_mbps: speed.get(),
+                    ..region
+                },
+            )
         })
         .collect();
-    let mut report = Report { period_hours, summary, by_region, by_pool, nodes: reports, recommendations: Vec::new() };
+    let mut report = Report {
+        period_hours,
+        summary,
+        by_region,
+        by_pool,
+        nodes: reports,
+        recommendations: Vec::new(),
+    };
     report.recommendations = recommendations(&report);
     report
 }
@@ -298,11 +338,11 @@ fn latency_point(sample: &NodeSample) -> Option<(f64, f64)> {
 fn completed_moves(events: &[Event]) -> impl Iterator<Item = &PlanEvent> {
     let mut seen = BTreeSet::new();
     events.iter().filter_map(move |event| match &event.happened {
-        EventKind::PlanEnded { plan, outcome: PlanOutcome::Done, .. }
-            if plan.plan == PlanKind::Move && seen.insert(&plan.intent) =>
-        {
-            Some(plan)
-        }
+        EventKind::PlanEnded {
+            plan,
+            outcome: PlanOutcome::Done,
+            ..
+        } if plan.plan == PlanKind::Move && seen.insert(&plan.intent) => Some(plan),
         _ => None,
     })
 }
@@ -312,14 +352,20 @@ fn recommendations(report: &Report) -> Vec<String> {
     for (name, region) in &report.by_region {
         let per_node = region.total_connections as f64 / region.node_count.max(1) as f64;
         if region.node_count > 0 && per_node > CONNECTIONS_PER_NODE_MANY {
-            all.push(format!("add nodes to region {name}: it has {per_node:.0} connections per node"));
+            all.push(format!(
+                "add nodes to region {name}: it has {per_node:.0} connections per node"
+            ));
         }
         if let Some(mbps) = region.avg_speed_mbps.filter(|mbps| *mbps < SPEED_MBPS_SLOW) {
-            all.push(format!("add nodes to region {name}, or check their servers: average speed is {mbps:.1} Mbit/s"));
+            all.push(format!(
+                "add nodes to region {name}, or check their servers: average speed is {mbps:.1} Mbit/s"
+            ));
         }
         if region.failover_events >= MOVES_MANY {
             let moves = region.failover_events;
-            all.push(format!("check the servers of region {name}: nodes were moved {moves} times"));
+            all.push(format!(
+                "check the servers of region {name}: nodes were moved {moves} times"
+            ));
         }
     }
     for (id, node) in &report.nodes {
@@ -330,7 +376,10 @@ fn recommendations(report: &Report) -> Vec<String> {
         if let Some(percent) = node.up_percent.filter(|percent| *percent < UP_PERCENT_LEAST) {
             all.push(format!("check node {id}: it was up {percent:.1} % of the time"));
         }
-        if node.speed_trend.is_some_and(|trend| trend.direction == TrendDirection::Falling) {
+        if node
+            .speed_trend
+            .is_some_and(|trend| trend.direction == TrendDirection::Falling)
+        {
             all.push(format!("check node {id}: its speed tests are getting slower"));
         }
     }
@@ -349,7 +398,15 @@ fn recommendations(report: &Report) -> Vec<String> {
 
 /// Returns the percentage of errors; `None` if there were no requests.
 fn error_percent(errors: u64, requests: u64) -> Option<f64> {
-    (requests > 0).then(|| round_hundredths(Traffic { tries: requests, errors }.error_percent()))
+    (requests > 0).then(|| {
+        round_hundredths(
+            Traffic {
+                tries: requests,
+                errors,
+            }
+            .error_percent(),
+        )
+    })
 }
 
 #[cfg(test)]
@@ -359,18 +416,33 @@ mod tests {
 
     fn node(node: &str, region: &str, weight: f64, connections: u32) -> ReportedNode {
         let (node, region) = (node.parse().unwrap(), region.parse().unwrap());
-        ReportedNode { node, pool: "web".parse().unwrap(), region, weight, connections }
+        ReportedNode {
+            node,
+            pool: "web".parse().unwrap(),
+            region,
+            weight,
+            connections,
+        }
     }
 
     fn report_of(nodes: &[ReportedNode], samples: &[NodeSample]) -> Report {
-        create_report(&ReportInputs { period_hours: 24.0, nodes, samples, finer: &[], speed_tests: &[], events: &[] })
+        create_report(&ReportInputs {
+            period_hours: 24.0,
+            nodes,
+            samples,
+            finer: &[],
+            speed_tests: &[],
+            events: &[],
+        })
     }
 
     #[test]
     fn a_trend_uses_finer_samples_if_others_are_too_few() {
         let nodes = [node("a", "us", 1.0, 0), node("b", "us", 1.0, 0)];
-        let measured =
-            |node: &str, at_ms: u64, ms: f64| NodeSample { latency_ms: Some(ms), ..sample(node, at_ms, 1.0) };
+        let measured = |node: &str, at_ms: u64, ms: f64| NodeSample {
+            latency_ms: Some(ms),
+            ..sample(node, at_ms, 1.0)
+        };
         let samples: Vec<NodeSample> = (0..4).map(|hour| measured("b", hour * 3_600_000, 9.0)).collect();
         let samples = [samples, vec![measured("a", 3 * 3_600_000, 20.0), sample("c", 0, 1.0)]].concat();
         assert_eq!(
@@ -378,7 +450,9 @@ mod tests {
             [nodes[0].node.clone()].into(),
             "node c has no measured values at all"
         );
-        let finer: Vec<NodeSample> = (0..5).map(|at| measured("a", at * 30_000, 10.0 + 5.0 * at as f64)).collect();
+        let finer: Vec<NodeSample> = (0..5)
+            .map(|at| measured("a", at * 30_000, 10.0 + 5.0 * at as f64))
+            .collect();
         let inputs = ReportInputs {
             period_hours: 24.0,
             nodes: &nodes,
@@ -388,26 +462,54 @@ mod tests {
             events: &[],
         };
         assert_eq!(create_report(&inputs).nodes["a"].latency_trend, None);
-        let report = create_report(&ReportInputs { finer: &finer, ..inputs });
+        let report = create_report(&ReportInputs {
+            finer: &finer,
+            ..inputs
+        });
         let direction = |node: &str| report.nodes[node].latency_trend.map(|trend| trend.direction);
-        assert_eq!((direction("a"), direction("b")), (Some(TrendDirection::Rising), Some(TrendDirection::Steady)));
-        assert_eq!(report.nodes["a"].requests, 300, "requests of the finer samples are not counted again");
+        assert_eq!(
+            (direction("a"), direction("b")),
+            (Some(TrendDirection::Rising), Some(TrendDirection::Steady))
+        );
+        assert_eq!(
+            report.nodes["a"].requests, 300,
+            "requests of the finer samples are not counted again"
+        );
         assert_eq!(report.nodes["a"].avg_latency_ms, Some(20.0));
     }
 
     #[test]
     fn recommendations_name_errors_downtime_and_uneven_load() {
-        let nodes = [node("a", "us", 1.0, 120), node("b", "us", 1.0, 3), node("c", "uk", 1.0, 0)];
+        let nodes = [
+            node("a", "us", 1.0, 120),
+            node("b", "us", 1.0, 3),
+            node("c", "uk", 1.0, 0),
+        ];
         let mut samples = Vec::new();
         for at in 0..20 {
             let errors = 30;
-            samples.push(NodeSample { errors, up_percent: Some(90.0), ..sample("a", at * 30_000, 1.0) });
-            samples.push(NodeSample { requests: 3, up_percent: Some(100.0), ..sample("b", at * 30_000, 1.0) });
-            samples.push(NodeSample { requests: 0, ..sample("c", at * 30_000, 0.0) });
+            samples.push(NodeSample {
+                errors,
+                up_percent: Some(90.0),
+                ..sample("a", at * 30_000, 1.0)
+            });
+            samples.push(NodeSample {
+                requests: 3,
+                up_percent: Some(100.0),
+                ..sample("b", at * 30_000, 1.0)
+            });
+            samples.push(NodeSample {
+                requests: 0,
+                ..sample("c", at * 30_000, 0.0)
+            });
         }
         let report = report_of(&nodes, &samples);
         assert_eq!(
-            (report.summary.requests, report.summary.errors, report.summary.total_connections),
+            (
+                report.summary.requests,
+                report.summary.errors,
+                report.summary.total_connections
+            ),
             (6_060, 600, 123)
         );
         assert_eq!(report.by_region["us"].node_count, 2);
@@ -425,19 +527,33 @@ mod tests {
 
     #[test]
     fn the_fairness_of_a_pool_ignores_the_time_before_a_node_joined_it() {
-        let nodes = [node("a", "us", 1.0, 0), node("moved", "us", 1.0, 0), node("new", "us", 1.0, 0)];
+        let nodes = [
+            node("a", "us", 1.0, 0),
+            node("moved", "us", 1.0, 0),
+            node("new", "us", 1.0, 0),
+        ];
         let mut samples = Vec::new();
         for at in 0..20 {
             samples.push(sample("a", at * 30_000, 1.0));
             if at < 10 {
                 let pool = "files".parse().unwrap();
-                samples.push(NodeSample { pool, requests: 90_000, ..sample("moved", at * 30_000, 1.0) });
+                samples.push(NodeSample {
+                    pool,
+                    requests: 90_000,
+                    ..sample("moved", at * 30_000, 1.0)
+                });
             } else {
                 samples.extend(["moved", "new"].map(|node| sample(node, at * 30_000, 1.0)));
             }
         }
         let report = report_of(&nodes, &samples);
-        assert_eq!(report.by_pool["web"], PoolReport { requests: 40 * 300, fairness: Some(1.0) });
+        assert_eq!(
+            report.by_pool["web"],
+            PoolReport {
+                requests: 40 * 300,
+                fairness: Some(1.0)
+            }
+        );
         assert_eq!(report.recommendations, Vec::<String>::new());
     }
 
@@ -451,7 +567,12 @@ mod tests {
             });
             serde_json::from_value(plan).unwrap()
         };
-        let events = [ended("i7", "done"), ended("i7", "done"), ended("i8", "rolled_back"), ended("i9", "failed")];
+        let events = [
+            ended("i7", "done"),
+            ended("i7", "done"),
+            ended("i8", "rolled_back"),
+            ended("i9", "failed"),
+        ];
         let nodes = [node("a", "us", 1.0, 0)];
         let inputs = ReportInputs {
             period_hours: 24.0,
@@ -469,7 +590,13 @@ mod tests {
     fn an_idle_cluster_has_no_recommendations() {
         let report = report_of(&[node("a", "us", 1.0, 0)], &[]);
         assert_eq!(report.recommendations, Vec::<String>::new());
-        assert_eq!(report.nodes["a"], NodeReport { success_score: 100.0, ..NodeReport::default() });
+        assert_eq!(
+            report.nodes["a"],
+            NodeReport {
+                success_score: 100.0,
+                ..NodeReport::default()
+            }
+        );
         assert_eq!(report.summary.error_percent, None);
     }
 
@@ -482,9 +609,18 @@ mod tests {
 
     #[test]
     fn regions_have_all_errors_of_the_summary() {
-        let late = NodeSample { region: "ap".parse().unwrap(), requests: 0, errors: 2, ..sample("gone", 0, 1.0) };
+        let late = NodeSample {
+            region: "ap".parse().unwrap(),
+            requests: 0,
+            errors: 2,
+            ..sample("gone", 0, 1.0)
+        };
         let report = report_of(&[node("a", "us", 1.0, 0)], &[late]);
-        let by_region: Vec<_> = report.by_region.iter().map(|(name, region)| (name.as_str(), region.errors)).collect();
+        let by_region: Vec<_> = report
+            .by_region
+            .iter()
+            .map(|(name, region)| (name.as_str(), region.errors))
+            .collect();
         assert_eq!((report.summary.errors, by_region), (2, vec![("ap", 2), ("us", 0)]));
     }
 
@@ -498,7 +634,10 @@ mod tests {
         };
         for (requests, regions, pools) in [(0, &["us"][..], &["web"][..]), (3, &["ap", "us"], &["regions", "web"])] {
             let report = report_of(&[node("a", "us", 1.0, 0)], &[removed(requests)]);
-            assert_eq!(report.by_region.keys().map(RegionName::as_str).collect::<Vec<_>>(), regions);
+            assert_eq!(
+                report.by_region.keys().map(RegionName::as_str).collect::<Vec<_>>(),
+                regions
+            );
             assert_eq!(report.by_pool.keys().map(PoolName::as_str).collect::<Vec<_>>(), pools);
         }
     }

@@ -13,10 +13,22 @@ pub fn format_count<N: Copy + Display + From<u8> + PartialEq>(count: N, noun: &s
 
 impl Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ReportSummary { node_count, total_connections, requests, errors, error_percent, failover_events, .. } =
-            self.summary;
+        let ReportSummary {
+            node_count,
+            total_connections,
+            requests,
+            errors,
+            error_percent,
+            failover_events,
+            ..
+        } = self.summary;
         writeln!(f, "Last {} h", self.period_hours)?;
-        write!(f, "  {}, {}", format_count(requests, "request"), format_count(errors, "error"))?;
+        write!(
+            f,
+            "  {}, {}",
+            format_count(requests, "request"),
+            format_count(errors, "error")
+        )?;
         if let Some(percent) = error_percent {
             write!(f, " ({percent} %)")?;
         }
@@ -29,9 +41,18 @@ impl Display for Report {
         )?;
         writeln!(f, "\nRegions")?;
         for (name, region) in &self.by_region {
-            let RegionReport { node_count, requests, errors, avg_speed_mbps, avg_latency_ms, .. } = region;
-            let (speed, latency) =
-                (format_measurement(*avg_speed_mbps, "Mbit/s"), format_measurement(*avg_latency_ms, "ms"));
+            let RegionReport {
+                node_count,
+                requests,
+                errors,
+                avg_speed_mbps,
+                avg_latency_ms,
+                ..
+            } = region;
+            let (speed, latency) = (
+                format_measurement(*avg_speed_mbps, "Mbit/s"),
+                format_measurement(*avg_latency_ms, "ms"),
+            );
             writeln!(
                 f,
                 "  {name}: {}, {}, {}, latency {latency}, speed {speed}",
@@ -43,13 +64,19 @@ impl Display for Report {
         writeln!(f, "\nPools")?;
         for (name, pool) in &self.by_pool {
             let requests = format_count(pool.requests, "request");
-            writeln!(f, "  {name}: {requests}, fairness {}", format_measurement(pool.fairness, "of 1"))?;
+            writeln!(
+                f,
+                "  {name}: {requests}, fairness {}",
+                format_measurement(pool.fairness, "of 1")
+            )?;
         }
         writeln!(f, "\nNodes")?;
         for (name, node) in &self.nodes {
             let up = format_measurement(node.up_percent, "%");
-            let (latency, speed) =
-                (format_measurement(node.avg_latency_ms, "ms"), format_measurement(node.avg_speed_mbps, "Mbit/s"));
+            let (latency, speed) = (
+                format_measurement(node.avg_latency_ms, "ms"),
+                format_measurement(node.avg_speed_mbps, "Mbit/s"),
+            );
             let (to, of) = (trend_suffix(node.latency_trend), trend_suffix(node.speed_trend));
             writeln!(
                 f,
@@ -63,7 +90,9 @@ impl Display for Report {
         if self.recommendations.is_empty() {
             writeln!(f, "  none")?;
         }
-        self.recommendations.iter().try_for_each(|words| writeln!(f, "  {words}"))
+        self.recommendations
+            .iter()
+            .try_for_each(|words| writeln!(f, "  {words}"))
     }
 }
 
@@ -86,12 +115,24 @@ mod tests {
 
     #[test]
     fn nouns_are_singular_after_1() {
-        assert_eq!(["0 nodes", "1 node", "2 nodes"], [0_usize, 1, 2].map(|count| format_count(count, "node")));
+        assert_eq!(
+            ["0 nodes", "1 node", "2 nodes"],
+            [0_usize, 1, 2].map(|count| format_count(count, "node"))
+        );
         assert_eq!(format_count(1.0, "connection"), "1 connection");
         let report = |count: u64| {
             let small = usize::try_from(count).unwrap();
-            let region = RegionReport { node_count: small, requests: count, errors: count, ..RegionReport::default() };
-            let node = NodeReport { requests: count, errors: count, ..NodeReport::default() };
+            let region = RegionReport {
+                node_count: small,
+                requests: count,
+                errors: count,
+                ..RegionReport::default()
+            };
+            let node = NodeReport {
+                requests: count,
+                errors: count,
+                ..NodeReport::default()
+            };
             Report {
                 period_hours: 24.0,
                 summary: ReportSummary {
@@ -103,7 +144,14 @@ mod tests {
                     ..ReportSummary::default()
                 },
                 by_region: [("eu".parse().unwrap(), region)].into(),
-                by_pool: [("web".parse().unwrap(), PoolReport { requests: count, fairness: None })].into(),
+                by_pool: [(
+                    "web".parse().unwrap(),
+                    PoolReport {
+                        requests: count,
+                        fairness: None,
+                    },
+                )]
+                .into(),
                 nodes: [("web-1".parse().unwrap(), node)].into(),
                 recommendations: Vec::new(),
             }
@@ -130,7 +178,9 @@ mod tests {
             ),
         ] {
             let text = report(count);
-            lines.iter().for_each(|line| assert!(text.contains(line), "{line:?} is not in\n{text}"));
+            lines
+                .iter()
+                .for_each(|line| assert!(text.contains(line), "{line:?} is not in\n{text}"));
         }
     }
 }

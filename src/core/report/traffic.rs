@@ -24,8 +24,15 @@ impl Traffic {
     /// Returns the requests and errors since `before`. If the counter is lower than before, it was restarted, and its
     /// whole value is new.
     pub fn since(self, before: Self) -> Self {
-        let before = if self.tries < before.tries { Self::default() } else { before };
-        Self { tries: self.tries - before.tries, errors: self.errors.saturating_sub(before.errors) }
+        let before = if self.tries < before.tries {
+            Self::default()
+        } else {
+            before
+        };
+        Self {
+            tries: self.tries - before.tries,
+            errors: self.errors.saturating_sub(before.errors),
+        }
     }
 
     /// Returns the percentage of errors. It never exceeds 100, although a period may have more errors than requests: a
@@ -66,7 +73,9 @@ impl<K: Clone + Ord, C: Counters> Counters for BTreeMap<K, C> {
     fn add_increase(&mut self, before: &Self, now: &Self) {
         let none = C::default();
         for (name, now) in now {
-            self.entry(name.clone()).or_default().add_increase(before.get(name).unwrap_or(&none), now);
+            self.entry(name.clone())
+                .or_default()
+                .add_increase(before.get(name).unwrap_or(&none), now);
         }
     }
 }

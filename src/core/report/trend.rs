@@ -36,22 +36,34 @@ pub struct Trend {
 /// pairs (Theil 1950, Sen 1968), so a single wrong measurement does not change it much. `None` if there are fewer than
 /// three values at different times.
 pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
-    let mut points: Vec<(f64, f64)> =
-        points.iter().copied().filter(|(at, value)| at.is_finite() && value.is_finite()).collect();
+    let mut points: Vec<(f64, f64)> = points
+        .iter()
+        .copied()
+        .filter(|(at, value)| at.is_finite() && value.is_finite())
+        .collect();
     points.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let points: Vec<(f64, f64)> = points.chunks(points.len().div_ceil(POINTS_MAX).max(1)).map(mean).collect();
+    let points: Vec<(f64, f64)> = points
+        .chunks(points.len().div_ceil(POINTS_MAX).max(1))
+        .map(mean)
+        .collect();
     let (first, last) = (points.first()?.0, points.last()?.0);
     if points.len() < POINTS_MIN || last <= first {
         return None;
     }
-    let pairs = points.iter().enumerate().flat_map(|(at, a)| points[at + 1..].iter().map(move |b| (a, b)));
+    let pairs = points
+        .iter()
+        .enumerate()
+        .flat_map(|(at, a)| points[at + 1..].iter().map(move |b| (a, b)));
     let slopes = pairs.filter(|(a, b)| b.0 > a.0).map(|(a, b)| (b.1 - a.1) / (b.0 - a.0));
     let per_hour = median(slopes.collect())?;
     let change = (per_hour * (last - first)).abs();
     let middle = median(points.iter().map(|(_, value)| *value).collect())?;
     // The mean distance of the values from the line. The median would ignore up to half of them.
     let offset = median(points.iter().map(|(at, value)| value - per_hour * at).collect())?;
-    let far: f64 = points.iter().map(|(at, value)| (value - per_hour * at - offset).abs()).sum();
+    let far: f64 = points
+        .iter()
+        .map(|(at, value)| (value - per_hour * at - offset).abs())
+        .sum();
     let wavers = far / points.len() as f64;
     let direction = if change < (STEADY_SHARE * middle.abs()).max(wavers) || change == 0.0 {
         TrendDirection::Steady
@@ -65,7 +77,9 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
 
 fn mean(points: &[(f64, f64)]) -> (f64, f64) {
     let count = points.len().max(1) as f64;
-    let (at, value) = points.iter().fold((0.0, 0.0), |sum, point| (sum.0 + point.0, sum.1 + point.1));
+    let (at, value) = points
+        .iter()
+        .fold((0.0, 0.0), |sum, point| (sum.0 + point.0, sum.1 + point.1));
     (at / count, value / count)
 }
 
@@ -83,7 +97,11 @@ mod tests {
     use super::*;
 
     fn trend_of(values: &[f64]) -> Option<Trend> {
-        let points: Vec<(f64, f64)> = values.iter().enumerate().map(|(at, value)| (at as f64, *value)).collect();
+        let points: Vec<(f64, f64)> = values
+            .iter()
+            .enumerate()
+            .map(|(at, value)| (at as f64, *value))
+            .collect();
         trend(&points)
     }
 
@@ -93,13 +111,24 @@ mod tests {
         let trend = trend_of(&with_outlier).unwrap();
         assert_eq!(trend.direction, TrendDirection::Rising);
         assert!((trend.per_hour - 4.0).abs() < 1e-9, "{trend:?}");
-        assert_eq!(trend_of(&[90.0, 80.0, 70.0, 60.0]).unwrap().direction, TrendDirection::Falling);
+        assert_eq!(
+            trend_of(&[90.0, 80.0, 70.0, 60.0]).unwrap().direction,
+            TrendDirection::Falling
+        );
     }
 
     #[test]
     fn fluctuating_values_are_steady() {
-        for values in [&[50.0, 51.0, 49.0, 50.0, 52.0][..], &[10.0, 90.0, 12.0, 88.0, 11.0, 91.0, 13.0], &[0.0; 5]] {
-            assert_eq!(trend_of(values).unwrap().direction, TrendDirection::Steady, "{values:?}");
+        for values in [
+            &[50.0, 51.0, 49.0, 50.0, 52.0][..],
+            &[10.0, 90.0, 12.0, 88.0, 11.0, 91.0, 13.0],
+            &[0.0; 5],
+        ] {
+            assert_eq!(
+                trend_of(values).unwrap().direction,
+                TrendDirection::Steady,
+                "{values:?}"
+            );
         }
     }
 

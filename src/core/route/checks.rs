@@ -115,7 +115,10 @@ struct InternedLists<T> {
 
 impl<T> Default for InternedLists<T> {
     fn default() -> Self {
-        Self { all: Vec::new(), ranges: HashMap::new() }
+        Self {
+            all: Vec::new(),
+            ranges: HashMap::new(),
+        }
     }
 }
 
@@ -126,7 +129,10 @@ impl<T: Clone + Eq + Hash> InternedLists<T> {
         }
         let from = index(self.all.len());
         self.all.extend_from_slice(list);
-        let place = ListRange { from, to: index(self.all.len()) };
+        let place = ListRange {
+            from,
+            to: index(self.all.len()),
+        };
         self.ranges.insert(list.into(), place);
         place
     }
@@ -172,24 +178,52 @@ impl ChecksBuilder {
             ConditionCheck::Share(index(self.shares.len() - 1))
         });
         let checks = [
-            self.listeners.intern_unless_indexed(listeners, indexed.listener).map(ConditionCheck::Listener),
+            self.listeners
+                .intern_unless_indexed(listeners, indexed.listener)
+                .map(ConditionCheck::Listener),
             scheme.map(ConditionCheck::Scheme),
-            self.hosts.intern_unless_indexed(server_names, false).map(ConditionCheck::ServerName),
-            self.hosts.intern_unless_indexed(hosts, indexed.host).map(ConditionCheck::Host),
-            self.paths.intern_unless_indexed(paths, indexed.path).map(ConditionCheck::Path),
-            self.methods.intern_unless_indexed(methods, false).map(ConditionCheck::Method),
-            self.headers.intern_unless_indexed(headers, false).map(ConditionCheck::Header),
-            self.names.intern_unless_indexed(cookies, false).map(ConditionCheck::Cookie),
-            self.names.intern_unless_indexed(queries, false).map(ConditionCheck::Query),
-            self.user_agents.intern_unless_indexed(user_agents, false).map(ConditionCheck::UserAgent),
-            self.clients.intern_unless_indexed(clients, false).map(ConditionCheck::Client),
-            self.regions.intern_unless_indexed(regions, false).map(ConditionCheck::Region),
-            self.domains.intern_unless_indexed(domains, false).map(ConditionCheck::Domain),
+            self.hosts
+                .intern_unless_indexed(server_names, false)
+                .map(ConditionCheck::ServerName),
+            self.hosts
+                .intern_unless_indexed(hosts, indexed.host)
+                .map(ConditionCheck::Host),
+            self.paths
+                .intern_unless_indexed(paths, indexed.path)
+                .map(ConditionCheck::Path),
+            self.methods
+                .intern_unless_indexed(methods, false)
+                .map(ConditionCheck::Method),
+            self.headers
+                .intern_unless_indexed(headers, false)
+                .map(ConditionCheck::Header),
+            self.names
+                .intern_unless_indexed(cookies, false)
+                .map(ConditionCheck::Cookie),
+            self.names
+                .intern_unless_indexed(queries, false)
+                .map(ConditionCheck::Query),
+            self.user_agents
+                .intern_unless_indexed(user_agents, false)
+                .map(ConditionCheck::UserAgent),
+            self.clients
+                .intern_unless_indexed(clients, false)
+                .map(ConditionCheck::Client),
+            self.regions
+                .intern_unless_indexed(regions, false)
+                .map(ConditionCheck::Region),
+            self.domains
+                .intern_unless_indexed(domains, false)
+                .map(ConditionCheck::Domain),
             self.ports.intern_unless_indexed(ports, false).map(ConditionCheck::Port),
-            self.regions.intern_unless_indexed(exit_regions, false).map(ConditionCheck::ExitRegion),
+            self.regions
+                .intern_unless_indexed(exit_regions, false)
+                .map(ConditionCheck::ExitRegion),
             self.times.intern_unless_indexed(times, false).map(ConditionCheck::Time),
             // Claims come late, because a signature has to be verified for them.
-            self.names.intern_unless_indexed(claims, false).map(ConditionCheck::Claim),
+            self.names
+                .intern_unless_indexed(claims, false)
+                .map(ConditionCheck::Claim),
             self.add_groups(any, seed).map(ConditionCheck::Any),
             self.add_groups(not, seed).map(ConditionCheck::Not),
             // The share comes last, so that it is drawn only for requests that match otherwise.
@@ -200,8 +234,10 @@ impl ChecksBuilder {
     }
 
     fn add_groups(&mut self, conditions: &[Conditions], seed: u64) -> Option<ListRange> {
-        let groups: Vec<ListRange> =
-            conditions.iter().map(|condition| self.add(condition, IndexedConditions::default(), seed)).collect();
+        let groups: Vec<ListRange> = conditions
+            .iter()
+            .map(|condition| self.add(condition, IndexedConditions::default(), seed))
+            .collect();
         self.groups.intern_unless_indexed(&groups, false)
     }
 
@@ -229,11 +265,15 @@ impl ChecksBuilder {
 impl ConditionChecks {
     /// Returns whether all checks of a list hold.
     pub(super) fn all_hold<F: RequestFacts + ?Sized>(&self, list: ListRange, facts: &F, rng: &mut Rng) -> bool {
-        list_items(&self.checks, list).iter().all(|&check| self.check_holds(check, facts, rng))
+        list_items(&self.checks, list)
+            .iter()
+            .all(|&check| self.check_holds(check, facts, rng))
     }
 
     fn has_host(&self, list: ListRange, name: &[u8]) -> bool {
-        list_items(&self.hosts, list).iter().any(|host| glob::matches_pattern(host.as_str().as_bytes(), name, true))
+        list_items(&self.hosts, list)
+            .iter()
+            .any(|host| glob::matches_pattern(host.as_str().as_bytes(), name, true))
     }
 
     fn check_holds<F: RequestFacts + ?Sized>(&self, check: ConditionCheck, facts: &F, rng: &mut Rng) -> bool {
@@ -250,7 +290,9 @@ impl ConditionChecks {
                     .any(|path| glob::matches_pattern(path.as_str().as_bytes(), head.path, false))
             }),
             ConditionCheck::Method(list) => of_head(&|head| {
-                list_items(&self.methods, list).iter().any(|method| method.as_str().as_bytes() == head.method)
+                list_items(&self.methods, list)
+                    .iter()
+                    .any(|method| method.as_str().as_bytes() == head.method)
             }),
             ConditionCheck::Header(list) => of_fields(&|| {
                 list_items(&self.headers, list)
@@ -275,17 +317,19 @@ impl ConditionChecks {
                 .any(|named| facts.has_claim(&named.name, &mut |value| matches_value(named, value))),
             ConditionCheck::UserAgent(list) => of_fields(&|| {
                 list_items(&self.user_agents, list).iter().any(|part| {
-                    facts.has_field("user-agent", &mut |value| memmem::find(value, part.as_bytes()).is_some())
+                    facts.has_field("user-agent", &mut |value| {
+                        memmem::find(value, part.as_bytes()).is_some()
+                    })
                 })
             }),
             ConditionCheck::Client(list) => has_client(list_items(&self.clients, list), facts),
-            ConditionCheck::Region(list) => {
-                facts.region().is_some_and(|region| list_items(&self.regions, list).contains(region))
-            }
+            ConditionCheck::Region(list) => facts
+                .region()
+                .is_some_and(|region| list_items(&self.regions, list).contains(region)),
             ConditionCheck::Domain(list) => has_domain(list_items(&self.domains, list), facts),
-            ConditionCheck::Port(list) => {
-                facts.destination().is_some_and(|to| list_items(&self.ports, list).contains(&to.address.port))
-            }
+            ConditionCheck::Port(list) => facts
+                .destination()
+                .is_some_and(|to| list_items(&self.ports, list).contains(&to.address.port)),
             ConditionCheck::ExitRegion(list) => {
                 let region = facts.destination().and_then(|to| to.exit_region.as_ref());
                 region.is_some_and(|region| list_items(&self.regions, list).contains(region))
@@ -294,12 +338,12 @@ impl ConditionChecks {
                 let now = facts.now();
                 list_items(&self.times, list).iter().any(|window| window.holds(now))
             }
-            ConditionCheck::Any(list) => {
-                list_items(&self.groups, list).iter().any(|&group| self.all_hold(group, facts, rng))
-            }
-            ConditionCheck::Not(list) => {
-                !list_items(&self.groups, list).iter().any(|&group| self.all_hold(group, facts, rng))
-            }
+            ConditionCheck::Any(list) => list_items(&self.groups, list)
+                .iter()
+                .any(|&group| self.all_hold(group, facts, rng)),
+            ConditionCheck::Not(list) => !list_items(&self.groups, list)
+                .iter()
+                .any(|&group| self.all_hold(group, facts, rng)),
             ConditionCheck::Share(at) => {
                 let (share, seed) = self.shares[at as usize];
                 is_in_share(share, facts.client(), seed, rng)
@@ -342,24 +386,45 @@ mod tests {
         let mut builder = ChecksBuilder::default();
         let first = builder.add(&when("10.0.0.0/8"), IndexedConditions::default(), 1);
         assert_eq!(builder.add(&when("10.0.0.0/8"), IndexedConditions::default(), 2), first);
-        assert_ne!(builder.add(&when("192.0.2.0/24"), IndexedConditions::default(), 3), first);
+        assert_ne!(
+            builder.add(&when("192.0.2.0/24"), IndexedConditions::default(), 3),
+            first
+        );
         let checks = builder.build();
-        assert_eq!((checks.checks.len(), checks.methods.len(), checks.clients.len()), (4, 2, 2));
+        assert_eq!(
+            (checks.checks.len(), checks.methods.len(), checks.clients.len()),
+            (4, 2, 2)
+        );
     }
 
     #[test]
     fn indexed_conditions_are_not_checked_again() {
-        let when = Conditions { hosts: vec!["a.example".parse().unwrap()], ..Conditions::default() };
-        let checked = IndexedConditions { host: true, ..IndexedConditions::default() };
+        let when = Conditions {
+            hosts: vec!["a.example".parse().unwrap()],
+            ..Conditions::default()
+        };
+        let checked = IndexedConditions {
+            host: true,
+            ..IndexedConditions::default()
+        };
         let no_checks = ListRange::default();
         assert_eq!(ChecksBuilder::default().add(&when, checked, 1), no_checks);
-        assert_ne!(ChecksBuilder::default().add(&when, IndexedConditions::default(), 1), no_checks);
+        assert_ne!(
+            ChecksBuilder::default().add(&when, IndexedConditions::default(), 1),
+            no_checks
+        );
     }
 
     #[test]
     fn each_route_selects_its_own_share_of_clients() {
-        let share = TrafficShare { percent: crate::model::Percent::new(50.0).unwrap(), of: ShareBasis::Clients };
-        let when = Conditions { share: Some(share), ..Conditions::default() };
+        let share = TrafficShare {
+            percent: crate::model::Percent::new(50.0).unwrap(),
+            of: ShareBasis::Clients,
+        };
+        let when = Conditions {
+            share: Some(share),
+            ..Conditions::default()
+        };
         let mut builder = ChecksBuilder::default();
         assert_ne!(
             builder.add(&when, IndexedConditions::default(), 1),

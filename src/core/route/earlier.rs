@@ -16,7 +16,18 @@ impl MatchFrequency {
     /// Determines whether the conditions match connections with these facts, which are not HTTP. If the facts contain
     /// no region, it is not known.
     pub(super) fn of_connections<F: RequestFacts + ?Sized>(when: &Conditions, facts: &F) -> Self {
-        let Conditions { listeners, scheme, server_names, clients, regions, times, share, any, not, .. } = when;
+        let Conditions {
+            listeners,
+            scheme,
+            server_names,
+            clients,
+            regions,
+            times,
+            share,
+            any,
+            not,
+            ..
+        } = when;
         let always_if = |holds: bool| if holds { Self::Always } else { Self::Never };
         let of_groups = |groups: &[Conditions]| groups.iter().map(|group| Self::of_connections(group, facts)).max();
         let in_region = match facts.region() {
@@ -29,7 +40,11 @@ impl MatchFrequency {
             always_if(clients.is_empty() || has_client(clients, facts)),
             always_if(!when.needs_destination()),
             in_region,
-            if times.is_empty() && share.is_none() && server_names.is_empty() { Self::Always } else { Self::Sometimes },
+            if times.is_empty() && share.is_none() && server_names.is_empty() {
+                Self::Always
+            } else {
+                Self::Sometimes
+            },
             of_groups(any).unwrap_or(Self::Always),
             of_groups(not).map_or(Self::Always, Self::negate),
         ];

@@ -69,7 +69,9 @@ pub struct Destination {
 
 /// Returns whether one of the patterns matches the destination of a connection.
 pub(super) fn has_domain<F: RequestFacts + ?Sized>(patterns: &[DomainPattern], facts: &F) -> bool {
-    let Some(host) = facts.destination().map(|to| to.address.host.to_string()) else { return false };
+    let Some(host) = facts.destination().map(|to| to.address.host.to_string()) else {
+        return false;
+    };
     patterns.iter().any(|pattern| match pattern {
         DomainPattern::Name(name) => matches_pattern(name.as_str().as_bytes(), host.as_bytes(), true),
         DomainPattern::List(name) => facts.is_destination_listed(name),
@@ -113,7 +115,11 @@ impl<'a> RequestTarget<'a> {
 /// Returns the host of `host[:port]`, without the port (RFC 3986 section 3.2).
 pub fn host_of(authority: &[u8]) -> &[u8] {
     // An IPv6 address contains colons and is written in brackets.
-    let from = if authority.first() == Some(&b'[') { memchr::memchr(b']', authority).unwrap_or(0) } else { 0 };
+    let from = if authority.first() == Some(&b'[') {
+        memchr::memchr(b']', authority).unwrap_or(0)
+    } else {
+        0
+    };
     let host = memchr::memchr(b':', &authority[from..]).map_or(authority, |colon| &authority[..from + colon]);
     // A final dot marks an absolute name, which is the same host.
     host.strip_suffix(b".").unwrap_or(host)

@@ -76,7 +76,11 @@ mod tests {
             ("a*b*c", "a1c", false),
             ("**a", "bba", true),
         ] {
-            assert_eq!(matches_pattern(pattern.as_bytes(), text.as_bytes(), false), is_match, "{pattern} {text}");
+            assert_eq!(
+                matches_pattern(pattern.as_bytes(), text.as_bytes(), false),
+                is_match,
+                "{pattern} {text}"
+            );
         }
         assert!(matches_pattern(b"WebSocket", b"websocket", true));
     }
@@ -93,7 +97,11 @@ mod tests {
             ("/*/x", "/a/*", false),
             ("/a", "/a", true),
         ] {
-            assert_eq!(covers(wider.as_bytes(), narrower.as_bytes(), false), is_covered, "{wider} {narrower}");
+            assert_eq!(
+                covers(wider.as_bytes(), narrower.as_bytes(), false),
+                is_covered,
+                "{wider} {narrower}"
+            );
         }
         for (a, b, overlaps) in [
             ("/a/*", "/*/b", true),

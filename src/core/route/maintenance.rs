@@ -62,7 +62,10 @@ impl MaintenanceCell {
                 || (site.is_none() || !host.contains('*')) && matches_pattern(host.as_bytes(), host_of(authority), true)
         };
         let concerns = |period: &&Maintenance| period.hosts.iter().any(is_meant);
-        let closed = periods.iter().filter(concerns).filter(|of| !of.allow.iter().any(|range| range.contains(client)));
+        let closed = periods
+            .iter()
+            .filter(concerns)
+            .filter(|of| !of.allow.iter().any(|range| range.contains(client)));
         let left_ms = closed.map(|period| period.until_ms.saturating_sub(now_ms())).max()?;
         (left_ms > 0 && decision.dashboard().is_none()).then_some(left_ms)
     }

@@ -12,25 +12,39 @@ pub fn without_query(target: &[u8]) -> &[u8] {
 /// both often contain secrets.
 pub fn without_secrets(target: &[u8]) -> Cow<'_, [u8]> {
     let path = memchr::memchr2(b'?', b'#', target).map_or(target, |end| &target[..end]);
-    if path.contains(&b';') { Cow::Owned(remove_parameters(path)) } else { Cow::Borrowed(path) }
+    if path.contains(&b';') {
+        Cow::Owned(remove_parameters(path))
+    } else {
+        Cow::Borrowed(path)
+    }
 }
 
 /// Removes `;` and what follows from each segment, like servlet containers (Jakarta Servlet 6.0 section 3.5.2).
 pub(super) fn remove_parameters(path: &[u8]) -> Vec<u8> {
-    let names = path.split(|&byte| byte == b'/').filter_map(|segment| segment.split(|&byte| byte == b';').next());
+    let names = path
+        .split(|&byte| byte == b'/')
+        .filter_map(|segment| segment.split(|&byte| byte == b';').next());
     names.collect::<Vec<_>>().join(&b'/')
 }
 
 /// Returns the value of a parameter in any segment of the path, as in `/cart;sid=1` (RFC 3986 section 3.3).
 pub fn find_path_parameter<'a>(path: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
-    let parameters = path.split(|&byte| byte == b'/').flat_map(|segment| segment.split(|&byte| byte == b';').skip(1));
-    parameters.into_iter().find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix(b"="))
+    let parameters = path
+        .split(|&byte| byte == b'/')
+        .flat_map(|segment| segment.split(|&byte| byte == b';').skip(1));
+    parameters
+        .into_iter()
+        .find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix(b"="))
 }
 
 /// Normalizes a path: decodes percent-encoded bytes and removes empty and dot segments (RFC 3986 sections 2.4 and
 /// 5.2.4). A path that goes above the root ends at the root. Returns targets that are no path (`*`) unchanged.
 pub fn normalize(path: &[u8]) -> Cow<'_, [u8]> {
-    if is_normalized(path) { Cow::Borrowed(path) } else { Cow::Owned(remove_dot_segments(&decode(path))) }
+    if is_normalized(path) {
+        Cow::Borrowed(path)
+    } else {
+        Cow::Owned(remove_dot_segments(&decode(path)))
+    }
 }
 
 fn is_normalized(path: &[u8]) -> bool {
@@ -55,8 +69,10 @@ pub fn decode(text: &[u8]) -> Cow<'_, [u8]> {
     if memchr::memchr(b'%', text).is_none() {
         return Cow::Borrowed(text);
     }
-    let digit =
-        |byte: Option<&u8>| byte.and_then(|&byte| char::from(byte).to_digit(16)).and_then(|n| u8::try_from(n).ok());
+    let digit = |byte: Option<&u8>| {
+        byte.and_then(|&byte| char::from(byte).to_digit(16))
+            .and_then(|n| u8::try_from(n).ok())
+    };
     let mut out = Vec::with_capacity(text.len());
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
@@ -152,12 +168,23 @@ mod tests {
         ] {
             assert_eq!(normalize(path.as_bytes()), path::from(normalized), "{path}");
         }
-        assert!(matches!(normalize(b"/a/b"), Cow::Borrowed(_)), "a normalized path is not copied");
+        assert!(
+            matches!(normalize(b"/a/b"), Cow::Borrowed(_)),
+            "a normalized path is not copied"
+        );
     }
 
     #[test]
     fn encoded_dot_segments_are_detected() {
-        for path in ["/a/../b", "/..", "/.", "/a/%2e%2E/b", "/a%2f..%2fb", "/a/.%2e", "/x/..%2f..%2fb"] {
+        for path in [
+            "/a/../b",
+            "/..",
+            "/.",
+            "/a/%2e%2E/b",
+            "/a%2f..%2fb",
+            "/a/.%2e",
+            "/x/..%2f..%2fb",
+        ] {
             assert!(has_dot_segments(path.as_bytes()), "{path}");
         }
         for path in ["/a/b", "//a", "/a%2fb", "/.well-known", "/...", "/a..", "/%61", "*"] {

@@ -18,7 +18,10 @@ pub fn decode_form_value(value: &[u8]) -> Cow<'_, [u8]> {
     if memchr::memchr(b'+', value).is_none() {
         return decode(value);
     }
-    let spaced: Vec<u8> = value.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
+    let spaced: Vec<u8> = value
+        .iter()
+        .map(|&byte| if byte == b'+' { b' ' } else { byte })
+        .collect();
     Cow::Owned(decode(&spaced).into_owned())
 }
 

@@ -51,7 +51,10 @@ impl ClientRanges {
     pub fn overlaps(&self, range: Cidr) -> bool {
         let (pieces, (first, last)) = (if range.is_v6() { &self.v6 } else { &self.v4 }, range.bounds());
         let from = pieces.partition_point(|piece| piece.from <= first).saturating_sub(1);
-        pieces[from..].iter().take_while(|piece| piece.from <= last).any(|piece| piece.region.is_some())
+        pieces[from..]
+            .iter()
+            .take_while(|piece| piece.from <= last)
+            .any(|piece| piece.region.is_some())
     }
 
     /// Returns the index of the region that contains the client's address.
@@ -95,7 +98,9 @@ impl ClientLists {
             Host::Ip(ip) => self.contains(list, *ip),
             Host::Name(name) => {
                 let mut names = std::iter::successors(Some(&**name), |name| Some(name.split_once('.')?.1));
-                self.domains.get(list).is_some_and(|domains| names.any(|name| domains.contains(name)))
+                self.domains
+                    .get(list)
+                    .is_some_and(|domains| names.any(|name| domains.contains(name)))
             }
         }
     }
@@ -143,7 +148,10 @@ mod tests {
 
     fn region(name: &str, clients: &[&str]) -> Region {
         let clients = clients.iter().map(|range| range.parse().unwrap()).collect();
-        Region { clients, ..Region::new(name.parse().unwrap()) }
+        Region {
+            clients,
+            ..Region::new(name.parse().unwrap())
+        }
     }
 
     #[test]
@@ -169,7 +177,9 @@ mod tests {
             ("2001:db8:1::1", Some("ams")),
             ("2001:db9::1", None),
         ] {
-            let found = ranges.find_region(client.parse().unwrap()).map(|at| regions[at].name.as_str());
+            let found = ranges
+                .find_region(client.parse().unwrap())
+                .map(|at| regions[at].name.as_str());
             assert_eq!(found, name, "{client}");
         }
     }

@@ -12,7 +12,12 @@ const READINGS_BYTES_MAX: usize = 16 * TARGET_BYTES_MAX;
 type Step = fn(&[u8]) -> Vec<u8>;
 
 /// Changes that a server may or may not make to a path, in this order, before it decodes the path and after that.
-const STEPS: [Step; 4] = [replace_backslashes, remove_authority, remove_parameters, resolve_like_url];
+const STEPS: [Step; 4] = [
+    replace_backslashes,
+    remove_authority,
+    remove_parameters,
+    resolve_like_url,
+];
 
 /// Returns whether servers may read another path than `normalized` in the target that they get. Does not allocate.
 pub fn has_readings(normalized: &[u8], target: &[u8]) -> bool {
@@ -44,12 +49,19 @@ pub fn decode_except_slashes(path: &[u8]) -> Vec<u8> {
 /// Returns the decoded paths that servers may read in a path; `None` if there are too many.
 pub fn find_paths(path: &[u8]) -> Option<Vec<Vec<u8>>> {
     let before_decoding = apply_steps(vec![path.to_vec()])?;
-    let decoded = before_decoding.iter().flat_map(|path| [decode(path).into_owned(), decode_except_slashes(path)]);
+    let decoded = before_decoding
+        .iter()
+        .flat_map(|path| [decode(path).into_owned(), decode_except_slashes(path)]);
     let paths = apply_steps(decoded.collect())?;
 
     // Some routers of applications compare a path with its dot segments.
     let last_steps: [Step; 3] = [remove_dot_segments, resolve_like_servlet, merge_slashes];
-    Some(without_duplicates(paths.iter().flat_map(|path| last_steps.map(|step| step(path))).collect()))
+    Some(without_duplicates(
+        paths
+            .iter()
+            .flat_map(|path| last_steps.map(|step| step(path)))
+            .collect(),
+    ))
 }
 
 /// Returns the decoded host and port that a URL parser reads in a path such as `//wiki.example/start`.
@@ -77,7 +89,9 @@ fn without_duplicates(mut paths: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 
 /// Reads `\` as `/`, like URL parsers (WHATWG URL section 4.4) and Windows.
 fn replace_backslashes(path: &[u8]) -> Vec<u8> {
-    path.iter().map(|&byte| if byte == b'\\' { b'/' } else { byte }).collect()
+    path.iter()
+        .map(|&byte| if byte == b'\\' { b'/' } else { byte })
+        .collect()
 }
 
 /// Splits a path that begins with two or more slashes into an authority and the rest, like a relative URL.
@@ -145,7 +159,10 @@ mod tests {
             ("//x", "/,/x"),
             ("/\\x/a", "/\\x/a,/a,/x/a"),
             ("/a//..\\b", "/a/../b,/a/..\\b,/a/b,/b"),
-            ("/a%2fb\\..\\c", "/a%2Fb/../c,/a%2Fb\\..\\c,/a/b/../c,/a/b\\..\\c,/a/c,/c"),
+            (
+                "/a%2fb\\..\\c",
+                "/a%2Fb/../c,/a%2Fb\\..\\c,/a/b/../c,/a/b\\..\\c,/a/c,/c",
+            ),
         ] {
             assert_eq!(
                 String::from_utf8(find_paths(path.as_bytes()).unwrap().join(&b',')).unwrap(),
@@ -157,10 +174,17 @@ mod tests {
 
     #[test]
     fn a_path_may_name_a_host() {
-        for (path, authority) in
-            [("//%61:1/b", Some("a:1")), ("/\\/u@v@a\\b", Some("a")), ("/a//b", None), ("//", None)]
-        {
-            assert_eq!(find_authority(path.as_bytes()).as_deref(), authority.map(str::as_bytes), "{path}");
+        for (path, authority) in [
+            ("//%61:1/b", Some("a:1")),
+            ("/\\/u@v@a\\b", Some("a")),
+            ("/a//b", None),
+            ("//", None),
+        ] {
+            assert_eq!(
+                find_authority(path.as_bytes()).as_deref(),
+                authority.map(str::as_bytes),
+                "{path}"
+            );
         }
     }
 

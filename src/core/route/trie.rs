@@ -92,7 +92,10 @@ impl ForestBuilder {
         let root = self.nodes.len();
         let mut children = root + 1;
         // The root stands for the empty text, even if it has no values.
-        let mut buds = VecDeque::from([PendingNode { keys: &keys, label: 0..0 }]);
+        let mut buds = VecDeque::from([PendingNode {
+            keys: &keys,
+            label: 0..0,
+        }]);
         while let Some(PendingNode { mut keys, label }) = buds.pop_front() {
             let depth = label.end;
             let bytes = keys.first().map_or(&[][..], |(text, _)| &text[label]);
@@ -116,22 +119,40 @@ impl ForestBuilder {
                 exact_values: index(exact_values),
             });
             for group in keys.chunk_by(|(a, _), (b, _)| a[depth] == b[depth]) {
-                buds.push_back(PendingNode { keys: group, label: depth..common_prefix_length(group, depth) });
+                buds.push_back(PendingNode {
+                    keys: group,
+                    label: depth..common_prefix_length(group, depth),
+                });
                 children += 1;
             }
         }
         let values = index(self.values.len());
         let label = index(self.labels.len());
-        self.nodes.push(TrieNode { label, children: index(children), prefix_values: values, exact_values: values });
+        self.nodes.push(TrieNode {
+            label,
+            children: index(children),
+            prefix_values: values,
+            exact_values: values,
+        });
         self.firsts.push(0);
         TreeId(index(root))
     }
 
     /// Returns the forest with all trees that were added.
     pub(super) fn build(self) -> RadixForest {
-        let Self { nodes, mut firsts, labels, values } = self;
+        let Self {
+            nodes,
+            mut firsts,
+            labels,
+            values,
+        } = self;
         firsts.extend([0; 8]);
-        RadixForest { nodes: nodes.into(), firsts: firsts.into(), labels: labels.into(), values: values.into() }
+        RadixForest {
+            nodes: nodes.into(),
+            firsts: firsts.into(),
+            labels: labels.into(),
+            values: values.into(),
+        }
     }
 }
 
@@ -141,8 +162,14 @@ fn index(at: usize) -> u32 {
 
 /// Returns the length of the prefix that these sorted texts have in common; at least `from`.
 fn common_prefix_length(keys: &[TrieEntry], from: usize) -> usize {
-    let (Some((first, _)), Some((last, _))) = (keys.first(), keys.last()) else { return from };
-    from + first[from..].iter().zip(&last[from..]).take_while(|(a, b)| a == b).count()
+    let (Some((first, _)), Some((last, _))) = (keys.first(), keys.last()) else {
+        return from;
+    };
+    from + first[from..]
+        .iter()
+        .zip(&last[from..])
+        .take_while(|(a, b)| a == b)
+        .count()
 }
 
 /// Values of a node that a walk has reached.
@@ -165,7 +192,12 @@ impl RadixForest {
 
     /// Starts a walk at the root of a tree.
     pub(super) fn start_walk(&self, tree: TreeId) -> TrieWalk<'_> {
-        TrieWalk { forest: self, at: tree.0 as usize, is_new: true, label: &[] }
+        TrieWalk {
+            forest: self,
+            at: tree.0 as usize,
+            is_new: true,
+            label: &[],
+        }
     }
 
     fn node_values(&self, at: usize) -> NodeValues<'_> {
@@ -208,24 +240,40 @@ impl<'t> TrieWalk<'t> {
             if std::mem::take(&mut self.is_new) {
                 visit(forest.node_values(self.at));
             }
-            let Some((&byte, behind)) = text.split_first() else { return true };
+            let Some((&byte, behind)) = text.split_first() else {
+                return true;
+            };
             let (node, next) = (forest.nodes[self.at], forest.nodes[self.at + 1]);
-            let Some(child) = position(&forest.firsts, node.children, next.children, byte) else { return false };
+            let Some(child) = position(&forest.firsts, node.children, next.children, byte) else {
+                return false;
+            };
             (self.at, self.is_new, text) = (child, true, behind);
             // The first byte was already matched when the child was selected.
-            self.label = slice_between(&forest.labels, forest.nodes[child].label + 1, forest.nodes[child + 1].label);
+            self.label = slice_between(
+                &forest.labels,
+                forest.nodes[child].label + 1,
+                forest.nodes[child + 1].label,
+            );
         }
     }
 
     /// Returns the values for exactly the text that was walked.
     pub(super) fn exact_values(&self) -> &'t [u32] {
-        if self.label.is_empty() { self.forest.node_values(self.at).exact_values } else { &[] }
+        if self.label.is_empty() {
+            self.forest.node_values(self.at).exact_values
+        } else {
+            &[]
+        }
     }
 }
 
 /// Compares short labels byte by byte, because most have only a few bytes, for which `memcmp` takes longer.
 fn is_same(label: &[u8], read: &[u8]) -> bool {
-    if label.len() > 16 { label == read } else { label.iter().zip(read).all(|(a, b)| a == b) }
+    if label.len() > 16 {
+        label == read
+    } else {
+        label.iter().zip(read).all(|(a, b)| a == b)
+    }
 }
 
 /// Returns the position of `byte` among those from `from` to `to`, all of which are different. Compares eight at a
@@ -264,7 +312,9 @@ mod tests {
         builder.add_tree(subtree);
         let tree = builder.add_tree(texts);
         let mut all = Vec::new();
-        builder.build().walk(tree, path.as_bytes(), &mut |values| all.extend_from_slice(values));
+        builder
+            .build()
+            .walk(tree, path.as_bytes(), &mut |values| all.extend_from_slice(values));
         all
     }
 
@@ -301,9 +351,14 @@ mod tests {
     #[test]
     fn a_byte_is_searched_only_among_those_of_its_node() {
         let firsts = [b"acegikmoqs", &b"bd"[..], &[0; 8]].concat();
-        for (byte, value) in
-            [(b'a', Some(0)), (b'o', Some(7)), (b'q', Some(8)), (b's', Some(9)), (b'b', None), (0, None)]
-        {
+        for (byte, value) in [
+            (b'a', Some(0)),
+            (b'o', Some(7)),
+            (b'q', Some(8)),
+            (b's', Some(9)),
+            (b'b', None),
+            (0, None),
+        ] {
             assert_eq!(position(&firsts, 0, 10, byte), value, "{byte}");
         }
         assert_eq!(position(&firsts, 10, 12, b'd'), Some(11));

@@ -47,7 +47,10 @@ pub struct DocumentTable(pub Vec<(String, DocumentValue)>);
 impl ValueContent {
     /// Returns the value with an origin.
     pub fn at(self, origin: &ValueOrigin) -> DocumentValue {
-        DocumentValue { content: self, origin: origin.clone() }
+        DocumentValue {
+            content: self,
+            origin: origin.clone(),
+        }
     }
 
     /// Returns the name of this type of value, for messages.
@@ -77,9 +80,9 @@ impl ValueContent {
         match value {
             Value::Null => Self::Null,
             Value::Bool(value) => Self::Boolean(*value),
-            Value::Number(number) => {
-                number.as_i128().map_or_else(|| Self::Float(number.as_f64().unwrap_or(f64::NAN)), Self::Integer)
-            }
+            Value::Number(number) => number
+                .as_i128()
+                .map_or_else(|| Self::Float(number.as_f64().unwrap_or(f64::NAN)), Self::Integer),
             Value::String(text) => Self::Text(text.clone()),
             Value::Array(list) => Self::List(list.iter().map(|of| Self::from_json(of, origin).at(origin)).collect()),
             Value::Object(object) => Self::Table(DocumentTable::from_json(object, origin)),
@@ -136,12 +139,20 @@ impl DocumentValue {
 
     /// Returns the elements of a list, or else the value itself.
     pub fn elements(&self) -> &[Self] {
-        if let ValueContent::List(list) = &self.content { list } else { std::slice::from_ref(self) }
+        if let ValueContent::List(list) = &self.content {
+            list
+        } else {
+            std::slice::from_ref(self)
+        }
     }
 
     /// Returns the value if it is a table.
     pub fn as_table(&self) -> Option<&DocumentTable> {
-        if let ValueContent::Table(table) = &self.content { Some(table) } else { None }
+        if let ValueContent::Table(table) = &self.content {
+            Some(table)
+        } else {
+            None
+        }
     }
 
     /// Returns the value if it is a table, or the tables in it if it is a list.
@@ -157,12 +168,20 @@ impl DocumentValue {
 impl DocumentTable {
     /// Returns the value of a key.
     pub fn get(&self, key: &str) -> Option<&DocumentValue> {
-        self.0.iter().rev().find(|(name, _)| name == key).map(|(_, value)| value)
+        self.0
+            .iter()
+            .rev()
+            .find(|(name, _)| name == key)
+            .map(|(_, value)| value)
     }
 
     /// Returns the value of a key, to change it.
     pub fn get_mut(&mut self, key: &str) -> Option<&mut DocumentValue> {
-        self.0.iter_mut().rev().find(|(name, _)| name == key).map(|(_, value)| value)
+        self.0
+            .iter_mut()
+            .rev()
+            .find(|(name, _)| name == key)
+            .map(|(_, value)| value)
     }
 
     /// Returns the value of a key if it is a text.
@@ -177,11 +196,16 @@ impl DocumentTable {
 
     /// Returns the tables at the end of a path of keys. Missing ones are created, with this origin.
     pub fn tables_at(&mut self, path: &[&str], origin: &ValueOrigin) -> Vec<&mut Self> {
-        let Some((key, rest)) = path.split_first() else { return vec![self] };
+        let Some((key, rest)) = path.split_first() else {
+            return vec![self];
+        };
         if self.get(key).is_none() {
             self.set(key, ValueContent::Table(Self::default()).at(origin));
         }
-        self.tables_mut(key).into_iter().flat_map(|table| table.tables_at(rest, origin)).collect()
+        self.tables_mut(key)
+            .into_iter()
+            .flat_map(|table| table.tables_at(rest, origin))
+            .collect()
     }
 
     /// Adds a key, or overrides its value.
@@ -191,13 +215,23 @@ impl DocumentTable {
 
     /// Converts a JSON object, and keeps the order of its keys.
     pub fn from_json(object: &Map<String, Value>, origin: &ValueOrigin) -> Self {
-        Self(object.iter().map(|(key, of)| (key.clone(), ValueContent::from_json(of, origin).at(origin))).collect())
+        Self(
+            object
+                .iter()
+                .map(|(key, of)| (key.clone(), ValueContent::from_json(of, origin).at(origin)))
+                .collect(),
+        )
     }
 }
 
 impl<'k> FromIterator<(&'k str, DocumentValue)> for DocumentTable {
     fn from_iter<I: IntoIterator<Item = (&'k str, DocumentValue)>>(entries: I) -> Self {
-        Self(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+        Self(
+            entries
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value))
+                .collect(),
+        )
     }
 }
 

@@ -24,7 +24,10 @@ pub struct ValueError {
 impl ValueError {
     /// Creates the error for an invalid value, without a hint.
     pub fn new(why: impl Into<String>) -> Self {
-        Self { why: why.into(), hint: None }
+        Self {
+            why: why.into(),
+            hint: None,
+        }
     }
 
     /// Adds a hint to the error.
@@ -41,7 +44,10 @@ impl ValueError {
             ValueContent::Invalid(_) if expected == "a string" => Some("write it in quotes"),
             _ => None,
         };
-        Self { why: format!("it is {}, not {expected}", found.type_name()), hint: hint.map(str::to_owned) }
+        Self {
+            why: format!("it is {}, not {expected}", found.type_name()),
+            hint: hint.map(str::to_owned),
+        }
     }
 }
 
@@ -66,7 +72,14 @@ pub struct DocumentFault {
 impl DocumentFault {
     /// Creates an error in a document, with its reason and without a hint.
     pub fn new(origin: ValueOrigin, key: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { origin, key: key.into(), found: None, wrong: message.into(), allowed: None, hint: None }
+        Self {
+            origin,
+            key: key.into(),
+            found: None,
+            wrong: message.into(),
+            allowed: None,
+            hint: None,
+        }
     }
 
     /// Adds the faulty text to the error.
@@ -172,7 +185,10 @@ impl std::error::Error for DocumentError {}
 
 impl From<DocumentFault> for DocumentError {
     fn from(fault: DocumentFault) -> Self {
-        Self { faults: vec![fault], ..Self::default() }
+        Self {
+            faults: vec![fault],
+            ..Self::default()
+        }
     }
 }
 
@@ -207,12 +223,24 @@ pub(super) fn is_false_space(character: char) -> bool {
 /// Shortens a text to a single line for a message. Characters that cannot be seen are escaped.
 pub fn shorten(text: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 60;
-    let shown: String = text.chars().take_while(|character| *character != '\n').take(SHOWN_CHARS_MAX).collect();
+    let shown: String = text
+        .chars()
+        .take_while(|character| *character != '\n')
+        .take(SHOWN_CHARS_MAX)
+        .collect();
     escape(&shown.replace('\t', " ")) + if shown.len() < text.len() { " ..." } else { "" }
 }
 
 /// Escapes the characters of a text that cannot be seen, or that control a terminal.
 pub(super) fn escape(text: &str) -> String {
     let is_hidden = |character: char| character.is_control() || is_false_space(character);
-    text.chars().map(|c| if is_hidden(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
+    text.chars()
+        .map(|c| {
+            if is_hidden(c) {
+                c.escape_default().to_string()
+            } else {
+                c.to_string()
+            }
+        })
+        .collect()
 }

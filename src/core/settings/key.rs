@@ -119,7 +119,10 @@ impl<'f, T: 'f> Field<'f, T> {
 
     /// Makes the key an error unless one of the keys `others` is set.
     pub fn only_with_keys(self, text: &'static str, others: &'static [&str]) -> Self {
-        Self::new(move |s, key| self.only_with(text, Some(others.iter().any(|other| s.is_set(other)))).read(s, key))
+        Self::new(move |s, key| {
+            self.only_with(text, Some(others.iter().any(|other| s.is_set(other))))
+                .read(s, key)
+        })
     }
 
     /// Declares that peers below `level` would misread this key of the catalog. It must precede [`Field::named`].
@@ -172,9 +175,11 @@ impl<'f, T: 'f> Field<'f, Vec<T>> {
     pub fn at_most(self, max: usize) -> Self {
         Self::new(move |s, key| match self.read(s, key)? {
             list if list.len() <= max => Some(list),
-            list => {
-                s.reject(key.name, format!("there are {}, but at most {max} are allowed", list.len()), "remove some")
-            }
+            list => s.reject(
+                key.name,
+                format!("there are {}, but at most {max} are allowed", list.len()),
+                "remove some",
+            ),
         })
     }
 }

@@ -26,7 +26,9 @@ pub(super) struct Names {
 impl Names {
     fn may_have(&self, section: &str, name: &str) -> bool {
         let outer = section.rsplit_once('.').map_or("", |(outer, _)| outer);
-        [section, outer, ""].iter().any(|section| self.incomplete.contains(*section))
+        [section, outer, ""]
+            .iter()
+            .any(|section| self.incomplete.contains(*section))
             || self.defined.get(section).is_some_and(|names| names.contains_key(name))
     }
 }
@@ -49,8 +51,13 @@ pub struct Reference {
 impl SectionReader<'_> {
     /// Gives this element of a list the name in its key `key`, which is `None` if it is invalid.
     pub(super) fn define_name(&mut self, key: &str, name: Option<String>) {
-        self.reader.names.incomplete.extend(name.is_none().then(|| self.name.clone()));
-        let Some(name) = name.filter(|_| self.is_checking()) else { return };
+        self.reader
+            .names
+            .incomplete
+            .extend(name.is_none().then(|| self.name.clone()));
+        let Some(name) = name.filter(|_| self.is_checking()) else {
+            return;
+        };
         // The name replaces the number in `pool 1 `.
         let list = self.prefix.trim_end_matches(|c: char| c == ' ' || c.is_ascii_digit());
         self.prefix = format!("{list} \"{name}\" ");
@@ -66,10 +73,20 @@ impl SectionReader<'_> {
 
     /// Records that the value of `key` names elements of the lists `targets`.
     pub(super) fn add_references(&mut self, key: &str, targets: &'static [&'static str]) {
-        let values = self.get(key).filter(|_| self.is_checking()).map(DocumentValue::elements).unwrap_or_default();
+        let values = self
+            .get(key)
+            .filter(|_| self.is_checking())
+            .map(DocumentValue::elements)
+            .unwrap_or_default();
         for name in values.iter().filter_map(|value| value.content.as_text()) {
             let (section, origin, key) = (self.name.clone(), self.key_origin(key), self.key_path(key));
-            self.reader.names.references.push(Reference { name: name.to_owned(), targets, section, key, origin });
+            self.reader.names.references.push(Reference {
+                name: name.to_owned(),
+                targets,
+                section,
+                key,
+                origin,
+            });
         }
     }
 }
@@ -83,14 +100,23 @@ impl DocumentReader {
 
     /// Returns the names in a list to which a key refers.
     pub fn referenced_in(&self, section: &str) -> HashSet<String> {
-        let references = self.names.references.iter().filter(|reference| reference.targets.contains(&section));
+        let references = self
+            .names
+            .references
+            .iter()
+            .filter(|reference| reference.targets.contains(&section));
         references.map(|reference| reference.name.clone()).collect()
     }
 
     /// Returns the references to names that do not exist.
     pub fn broken_references(&self) -> Vec<Reference> {
         let exists = |of: &Reference| of.targets.iter().any(|target| self.names.may_have(target, &of.name));
-        self.names.references.iter().filter(|reference| !exists(reference)).cloned().collect()
+        self.names
+            .references
+            .iter()
+            .filter(|reference| !exists(reference))
+            .cloned()
+            .collect()
     }
 
     /// Returns the existing name that a broken reference is probably a misspelling of.
@@ -104,7 +130,13 @@ impl DocumentReader {
 
     /// Reports a broken reference as an error.
     pub fn report_reference(&mut self, reference: &Reference) {
-        let Reference { name, targets, key, origin, .. } = reference;
+        let Reference {
+            name,
+            targets,
+            key,
+            origin,
+            ..
+        } = reference;
         let (section, kind) = (targets[0], targets[0].rsplit('.').next().unwrap_or_default());
         let mut fault = DocumentFault::new(origin.clone(), key, format!("there is no such {kind}"));
         if self.faults.count() < FAULTS_MAX {

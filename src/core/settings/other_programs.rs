@@ -9,10 +9,15 @@ const WORDS: &str = include_str!("other_programs.txt");
 /// count: `healthCheck` is `health_check`.
 fn find_rows(word: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
     fn letters(text: &str) -> impl Iterator<Item = u8> {
-        text.bytes().filter(|byte| !matches!(byte, b'_' | b'-')).map(|byte| byte.to_ascii_lowercase())
+        text.bytes()
+            .filter(|byte| !matches!(byte, b'_' | b'-'))
+            .map(|byte| byte.to_ascii_lowercase())
     }
     rows().filter_map(move |[sections, words, advice]| {
-        words.split(' ').any(|known| letters(known).eq(letters(word))).then_some((sections, advice))
+        words
+            .split(' ')
+            .any(|known| letters(known).eq(letters(word)))
+            .then_some((sections, advice))
     })
 }
 
@@ -27,21 +32,33 @@ fn rows() -> impl Iterator<Item = [&'static str; 3]> {
 /// Returns the hint for a word of another program that is used as a key in this section.
 pub(super) fn find_advice(section: &str, word: &str) -> Option<String> {
     // The API has the same TLS settings as a listener.
-    let section = if section.is_empty() { "top".to_owned() } else { section.replace("api.tls", "listener.tls") };
+    let section = if section.is_empty() {
+        "top".to_owned()
+    } else {
+        section.replace("api.tls", "listener.tls")
+    };
     let find = |wanted: &str| find_rows(word).find(|(sections, _)| sections.split(' ').any(|of| of == wanted));
     let (_, advice) = find(&section).or_else(|| find("any"))?;
-    Some(if advice.contains(' ') { advice.to_owned() } else { format!("the key for this is {advice}") })
+    Some(if advice.contains(' ') {
+        advice.to_owned()
+    } else {
+        format!("the key for this is {advice}")
+    })
 }
 
 /// Returns the hint for an invalid value of a key, if users of other programs often write one.
 pub(super) fn find_value_advice(section: &str, key: &str) -> Option<String> {
     let is_for_section = |sections: &str| sections.split(' ').any(|of| of.strip_suffix('=') == Some(section));
-    find_rows(key).find(|(sections, _)| is_for_section(sections)).map(|(_, advice)| advice.to_owned())
+    find_rows(key)
+        .find(|(sections, _)| is_for_section(sections))
+        .map(|(_, advice)| advice.to_owned())
 }
 
 /// Returns the values that a word of another program may stand for.
 pub(super) fn find_synonyms(word: &str) -> impl Iterator<Item = &'static str> {
-    find_rows(word).filter(|(sections, _)| *sections == "value").map(|(_, value)| value)
+    find_rows(word)
+        .filter(|(sections, _)| *sections == "value")
+        .map(|(_, value)| value)
 }
 
 /// The name of the format in which a peer exports its catalog.
@@ -51,11 +68,16 @@ pub(super) const JSON: &str = "JSON";
 pub(super) fn detect_format(text: &str) -> Option<&'static str> {
     /// Maximum number of lines that are examined.
     const LINES_MAX: usize = 200;
-    let code = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+    let code = text
+        .lines()
+        .map(|line| line.split('#').next().unwrap_or_default().trim());
     let lines: Vec<&str> = code.filter(|line| !line.is_empty()).take(LINES_MAX).collect();
     let has_most = |is: fn(&str) -> bool| lines.iter().filter(|line| is(line)).count() * 2 > lines.len();
-    let has_word =
-        |words: &[&str]| lines.iter().any(|line| line.split([' ', '\t']).next().is_some_and(|of| words.contains(&of)));
+    let has_word = |words: &[&str]| {
+        lines
+            .iter()
+            .any(|line| line.split([' ', '\t']).next().is_some_and(|of| words.contains(&of)))
+    };
     let has_header = lines.iter().any(|line| line.starts_with('[') && line.ends_with(']'));
     // A spreadsheet puts a line with quotes in quotes, and doubles those in it: `"name = ""web"""`.
     let is_cell =

@@ -17,15 +17,28 @@ use super::other_programs::{JSON, detect_format, detect_traefik, find_advice};
 /// is allowed. After any other error the structure of the file is uncertain, so only the first one is returned.
 pub fn parse_toml(path: &Arc<str>, text: &str) -> Result<DocumentTable, DocumentError> {
     let (root, errors) = DeTable::parse_recoverable(text);
-    let mut errors: Vec<(usize, &str)> =
-        errors.iter().map(|error| (error.span().map_or(0, |span| span.start), error.message())).collect();
+    let mut errors: Vec<(usize, &str)> = errors
+        .iter()
+        .map(|error| (error.span().map_or(0, |span| span.start), error.message()))
+        .collect();
     errors.sort_by_key(|(at, _)| *at);
-    let line_starts = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-    let mut file = TomlFile { path, text, line_starts, has_errors: !errors.is_empty(), invalid_values: Vec::new() };
+    let line_starts = std::iter::once(0)
+        .chain(text.match_indices('\n').map(|(at, _)| at + 1))
+        .collect();
+    let mut file = TomlFile {
+        path,
+        text,
+        line_starts,
+        has_errors: !errors.is_empty(),
+        invalid_values: Vec::new(),
+    };
     let root = file.convert_table(root.get_ref());
     file.invalid_values.sort_by_key(|span| span.start);
     let error = errors.iter().find(|(at, _)| !file.is_in_invalid_value(*at));
-    let fault = match (error, error.map_or_else(|| detect_traefik(&root), |_| detect_format(text))) {
+    let fault = match (
+        error,
+        error.map_or_else(|| detect_traefik(&root), |_| detect_format(text)),
+    ) {
         (_, Some(format)) => {
             let why = format!("the file is {format}, but Evenkeel needs its own settings, in TOML");
             let hint = if format == JSON {
@@ -40,7 +53,10 @@ pub fn parse_toml(path: &Arc<str>, text: &str) -> Result<DocumentTable, Document
         (Some(&(at, message)), None) => file.explain(at, message),
         (None, None) => return Ok(root),
     };
-    Err(DocumentError { shape_only: true, ..fault.into() })
+    Err(DocumentError {
+        shape_only: true,
+        ..fault.into()
+    })
 }
 
 /// The text of a settings file, while the tree of the parser is converted.
@@ -61,7 +77,10 @@ impl TomlFile<'_> {
     }
 
     fn origin(&self, at: usize) -> ValueOrigin {
-        ValueOrigin::File { path: Arc::clone(self.path), line: u32::try_from(self.line_number(at)).unwrap_or(u32::MAX) }
+        ValueOrigin::File {
+            path: Arc::clone(self.path),
+            line: u32::try_from(self.line_number(at)).unwrap_or(u32::MAX),
+        }
     }
 
     fn convert_table(&mut self, table: &DeTable<'_>) -> DocumentTable {
@@ -116,9 +135,16 @@ impl TomlFile<'_> {
     fn explain(&self, at: usize, message: &str) -> DocumentFault {
         let lines: Vec<&str> = self.text.split('\n').take(self.line_number(at)).collect();
         let headers = lines.iter().filter_map(|line| line.trim_start().strip_prefix('['));
-        let mut names =
-            headers.map(|header| header.split(']').next().unwrap_or_default().trim_matches(['[', ' ', '"', '\'']));
-        let section = names.rfind(|name| name.starts_with(char::is_alphabetic)).unwrap_or_default();
+        let mut names = headers.map(|header| {
+            header
+                .split(']')
+                .next()
+                .unwrap_or_default()
+                .trim_matches(['[', ' ', '"', '\''])
+        });
+        let section = names
+            .rfind(|name| name.starts_with(char::is_alphabetic))
+            .unwrap_or_default();
         let line = lines.last().unwrap_or(&"").trim_matches([' ', '\t', '\r']);
         let word = line.split([' ', '\t', '=', ':', ';']).next().unwrap_or_default();
         let is_assignment = line[word.len()..].trim_start().starts_with('=');
@@ -141,10 +167,18 @@ impl TomlFile<'_> {
             _ if is_name(word) && is_assignment => Some(format!("{} = ...", shorten(word))),
             _ => find_advice(section, word).map(|_| format!("{word} ...")),
         };
-        let before = self.text.get(..at).unwrap_or_default().rsplit('\n').next().unwrap_or_default();
+        let before = self
+            .text
+            .get(..at)
+            .unwrap_or_default()
+            .rsplit('\n')
+            .next()
+            .unwrap_or_default();
         let column = format!("an error in column {}", before.chars().count() + 1);
         let found = start.map_or_else(|| column.clone(), |start| format!("{start}, with {column}"));
-        DocumentFault::new(self.origin(at), "", why).with_found(found).with_hint(hint)
+        DocumentFault::new(self.origin(at), "", why)
+            .with_found(found)
+            .with_hint(hint)
     }
 }
 
@@ -156,14 +190,20 @@ fn name_lookalike(character: char) -> Option<(String, &'static str)> {
         _ if is_false_space(character) || character == '\0' => ("an invisible character", "delete it"),
         _ => return None,
     };
-    Some((format!("the line contains {name} (U+{:04X})", u32::from(character)), hint))
+    Some((
+        format!("the line contains {name} (U+{:04X})", u32::from(character)),
+        hint,
+    ))
 }
 
 /// Returns the message for users and the hint, for an error of the parser in this line.
 fn explain_message<'m>(message: &'m str, line: &str) -> (&'m str, &'static str) {
     let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
     if has(&["carriage return"]) {
-        ("the lines end as on old Macs, with a carriage return", "save the file with Unix line ends (LF)")
+        (
+            "the lines end as on old Macs, with a carriage return",
+            "save the file with Unix line ends (LF)",
+        )
     } else if has(&["duplicate key", "cannot extend"]) && line.starts_with('[') {
         (
             "this section is in the file twice",
@@ -179,11 +219,20 @@ fn explain_message<'m>(message: &'m str, line: &str) -> (&'m str, &'static str) 
     } else if has(&["must be quoted", "opening quote", "invalid float", "invalid integer"]) && !line.starts_with('[') {
         ("text must be in quotes", "write each text in quotes: [\"a\", \"b\"]")
     } else if has(&["inline table", "between key-value"]) {
-        (message, "a table is written { a = 1, b = 2 }; look for a missing comma or }, here or above")
+        (
+            message,
+            "a table is written { a = 1, b = 2 }; look for a missing comma or }, here or above",
+        )
     } else if has(&["array"]) && !has(&["array table"]) {
-        (message, "a list is written [\"a\", \"b\"]; check its quotes, commas and ], here or above")
+        (
+            message,
+            "a list is written [\"a\", \"b\"]; check its quotes, commas and ], here or above",
+        )
     } else if has(&["string"]) {
-        (message, "end the text with the quotes with which it begins; write \\\\ for a backslash")
+        (
+            message,
+            "end the text with the quotes with which it begins; write \\\\ for a backslash",
+        )
     } else if line.starts_with('[') {
         (
             "this is not the header of a section",
@@ -195,6 +244,9 @@ fn explain_message<'m>(message: &'m str, line: &str) -> (&'m str, &'static str) 
             "end the line after the value; several values are written [\"a\", \"b\"]",
         )
     } else {
-        ("it is neither a [section] nor a setting", "write key = value, put # before a comment, or remove the line")
+        (
+            "it is neither a [section] nor a setting",
+            "write key = value, put # before a comment, or remove the line",
+        )
     }
 }

@@ -7,7 +7,13 @@ use super::error::ValueError;
 use super::key::SettingType;
 use super::text::Text;
 
-const TIME_UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+const TIME_UNITS: [(&str, u64); 5] = [
+    ("ms", 1),
+    ("s", 1_000),
+    ("m", 60_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+];
 const SIZE_UNITS: [(&str, u64); 8] = [
     ("", 1),
     ("B", 1),
@@ -25,7 +31,12 @@ fn parse_quantity(text: &str, units: &[(&str, u64)]) -> Option<Option<u64>> {
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
     let number = Some(&text[..text.len() - unit.len()]).filter(|number| !number.is_empty())?;
     let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    Some(number.parse::<u64>().ok().and_then(|number| number.checked_mul(*factor)))
+    Some(
+        number
+            .parse::<u64>()
+            .ok()
+            .and_then(|number| number.checked_mul(*factor)),
+    )
 }
 
 /// Setting type for a number of bytes: a whole number, with or without a unit.
@@ -51,17 +62,21 @@ pub fn duration(min: &str, max: &str) -> DurationRange {
 
 /// Parses a duration such as `30s`, between `least` and `most`. The error is a message for users.
 pub fn parse_duration(text: &str, least: Duration, most: Duration) -> Result<Duration, String> {
-    DurationRange(least, most).parse(text).map_err(|error| match error.hint {
-        Some(hint) => format!("{}; {hint}", error.why),
-        None => error.why,
-    })
+    DurationRange(least, most)
+        .parse(text)
+        .map_err(|error| match error.hint {
+            Some(hint) => format!("{}; {hint}", error.why),
+            None => error.why,
+        })
 }
 
 /// Formats a duration as a user would write it, in the largest unit that needs no fraction. Days are not used: "24h"
 /// reads better than "1d" beside "12h".
 fn format_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
-    let fitting = TIME_UNITS[..4].iter().rfind(|(_, factor)| ms > 0 && ms.is_multiple_of(u128::from(*factor)));
+    let fitting = TIME_UNITS[..4]
+        .iter()
+        .rfind(|(_, factor)| ms > 0 && ms.is_multiple_of(u128::from(*factor)));
     let (unit, factor) = fitting.unwrap_or(&TIME_UNITS[1]);
     format!("{}{unit}", ms / u128::from(*factor))
 }
@@ -70,7 +85,11 @@ fn format_duration(duration: Duration) -> String {
 fn format_bound(limit: Duration) -> String {
     const DAY_SECONDS: u64 = 24 * 60 * 60;
     let (shown, days) = (format_duration(limit), limit.as_secs() / DAY_SECONDS);
-    if days > 1 && limit == Duration::from_secs(days * DAY_SECONDS) { format!("{shown} ({days} days)") } else { shown }
+    if days > 1 && limit == Duration::from_secs(days * DAY_SECONDS) {
+        format!("{shown} ({days} days)")
+    } else {
+        shown
+    }
 }
 
 impl DurationRange {
@@ -82,7 +101,10 @@ impl DurationRange {
             let allowed = forms.iter().filter(|(text, _)| self.parse(text).is_ok());
             let hints: Vec<String> = allowed.map(|(text, name)| format!("\"{text}\" for {name}")).collect();
             let hint = (!hints.is_empty()).then(|| format!("write {}", hints.join(", or ")));
-            return Err(ValueError { why: "the unit is missing".to_owned(), hint });
+            return Err(ValueError {
+                why: "the unit is missing".to_owned(),
+                hint,
+            });
         }
         let Some(ms) = parse_quantity(text, &TIME_UNITS) else {
             let hint = "write a whole number and one unit (ms, s, m, h or d): \"1500ms\", \"90m\"";
@@ -100,7 +122,11 @@ impl SettingType for DurationRange {
     type Out = Duration;
 
     fn allowed(&self) -> String {
-        format!("a duration from {} to {}", self.format_value(&self.0), self.format_value(&self.1))
+        format!(
+            "a duration from {} to {}",
+            self.format_value(&self.0),
+            self.format_value(&self.1)
+        )
     }
 
     fn parse_value(&self, content: &ValueContent) -> Result<Duration, ValueError> {

@@ -46,9 +46,20 @@ impl SectionDescription {
         let inner = all.iter().filter_map(|section| {
             let (_, key) = section.name.rsplit_once('.').filter(|(outer, _)| *outer == self.name)?;
             let table = json!({ "type": "object", "properties": section.json_properties(all) });
-            Some((key.to_owned(), if section.may_be_list { one_or_list_schema(&table) } else { table }))
+            Some((
+                key.to_owned(),
+                if section.may_be_list {
+                    one_or_list_schema(&table)
+                } else {
+                    table
+                },
+            ))
         });
-        self.keys.iter().map(|key| (key.name.to_owned(), key.json_schema.clone())).chain(inner).collect()
+        self.keys
+            .iter()
+            .map(|key| (key.name.to_owned(), key.json_schema.clone()))
+            .chain(inner)
+            .collect()
     }
 }
 
@@ -123,9 +134,16 @@ pub struct DocumentReader {
 
 /// Returns the description of all sections that the function `read` reads.
 pub fn describe<T>(read: impl FnOnce(&mut SectionReader<'_>) -> Option<T>) -> Vec<SectionDescription> {
-    let mut reader = DocumentReader { pass: Pass::Describe(Vec::new()), ..DocumentReader::default() };
+    let mut reader = DocumentReader {
+        pass: Pass::Describe(Vec::new()),
+        ..DocumentReader::default()
+    };
     reader.read(&DocumentTable::default(), ValueOrigin::Default, read);
-    if let Pass::Describe(sections) = reader.pass { sections } else { Vec::new() }
+    if let Pass::Describe(sections) = reader.pass {
+        sections
+    } else {
+        Vec::new()
+    }
 }
 
 /// Returns a section in which no key is set. Required keys have the value of their example.
@@ -137,12 +155,20 @@ pub fn defaults<T>(read: impl FnOnce(&mut SectionReader<'_>) -> Option<T>) -> T 
 impl DocumentReader {
     /// Creates a reader for a settings file in `folder`.
     pub fn for_file(folder: Option<&Path>, sections: &'static [SectionDescription]) -> Self {
-        Self { pass: Pass::File(folder.map(Path::to_owned)), sections, ..Self::default() }
+        Self {
+            pass: Pass::File(folder.map(Path::to_owned)),
+            sections,
+            ..Self::default()
+        }
     }
 
     /// Creates a reader for a catalog.
     pub fn for_catalog(unknown: UnknownKeys, sections: &'static [SectionDescription]) -> Self {
-        Self { pass: Pass::Catalog(unknown), sections, ..Self::default() }
+        Self {
+            pass: Pass::Catalog(unknown),
+            sections,
+            ..Self::default()
+        }
     }
 
     /// Reads the top level of a document with the function `read`. Returns `None` if it has errors.
@@ -172,7 +198,10 @@ impl DocumentReader {
         let mut names = std::iter::successors(Some(key), |name| Some(&name[..name.rfind([' ', '.'])?]));
         match self.pass {
             Pass::Catalog(_) => ValueOrigin::Catalog,
-            _ => names.find_map(|name| self.places.get(name)).cloned().unwrap_or(ValueOrigin::Default),
+            _ => names
+                .find_map(|name| self.places.get(name))
+                .cloned()
+                .unwrap_or(ValueOrigin::Default),
         }
     }
 
@@ -180,7 +209,11 @@ impl DocumentReader {
     pub fn error(&mut self, key: &str, why: impl Into<String>, hint: &str) {
         let mut fault = DocumentFault::new(self.origin(key), key, why).with_hint(hint);
         if self.faults.count() < FAULTS_MAX {
-            fault.found = self.settings.iter().find(|setting| setting.key == key).map(|of| of.value.clone());
+            fault.found = self
+                .settings
+                .iter()
+                .find(|setting| setting.key == key)
+                .map(|of| of.value.clone());
         }
         self.faults.push(fault);
     }
@@ -193,7 +226,11 @@ impl DocumentReader {
     /// Warns of a key at this origin.
     pub fn warn_at(&mut self, origin: ValueOrigin, key: &str, message: impl Into<String>) {
         if self.warnings.len() < FAULTS_MAX {
-            self.warnings.push(Warning { origin, key: key.to_owned(), message: escape(&message.into()) });
+            self.warnings.push(Warning {
+                origin,
+                key: key.to_owned(),
+                message: escape(&message.into()),
+            });
         } else {
             self.warnings_unlisted += 1;
         }
@@ -207,14 +244,28 @@ impl DocumentReader {
         if !self.kept_keys.is_empty() {
             let first: Vec<&str> = self.kept_keys.iter().take(NAMED_MAX).map(String::as_str).collect();
             let more = self.kept_keys.len() - first.len();
-            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-            let message =
-                format!("this version does not know {}{more}; they are kept and have no effect here", first.join(", "));
-            warnings.push(Warning { origin: ValueOrigin::Catalog, key: String::new(), message });
+            let more = if more > 0 {
+                format!(" and {more} more")
+            } else {
+                String::new()
+            };
+            let message = format!(
+                "this version does not know {}{more}; they are kept and have no effect here",
+                first.join(", ")
+            );
+            warnings.push(Warning {
+                origin: ValueOrigin::Catalog,
+                key: String::new(),
+                message,
+            });
         }
         if self.warnings_unlisted > 0 {
             let message = format!("{} more warnings are not listed", self.warnings_unlisted);
-            warnings.push(Warning { origin: ValueOrigin::Default, key: String::new(), message });
+            warnings.push(Warning {
+                origin: ValueOrigin::Default,
+                key: String::new(),
+                message,
+            });
         }
         warnings
     }

@@ -76,25 +76,46 @@ fn sections<'f, T: 'f>(shape: Shape, read: impl Fn(&mut SectionReader<'_>) -> Op
 
 impl<'a> SectionReader<'a> {
     pub(super) fn inner_name(&self, key: &str) -> String {
-        if self.name.is_empty() { key.to_owned() } else { format!("{}.{key}", self.name) }
+        if self.name.is_empty() {
+            key.to_owned()
+        } else {
+            format!("{}.{key}", self.name)
+        }
     }
 
     /// Returns the sections to read under a key, each with the beginning of the full names of its keys. Returns `None`
     /// if the value has the wrong form, which is reported.
     fn find_sections(&mut self, key: Declaration, shape: Shape) -> Option<Vec<(String, Option<&'a DocumentValue>)>> {
         let (name, path) = (self.inner_name(key.name), self.key_path(key.name));
-        let is_list = matches!(shape, Shape::List | Shape::LongList | Shape::OneOrMore { is_list: true, .. });
-        let header = if is_list { format!("[[{name}]]") } else { format!("[{name}]") };
+        let is_list = matches!(
+            shape,
+            Shape::List | Shape::LongList | Shape::OneOrMore { is_list: true, .. }
+        );
+        let header = if is_list {
+            format!("[[{name}]]")
+        } else {
+            format!("[{name}]")
+        };
         let single = |value| Some(vec![(format!("{path}."), value)]);
         if let Pass::Describe(sections) = &mut self.reader.pass {
             let may_be_list = !matches!(shape, Shape::Table | Shape::OptionalTable);
-            sections.push(SectionDescription { name, header, doc: key.doc.trim(), may_be_list, keys: Vec::new() });
+            sections.push(SectionDescription {
+                name,
+                header,
+                doc: key.doc.trim(),
+                may_be_list,
+                keys: Vec::new(),
+            });
             return single(None);
         }
         self.known_keys.push(key.name);
         let has_effect = !self.report_if_unmet(key.name);
         let Some(value) = self.get(key.name).filter(|_| has_effect) else {
-            return if matches!(shape, Shape::Table) { single(None) } else { Some(Vec::new()) };
+            return if matches!(shape, Shape::Table) {
+                single(None)
+            } else {
+                Some(Vec::new())
+            };
         };
         self.reader.add_place(&path, &value.origin);
         let why = match (&value.content, shape) {
@@ -107,13 +128,20 @@ impl<'a> SectionReader<'a> {
             (ValueContent::List(list), Shape::List | Shape::LongList | Shape::OneOrMore { .. }) => {
                 let Some(other) = list.iter().find(|element| element.as_table().is_none()) else {
                     return Some(
-                        list.iter().zip(1..).map(|(of, number)| (format!("{path} {number} "), Some(of))).collect(),
+                        list.iter()
+                            .zip(1..)
+                            .map(|(of, number)| (format!("{path} {number} "), Some(of)))
+                            .collect(),
                     );
                 };
                 format!("it contains {}, not a table", other.content.type_name())
             }
             (content, _) => {
-                format!("it is {}, not {}", content.type_name(), if is_list { "a list" } else { "a table" })
+                format!(
+                    "it is {}, not {}",
+                    content.type_name(),
+                    if is_list { "a list" } else { "a table" }
+                )
             }
         };
         self.report_wrong_form(key.name, value, why, &header);
@@ -127,11 +155,22 @@ impl<'a> SectionReader<'a> {
             (Pass::File(_), _) => {
                 find_advice(&self.name, key).unwrap_or_else(|| format!("write {header}, and its keys below it"))
             }
-            _ => format!("write \"{key}\": {}", if header.starts_with("[[") { "[{ ... }]" } else { "{ ... }" }),
+            _ => format!(
+                "write \"{key}\": {}",
+                if header.starts_with("[[") {
+                    "[{ ... }]"
+                } else {
+                    "{ ... }"
+                }
+            ),
         };
         let mut fault = DocumentFault::new(value.origin.clone(), self.key_path(key), why).with_hint(hint);
         let section = self.reader.sections.iter().find(|section| section.header == header);
-        let keys: Vec<&str> = section.iter().flat_map(|section| &section.keys).map(|key| key.name).collect();
+        let keys: Vec<&str> = section
+            .iter()
+            .flat_map(|section| &section.keys)
+            .map(|key| key.name)
+            .collect();
         fault.allowed = (!keys.is_empty()).then(|| format!("a section with the keys {}", keys.join(", ")));
         self.reader.names.incomplete.insert(self.inner_name(key));
         self.reader.faults.push(fault.with_found(format!("{key} = ...")));
@@ -145,11 +184,16 @@ impl<'a> SectionReader<'a> {
         prefix: String,
         value: Option<&'b DocumentValue>,
     ) -> SectionReader<'b> {
-        let (name, origin) = (self.inner_name(key), value.map_or(&self.origin, |value| &value.origin).clone());
+        let (name, origin) = (
+            self.inner_name(key),
+            value.map_or(&self.origin, |value| &value.origin).clone(),
+        );
         let mut inner = SectionReader::new(self.reader, self.root, origin);
         (inner.name, inner.prefix, inner.table) = (name, prefix, value.and_then(DocumentValue::as_table));
         inner.lists_defaults = self.lists_defaults && !matches!(shape, Shape::LongList);
-        inner.inherited = self.inherited.map(|(table, text)| (table.and_then(|of| of.get(key)?.as_table()), text));
+        inner.inherited = self
+            .inherited
+            .map(|(table, text)| (table.and_then(|of| of.get(key)?.as_table()), text));
         inner
     }
 }

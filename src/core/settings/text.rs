@@ -31,7 +31,14 @@ pub struct Text<T> {
 impl<T> Text<T> {
     /// Creates a setting type for texts.
     pub const fn new(allowed: &'static str, parse: fn(&str) -> Result<T, ValueError>, show: fn(&T) -> String) -> Self {
-        Self { allowed, parse, show, is_secret: |_| false, accepts_numbers: false, is_file: false }
+        Self {
+            allowed,
+            parse,
+            show,
+            is_secret: |_| false,
+            accepts_numbers: false,
+            is_file: false,
+        }
     }
 
     /// Creates a setting type for a Rust type that parses and prints itself.
@@ -78,7 +85,10 @@ impl<T: 'static> SettingType for Text<T> {
             ValueContent::Integer(number) => {
                 let in_quotes = (self.parse)(&number.to_string());
                 let hint = in_quotes.map_or_else(|error| error.hint, |_| Some("write it in quotes".to_owned()));
-                Err(ValueError { hint, ..ValueError::wrong_type(content, "a string") })
+                Err(ValueError {
+                    hint,
+                    ..ValueError::wrong_type(content, "a string")
+                })
             }
             other => Err(ValueError::wrong_type(other, "a string")),
         }
@@ -143,7 +153,13 @@ pub const FOLDER: Text<PathBuf> = Text::new("the path of a folder", parse_path, 
 /// Setting type for the absolute path of a folder.
 pub const ABSOLUTE_FOLDER: Text<PathBuf> = Text::new(
     "the absolute path of a folder",
-    |text| if text.starts_with('/') { parse_path(text) } else { Err(ValueError::new("it does not begin with /")) },
+    |text| {
+        if text.starts_with('/') {
+            parse_path(text)
+        } else {
+            Err(ValueError::new("it does not begin with /"))
+        }
+    },
     FOLDER.show,
 );
 
@@ -181,7 +197,13 @@ pub struct TextTable<T> {
 impl<T> TextTable<T> {
     /// Creates the type for up to `texts_max` entries like `example`, with names and texts of up to `bytes_max` bytes.
     pub const fn new(example: &'static str, texts_max: usize, bytes_max: usize) -> Self {
-        Self { example, texts_max, bytes_max, is_secret: false, text_type: PhantomData }
+        Self {
+            example,
+            texts_max,
+            bytes_max,
+            is_secret: false,
+            text_type: PhantomData,
+        }
     }
 
     /// Shows only the names, because the texts may be secrets.
@@ -199,7 +221,12 @@ impl<T: for<'t> From<&'t str> + AsRef<str> + Ord + 'static> SettingType for Text
     }
 
     fn allowed(&self) -> String {
-        let Self { example, texts_max, bytes_max, .. } = self;
+        let Self {
+            example,
+            texts_max,
+            bytes_max,
+            ..
+        } = self;
         format!(
             "a table of at most {texts_max} strings, {example}, each name and each string of at most {bytes_max} bytes"
         )
@@ -207,9 +234,10 @@ impl<T: for<'t> From<&'t str> + AsRef<str> + Ord + 'static> SettingType for Text
 
     fn parse_value(&self, content: &ValueContent) -> Result<Self::Out, ValueError> {
         parse_entries(content, self.texts_max, |name, value| match value {
-            ValueContent::Text(text) => {
-                Ok((check_printable(name, 1, self.bytes_max)?.into(), check_printable(text, 0, self.bytes_max)?.into()))
-            }
+            ValueContent::Text(text) => Ok((
+                check_printable(name, 1, self.bytes_max)?.into(),
+                check_printable(text, 0, self.bytes_max)?.into(),
+            )),
             other => Err(ValueError::wrong_type(other, "a string").with_hint("write it in quotes")),
         })
     }

@@ -70,7 +70,9 @@ impl<T: IntegerValue> SettingType for Integer<T> {
             return Err(ValueError::new(format!("it is less than {min}")));
         }
         let number = u64::try_from(number).ok().filter(|number| *number <= max);
-        number.and_then(T::from_u64).ok_or_else(|| ValueError::new(format!("it is more than {max}")))
+        number
+            .and_then(T::from_u64)
+            .ok_or_else(|| ValueError::new(format!("it is more than {max}")))
     }
 
     fn format_value(&self, value: &T) -> String {
@@ -159,7 +161,9 @@ impl<S: SettingType> SettingType for Never<S> {
     }
 
     fn format_value(&self, value: &Self::Out) -> String {
-        value.as_ref().map_or_else(|| "\"never\"".to_owned(), |value| self.0.format_value(value))
+        value
+            .as_ref()
+            .map_or_else(|| "\"never\"".to_owned(), |value| self.0.format_value(value))
     }
 }
 
@@ -205,7 +209,10 @@ fn parse_word<'w>(
             Some("http") if text == "https" => Some("write \"http\", and add the setting \"tls\" to enable TLS".into()),
             meant => meant.map(|meant| format!("did you mean \"{meant}\"?")),
         };
-        ValueError { why: "it is not one of the allowed values".to_owned(), hint }
+        ValueError {
+            why: "it is not one of the allowed values".to_owned(),
+            hint,
+        }
     })
 }
 
@@ -234,16 +241,30 @@ impl<T: Copy + PartialEq> SettingType for Choice<T> {
     fn allowed(&self) -> String {
         let [words, aliases] =
             [self.words, self.aliases].map(|words| format_words(words.iter().map(|(word, _)| *word)));
-        if aliases.is_empty() { words } else { format!("{words}; aliases: {aliases}") }
+        if aliases.is_empty() {
+            words
+        } else {
+            format!("{words}; aliases: {aliases}")
+        }
     }
 
     fn parse_value(&self, content: &ValueContent) -> Result<T, ValueError> {
         let at = parse_word(content, self.words.iter().chain(self.aliases).map(|(word, _)| *word))?;
-        Ok(self.words.get(at).unwrap_or_else(|| &self.aliases[at - self.words.len()]).1)
+        Ok(self
+            .words
+            .get(at)
+            .unwrap_or_else(|| &self.aliases[at - self.words.len()])
+            .1)
     }
 
     fn format_value(&self, value: &T) -> String {
-        format_words(self.words.iter().filter(|(_, other)| other == value).map(|(word, _)| *word).take(1))
+        format_words(
+            self.words
+                .iter()
+                .filter(|(_, other)| other == value)
+                .map(|(word, _)| *word)
+                .take(1),
+        )
     }
 }
 
@@ -316,8 +337,9 @@ impl<S: SettingType> SettingType for ListOf<S> {
             // Environment variables and flags contain lists without brackets, separated by commas.
             ValueContent::Word(text) => {
                 let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
-                let list: Vec<_> =
-                    words.map(|word| ValueContent::Word(word.into()).at(&ValueOrigin::Default)).collect();
+                let list: Vec<_> = words
+                    .map(|word| ValueContent::Word(word.into()).at(&ValueOrigin::Default))
+                    .collect();
                 parse_list(&self.0, self.1, &list)
             }
             other => Err(ValueError::wrong_type(other, "a list")
@@ -383,7 +405,14 @@ fn parse_list<S: SettingType>(element_type: &S, max: usize, list: &[DocumentValu
             }
         }
     }
-    if reasons.is_empty() { Ok(read) } else { Err(ValueError { why: reasons.join("; "), hint }) }
+    if reasons.is_empty() {
+        Ok(read)
+    } else {
+        Err(ValueError {
+            why: reasons.join("; "),
+            hint,
+        })
+    }
 }
 
 fn format_list<S: SettingType>(element_type: &S, list: &[S::Out]) -> String {
@@ -397,13 +426,17 @@ pub fn parse_entries<T, C: FromIterator<T>>(
     max: usize,
     parse: impl Fn(&str, &ValueContent) -> Result<T, ValueError>,
 ) -> Result<C, ValueError> {
-    let ValueContent::Table(table) = content else { return Err(ValueError::wrong_type(content, "a table")) };
+    let ValueContent::Table(table) = content else {
+        return Err(ValueError::wrong_type(content, "a table"));
+    };
     if table.0.len() > max {
         return Err(ValueError::new(format!("it has {} entries", table.0.len())));
     }
     let parse_entry = |(key, value): &(String, DocumentValue)| {
-        parse(key, &value.content)
-            .map_err(|error| ValueError { why: format!("\"{}\": {}", shorten(key), error.why), ..error })
+        parse(key, &value.content).map_err(|error| ValueError {
+            why: format!("\"{}\": {}", shorten(key), error.why),
+            ..error
+        })
     };
     table.0.iter().map(parse_entry).collect()
 }
@@ -411,5 +444,9 @@ pub fn parse_entries<T, C: FromIterator<T>>(
 /// Formats a table from the texts of its entries.
 pub fn format_entries(entries: impl Iterator<Item = String>) -> String {
     let shown: Vec<String> = entries.collect();
-    if shown.is_empty() { "{}".to_owned() } else { format!("{{ {} }}", shown.join(", ")) }
+    if shown.is_empty() {
+        "{}".to_owned()
+    } else {
+        format!("{{ {} }}", shown.join(", "))
+    }
 }

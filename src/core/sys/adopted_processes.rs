@@ -25,7 +25,12 @@ impl ProcessIds {
         // The process name before the parenthesis may contain any character.
         let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(1);
         let mut next = || fields.next()?.parse::<u32>().ok();
-        Some(Self { id, parent: next()?, group: next()?, session: next()? })
+        Some(Self {
+            id,
+            parent: next()?,
+            group: next()?,
+            session: next()?,
+        })
     }
 
     /// Returns true if this is a child of `own` that another process has started. Those that this program starts stay
@@ -42,9 +47,13 @@ pub async fn reap_adopted_processes() {
     if process::id() != 1 && !matches!(child_subreaper(), Ok(Some(_))) {
         return;
     }
-    let (Some(own), Ok(mut ended)) = (ProcessIds::read(process::id()), signal(SignalKind::child())) else { return };
+    let (Some(own), Ok(mut ended)) = (ProcessIds::read(process::id()), signal(SignalKind::child())) else {
+        return;
+    };
     while ended.recv().await.is_some() {
-        let children = process_ids().filter_map(ProcessIds::read).filter(|child| child.is_adopted_by(own));
+        let children = process_ids()
+            .filter_map(ProcessIds::read)
+            .filter(|child| child.is_adopted_by(own));
         for child in children.filter_map(|child| Pid::from_raw(child.id.try_into().ok()?)) {
             // This does nothing if the process is still running.
             let _ = waitpid(Some(child), WaitOptions::NOHANG);
@@ -58,7 +67,12 @@ mod tests {
 
     #[test]
     fn only_processes_that_others_have_started_are_adopted() {
-        let own = ProcessIds { id: 1, parent: 0, group: 1, session: 1 };
+        let own = ProcessIds {
+            id: 1,
+            parent: 0,
+            group: 1,
+            session: 1,
+        };
         for (parent, group, session, expected) in [
             // A command, and a process in the group of this one.
             (1, 7, 1, false),
@@ -68,7 +82,12 @@ mod tests {
             (1, 7, 7, true),
             (6, 6, 1, false),
         ] {
-            let child = ProcessIds { id: 7, parent, group, session };
+            let child = ProcessIds {
+                id: 7,
+                parent,
+                group,
+                session,
+            };
             assert_eq!(child.is_adopted_by(own), expected, "{child:?}");
         }
         let read = ProcessIds::read(process::id()).unwrap();

@@ -16,7 +16,10 @@ pub const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs work on a blocking thread of the current runtime.
-#[expect(clippy::disallowed_methods, reason = "the one place that hands work to a blocking thread")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the one place that hands work to a blocking thread"
+)]
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     match simulated() {
         None => tokio::task::spawn_blocking(work),
@@ -33,7 +36,12 @@ pub async fn write_in_turn<T: Send + 'static>(
         let mut turn = Arc::clone(turn).lock_owned().await;
         // On a simulated disk, the time of a write passes after the closure has returned.
         let written = spawn_blocking(move || (write(&mut turn), turn)).await;
-        written.map_err(|error| error.to_string())?.0.map_err(|error| error.to_string())
+        written
+            .map_err(|error| error.to_string())?
+            .0
+            .map_err(|error| error.to_string())
     };
-    timeout(WRITE_TIMEOUT, writing).await.unwrap_or_else(|_| Err("it does not respond".to_owned()))
+    timeout(WRITE_TIMEOUT, writing)
+        .await
+        .unwrap_or_else(|_| Err("it does not respond".to_owned()))
 }

@@ -48,9 +48,11 @@ mod tests {
         assert_eq!(find("keys/shop/key"), None);
         for closed in ["store/shop", "store", "keys"] {
             set_mode(closed, 0o600);
-            for (file, is_behind) in
-                [("keys/shop/key", true), ("current/1.key", closed != "keys"), ("open/own.key", false)]
-            {
+            for (file, is_behind) in [
+                ("keys/shop/key", true),
+                ("current/1.key", closed != "keys"),
+                ("open/own.key", false),
+            ] {
                 let expected = is_behind.then(|| root.join(closed));
                 assert_eq!(find(file), expected, "{file}, while {closed} is closed");
             }

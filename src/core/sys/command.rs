@@ -88,7 +88,10 @@ impl Program {
             "" => s.error("command", "it is missing", hint),
             path if !path.starts_with('/') => s.error("command", "the path of the program must be absolute", hint),
             path if !Path::new(path).is_file() => {
-                s.warn("command", format!("{path} does not exist, so every use of this command will fail"));
+                s.warn(
+                    "command",
+                    format!("{path} does not exist, so every use of this command will fail"),
+                );
             }
             _ => {}
         }
@@ -158,9 +161,9 @@ impl Program {
     pub fn path(&self) -> Result<&str, String> {
         match self.command.first() {
             None => Err("no command is set".to_owned()),
-            Some(program) if !program.starts_with('/') => {
-                Err(format!("the command {program:?} is not an absolute path; write the full path of the program"))
-            }
+            Some(program) if !program.starts_with('/') => Err(format!(
+                "the command {program:?} is not an absolute path; write the full path of the program"
+            )),
             Some(program) => Ok(program),
         }
     }
@@ -217,7 +220,9 @@ impl Program {
             }
             access(path, Access::EXEC_OK).map_err(io::Error::from)
         });
-        access_check.await.map_err(|error| format!("{shown} cannot be run: {error}"))
+        access_check
+            .await
+            .map_err(|error| format!("{shown} cannot be run: {error}"))
     }
 }
 
@@ -270,7 +275,10 @@ fn process_group(child: &Child) -> Option<Pid> {
 /// Waits for a command to exit, and terminates it if it takes too long or prints too much.
 async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandResult, CommandError> {
     let group = process_group(&child);
-    let (mut stdout, mut stderr) = (OutputReader::new(child.stdout.take()), OutputReader::new(child.stderr.take()));
+    let (mut stdout, mut stderr) = (
+        OutputReader::new(child.stdout.take()),
+        OutputReader::new(child.stderr.take()),
+    );
     let mut until = sys::now() + limit;
     let mut status = None;
     let why = loop {
@@ -287,7 +295,11 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
             },
         }
         if let (Some(status), None, None) = (status, &stdout.stream, &stderr.stream) {
-            return Ok(CommandResult { status, stdout: stdout.read, stderr: stderr.read });
+            return Ok(CommandResult {
+                status,
+                stdout: stdout.read,
+                stderr: stderr.read,
+            });
         }
     };
     terminate_group(&mut child, group, stdout, stderr).await;
@@ -295,7 +307,10 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
 }
 
 fn output_limit_error(stream: &str) -> CommandError {
-    CommandError::Failed(format!("it wrote more than {} KiB to {stream} and was terminated", OUTPUT_BYTES_MAX / 1024))
+    CommandError::Failed(format!(
+        "it wrote more than {} KiB to {stream} and was terminated",
+        OUTPUT_BYTES_MAX / 1024
+    ))
 }
 
 /// Terminates the process group of a command with SIGTERM, and kills it after [`ENDS_WITHIN`] if it is still there.
@@ -340,18 +355,27 @@ struct OutputReader<T> {
 
 impl<T: AsyncRead + Unpin> OutputReader<T> {
     fn new(stream: Option<T>) -> Self {
-        Self { stream, read: Vec::new() }
+        Self {
+            stream,
+            read: Vec::new(),
+        }
     }
 
     /// Waits for output and appends it. Returns an error if the output exceeds its limit. Safe to cancel.
     async fn read_some(&mut self) -> Result<(), ()> {
-        let Some(stream) = &mut self.stream else { return std::future::pending().await };
+        let Some(stream) = &mut self.stream else {
+            return std::future::pending().await;
+        };
         let mut some = [0; 4 * 1024];
         match stream.read(&mut some).await {
             Ok(0) | Err(_) => self.stream = None,
             Ok(length) => self.read.extend_from_slice(&some[..length]),
         }
-        if self.read.len() > OUTPUT_BYTES_MAX { Err(()) } else { Ok(()) }
+        if self.read.len() > OUTPUT_BYTES_MAX {
+            Err(())
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads and discards all output. Never returns.
@@ -366,12 +390,19 @@ impl<T: AsyncRead + Unpin> OutputReader<T> {
 /// Returns the last line that is not empty.
 fn last_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    sanitize_line(text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default())
+    sanitize_line(
+        text.lines()
+            .rev()
+            .find(|line| !line.trim().is_empty())
+            .unwrap_or_default(),
+    )
 }
 
 /// Runs blocking work on a thread that may block.
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    spawn_blocking(work)
+        .await
+        .unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
 #[cfg(test)]
@@ -380,15 +411,25 @@ mod tests {
 
     fn program(script: &str, timeout: Duration) -> Program {
         let command = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
-        Program { command, environment: [("OWN".to_owned(), "1".to_owned())].into(), timeout }
+        Program {
+            command,
+            environment: [("OWN".to_owned(), "1".to_owned())].into(),
+            timeout,
+        }
     }
 
     #[tokio::test]
     async fn a_command_gets_its_input_and_only_its_own_environment() {
         let script = "cat; echo \"$OWN $MORE ${CARGO_PKG_NAME:-none}\"; echo no >&2; exit 3";
         let more = [("MORE", "2"), ("OWN", "weaker")];
-        let output = program(script, Duration::from_secs(60)).run_with(b"in ".to_vec(), &more).await.unwrap();
-        assert_eq!((output.first_stdout_line().as_str(), output.last_stderr_line().as_str()), ("in 1 2 none", "no"));
+        let output = program(script, Duration::from_secs(60))
+            .run_with(b"in ".to_vec(), &more)
+            .await
+            .unwrap();
+        assert_eq!(
+            (output.first_stdout_line().as_str(), output.last_stderr_line().as_str()),
+            ("in 1 2 none", "no")
+        );
         assert_eq!(output.status.code(), Some(3));
     }
 
@@ -403,7 +444,10 @@ mod tests {
     async fn a_canceled_command_is_killed() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("id");
-        let slow = program(&format!("echo $$ > {}; sleep 600", file.display()), Duration::from_secs(600));
+        let slow = program(
+            &format!("echo $$ > {}; sleep 600", file.display()),
+            Duration::from_secs(600),
+        );
         let started = async {
             while !std::fs::read_to_string(&file).is_ok_and(|id| id.ends_with('\n')) {
                 sleep(EXIT_CHECK_INTERVAL).await;
@@ -422,11 +466,16 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_programs_are_detected_before_they_run() {
-        let program_at = |path: &str| Program { command: vec![path.to_owned()], ..program("", Duration::ZERO) };
+        let program_at = |path: &str| Program {
+            command: vec![path.to_owned()],
+            ..program("", Duration::ZERO)
+        };
         assert_eq!(program_at("/bin/sh").check_executable().await, Ok(()));
-        for (path, expected) in
-            [("sh", "not an absolute path"), ("/no/such", "cannot be run"), ("/tmp", "cannot be run")]
-        {
+        for (path, expected) in [
+            ("sh", "not an absolute path"),
+            ("/no/such", "cannot be run"),
+            ("/tmp", "cannot be run"),
+        ] {
             let error = program_at(path).check_executable().await.unwrap_err();
             assert!(error.contains(expected), "{error}");
         }

@@ -56,22 +56,40 @@ impl DataFolder {
     /// A disk that is full, broken or read-only must not keep the peer from serving traffic. In that case, the folder
     /// is returned without a lock, [`DataFolder::disk_error`] returns the reason, and each write fails by itself.
     pub fn open_and_lock(path: &Path) -> Result<Self, FolderError> {
-        let folder = |lock, failing| Self { path: path.to_path_buf(), lock, failing };
+        let folder = |lock, failing| Self {
+            path: path.to_path_buf(),
+            lock,
+            failing,
+        };
         let lock = match Self::open_lock_file(path) {
             Ok(lock) => lock,
             Err(error) if is_disk_error(&error) => return Ok(folder(None, Some(Arc::from(error.to_string())))),
-            Err(error) => return Err(FolderError::Unusable { path: path.to_path_buf(), error }),
+            Err(error) => {
+                return Err(FolderError::Unusable {
+                    path: path.to_path_buf(),
+                    error,
+                });
+            }
         };
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(folder(Some(Arc::new(lock)), None)),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(FolderError::InUse { path: path.to_path_buf() }),
-            Err(error) => Err(FolderError::Unusable { path: path.to_path_buf(), error: error.into() }),
+            Err(rustix::io::Errno::WOULDBLOCK) => Err(FolderError::InUse {
+                path: path.to_path_buf(),
+            }),
+            Err(error) => Err(FolderError::Unusable {
+                path: path.to_path_buf(),
+                error: error.into(),
+            }),
         }
     }
 
     /// Returns the folder of a peer that keeps nothing.
     pub fn none() -> Self {
-        Self { path: NOWHERE.into(), lock: None, failing: None }
+        Self {
+            path: NOWHERE.into(),
+            lock: None,
+            failing: None,
+        }
     }
 
     /// Returns true if the peer keeps nothing.
@@ -82,7 +100,12 @@ impl DataFolder {
     fn open_lock_file(path: &Path) -> io::Result<File> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let lock = path.join(LOCK);
-        OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&lock)?;
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(&lock)?;
         // A file that is open for writing would prevent a read-only remount of the disk.
         File::open(lock)
     }
@@ -120,7 +143,10 @@ fn is_disk_error(error: &io::Error) -> bool {
     // `EIO` has no `ErrorKind` of its own.
     let is_broken = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
     is_broken
-        || matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::ReadOnlyFilesystem | ErrorKind::QuotaExceeded)
+        || matches!(
+            error.kind(),
+            ErrorKind::StorageFull | ErrorKind::ReadOnlyFilesystem | ErrorKind::QuotaExceeded
+        )
 }
 
 #[cfg(test)]
@@ -142,7 +168,10 @@ mod tests {
         copy.release().unwrap();
         let next = DataFolder::open_and_lock(&path).unwrap();
         drop(copy);
-        assert!(DataFolder::open_and_lock(&path).is_err(), "the next owner keeps the folder");
+        assert!(
+            DataFolder::open_and_lock(&path).is_err(),
+            "the next owner keeps the folder"
+        );
         drop(next);
         DataFolder::open_and_lock(&path).unwrap();
     }
@@ -153,7 +182,10 @@ mod tests {
         let file = outer.path().join("file");
         fs::write(&file, "").unwrap();
         let error = DataFolder::open_and_lock(&file.join("ams-1")).unwrap_err().to_string();
-        assert!(error.contains("cannot be used") && error.contains("[peer] data_dir"), "{error}");
+        assert!(
+            error.contains("cannot be used") && error.contains("[peer] data_dir"),
+            "{error}"
+        );
     }
 
     #[test]

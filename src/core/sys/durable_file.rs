@@ -54,7 +54,10 @@ pub struct DurableFile {
 impl DurableFile {
     /// Creates a handle for a file in an existing folder, with a maximum size. Does not access the disk.
     pub fn new(folder: &Path, name: &str, bytes_max: usize) -> Self {
-        Self { path: folder.join(name), bytes_max }
+        Self {
+            path: folder.join(name),
+            bytes_max,
+        }
     }
 
     /// Returns the path of the file.
@@ -64,16 +67,24 @@ impl DurableFile {
 
     /// Returns the content of the file, or `None` if the file does not exist.
     pub fn read(&self) -> Result<Option<Vec<u8>>, DurableError> {
-        let failed = |error| DurableError::Read { path: self.path.clone(), error };
+        let failed = |error| DurableError::Read {
+            path: self.path.clone(),
+            error,
+        };
         let file = match File::open(&self.path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed(error)),
         };
         let mut bytes = Vec::new();
-        file.take(self.bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(failed)?;
+        file.take(self.bytes_max as u64 + 1)
+            .read_to_end(&mut bytes)
+            .map_err(failed)?;
         if bytes.len() > self.bytes_max {
-            return Err(DurableError::TooLong { path: self.path.clone(), max: self.bytes_max });
+            return Err(DurableError::TooLong {
+                path: self.path.clone(),
+                max: self.bytes_max,
+            });
         }
         Ok(Some(bytes))
     }
@@ -81,9 +92,15 @@ impl DurableFile {
     /// Replaces the content of the file. It is on disk when this returns.
     pub fn replace(&self, bytes: &[u8]) -> Result<(), DurableError> {
         if bytes.len() > self.bytes_max {
-            return Err(DurableError::TooLong { path: self.path.clone(), max: self.bytes_max });
+            return Err(DurableError::TooLong {
+                path: self.path.clone(),
+                max: self.bytes_max,
+            });
         }
-        replace_files(&[(self, bytes)]).map_err(|error| DurableError::Write { path: self.path.clone(), error })
+        replace_files(&[(self, bytes)]).map_err(|error| DurableError::Write {
+            path: self.path.clone(),
+            error,
+        })
     }
 
     /// Replaces several files of one folder. Many are synced together, which takes much less time.
@@ -92,7 +109,10 @@ impl DurableFile {
         if files.len() < SYNCED_TOGETHER_MIN || files.iter().any(|(file, bytes)| bytes.len() > file.bytes_max) {
             return files.iter().try_for_each(|(file, bytes)| file.replace(bytes));
         }
-        replace_files(&files).map_err(|error| DurableError::Write { path: files[0].0.folder().to_owned(), error })
+        replace_files(&files).map_err(|error| DurableError::Write {
+            path: files[0].0.folder().to_owned(),
+            error,
+        })
     }
 
     fn folder(&self) -> &Path {
@@ -109,16 +129,33 @@ impl DurableFile {
 /// Replaces at least one file.
 fn replace_files(files: &[(&DurableFile, &[u8])]) -> io::Result<()> {
     if let Some(machine) = simulated::<Arc<dyn SimulatedMachine>>() {
-        return files.iter().try_for_each(|(file, bytes)| machine.replace_file(&file.path, bytes));
+        return files
+            .iter()
+            .try_for_each(|(file, bytes)| machine.replace_file(&file.path, bytes));
     }
     let folder = File::open(files[0].0.folder())?;
     let written = files.iter().try_for_each(|(file, bytes)| {
-        let mut new = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file.temporary())?;
+        let mut new = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(file.temporary())?;
         new.write_all(bytes)?;
         if files.len() == 1 { new.sync_all() } else { Ok(()) }
     });
-    let synced = written.and_then(|()| if files.len() == 1 { Ok(()) } else { Ok(rustix::fs::syncfs(&folder)?) });
-    let renamed = synced.and_then(|()| files.iter().try_for_each(|(file, _)| fs::rename(file.temporary(), &file.path)));
+    let synced = written.and_then(|()| {
+        if files.len() == 1 {
+            Ok(())
+        } else {
+            Ok(rustix::fs::syncfs(&folder)?)
+        }
+    });
+    let renamed = synced.and_then(|()| {
+        files
+            .iter()
+            .try_for_each(|(file, _)| fs::rename(file.temporary(), &file.path))
+    });
     if renamed.is_err() {
         // A partial file is useless, and takes space on a full disk.
         files.iter().for_each(|(file, _)| _ = fs::remove_file(file.temporary()));
@@ -140,7 +177,10 @@ mod tests {
         file.replace(b"one").unwrap();
         file.replace(b"two").unwrap();
         assert_eq!(file.read().unwrap().as_deref(), Some(&b"two"[..]));
-        let names: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        let names: Vec<_> = fs::read_dir(folder.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
         assert_eq!(names, ["ballot"], "no temporary file remains");
         assert_eq!(fs::metadata(file.path()).unwrap().permissions().mode() & 0o777, 0o600);
     }
@@ -154,9 +194,22 @@ mod tests {
         };
         DurableFile::replace_all(&files(b"old")).unwrap();
         symlink("/dev/full", folder.path().join("40.new")).unwrap();
-        assert!(DurableFile::replace_all(&files(b"new")).unwrap_err().to_string().contains("No space left"));
-        assert!(files(b"old").iter().all(|(file, content)| file.read().unwrap().as_deref() == Some(*content)));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), SYNCED_TOGETHER_MIN, "no temporary file remains");
+        assert!(
+            DurableFile::replace_all(&files(b"new"))
+                .unwrap_err()
+                .to_string()
+                .contains("No space left")
+        );
+        assert!(
+            files(b"old")
+                .iter()
+                .all(|(file, content)| file.read().unwrap().as_deref() == Some(*content))
+        );
+        assert_eq!(
+            fs::read_dir(folder.path()).unwrap().count(),
+            SYNCED_TOGETHER_MIN,
+            "no temporary file remains"
+        );
     }
 
     #[test]
@@ -164,7 +217,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = DurableFile::new(folder.path(), "ballot", 4);
         file.replace(b"four").unwrap();
-        assert!(matches!(file.replace(b"fives"), Err(DurableError::TooLong { max: 4, .. })));
+        assert!(matches!(
+            file.replace(b"fives"),
+            Err(DurableError::TooLong { max: 4, .. })
+        ));
         assert_eq!(file.read().unwrap().as_deref(), Some(&b"four"[..]));
         fs::write(file.path(), b"fives").unwrap();
         assert!(matches!(file.read(), Err(DurableError::TooLong { max: 4, .. })));

@@ -59,7 +59,10 @@ mod tests {
             let address: SocketAddr = address.parse().unwrap();
             let socket = bind_socket(address, kind, |_| Ok(())).unwrap();
             assert_eq!(socket.local_addr().unwrap().as_socket().unwrap().ip(), address.ip());
-            assert!(!address.ip().is_unspecified() || !socket.only_v6().unwrap(), "IPv4 is included");
+            assert!(
+                !address.ip().is_unspecified() || !socket.only_v6().unwrap(),
+                "IPv4 is included"
+            );
         }
     }
 }

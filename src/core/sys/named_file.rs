@@ -16,13 +16,19 @@ use crate::sys::closed_folder;
 pub fn read_bounded(path: &Path, bytes_max: usize, bytes: &mut Vec<u8>, missing_hint: &str) -> Result<(), ValueError> {
     let (why, hint) = match File::open(path).and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(bytes)) {
         Ok(length) if length <= bytes_max => return Ok(()),
-        Ok(_) => (format!("it is larger than {bytes_max} bytes"), "check that it is the right file".to_owned()),
+        Ok(_) => (
+            format!("it is larger than {bytes_max} bytes"),
+            "check that it is the right file".to_owned(),
+        ),
         Err(error) => match (error.kind(), closed_folder(path)) {
             (ErrorKind::NotFound, _) => ("there is no such file".to_owned(), missing_hint.to_owned()),
             (ErrorKind::IsADirectory, _) => ("it is a directory".to_owned(), "write the path of a file".to_owned()),
             (ErrorKind::PermissionDenied, closed) => {
                 let of_file = || "give it the group of the user that runs evenkeel, with mode 0640".to_owned();
-                ("permission denied".to_owned(), closed.as_deref().map_or_else(of_file, closed_folder_hint))
+                (
+                    "permission denied".to_owned(),
+                    closed.as_deref().map_or_else(of_file, closed_folder_hint),
+                )
             }
             _ => (format!("it cannot be read: {error}"), "check the path".to_owned()),
         },
@@ -44,7 +50,11 @@ impl<'f> NamedFile<'f> {
     /// Returns the file at `path`, which the key `key` names.
     pub fn new(key: &'static str, path: &'f Path) -> Self {
         let missing_hint = "check the path; a relative one is in the working directory or beside the settings file";
-        Self { key, path, missing_hint }
+        Self {
+            key,
+            path,
+            missing_hint,
+        }
     }
 
     /// Sets the hint for the case that the file does not exist.
@@ -72,16 +82,31 @@ impl<'f> NamedFile<'f> {
     /// Reads a secret from the first line of the file.
     pub fn parse_first_line<T>(self, s: &mut SectionReader<'_>, parse: fn(&str) -> Result<T, ValueError>) -> Option<T> {
         let bytes = self.read_secret(s)?;
-        match parse(String::from_utf8_lossy(&bytes).lines().next().unwrap_or_default().trim()) {
+        match parse(
+            String::from_utf8_lossy(&bytes)
+                .lines()
+                .next()
+                .unwrap_or_default()
+                .trim(),
+        ) {
             Ok(value) => Some(value),
-            Err(error) => self.reject(s, ValueError { why: format!("its first line: {}", error.why), ..error }),
+            Err(error) => self.reject(
+                s,
+                ValueError {
+                    why: format!("its first line: {}", error.why),
+                    ..error
+                },
+            ),
         }
     }
 
     /// Reports an error in the file.
     pub fn reject<T>(self, s: &mut SectionReader<'_>, error: ValueError) -> Option<T> {
         let fault = s.fault(self.key, error.why).with_found(quote(&self.path.display()));
-        s.report(DocumentFault { hint: error.hint, ..fault });
+        s.report(DocumentFault {
+            hint: error.hint,
+            ..fault
+        });
         None
     }
 
@@ -94,7 +119,10 @@ impl<'f> NamedFile<'f> {
     pub fn warn_if_world_readable(self, s: &mut SectionReader<'_>) {
         const OTHERS_MAY_READ: u32 = 0o004;
         if std::fs::metadata(self.path).is_ok_and(|file| file.permissions().mode() & OTHERS_MAY_READ != 0) {
-            self.warn(s, "every user of this machine can read the private key; run chmod 0600 on the file");
+            self.warn(
+                s,
+                "every user of this machine can read the private key; run chmod 0600 on the file",
+            );
         }
     }
 }
@@ -103,7 +131,9 @@ impl<'f> NamedFile<'f> {
 /// stay, because other users may need them.
 fn closed_folder_hint(folder: &Path) -> String {
     // systemd hides these from the service, whatever their mode.
-    let is_hidden = ["/home", "/root", "/run/user"].iter().any(|hidden| folder.starts_with(hidden));
+    let is_hidden = ["/home", "/root", "/run/user"]
+        .iter()
+        .any(|hidden| folder.starts_with(hidden));
     let folder = folder.display();
     if is_hidden {
         format!("the folder {folder} is closed; copy the file to /etc/evenkeel")

@@ -47,13 +47,22 @@ pub fn set_node_socket_rules(rules: NodeSocketRules) {
 /// Excludes the Unix socket of an API of this process from those that nodes may have. After a restart, the kernel still
 /// says that the socket belongs to the previous process.
 pub fn exclude_api_socket(path: &Path) {
-    API_SOCKETS.write().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned());
+    API_SOCKETS
+        .write()
+        .unwrap_or_else(PoisonError::into_inner)
+        .insert(path.to_owned());
 }
 
 /// Opens a connection to a node. `address` does not matter if the host is a Unix socket. Has no time limit of its own.
 pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<TcpStream> {
-    let Some(path) = host.socket_path() else { return TcpStream::connect(address).await };
-    let rules = RULES.read().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();
+    let Some(path) = host.socket_path() else {
+        return TcpStream::connect(address).await;
+    };
+    let rules = RULES
+        .read()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clone()
+        .unwrap_or_default();
     let stream = rules.connect(path).await?;
     // The functions of this type that proxies need work with every stream socket.
     TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
@@ -74,7 +83,11 @@ pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::R
     if host.socket_path().is_some() {
         return Box::pin(connect_to_node(host, address)).await;
     }
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     // Best effort: this only saves time.
     let _ = SockRef::from(&socket).set_tcp_quickack(false);
     socket.connect(address).await
@@ -104,7 +117,11 @@ impl NodeSocketRules {
         }
         // Each peer creates its `commands.sock` as `commands.<process id>`, and renames it.
         let process = name.and_then(|name| name.to_str()?.strip_prefix("commands."));
-        let is_api = API_SOCKETS.read().unwrap_or_else(PoisonError::into_inner).iter().any(is_same);
+        let is_api = API_SOCKETS
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .any(is_same);
         if is_api || process.is_some_and(|id| id.parse::<u32>().is_ok()) {
             return reject("the API of a peer cannot be a node");
         }
@@ -129,14 +146,24 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         std::fs::create_dir(at("apps")).unwrap();
-        let _listeners = ["apps/own.sock", "apps/docker.sock", "apps/commands.7", "api", "engine", "other.sock"]
-            .map(|name| UnixListener::bind(at(name)).unwrap());
+        let _listeners = [
+            "apps/own.sock",
+            "apps/docker.sock",
+            "apps/commands.7",
+            "api",
+            "engine",
+            "other.sock",
+        ]
+        .map(|name| UnixListener::bind(at(name)).unwrap());
         std::fs::rename(at("apps/commands.7"), at("apps/commands.sock")).unwrap();
         exclude_api_socket(&at("api"));
         symlink(at("api"), at("apps/api.sock")).unwrap();
         symlink(at("apps/docker.sock"), at("apps/link.sock")).unwrap();
         symlink(at("engine"), at("apps/engine.sock")).unwrap();
-        let rules = NodeSocketRules { permitted: vec![at("apps"), at("engine")], engines: vec![at("engine")] };
+        let rules = NodeSocketRules {
+            permitted: vec![at("apps"), at("engine")],
+            engines: vec![at("engine")],
+        };
         for (name, expected) in [
             ("other.sock", "do not permit"),
             ("apps/../other.sock", "do not permit"),

@@ -138,7 +138,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl ProcessSamples {
     fn measure_listeners(&mut self, watched: &HashSet<SocketAddr>, now: Instant) -> HashMap<SocketAddr, ResourceUsage> {
-        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= LISTENERS_FOR) {
+        if self
+            .since
+            .is_none_or(|since| now.saturating_duration_since(since) >= LISTENERS_FOR)
+        {
             (self.since, self.listeners, self.parents) = (Some(now), HashMap::new(), HashMap::new());
         }
         self.listeners.retain(|address, _| watched.contains(address));
@@ -151,7 +154,8 @@ impl ProcessSamples {
         }
         self.update_parents();
         // If a process has exited, its address is looked up again in the next measurement.
-        self.listeners.retain(|_, ids| ids.iter().all(|id| self.parents.contains_key(id)));
+        self.listeners
+            .retain(|_, ids| ids.iter().all(|id| self.parents.contains_key(id)));
         let (ticks_of_machine, cpus) = read_machine_ticks().unwrap_or_default();
         let mut ticks = HashMap::new();
         let used = together.into_iter().map(|ids| {
@@ -161,11 +165,20 @@ impl ProcessSamples {
             let share = before.and_then(|before| cpu_share((*before, self.ticks_of_machine), (now, ticks_of_machine)));
             let cpu_percent = share.map(|share| (share * 100.0 * cpus / available_cpus(&ids).min(cpus)).min(100.0));
             ticks.insert(Arc::clone(&ids), now);
-            (ids, ResourceUsage { cpu_percent, memory_mb: memory_mb(&members) })
+            (
+                ids,
+                ResourceUsage {
+                    cpu_percent,
+                    memory_mb: memory_mb(&members),
+                },
+            )
         });
         let used: HashMap<ListenerGroup, ResourceUsage> = used.collect();
         (self.ticks, self.ticks_of_machine) = (ticks, ticks_of_machine);
-        let by_address = self.listeners.iter().filter_map(|(address, ids)| Some((*address, *used.get(ids)?)));
+        let by_address = self
+            .listeners
+            .iter()
+            .filter_map(|(address, ids)| Some((*address, *used.get(ids)?)));
         by_address.collect()
     }
 
@@ -176,7 +189,8 @@ impl ProcessSamples {
         self.parents.retain(|id, _| ids.contains(id));
         for id in ids {
             if !self.parents.contains_key(&id) {
-                self.parents.extend(read_process_stat(id).map(|(parent, _)| (id, parent)));
+                self.parents
+                    .extend(read_process_stat(id).map(|(parent, _)| (id, parent)));
             }
         }
     }
@@ -196,10 +210,14 @@ fn cpu_share(before: (u64, u64), now: (u64, u64)) -> Option<f64> {
 fn available_cpus(processes: &[u32]) -> f64 {
     let affinity = |id: &u32| sched_getaffinity(Pid::from_raw(i32::try_from(*id).ok()?)).ok();
     let sets: Vec<CpuSet> = processes.iter().filter_map(affinity).collect();
-    let number = (0..CpuSet::MAX_CPU).filter(|cpu| sets.iter().any(|set| set.is_set(*cpu))).count();
+    let number = (0..CpuSet::MAX_CPU)
+        .filter(|cpu| sets.iter().any(|set| set.is_set(*cpu)))
+        .count();
     let by_affinity = u32::try_from(number).ok().filter(|number| *number > 0).map(f64::from);
     // Processes that share a listening socket belong to the same service.
-    let first = processes.first().and_then(|id| fs::read_to_string(format!("/proc/{id}/cgroup")).ok());
+    let first = processes
+        .first()
+        .and_then(|id| fs::read_to_string(format!("/proc/{id}/cgroup")).ok());
     let quotas = cpu_quotas(first.as_deref().unwrap_or_default(), Path::new("/sys/fs/cgroup"));
     quotas.into_iter().chain(by_affinity).fold(f64::INFINITY, f64::min)
 }
@@ -218,7 +236,12 @@ fn cpu_quotas(groups: &str, root: &Path) -> Vec<f64> {
     let of_line = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         let (top, group) = (root.join(controllers), Path::new(group.trim_start_matches('/')));
-        Some(group.ancestors().filter_map(|group| quota_of(&top.join(group))).collect::<Vec<_>>())
+        Some(
+            group
+                .ancestors()
+                .filter_map(|group| quota_of(&top.join(group)))
+                .collect::<Vec<_>>(),
+        )
     };
     groups.lines().filter_map(of_line).flatten().collect()
 }
@@ -226,7 +249,11 @@ fn cpu_quotas(groups: &str, root: &Path) -> Vec<f64> {
 /// Returns true if the address belongs to this machine. Only then does a socket that is connected to it have the same
 /// local address.
 pub fn is_local_address(ip: IpAddr) -> bool {
-    let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr = if ip.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     // Connecting a datagram socket sends nothing, so the port does not matter.
     let reaches =
         || UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, 9)).and_then(|()| socket.local_addr()));
@@ -237,9 +264,13 @@ pub fn is_local_address(ip: IpAddr) -> bool {
 pub fn is_own_listener(address: SocketAddr) -> bool {
     let is_open = |socket: &str| {
         let files = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-        files.filter_map(|file| fs::read_link(file.path()).ok()).any(|target| target.as_os_str() == socket)
+        files
+            .filter_map(|file| fs::read_link(file.path()).ok())
+            .any(|target| target.as_os_str() == socket)
     };
-    let mut sockets = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(read_listening_sockets);
+    let mut sockets = ["/proc/net/tcp", "/proc/net/tcp6"]
+        .into_iter()
+        .flat_map(read_listening_sockets);
     is_local_address(address.ip()) && sockets.any(|(at, socket)| at.port() == address.port() && is_open(&socket))
 }
 
@@ -249,12 +280,17 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
         return Vec::new();
     }
     let mut sockets: HashMap<u16, Vec<(IpAddr, String)>> = HashMap::new();
-    for (at, socket) in ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(read_listening_sockets) {
+    for (at, socket) in ["/proc/net/tcp", "/proc/net/tcp6"]
+        .into_iter()
+        .flat_map(read_listening_sockets)
+    {
         sockets.entry(at.port()).or_default().push((at.ip(), socket));
     }
     let mut local_ips: HashMap<IpAddr, bool> = HashMap::new();
     let mut sockets_at = |address: SocketAddr| -> Vec<&str> {
-        let Some(at_port) = sockets.get(&address.port()) else { return Vec::new() };
+        let Some(at_port) = sockets.get(&address.port()) else {
+            return Vec::new();
+        };
         let ip = address.ip().to_canonical();
         if !*local_ips.entry(ip).or_insert_with(|| is_local_address(ip)) {
             return Vec::new();
@@ -263,8 +299,11 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
         matching.map(|(_, socket)| socket.as_str()).collect()
     };
     let by_address: Vec<(SocketAddr, Vec<&str>)> = addresses.into_iter().map(|at| (at, sockets_at(at))).collect();
-    let mut owners: HashMap<&str, Vec<u32>> =
-        by_address.iter().flat_map(|(_, of)| of).map(|socket| (*socket, Vec::new())).collect();
+    let mut owners: HashMap<&str, Vec<u32>> = by_address
+        .iter()
+        .flat_map(|(_, of)| of)
+        .map(|socket| (*socket, Vec::new()))
+        .collect();
     if !owners.is_empty() {
         for id in process_ids() {
             let files = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
@@ -276,17 +315,30 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
         }
     }
     let group_of = |sockets: &[&str]| -> ListenerGroup {
-        let mut ids: Vec<u32> = sockets.iter().filter_map(|socket| owners.get(socket)).flatten().copied().collect();
+        let mut ids: Vec<u32> = sockets
+            .iter()
+            .filter_map(|socket| owners.get(socket))
+            .flatten()
+            .copied()
+            .collect();
         ids.sort_unstable();
         ids.dedup();
-        let name = |id: &u32| fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default().trim().to_owned();
+        let name = |id: &u32| {
+            fs::read_to_string(format!("/proc/{id}/comm"))
+                .unwrap_or_default()
+                .trim()
+                .to_owned()
+        };
         if ids.iter().any(|id| FORWARDERS.contains(&&*name(id))) {
             return Arc::default();
         }
         ids.retain(|id| *id != 1 && name(id) != KEEPER);
         ids.into()
     };
-    by_address.iter().map(|(address, sockets)| (*address, group_of(sockets))).collect()
+    by_address
+        .iter()
+        .map(|(address, sockets)| (*address, group_of(sockets)))
+        .collect()
 }
 
 /// Iterates over the ids of all processes.
@@ -319,7 +371,9 @@ fn process_tree(roots: &[u32], parents: &HashMap<u32, u32>) -> Vec<u32> {
 fn read_listening_sockets(table: &str) -> Vec<(SocketAddr, String)> {
     let Ok(file) = File::open(table) else { return Vec::new() };
     let lines = BufReader::new(file).lines().map_while(Result::ok).skip(1);
-    lines.map_while(|line| parse_listener(&line).map(|(at, inode)| (at, format!("socket:[{inode}]")))).collect()
+    lines
+        .map_while(|line| parse_listener(&line).map(|(at, inode)| (at, format!("socket:[{inode}]"))))
+        .collect()
 }
 
 /// Parses a line of `/proc/net/tcp`. Returns the address and the inode of a listening socket, and `None` for other
@@ -335,7 +389,11 @@ fn parse_listener(line: &str) -> Option<(SocketAddr, &str)> {
 /// Parses an address in the format of the kernel: words of 32 bits, each in the byte order of the machine.
 fn parse_kernel_ip(hex: &str) -> Option<IpAddr> {
     let words: Vec<[u8; 4]> = (0..hex.len() / 8)
-        .map(|at| hex.get(at * 8..at * 8 + 8).and_then(|word| u32::from_str_radix(word, 16).ok()).map(u32::to_ne_bytes))
+        .map(|at| {
+            hex.get(at * 8..at * 8 + 8)
+                .and_then(|word| u32::from_str_radix(word, 16).ok())
+                .map(u32::to_ne_bytes)
+        })
         .collect::<Option<_>>()?;
     match words[..] {
         [word] => Some(Ipv4Addr::from(word).into()),
@@ -352,7 +410,10 @@ pub(super) fn read_process_stat(process: impl Display) -> Option<(u32, u64)> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(1);
     let parent = fields.next()?.parse().ok()?;
     let mut fields = fields.skip(9);
-    Some((parent, fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?))
+    Some((
+        parent,
+        fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?,
+    ))
 }
 
 /// Returns the time of all processors, including idle time, in clock ticks, and their number.
@@ -401,7 +462,11 @@ mod tests {
             assert_eq!(processes.usage_of(elsewhere, now), ResourceUsage::default());
             processes.usage_of(address, now)
         };
-        assert_eq!(processes.usage_of(address, now), ResourceUsage::default(), "no usage before the first measurement");
+        assert_eq!(
+            processes.usage_of(address, now),
+            ResourceUsage::default(),
+            "no usage before the first measurement"
+        );
         let first = usage_after(0);
         assert!(first.memory_mb > Some(1.0), "{first:?}");
         assert_eq!(first.cpu_percent, None, "CPU usage needs two measurements");
@@ -410,7 +475,10 @@ mod tests {
         let start = ticks();
         while ticks() < start + 5 {}
         let second = usage_after(1);
-        assert!(second.cpu_percent > Some(0.0) && second.cpu_percent <= Some(100.0), "{second:?}");
+        assert!(
+            second.cpu_percent > Some(0.0) && second.cpu_percent <= Some(100.0),
+            "{second:?}"
+        );
         drop(listener);
         assert_eq!(usage_after(13), ResourceUsage::default());
     }
@@ -466,11 +534,17 @@ mod tests {
         for number in 0..ADDRESSES_MAX {
             processes.usage_of(address(number), start);
         }
-        let usage = ResourceUsage { memory_mb: Some(1.0), ..ResourceUsage::default() };
+        let usage = ResourceUsage {
+            memory_mb: Some(1.0),
+            ..ResourceUsage::default()
+        };
         lock(&processes.addresses).watched.get_mut(&address(0)).unwrap().1 = usage;
         let now = start + MEASUREMENT_INTERVAL;
         assert_eq!(processes.usage_of(address(0), now), usage);
-        assert_eq!(processes.usage_of(address(ADDRESSES_MAX), now), ResourceUsage::default());
+        assert_eq!(
+            processes.usage_of(address(ADDRESSES_MAX), now),
+            ResourceUsage::default()
+        );
         let watched = &lock(&processes.addresses).watched;
         assert_eq!(watched[&address(0)].0, now, "it was requested again");
         assert!(!watched.contains_key(&address(ADDRESSES_MAX)));
@@ -478,9 +552,13 @@ mod tests {
 
     #[test]
     fn local_addresses_and_child_processes_are_recognized() {
-        for (ip, expected) in
-            [("127.0.0.1", true), ("127.9.9.9", true), ("::1", true), ("192.0.2.1", false), ("2001:db8::1", false)]
-        {
+        for (ip, expected) in [
+            ("127.0.0.1", true),
+            ("127.9.9.9", true),
+            ("::1", true),
+            ("192.0.2.1", false),
+            ("2001:db8::1", false),
+        ] {
             assert_eq!(is_local_address(ip.parse().unwrap()), expected, "{ip}");
         }
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
@@ -512,8 +590,15 @@ mod tests {
         let line =
             "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000  0 0 4711 1 0 100 0 0 10 0";
         assert_eq!(parse_listener(line), Some(("127.0.0.1:8080".parse().unwrap(), "4711")));
-        assert_eq!(parse_listener(&line.replace(" 0A ", " 01 ")), None, "a connection is not a listener");
-        assert_eq!(parse_kernel_ip("00000000000000000000000001000000"), Some(Ipv6Addr::LOCALHOST.into()));
+        assert_eq!(
+            parse_listener(&line.replace(" 0A ", " 01 ")),
+            None,
+            "a connection is not a listener"
+        );
+        assert_eq!(
+            parse_kernel_ip("00000000000000000000000001000000"),
+            Some(Ipv6Addr::LOCALHOST.into())
+        );
         assert_eq!(
             parse_kernel_ip("0000000000000000FFFF00000100007F").map(|ip| ip.to_canonical()),
             Some(Ipv4Addr::LOCALHOST.into())

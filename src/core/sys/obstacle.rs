@@ -23,7 +23,11 @@ pub struct Obstacle {
 
 impl Obstacle {
     fn new(why: String, hint: &'static str) -> Self {
-        Self { why, hint, is_read_only: false }
+        Self {
+            why,
+            hint,
+            is_read_only: false,
+        }
     }
 
     /// Returns true if the file system is read-only. A peer starts with such a data folder, but cannot write to it.
@@ -34,7 +38,10 @@ impl Obstacle {
     /// Returns the reason why this user cannot write to a file, or create it if it is missing.
     pub fn check_file(file: &Path) -> Option<Self> {
         if file.is_dir() {
-            return Some(Self::new(format!("{} is a folder", file.display()), "name a file in it"));
+            return Some(Self::new(
+                format!("{} is a folder", file.display()),
+                "name a file in it",
+            ));
         }
         match access(file, Access::WRITE_OK) {
             Ok(()) => None,
@@ -45,12 +52,19 @@ impl Obstacle {
 
     /// Returns the reason why this user cannot create a file or socket in its folder.
     pub fn check_new_entry(path: &Path) -> Option<Self> {
-        Self::check_folder(or_current_folder(path.parent().unwrap_or(path)), Access::WRITE_OK, "write to")
+        Self::check_folder(
+            or_current_folder(path.parent().unwrap_or(path)),
+            Access::WRITE_OK,
+            "write to",
+        )
     }
 
     /// Returns the reason why this user cannot write to a folder, or create it with its parents.
     pub fn check_new_folder(folder: &Path) -> Option<Self> {
-        let existing = folder.ancestors().map(or_current_folder).find(|folder| folder.exists())?;
+        let existing = folder
+            .ancestors()
+            .map(or_current_folder)
+            .find(|folder| folder.exists())?;
         Self::check_folder(existing, Access::WRITE_OK, "write to")
     }
 
@@ -63,11 +77,17 @@ impl Obstacle {
         if folder.exists() && !folder.is_dir() {
             return Some(Self::from_errno(Errno::NOTDIR, purpose, folder));
         }
-        access(folder, rights | Access::EXEC_OK).err().map(|error| Self::from_errno(error, purpose, folder))
+        access(folder, rights | Access::EXEC_OK)
+            .err()
+            .map(|error| Self::from_errno(error, purpose, folder))
     }
 
     fn from_errno(error: Errno, purpose: &str, path: &Path) -> Self {
-        let closed = if error == Errno::ACCESS { closed_folder(path) } else { None };
+        let closed = if error == Errno::ACCESS {
+            closed_folder(path)
+        } else {
+            None
+        };
         let (purpose, path) = closed.as_deref().map_or((purpose, path), |folder| (OPEN_FILES, folder));
         let path = path.display();
         match error {
@@ -77,8 +97,14 @@ impl Obstacle {
                 is_read_only: true,
                 ..Self::new(format!("{path} is on a read-only file system"), "name another place")
             },
-            Errno::ACCESS => Self::new(format!("this user may not {purpose} {path}"), "change its owner or mode"),
-            error => Self::new(format!("this user cannot {purpose} {path}: {error}"), "name another place"),
+            Errno::ACCESS => Self::new(
+                format!("this user may not {purpose} {path}"),
+                "change its owner or mode",
+            ),
+            error => Self::new(
+                format!("this user cannot {purpose} {path}: {error}"),
+                "name another place",
+            ),
         }
     }
 
@@ -90,7 +116,11 @@ impl Obstacle {
 
 /// Returns `folder`, or the current directory if `folder` is an empty path.
 fn or_current_folder(folder: &Path) -> &Path {
-    if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
+    if folder.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        folder
+    }
 }
 
 #[cfg(test)]
@@ -124,7 +154,11 @@ mod tests {
         assert_eq!(reason(Obstacle::check_new_entry(&path("folder/api.sock"))), None);
         assert_eq!(reason(Obstacle::check_new_entry(&path("run/api.sock"))), missing("run"));
 
-        assert_eq!(reason(Obstacle::check_new_folder(&path("state/ams-1"))), None, "both folders can be created");
+        assert_eq!(
+            reason(Obstacle::check_new_folder(&path("state/ams-1"))),
+            None,
+            "both folders can be created"
+        );
         assert_eq!(reason(Obstacle::check_new_folder(&path("file/ams-1"))), no_folder);
 
         assert_eq!(reason(Obstacle::check_files_in(&path("folder"))), None);
@@ -135,12 +169,19 @@ mod tests {
     #[test]
     fn every_system_error_has_a_hint() {
         for (error, reason, hint) in [
-            (Errno::ACCESS, "this user may not write to /x", "change its owner or mode"),
+            (
+                Errno::ACCESS,
+                "this user may not write to /x",
+                "change its owner or mode",
+            ),
             (Errno::ROFS, "/x is on a read-only file system", "name another place"),
             (Errno::LOOP, "this user cannot write to /x: ", "name another place"),
         ] {
             let obstacle = Obstacle::from_errno(error, "write to", Path::new("/x"));
-            assert!(obstacle.why.starts_with(reason) && obstacle.hint == hint, "{obstacle:?}");
+            assert!(
+                obstacle.why.starts_with(reason) && obstacle.hint == hint,
+                "{obstacle:?}"
+            );
         }
     }
 }

@@ -32,11 +32,23 @@ impl PacketWord {
     pub fn for_address(offset: u32, address: IpAddr) -> Vec<Self> {
         let words = match address {
             IpAddr::V4(address) => vec![address.to_bits()],
-            IpAddr::V6(address) => {
-                address.octets().as_chunks().0.iter().map(|word| u32::from_be_bytes(*word)).collect()
-            }
+            IpAddr::V6(address) => address
+                .octets()
+                .as_chunks()
+                .0
+                .iter()
+                .map(|word| u32::from_be_bytes(*word))
+                .collect(),
         };
-        (offset..).step_by(4).zip(words).map(|(offset, value)| Self { offset, mask: u32::MAX, value }).collect()
+        (offset..)
+            .step_by(4)
+            .zip(words)
+            .map(|(offset, value)| Self {
+                offset,
+                mask: u32::MAX,
+                value,
+            })
+            .collect()
     }
 }
 
@@ -56,9 +68,21 @@ pub fn pause_connections(listener: &Socket, addresses: &[IpAddr]) -> io::Result<
     }
     let rule = |address: &IpAddr| {
         let (version, destination) = if address.is_ipv4() { (4, 16) } else { (6, 24) };
-        let syn_without_ack = PacketWord { offset: 12, mask: 0x12 << 16, value: 0x02 << 16 };
-        let version = PacketWord { offset: IP_HEADER, mask: 0xf << 28, value: version << 28 };
-        [vec![syn_without_ack, version], PacketWord::for_address(IP_HEADER + destination, *address)].concat()
+        let syn_without_ack = PacketWord {
+            offset: 12,
+            mask: 0x12 << 16,
+            value: 0x02 << 16,
+        };
+        let version = PacketWord {
+            offset: IP_HEADER,
+            mask: 0xf << 28,
+            value: version << 28,
+        };
+        [
+            vec![syn_without_ack, version],
+            PacketWord::for_address(IP_HEADER + destination, *address),
+        ]
+        .concat()
     };
     listener.attach_filter(&compile(&addresses.iter().map(rule).collect::<Vec<_>>(), DROP, KEEP))
 }
@@ -99,7 +123,10 @@ mod tests {
         let connect = || TcpStream::connect_timeout(&address, Duration::from_millis(200));
         let (mut client, (mut server, _)) = (connect().unwrap(), listener.accept().unwrap());
         for (paused, expected) in [
-            (&["2001:db8::1", "127.0.0.2", "127.0.0.1"][..], Err(io::ErrorKind::TimedOut)),
+            (
+                &["2001:db8::1", "127.0.0.2", "127.0.0.1"][..],
+                Err(io::ErrorKind::TimedOut),
+            ),
             (&["2001:db8::1", "127.0.0.2"], Ok(())),
             (&["127.0.0.1"], Err(io::ErrorKind::TimedOut)),
             (&[], Ok(())),
@@ -107,7 +134,11 @@ mod tests {
         ] {
             let paused: Vec<IpAddr> = paused.iter().map(|address| address.parse().unwrap()).collect();
             pause_connections(&SockRef::from(&listener), &paused).unwrap();
-            assert_eq!(connect().map(drop).map_err(|error| error.kind()), expected, "{paused:?}");
+            assert_eq!(
+                connect().map(drop).map_err(|error| error.kind()),
+                expected,
+                "{paused:?}"
+            );
             client.write_all(b"x").unwrap();
             server.read_exact(&mut [0]).unwrap();
         }

@@ -7,7 +7,10 @@ pub struct Rng(fastrand::Rng);
 
 impl Rng {
     /// Creates a generator with a random seed.
-    #[expect(clippy::disallowed_methods, reason = "the one place that takes a seed from the system")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the one place that takes a seed from the system"
+    )]
     pub fn new() -> Self {
         Self(fastrand::Rng::new())
     }

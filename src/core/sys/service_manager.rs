@@ -32,7 +32,10 @@ impl ServiceManager {
             Some(name) => UnixAddress::from_abstract_name(name)?,
             None => UnixAddress::from_pathname(variable)?,
         };
-        Ok(Self { address, stored: stored_names(inherited) })
+        Ok(Self {
+            address,
+            stored: stored_names(inherited),
+        })
     }
 
     /// Reports that this process is the main process of the service from now on. Only the current main process can
@@ -89,13 +92,21 @@ fn stored_names(sockets: &SharedSockets) -> BTreeSet<String> {
 /// Unix socket is removed when the service stops, so storing it would not help.
 fn stored_name(socket: &impl AsFd) -> Option<String> {
     let socket = SockRef::from(socket);
-    let kind = if socket.r#type().ok()? == Type::DGRAM { "udp" } else { "tcp" };
+    let kind = if socket.r#type().ok()? == Type::DGRAM {
+        "udp"
+    } else {
+        "tcp"
+    };
     Some(format_stored_name(kind, socket.local_addr().ok()?.as_socket()?))
 }
 
 /// Formats the name of a stored socket. systemd does not allow colons in it.
 fn format_stored_name(kind: &str, address: SocketAddr) -> String {
-    format!("{kind} {} {}", address.ip().to_string().replace(':', "."), address.port())
+    format!(
+        "{kind} {} {}",
+        address.ip().to_string().replace(':', "."),
+        address.port()
+    )
 }
 
 #[cfg(test)]
@@ -107,7 +118,10 @@ mod tests {
 
     #[test]
     fn names_of_stored_sockets_have_no_colon() {
-        for (address, expected) in [("0.0.0.0:80", "tcp 0.0.0.0 80"), ("[2001:db8::1]:443", "tcp 2001.db8..1 443")] {
+        for (address, expected) in [
+            ("0.0.0.0:80", "tcp 0.0.0.0 80"),
+            ("[2001:db8::1]:443", "tcp 2001.db8..1 443"),
+        ] {
             assert_eq!(format_stored_name("tcp", address.parse().unwrap()), expected);
         }
     }

@@ -28,12 +28,18 @@ impl SharedSockets {
     /// Creates an empty list for the sockets of a running peer, which accepts connections from them until another peer
     /// takes its place.
     pub fn for_running_peer() -> Self {
-        Self { are_served: true, ..Self::default() }
+        Self {
+            are_served: true,
+            ..Self::default()
+        }
     }
 
     /// Adds a socket. `purpose`: its use in the old process, or an empty text.
     pub fn add(&mut self, purpose: impl Into<String>, socket: impl Into<OwnedFd>) {
-        self.sockets.push(SharedSocket { purpose: purpose.into(), fd: socket.into() });
+        self.sockets.push(SharedSocket {
+            purpose: purpose.into(),
+            fd: socket.into(),
+        });
     }
 
     /// Returns true if there are no sockets.
@@ -43,20 +49,31 @@ impl SharedSockets {
 
     /// Returns copies of all sockets.
     pub fn try_clone(&self) -> io::Result<Self> {
-        let copy =
-            |socket: &SharedSocket| Ok(SharedSocket { purpose: socket.purpose.clone(), fd: socket.fd.try_clone()? });
+        let copy = |socket: &SharedSocket| {
+            Ok(SharedSocket {
+                purpose: socket.purpose.clone(),
+                fd: socket.fd.try_clone()?,
+            })
+        };
         let sockets = self.sockets.iter().map(copy).collect::<io::Result<_>>()?;
-        Ok(Self { sockets, are_served: self.are_served })
+        Ok(Self {
+            sockets,
+            are_served: self.are_served,
+        })
     }
 
     /// Iterates over all sockets, each with its purpose.
     pub fn iter(&self) -> impl Iterator<Item = (&str, BorrowedFd<'_>)> {
-        self.sockets.iter().map(|socket| (socket.purpose.as_str(), socket.fd.as_fd()))
+        self.sockets
+            .iter()
+            .map(|socket| (socket.purpose.as_str(), socket.fd.as_fd()))
     }
 
     /// Takes the TCP sockets at a configured address. There may be several, one for each worker of the old process.
     pub fn take_tcp(&mut self, purpose: &str, address: SocketAddr) -> Vec<TcpListener> {
-        self.take(Type::STREAM, purpose, address).map(TcpListener::from).collect()
+        self.take(Type::STREAM, purpose, address)
+            .map(TcpListener::from)
+            .collect()
     }
 
     /// Takes the UDP sockets at a configured address.
@@ -77,12 +94,18 @@ impl SharedSockets {
     /// Removes all sockets at other IP addresses than these, and returns them.
     pub fn take_except(&mut self, addresses: &[SocketAddr]) -> Self {
         let is_other = |socket: &SharedSocket| {
-            let bound = SockRef::from(&socket.fd).local_addr().ok().and_then(|address| address.as_socket());
+            let bound = SockRef::from(&socket.fd)
+                .local_addr()
+                .ok()
+                .and_then(|address| address.as_socket());
             bound.is_some_and(|bound| !addresses.contains(&bound))
         };
         let (others, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.sockets).into_iter().partition(is_other);
         self.sockets = left;
-        Self { sockets: others, are_served: self.are_served }
+        Self {
+            sockets: others,
+            are_served: self.are_served,
+        }
     }
 
     /// Returns the TCP ports of the sockets that are left. This process can bind them at other addresses.
@@ -103,7 +126,9 @@ impl SharedSockets {
 
     fn take(&mut self, kind: Type, purpose: &str, wanted: SocketAddr) -> impl Iterator<Item = OwnedFd> + use<> {
         let is_wanted = |socket: &SharedSocket| {
-            socket.address(kind).is_some_and(|bound| is_at(wanted, bound, socket.purpose == purpose))
+            socket
+                .address(kind)
+                .is_some_and(|bound| is_at(wanted, bound, socket.purpose == purpose))
         };
         let (taken, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.sockets).into_iter().partition(is_wanted);
         self.sockets = left;
@@ -125,7 +150,11 @@ impl SharedSocket {
 /// Returns true if a socket that is bound to `bound` is the one for the configured address `wanted`. Port 0 stands for
 /// any free port; then the purpose has to be the same.
 fn is_at(wanted: SocketAddr, bound: SocketAddr, has_same_purpose: bool) -> bool {
-    if wanted.port() == 0 { has_same_purpose && wanted.ip() == bound.ip() } else { wanted == bound }
+    if wanted.port() == 0 {
+        has_same_purpose && wanted.ip() == bound.ip()
+    } else {
+        wanted == bound
+    }
 }
 
 #[cfg(test)]
@@ -169,7 +198,10 @@ mod tests {
         let other_address = other.local_addr().unwrap();
         shared.add("", other);
         let others = shared.take_except(&[udp_address, tcp_address]);
-        assert_eq!((others.tcp_ports(), shared.is_empty()), (vec![other_address.port()], false));
+        assert_eq!(
+            (others.tcp_ports(), shared.is_empty()),
+            (vec![other_address.port()], false)
+        );
         assert_eq!(shared.tcp_ports(), [tcp_address.port(); 2]);
         assert!(shared.take_udp("", tcp_address).is_empty() && shared.take_tcp("", udp_address).is_empty());
         let any_port = SocketAddr::new(tcp_address.ip(), 0);

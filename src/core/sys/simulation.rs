@@ -40,7 +40,10 @@ pub fn with_fakes<T>(fakes: &Arc<http::Extensions>, run: impl FnOnce() -> T) -> 
 #[inline]
 pub fn simulated<T: Clone + Send + Sync + 'static>() -> Option<T> {
     #[cfg(feature = "simulation")]
-    return FAKES.try_with(|fakes| fakes.borrow().as_ref()?.get().cloned()).ok().flatten();
+    return FAKES
+        .try_with(|fakes| fakes.borrow().as_ref()?.get().cloned())
+        .ok()
+        .flatten();
     #[cfg(not(feature = "simulation"))]
     None
 }

@@ -16,8 +16,16 @@ pub fn outgoing_address(family: IpAddr) -> Option<IpAddr> {
 
 /// Returns the source address that this machine uses for another one; `None` if it has no route to it.
 pub fn source_address(far: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = if far.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr = if far.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).ok()?;
     socket.connect(SocketAddr::new(far, 9)).ok()?;
-    socket.local_addr().ok().map(|own| own.ip()).filter(|own| !own.is_unspecified() && !own.is_loopback())
+    socket
+        .local_addr()
+        .ok()
+        .map(|own| own.ip())
+        .filter(|own| !own.is_unspecified() && !own.is_loopback())
 }

@@ -28,10 +28,18 @@ pub fn decode_by_byte_order_mark(bytes: &[u8]) -> Option<Vec<u8>> {
     }
     let is_little_endian = bytes.starts_with(UTF16_LE_MARK);
     let text = bytes.strip_prefix(if is_little_endian { UTF16_LE_MARK } else { UTF16_BE_MARK })?;
-    let (pairs, []) = text.as_chunks::<2>() else { return None };
+    let (pairs, []) = text.as_chunks::<2>() else {
+        return None;
+    };
     // Two bytes become three at most. The text may be a secret, and a buffer that grows leaves copies behind.
     let mut decoded = String::with_capacity(pairs.len() * 3);
-    let unit = |pair: &[u8; 2]| if is_little_endian { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) };
+    let unit = |pair: &[u8; 2]| {
+        if is_little_endian {
+            u16::from_le_bytes(*pair)
+        } else {
+            u16::from_be_bytes(*pair)
+        }
+    };
     for character in char::decode_utf16(pairs.iter().map(unit)) {
         decoded.push(character.ok()?);
     }
@@ -51,7 +59,9 @@ pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     if bytes.iter().take(2).any(|byte| *byte == 0) {
         return Err(TextError::UnmarkedUtf16);
     }
-    std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| invalid(bytes, error.valid_up_to()))
+    std::str::from_utf8(bytes)
+        .map(Cow::Borrowed)
+        .map_err(|error| invalid(bytes, error.valid_up_to()))
 }
 
 #[cfg(test)]

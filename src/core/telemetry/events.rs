@@ -95,7 +95,11 @@ impl EventLog {
     /// Subscribes to the events that are added from now on.
     pub fn subscribe(&self) -> EventSubscription {
         let added = WatchStream::from_changes(self.added.subscribe());
-        EventSubscription { next: self.lock().total, log: self.clone(), added }
+        EventSubscription {
+            next: self.lock().total,
+            log: self.clone(),
+            added,
+        }
     }
 
     /// Ends all subscriptions after their last event, because the peer has stopped.
@@ -143,7 +147,9 @@ pub struct EventSubscription {
 /// Leaves out the events, of which there may be a thousand.
 impl fmt::Debug for EventSubscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EventSubscription").field("next", &self.next).finish_non_exhaustive()
+        f.debug_struct("EventSubscription")
+            .field("next", &self.next)
+            .finish_non_exhaustive()
     }
 }
 
@@ -175,7 +181,9 @@ impl Stream for EventSubscription {
             let state = log.lock();
             let oldest = state.total - state.last.len();
             if *next < oldest {
-                return Poll::Ready(Some(Err(SkippedError((oldest - std::mem::replace(next, oldest)) as u64))));
+                return Poll::Ready(Some(Err(SkippedError(
+                    (oldest - std::mem::replace(next, oldest)) as u64,
+                ))));
             }
             let event = state.last.get(*next - oldest).cloned();
             if event.is_some() || state.is_closed {
@@ -209,8 +217,13 @@ impl Default for EventCounts {
         let outcomes = [PlanOutcome::Done, PlanOutcome::RolledBack, PlanOutcome::Failed];
         let of_kind = |kind: PlanKind| outcomes.map(|outcome| ([kind.name(), outcome.name()], 0));
         Self {
-            plans: [PlanKind::Move, PlanKind::Start, PlanKind::Stop].into_iter().flat_map(of_kind).collect(),
-            shifts: [ShiftKind::Lost, ShiftKind::Operator, ShiftKind::Drill].map(|kind| ([kind.name()], 0)).into(),
+            plans: [PlanKind::Move, PlanKind::Start, PlanKind::Stop]
+                .into_iter()
+                .flat_map(of_kind)
+                .collect(),
+            shifts: [ShiftKind::Lost, ShiftKind::Operator, ShiftKind::Drill]
+                .map(|kind| ([kind.name()], 0))
+                .into(),
             recoveries: 0,
             recovery_time: Duration::ZERO,
             down_since_ms: HashMap::new(),
@@ -256,8 +269,16 @@ mod tests {
 
     fn event(number: usize) -> Event {
         let peer = "ams-1".parse().unwrap();
-        let happened = EventKind::PeerStarted(PeerEvent { member: "waw-1".parse().unwrap(), region: None });
-        Event { id: number.to_string(), at_ms: number as u64, peer, happened }
+        let happened = EventKind::PeerStarted(PeerEvent {
+            member: "waw-1".parse().unwrap(),
+            region: None,
+        });
+        Event {
+            id: number.to_string(),
+            at_ms: number as u64,
+            peer,
+            happened,
+        }
     }
 
     #[test]
@@ -282,7 +303,10 @@ mod tests {
             log.keep(event(1));
             log.keep(event(2));
         });
-        assert_eq!([subscription.next().await, subscription.next().await], [event(1), event(2)]);
+        assert_eq!(
+            [subscription.next().await, subscription.next().await],
+            [event(1), event(2)]
+        );
         adding.await.unwrap();
         for number in 3..EVENTS_KEPT_MAX + 5 {
             events.keep(event(number));
@@ -295,7 +319,11 @@ mod tests {
     fn every_event_is_written_once_and_lost_events_are_counted() {
         let events = EventLog::default();
         events.keep(event(0));
-        assert_eq!(events.take_unwritten(), (Vec::new(), 0), "nothing is queued before writing begins");
+        assert_eq!(
+            events.take_unwritten(),
+            (Vec::new(), 0),
+            "nothing is queued before writing begins"
+        );
         events.start_history_queue();
         events.keep(event(1));
         assert_eq!(events.take_unwritten(), (vec![event(0), event(1)], 0));

@@ -91,20 +91,34 @@ impl FailedRequests {
     /// Creates an empty list, with the limit for slow requests of this catalog.
     pub fn new(catalog: &Catalog) -> Self {
         let rings = std::iter::repeat_with(RequestRing::default).take(RINGS).collect();
-        let requests = Self(Arc::new(RequestRings { rings, slow_ms: AtomicU64::default() }));
+        let requests = Self(Arc::new(RequestRings {
+            rings,
+            slow_ms: AtomicU64::default(),
+        }));
         requests.follow_catalog(catalog);
         requests
     }
 
     /// Takes the limit for slow requests from a new catalog.
     pub fn follow_catalog(&self, catalog: &Catalog) {
-        self.0.slow_ms.store(catalog.alerts(None).limits.response_ms.unwrap_or(f64::INFINITY).to_bits(), Relaxed);
+        self.0.slow_ms.store(
+            catalog
+                .alerts(None)
+                .limits
+                .response_ms
+                .unwrap_or(f64::INFINITY)
+                .to_bits(),
+            Relaxed,
+        );
     }
 
     /// Returns true if a response of this pool is slow after this time.
     pub fn is_slow(&self, pool: &Pool, time: Duration) -> bool {
         let of_all = || Some(f64::from_bits(self.0.slow_ms.load(Relaxed)));
-        let limit_ms = pool.alerts.as_ref().map_or_else(of_all, |alerts| alerts.limits.response_ms);
+        let limit_ms = pool
+            .alerts
+            .as_ref()
+            .map_or_else(of_all, |alerts| alerts.limits.response_ms);
         limit_ms.is_some_and(|limit_ms| time.as_secs_f64() * 1_000.0 > limit_ms)
     }
 
@@ -121,9 +135,17 @@ impl FailedRequests {
 
     /// Returns requests for which `is_wanted` returns true, as [`select_latest`] chooses them.
     pub fn latest(&self, count: usize, is_wanted: impl Fn(&FailedRequest) -> bool) -> Vec<FailedRequest> {
-        let kept = self.0.rings.iter().flat_map(|ring| &ring.slots).filter_map(ArcSwapOption::load_full);
+        let kept = self
+            .0
+            .rings
+            .iter()
+            .flat_map(|ring| &ring.slots)
+            .filter_map(ArcSwapOption::load_full);
         let wanted = kept.filter(|kept| is_wanted(&kept.1)).collect();
-        select_latest(wanted, count, |kept| &kept.1).iter().map(|kept| kept.1.clone()).collect()
+        select_latest(wanted, count, |kept| &kept.1)
+            .iter()
+            .map(|kept| kept.1.clone())
+            .collect()
     }
 }
 
@@ -132,10 +154,23 @@ pub fn select_latest<T>(mut items: Vec<T>, count: usize, request: impl Fn(&T) ->
     let ended_ms = |item: &T| request(item).at_ms as f64 + request(item).duration_ms;
     items.sort_by(|a, b| ended_ms(b).total_cmp(&ended_ms(a)));
     let mut seen: HashMap<u64, usize> = HashMap::new();
-    let mut turn_of = |FailedRequest { site, route, status, cause, .. }: &FailedRequest| {
-        *seen.entry(hash((site, route, status, cause))).and_modify(|turn| *turn += 1).or_default()
+    let mut turn_of = |FailedRequest {
+                           site,
+                           route,
+                           status,
+                           cause,
+                           ..
+                       }: &FailedRequest| {
+        *seen
+            .entry(hash((site, route, status, cause)))
+            .and_modify(|turn| *turn += 1)
+            .or_default()
     };
-    let mut ranked: Vec<_> = items.into_iter().enumerate().map(|(age, of)| (turn_of(request(&of)), age, of)).collect();
+    let mut ranked: Vec<_> = items
+        .into_iter()
+        .enumerate()
+        .map(|(age, of)| (turn_of(request(&of)), age, of))
+        .collect();
     ranked.sort_by_key(|(turn, age, _)| (*turn, *age));
     ranked.truncate(count);
     ranked.sort_by_key(|(_, age, _)| *age);
@@ -164,7 +199,10 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "`sys` is in the same layer, and any instant will do")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "`sys` is in the same layer, and any instant will do"
+    )]
     fn a_flood_keeps_its_latest_requests_and_leaves_the_others() {
         let (requests, start) = (FailedRequests::new(&Catalog::default()), Instant::now());
         requests.keep(502, "/cart", start, || request(502, 0));
@@ -193,10 +231,25 @@ mod tests {
             (Some(Some(2_000.0)), 1_000, false),
             (Some(None), 60_000, false),
         ] {
-            let limits = |response_ms| AlertLimits { response_ms, ..AlertLimits::default() };
-            let alerts = of_pool.map(|ms| Arc::new(AlertPolicy { limits: limits(ms), ..AlertPolicy::default() }));
-            let pool = Pool { alerts, ..Pool::new("web".parse().unwrap()) };
-            assert_eq!(requests.is_slow(&pool, Duration::from_millis(ms)), expected, "{of_pool:?} {ms}");
+            let limits = |response_ms| AlertLimits {
+                response_ms,
+                ..AlertLimits::default()
+            };
+            let alerts = of_pool.map(|ms| {
+                Arc::new(AlertPolicy {
+                    limits: limits(ms),
+                    ..AlertPolicy::default()
+                })
+            });
+            let pool = Pool {
+                alerts,
+                ..Pool::new("web".parse().unwrap())
+            };
+            assert_eq!(
+                requests.is_slow(&pool, Duration::from_millis(ms)),
+                expected,
+                "{of_pool:?} {ms}"
+            );
         }
     }
 }

@@ -91,7 +91,10 @@ pub fn init(settings: &LogSettings) -> Result<(), LoggerError> {
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string);
         let payload = panic.payload();
-        let text = payload.downcast_ref::<&str>().copied().or(payload.downcast_ref::<String>().map(String::as_str));
+        let text = payload
+            .downcast_ref::<&str>()
+            .copied()
+            .or(payload.downcast_ref::<String>().map(String::as_str));
         let text = text.unwrap_or("no message");
         tracing::error!(place, "A component of the peer panicked: {text}");
     }));
@@ -120,8 +123,15 @@ struct WaitingLines {
 
 impl LogQueue {
     const fn new() -> Self {
-        let waiting = WaitingLines { text: Vec::new(), dropped: 0, is_writing: false };
-        Self { waiting: Mutex::new(waiting), has_changed: Condvar::new() }
+        let waiting = WaitingLines {
+            text: Vec::new(),
+            dropped: 0,
+            is_writing: false,
+        };
+        Self {
+            waiting: Mutex::new(waiting),
+            has_changed: Condvar::new(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, WaitingLines> {
@@ -185,9 +195,20 @@ fn level_filter(level: LogLevel) -> Targets {
         LogLevel::Warn => LevelFilter::WARN,
         LogLevel::Error => LevelFilter::ERROR,
     };
-    let of_dependencies = if level == LevelFilter::TRACE { LevelFilter::DEBUG } else { level.min(LevelFilter::WARN) };
-    let of_gossip = if level == LevelFilter::TRACE { LevelFilter::DEBUG } else { LevelFilter::ERROR };
-    Targets::new().with_default(of_dependencies).with_target("chitchat", of_gossip).with_target("evenkeel", level)
+    let of_dependencies = if level == LevelFilter::TRACE {
+        LevelFilter::DEBUG
+    } else {
+        level.min(LevelFilter::WARN)
+    };
+    let of_gossip = if level == LevelFilter::TRACE {
+        LevelFilter::DEBUG
+    } else {
+        LevelFilter::ERROR
+    };
+    Targets::new()
+        .with_default(of_dependencies)
+        .with_target("chitchat", of_gossip)
+        .with_target("evenkeel", level)
 }
 
 #[cfg(test)]
@@ -205,12 +226,29 @@ mod tests {
             (LogLevel::Trace, LevelFilter::TRACE, LevelFilter::DEBUG),
         ] {
             let filter = level_filter(level);
-            for step in [tracing::Level::ERROR, tracing::Level::WARN, tracing::Level::INFO, tracing::Level::DEBUG] {
-                assert_eq!(filter.would_enable("evenkeel::proxy", &step), step <= own, "{level:?} {step}");
-                assert_eq!(filter.would_enable("hyper", &step), step <= of_dependencies, "{level:?} {step}");
+            for step in [
+                tracing::Level::ERROR,
+                tracing::Level::WARN,
+                tracing::Level::INFO,
+                tracing::Level::DEBUG,
+            ] {
+                assert_eq!(
+                    filter.would_enable("evenkeel::proxy", &step),
+                    step <= own,
+                    "{level:?} {step}"
+                );
+                assert_eq!(
+                    filter.would_enable("hyper", &step),
+                    step <= of_dependencies,
+                    "{level:?} {step}"
+                );
                 let is_warning = step == tracing::Level::WARN && level != LogLevel::Trace;
                 let of_gossip = step <= of_dependencies && !is_warning;
-                assert_eq!(filter.would_enable("chitchat::state", &step), of_gossip, "{level:?} {step}");
+                assert_eq!(
+                    filter.would_enable("chitchat::state", &step),
+                    of_gossip,
+                    "{level:?} {step}"
+                );
             }
         }
     }
@@ -220,7 +258,10 @@ mod tests {
         static QUEUE: LogQueue = LogQueue::new();
         const LINES: usize = 100;
         let (reader, writer) = io::pipe().unwrap();
-        let subscriber = tracing_subscriber::fmt().with_writer(|| &QUEUE).with_ansi(false).finish();
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(|| &QUEUE)
+            .with_ansi(false)
+            .finish();
         thread::spawn(|| tracing::subscriber::with_default(subscriber, || QUEUE.write_lines(writer)));
         let line = |number: usize| format!("{}{number}\n", "x".repeat(LOG_BYTES_WAITING_MAX / 40));
         for number in 0..LINES {
@@ -234,7 +275,9 @@ mod tests {
             if read == line(written + dropped) {
                 written += 1;
             } else {
-                let (_, count) = read.split_once("Dropped log lines: nobody read standard error lines=").unwrap();
+                let (_, count) = read
+                    .split_once("Dropped log lines: nobody read standard error lines=")
+                    .unwrap();
                 dropped += count.trim().parse::<usize>().unwrap();
             }
         }

@@ -343,7 +343,13 @@ mod tests {
                 when the process starts. Series of removed nodes, pools and listeners disappear. Generated from \
                 `src/core/telemetry/metrics.rs`.\n\n| metric | type | labels | description |\n| --- | --- | --- | --- |\n",
         );
-        for Metric { name, help, kind, labels } in ALL {
+        for Metric {
+            name,
+            help,
+            kind,
+            labels,
+        } in ALL
+        {
             let kind = format!("{kind:?}").to_lowercase();
             page.push_str(&format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", ")));
         }
@@ -351,7 +357,10 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "writes the page instead of comparing it, on request")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "writes the page instead of comparing it, on request"
+    )]
     fn the_metrics_reference_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
         if std::env::var("EVENKEEL_TEST_WRITE_DOCS").is_ok() {
@@ -368,13 +377,26 @@ mod tests {
     fn metric_names_follow_the_prometheus_conventions() {
         for (at, metric) in ALL.iter().enumerate() {
             assert!(metric.name.starts_with("evenkeel_"), "{}", metric.name);
-            assert_eq!(metric.name.ends_with("_total"), metric.kind == Kind::Counter, "{}", metric.name);
+            assert_eq!(
+                metric.name.ends_with("_total"),
+                metric.kind == Kind::Counter,
+                "{}",
+                metric.name
+            );
             let (stem, _) = metric.name_and_unit();
             for unit in ["bytes", "seconds"] {
-                assert!(!stem.contains(unit), "{}: the unit must be at the end, before _total", metric.name);
+                assert!(
+                    !stem.contains(unit),
+                    "{}: the unit must be at the end, before _total",
+                    metric.name
+                );
             }
             assert!(metric.help.ends_with('.'), "{}", metric.name);
-            assert!(ALL[..at].iter().all(|other| other.name != metric.name), "{} is not unique", metric.name);
+            assert!(
+                ALL[..at].iter().all(|other| other.name != metric.name),
+                "{} is not unique",
+                metric.name
+            );
         }
     }
 }

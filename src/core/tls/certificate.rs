@@ -77,7 +77,11 @@ impl Certificate {
     pub fn from_server_pem(chain: &[u8], keys: &[u8]) -> Result<Vec<Self>, CertificateError> {
         let certificates = Self::from_pem(chain, keys)?;
         if let Some(nameless) = certificates.iter().find(|certificate| certificate.names.is_empty()) {
-            let fields = nameless.certified.cert.first().and_then(|certificate| x509::parse_certificate(certificate));
+            let fields = nameless
+                .certified
+                .cert
+                .first()
+                .and_then(|certificate| x509::parse_certificate(certificate));
             return Err(CertificateError::Nameless(fields.and_then(|fields| fields.common_name)));
         }
         Ok(certificates)
@@ -112,10 +116,17 @@ impl Certificate {
         let mut certificates = Vec::new();
         for (index, (certificate, key)) in all.iter().zip(&owners).enumerate() {
             // Duplicates are skipped.
-            let Some(key) = key.filter(|_| !all[..index].contains(certificate)) else { continue };
+            let Some(key) = key.filter(|_| !all[..index].contains(certificate)) else {
+                continue;
+            };
             // The certificates after this one most likely belong to its chain.
-            let intermediates = (index + 1..all.len()).chain(0..index).filter(|&index| owners[index].is_none());
-            let chain = std::iter::once(index).chain(intermediates).map(|place| all[place].clone()).collect();
+            let intermediates = (index + 1..all.len())
+                .chain(0..index)
+                .filter(|&index| owners[index].is_none());
+            let chain = std::iter::once(index)
+                .chain(intermediates)
+                .map(|place| all[place].clone())
+                .collect();
             certificates.extend(Self::new(chain, key));
         }
         if let [only] = &mut certificates[..] {
@@ -126,10 +137,22 @@ impl Certificate {
 
     /// Creates the certificate from its chain; `None` if the first certificate of the chain cannot be parsed.
     fn new(chain: Vec<CertificateDer<'static>>, key: &CertificateKey) -> Option<Self> {
-        let CertificateFields { names, not_before, not_after, .. } = x509::parse_certificate(chain.first()?)?;
+        let CertificateFields {
+            names,
+            not_before,
+            not_after,
+            ..
+        } = x509::parse_certificate(chain.first()?)?;
         let identity = digest_parts(chain.iter().map(AsRef::as_ref).chain([&key.identity[..]]));
         let certified = Arc::new(CertifiedKey::new(chain, Arc::clone(&key.signing)));
-        Some(Self { certified, names, not_before, not_after, identity, pem: None })
+        Some(Self {
+            certified,
+            names,
+            not_before,
+            not_after,
+            identity,
+            pem: None,
+        })
     }
 
     /// Adds those of these names that a wildcard of the certificate covers, so that listeners choose it for them as if
@@ -185,18 +208,31 @@ impl Certificate {
     /// them. An authority that has issued a certificate of the chain does not count. Others may be server certificates,
     /// because openssl marks self-signed ones as authorities.
     pub fn names_without_key(&self) -> Vec<CertificateName> {
-        let chain = self.certified.cert.iter().filter_map(|certificate| x509::parse_certificate(certificate));
+        let chain = self
+            .certified
+            .cert
+            .iter()
+            .filter_map(|certificate| x509::parse_certificate(certificate));
         let chain: Vec<CertificateFields> = chain.collect();
         let has_issued = |authority: &CertificateFields| {
-            chain.iter().any(|fields| fields.issuer != fields.subject && fields.issuer == authority.subject)
+            chain
+                .iter()
+                .any(|fields| fields.issuer != fields.subject && fields.issuer == authority.subject)
         };
-        let unused = chain.iter().skip(1).filter(|fields| !(fields.is_authority && has_issued(fields)));
+        let unused = chain
+            .iter()
+            .skip(1)
+            .filter(|fields| !(fields.is_authority && has_issued(fields)));
         unused.flat_map(|fields| fields.names.clone()).collect()
     }
 
     /// Returns true if other certificates follow this one, but none of them has the name of its issuer.
     pub fn has_foreign_chain(&self) -> bool {
-        let parsed = self.certified.cert.iter().filter_map(|certificate| x509::parse_certificate(certificate));
+        let parsed = self
+            .certified
+            .cert
+            .iter()
+            .filter_map(|certificate| x509::parse_certificate(certificate));
         let chain: Vec<CertificateFields> = parsed.collect();
 
         // The certificate itself counts too, because it may be self-signed.
@@ -212,7 +248,10 @@ impl Certificate {
     /// (RFC 9773 section 4.1); `None` if it is self-signed or has no such identifier.
     pub fn issuer_key_and_serial(&self) -> Option<[Box<[u8]>; 2]> {
         let fields = x509::parse_certificate(self.certified.cert.first()?)?;
-        Some([fields.issuer_key_id.filter(|_| fields.issuer != fields.subject)?, fields.serial])
+        Some([
+            fields.issuer_key_id.filter(|_| fields.issuer != fields.subject)?,
+            fields.serial,
+        ])
     }
 
     /// Returns the common name of the authority that has issued the certificate.
@@ -232,7 +271,9 @@ impl Certificate {
 
 impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.names.iter().map(ToString::to_string)).finish()
+        f.debug_list()
+            .entries(self.names.iter().map(ToString::to_string))
+            .finish()
     }
 }
 
@@ -251,11 +292,18 @@ impl Authorities {
         let certificates = read_certificates(pem)?;
         let trusted =
             TrustStore::new(&certificates).map_err(|error| CertificateError::Unreadable(error.to_string()))?;
-        let fields = certificates.iter().filter_map(|certificate| x509::parse_certificate(certificate));
+        let fields = certificates
+            .iter()
+            .filter_map(|certificate| x509::parse_certificate(certificate));
         let old = fields.filter_map(|of| X509VersionError::from_certificate(&of).map(|error| (error, of.common_name)));
         let identity = digest_parts(certificates.iter().map(AsRef::as_ref));
         let validity = ValidityPeriod::latest_of(&certificates);
-        Ok(Self { trusted, identity, x509_version_errors: old.collect(), validity })
+        Ok(Self {
+            trusted,
+            identity,
+            x509_version_errors: old.collect(),
+            validity,
+        })
     }
 
     /// Returns the validity of the certificate that expires last.
@@ -292,14 +340,21 @@ impl CertificateKey {
 
     fn matches(&self, certificate: &CertificateDer<'static>) -> bool {
         let pair = CertifiedKey::new(vec![certificate.clone()], Arc::clone(&self.signing));
-        matches!(pair.keys_match(), Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)))
+        matches!(
+            pair.keys_match(),
+            Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown))
+        )
     }
 }
 
 /// Returns the certificates of a PEM file, at least one.
 pub fn read_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let certificates = PemContents::read(pem)?.certificates;
-    if certificates.is_empty() { Err(CertificateError::Missing) } else { Ok(certificates) }
+    if certificates.is_empty() {
+        Err(CertificateError::Missing)
+    } else {
+        Ok(certificates)
+    }
 }
 
 /// Returns the private keys of a PEM file, at least one.

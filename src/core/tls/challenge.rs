@@ -43,7 +43,9 @@ impl Challenge {
         let key = KeyPair::generate().ok()?;
         let mut parameters = CertificateParams::new([self.host.clone()]).ok()?;
         let proof = digest(&SHA256, self.key_authorization.as_bytes());
-        parameters.custom_extensions.push(CustomExtension::new_acme_identifier(proof.as_ref()));
+        parameters
+            .custom_extensions
+            .push(CustomExtension::new_acme_identifier(proof.as_ref()));
         let chain = vec![parameters.self_signed(&key).ok()?.der().clone()];
         let key = provider::sign::any_supported_type(&PrivateKeyDer::try_from(key.serialize_der()).ok()?).ok()?;
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider::default_provider()))
@@ -68,30 +70,46 @@ pub struct ChallengeAnswers {
 impl ChallengeAnswers {
     /// Prepares the answers. `dns_hosts` are the hosts of the catalog that are proved through the DNS of the peers.
     pub fn new<'h>(challenges: Vec<Challenge>, dns_hosts: impl Iterator<Item = &'h str>) -> Self {
-        let of_challenges = challenges.iter().filter(|of| of.kind == ChallengeKind::Dns).map(|of| zone_of(&of.host));
+        let of_challenges = challenges
+            .iter()
+            .filter(|of| of.kind == ChallengeKind::Dns)
+            .map(|of| zone_of(&of.host));
         let mut zones: Vec<Box<[u8]>> = dns_hosts.map(zone_of).chain(of_challenges).collect();
         zones.sort_unstable();
         let with_config = |challenge: Challenge| {
-            let config = (challenge.kind == ChallengeKind::TlsAlpn).then(|| challenge.tls_config()).flatten();
+            let config = (challenge.kind == ChallengeKind::TlsAlpn)
+                .then(|| challenge.tls_config())
+                .flatten();
             (challenge, config.map(Arc::new))
         };
-        Self { challenges: challenges.into_iter().map(with_config).collect(), zones }
+        Self {
+            challenges: challenges.into_iter().map(with_config).collect(),
+            zones,
+        }
     }
 
     fn of_kind(&self, kind: ChallengeKind) -> impl Iterator<Item = &Challenge> {
-        self.challenges.iter().map(|(challenge, _)| challenge).filter(move |challenge| challenge.kind == kind)
+        self.challenges
+            .iter()
+            .map(|(challenge, _)| challenge)
+            .filter(move |challenge| challenge.kind == kind)
     }
 
     /// Returns the body of the response to a request for this token.
     pub fn for_http(&self, token: &[u8]) -> Option<&str> {
-        let mut answers = self.of_kind(ChallengeKind::Http).map(|challenge| challenge.key_authorization.as_str());
+        let mut answers = self
+            .of_kind(ChallengeKind::Http)
+            .map(|challenge| challenge.key_authorization.as_str());
         answers.find(|answer| answer.split_once('.').is_some_and(|(own, _)| own.as_bytes() == token))
     }
 
     /// Returns the configuration for a client, if it is an authority that asks for the answer to a challenge.
     pub fn for_tls(&self, hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
         let name = hello.server_name()?;
-        let mut configs = self.challenges.iter().filter(|(challenge, _)| challenge.host.eq_ignore_ascii_case(name));
+        let mut configs = self
+            .challenges
+            .iter()
+            .filter(|(challenge, _)| challenge.host.eq_ignore_ascii_case(name));
         let config = configs.find_map(|(_, config)| config.as_ref())?;
         hello.alpn()?.eq([CHALLENGE_PROTOCOL]).then(|| Arc::clone(config))
     }
@@ -99,9 +117,12 @@ impl ChallengeAnswers {
     /// Returns the TXT records of a name in the form of DNS messages; `None` if the name is not that of a challenge.
     /// Resolvers choose the case of its letters at random.
     pub fn for_dns(&self, name: &[u8]) -> Option<Vec<String>> {
-        self.zones.binary_search_by(|zone| zone.iter().copied().cmp(name.iter().map(u8::to_ascii_lowercase))).ok()?;
-        let challenges =
-            self.of_kind(ChallengeKind::Dns).filter(|challenge| zone_of(&challenge.host).eq_ignore_ascii_case(name));
+        self.zones
+            .binary_search_by(|zone| zone.iter().copied().cmp(name.iter().map(u8::to_ascii_lowercase)))
+            .ok()?;
+        let challenges = self
+            .of_kind(ChallengeKind::Dns)
+            .filter(|challenge| zone_of(&challenge.host).eq_ignore_ascii_case(name));
         Some(challenges.map(Challenge::dns_value).collect())
     }
 }
@@ -109,5 +130,7 @@ impl ChallengeAnswers {
 /// Returns the name of the TXT record for a host, with each label after its length.
 fn zone_of(host: &str) -> Box<[u8]> {
     let labels = ["_acme-challenge"].into_iter().chain(host.split('.')).chain([""]);
-    labels.flat_map(|label| u8::try_from(label.len()).into_iter().chain(label.bytes())).collect()
+    labels
+        .flat_map(|label| u8::try_from(label.len()).into_iter().chain(label.bytes()))
+        .collect()
 }

@@ -82,10 +82,23 @@ pub fn client_configs_with_system_roots() -> Result<ClientConfigs, TlsError> {
     let (trusted, ignored) = TrustStore::from_readable(native.certs);
     let (loaded, unusable) = (trusted.len(), ignored + native.errors.len());
     if loaded > 0 {
-        return build_configs(trusted, RootSummary { source: RootSource::System, loaded, unusable }, None);
+        return build_configs(
+            trusted,
+            RootSummary {
+                source: RootSource::System,
+                loaded,
+                unusable,
+            },
+            None,
+        );
     }
     if unusable > 0 {
-        let mut messages: Vec<String> = native.errors.iter().take(QUOTED_ERRORS_MAX).map(ToString::to_string).collect();
+        let mut messages: Vec<String> = native
+            .errors
+            .iter()
+            .take(QUOTED_ERRORS_MAX)
+            .map(ToString::to_string)
+            .collect();
         if unusable > messages.len() {
             messages.push(format!("{} more unusable", unusable - messages.len()));
         }
@@ -93,7 +106,15 @@ pub fn client_configs_with_system_roots() -> Result<ClientConfigs, TlsError> {
     }
     let trusted = TrustStore::from_anchors(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     let loaded = trusted.len();
-    build_configs(trusted, RootSummary { source: RootSource::BuiltIn, loaded, unusable }, None)
+    build_configs(
+        trusted,
+        RootSummary {
+            source: RootSource::BuiltIn,
+            loaded,
+            unusable,
+        },
+        None,
+    )
 }
 
 impl ClientConfigs {
@@ -101,7 +122,15 @@ impl ClientConfigs {
     pub fn trusting(roots: impl IntoIterator<Item = CertificateDer<'static>>) -> Result<Self, TlsError> {
         let (trusted, unusable) = TrustStore::from_readable(roots.into_iter().collect());
         let loaded = trusted.len();
-        build_configs(trusted, RootSummary { source: RootSource::Given, loaded, unusable }, None)
+        build_configs(
+            trusted,
+            RootSummary {
+                source: RootSource::Given,
+                loaded,
+                unusable,
+            },
+            None,
+        )
     }
 
     /// Creates configurations that trust these authorities only.
@@ -121,7 +150,11 @@ pub fn server_name(host: &Host) -> Result<ServerName<'static>, TlsError> {
 }
 
 fn root_summary(authorities: &Authorities) -> RootSummary {
-    RootSummary { source: RootSource::Given, loaded: authorities.trusted.len(), unusable: 0 }
+    RootSummary {
+        source: RootSource::Given,
+        loaded: authorities.trusted.len(),
+        unusable: 0,
+    }
 }
 
 /// Creates the configurations of a profile. Values that the profile does not set come from `by_default`.
@@ -164,7 +197,13 @@ fn build_configs(
     let mut http2 = plain.clone();
     http2.alpn_protocols = vec![b"h2".to_vec()];
     http2.resumption = Resumption::disabled();
-    Ok(ClientConfigs { http: Arc::new(http), http2: Arc::new(http2), plain: Arc::new(plain), roots, trusted })
+    Ok(ClientConfigs {
+        http: Arc::new(http),
+        http2: Arc::new(http2),
+        plain: Arc::new(plain),
+        roots,
+        trusted,
+    })
 }
 
 #[cfg(test)]
@@ -177,7 +216,14 @@ mod tests {
         assert_eq!(configs.http.alpn_protocols, [b"http/1.1".to_vec()]);
         assert_eq!(configs.http2.alpn_protocols, [b"h2".to_vec()]);
         assert!(configs.plain.alpn_protocols.is_empty());
-        assert_eq!(configs.roots, RootSummary { source: RootSource::Given, loaded: 0, unusable: 0 });
+        assert_eq!(
+            configs.roots,
+            RootSummary {
+                source: RootSource::Given,
+                loaded: 0,
+                unusable: 0
+            }
+        );
     }
 
     #[test]
@@ -185,7 +231,14 @@ mod tests {
         let key = rcgen::generate_simple_self_signed(["node.test".to_owned()]).unwrap();
         let valid = key.cert.der().clone();
         let configs = ClientConfigs::trusting([valid, CertificateDer::from(vec![1, 2, 3])]).unwrap();
-        assert_eq!(configs.roots, RootSummary { source: RootSource::Given, loaded: 1, unusable: 1 });
+        assert_eq!(
+            configs.roots,
+            RootSummary {
+                source: RootSource::Given,
+                loaded: 1,
+                unusable: 1
+            }
+        );
     }
 
     #[test]

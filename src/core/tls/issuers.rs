@@ -45,20 +45,34 @@ impl IssuerStore {
             let period = validity_period(&certificate);
             let mut store = RootCertStore::empty();
             errors.extend(store.add(certificate).err());
-            issuers.extend(store.roots.into_iter().map(|anchor| Issuer { anchor, period: period.clone() }));
+            issuers.extend(store.roots.into_iter().map(|anchor| Issuer {
+                anchor,
+                period: period.clone(),
+            }));
         }
         (Self::with_issuers(issuers), errors)
     }
 
     /// Creates a store of trust anchors, whose validity periods are unknown.
     pub(super) fn from_anchors(anchors: impl IntoIterator<Item = TrustAnchor<'static>>) -> Self {
-        Self::with_issuers(anchors.into_iter().map(|anchor| Issuer { anchor, period: 0..u64::MAX }).collect())
+        Self::with_issuers(
+            anchors
+                .into_iter()
+                .map(|anchor| Issuer {
+                    anchor,
+                    period: 0..u64::MAX,
+                })
+                .collect(),
+        )
     }
 
     fn with_issuers(issuers: Vec<Issuer>) -> Self {
         Self {
             issuers,
-            valid: ArcSwap::from_pointee(ValidIssuers { roots: RootCertStore::empty().into(), period: 0..0 }),
+            valid: ArcSwap::from_pointee(ValidIssuers {
+                roots: RootCertStore::empty().into(),
+                period: 0..0,
+            }),
         }
     }
 
@@ -69,7 +83,10 @@ impl IssuerStore {
 
     /// Returns the names of all authorities.
     pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
-        self.issuers.iter().map(|issuer| DistinguishedName::in_sequence(&issuer.anchor.subject)).collect()
+        self.issuers
+            .iter()
+            .map(|issuer| DistinguishedName::in_sequence(&issuer.anchor.subject))
+            .collect()
     }
 
     /// Verifies a certificate with those authorities that are valid at this time. If another authority has signed it,
@@ -80,10 +97,15 @@ impl IssuerStore {
         verify_with: impl Fn(&Arc<RootCertStore>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         verify_with(&self.valid_at(now)).map_err(|error| {
-            let mut invalid = self.issuers.iter().filter(|issuer| !issuer.period.contains(&now.as_secs()));
+            let mut invalid = self
+                .issuers
+                .iter()
+                .filter(|issuer| !issuer.period.contains(&now.as_secs()));
             let has_signed =
                 |issuer: &&Issuer| verify_with(&Arc::new([issuer.anchor.clone()].into_iter().collect())).is_ok();
-            invalid.find(has_signed).map_or(error, |issuer| period_error(&issuer.period, now).into())
+            invalid
+                .find(has_signed)
+                .map_or(error, |issuer| period_error(&issuer.period, now).into())
         })
     }
 
@@ -94,29 +116,47 @@ impl IssuerStore {
             return Arc::clone(&last.roots);
         }
         // The result is the same until the next validity period begins or ends.
-        let limits = || self.issuers.iter().flat_map(|issuer| [issuer.period.start, issuer.period.end]);
+        let limits = || {
+            self.issuers
+                .iter()
+                .flat_map(|issuer| [issuer.period.start, issuer.period.end])
+        };
         let start = limits().filter(|limit| *limit <= seconds).max().unwrap_or(0);
         let end = limits().filter(|limit| *limit > seconds).min().unwrap_or(u64::MAX);
         let valid = self.issuers.iter().filter(|issuer| issuer.period.contains(&seconds));
         let roots: Arc<RootCertStore> = Arc::new(valid.map(|issuer| issuer.anchor.clone()).collect());
-        self.valid.store(Arc::new(ValidIssuers { roots: Arc::clone(&roots), period: start..end }));
+        self.valid.store(Arc::new(ValidIssuers {
+            roots: Arc::clone(&roots),
+            period: start..end,
+        }));
         roots
     }
 }
 
 /// Returns the validity period of a certificate, without limits if it cannot be parsed.
 fn validity_period(certificate: &CertificateDer<'_>) -> ValidityPeriod {
-    let seconds = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    let seconds = |time: SystemTime| {
+        time.duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs()
+    };
     // The last second belongs to the period (RFC 5280 section 4.1.2.5).
-    x509::parse_certificate(certificate)
-        .map_or(0..u64::MAX, |fields| seconds(fields.not_before)..seconds(fields.not_after).saturating_add(1))
+    x509::parse_certificate(certificate).map_or(0..u64::MAX, |fields| {
+        seconds(fields.not_before)..seconds(fields.not_after).saturating_add(1)
+    })
 }
 
 fn period_error(period: &ValidityPeriod, now: UnixTime) -> CertificateError {
     let time = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
     if now.as_secs() < period.start {
-        CertificateError::NotValidYetContext { time: now, not_before: time(period.start) }
+        CertificateError::NotValidYetContext {
+            time: now,
+            not_before: time(period.start),
+        }
     } else {
-        CertificateError::ExpiredContext { time: now, not_after: time(period.end.saturating_sub(1)) }
+        CertificateError::ExpiredContext {
+            time: now,
+            not_after: time(period.end.saturating_sub(1)),
+        }
     }
 }

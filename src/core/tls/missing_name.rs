@@ -15,9 +15,17 @@ const COMMON_NAME_BYTES_MAX: usize = 64;
 
 /// Returns a remedy for a name that no certificate has: the command that creates a self-signed certificate for it.
 pub fn missing_name_advice(name: &CertificateName) -> String {
-    let kind = if matches!(name, CertificateName::Ip(_)) { "IP" } else { "DNS" };
+    let kind = if matches!(name, CertificateName::Ip(_)) {
+        "IP"
+    } else {
+        "DNS"
+    };
     let name = name.to_string();
-    let common = if name.len() <= COMMON_NAME_BYTES_MAX { name.as_str() } else { "server" };
+    let common = if name.len() <= COMMON_NAME_BYTES_MAX {
+        name.as_str()
+    } else {
+        "server"
+    };
     format!(
         "make a certificate for {name} with `openssl req -x509 -newkey rsa:2048 -nodes -days 365 -keyout new.key -out \
             new.pem -subj '/CN={common}' -addext 'subjectAltName={kind}:{name}'`"
@@ -40,7 +48,11 @@ impl fmt::Display for UnrecognizedNameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.name {
             Some(name) => {
-                write!(f, "no certificate has the name that the client requested; {}", missing_name_advice(name))
+                write!(
+                    f,
+                    "no certificate has the name that the client requested; {}",
+                    missing_name_advice(name)
+                )
             }
             None => f.write_str("the client sent no server name (SNI), and there is no default certificate"),
         }
@@ -59,7 +71,9 @@ pub struct X509VersionError {
 impl X509VersionError {
     /// Returns the error for a certificate that has an old version.
     pub(super) fn from_certificate(certificate: &CertificateFields) -> Option<Self> {
-        (certificate.version < 3).then_some(Self { version: certificate.version })
+        (certificate.version < 3).then_some(Self {
+            version: certificate.version,
+        })
     }
 
     /// Returns the error if it is the reason why TLS failed.
@@ -79,7 +93,11 @@ impl From<X509VersionError> for Error {
 
 impl fmt::Display for X509VersionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the certificate has version {} of X.509, which has no names; version 3 is required", self.version)
+        write!(
+            f,
+            "the certificate has version {} of X.509, which has no names; version 3 is required",
+            self.version
+        )
     }
 }
 
@@ -104,7 +122,10 @@ impl ClientHandshakeError {
     /// Creates the error for a handshake in which `name` was requested.
     pub fn new(error: io::Error, name: ServerName<'static>) -> Self {
         let old = X509VersionError::find(&error);
-        Self { error: old.map_or(error, |old| io::Error::new(io::ErrorKind::InvalidData, old)), name }
+        Self {
+            error: old.map_or(error, |old| io::Error::new(io::ErrorKind::InvalidData, old)),
+            name,
+        }
     }
 
     /// Returns the error of the connection or of TLS.
@@ -124,7 +145,9 @@ impl ClientHandshakeError {
             None if error.is::<X509VersionError>() => {}
             _ => return None,
         }
-        CertificateName::parse(&self.name.to_str()).as_ref().map(missing_name_advice)
+        CertificateName::parse(&self.name.to_str())
+            .as_ref()
+            .map(missing_name_advice)
     }
 }
 
@@ -157,7 +180,10 @@ mod tests {
         ] {
             let advice = missing_name_advice(&CertificateName::parse(name).unwrap());
             let end = format!(" -subj '/CN={common}' -addext 'subjectAltName={listed}'`");
-            assert!(advice.contains("`openssl req -x509 ") && advice.ends_with(&end), "{advice}");
+            assert!(
+                advice.contains("`openssl req -x509 ") && advice.ends_with(&end),
+                "{advice}"
+            );
         }
     }
 
@@ -172,7 +198,10 @@ mod tests {
             Error::AlertReceived(AlertDescription::UnrecognisedName),
         ] {
             let message = message(error);
-            assert!(message.contains("; make a certificate for db.example with `openssl req -x509 "), "{message}");
+            assert!(
+                message.contains("; make a certificate for db.example with `openssl req -x509 "),
+                "{message}"
+            );
         }
         let message = message(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         assert!(!message.contains("openssl"), "{message}");

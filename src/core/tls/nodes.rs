@@ -31,7 +31,10 @@ impl TlsProfile {
     pub fn validity(&self) -> Option<ValidityPeriod> {
         let certificate = self.certificate.as_ref().map(Certificate::validity);
         let authorities = self.authorities.as_ref().and_then(Authorities::validity);
-        certificate.into_iter().chain(authorities).min_by_key(ValidityPeriod::end_ms)
+        certificate
+            .into_iter()
+            .chain(authorities)
+            .min_by_key(ValidityPeriod::end_ms)
     }
 }
 
@@ -80,7 +83,12 @@ impl NodeTls {
     /// Creates the configurations for these profiles. `roots` is the default.
     pub fn new(roots: ClientConfigs, profiles: &[TlsProfile]) -> Result<Self, TlsError> {
         let configs_by_name = profiles.iter().map(|profile| {
-            let TlsProfile { name, authorities, certificate, server_name } = profile;
+            let TlsProfile {
+                name,
+                authorities,
+                certificate,
+                server_name,
+            } = profile;
             let configs = client::profile_configs(&roots, authorities.as_ref(), certificate.as_ref())?;
             Ok((name.clone(), (configs, server_name.clone())))
         });
@@ -128,7 +136,10 @@ impl NodeTls {
 
 impl From<ClientConfigs> for NodeTls {
     fn from(roots: ClientConfigs) -> Self {
-        Self { roots, profiles: BTreeMap::new() }
+        Self {
+            roots,
+            profiles: BTreeMap::new(),
+        }
     }
 }
 
@@ -186,11 +197,19 @@ mod tests {
         assert!(config_for(&Transport::Plain).unwrap().is_none());
         let (config, name) = config_for(&Transport::Tls).unwrap().unwrap();
         assert!(Arc::ptr_eq(&config, &roots.http) && name == ServerName::try_from("node.test").unwrap());
-        let (config, name) = config_for(&Transport::Profile("inner".parse().unwrap())).unwrap().unwrap();
+        let (config, name) = config_for(&Transport::Profile("inner".parse().unwrap()))
+            .unwrap()
+            .unwrap();
         assert!(!Arc::ptr_eq(&config, &roots.http) && name == ServerName::try_from("db.test").unwrap());
         let missing = Transport::Profile("other".parse().unwrap());
         assert!(matches!(config_for(&missing), Err(NodeTlsError::NoProfile(name)) if name.as_str() == "other"));
         assert!(profile("inner") == profile("inner") && profile("inner") != profile("outer"));
-        assert!(profile("inner") != TlsProfile { authorities: None, ..profile("inner") });
+        assert!(
+            profile("inner")
+                != TlsProfile {
+                    authorities: None,
+                    ..profile("inner")
+                }
+        );
     }
 }

@@ -100,8 +100,10 @@ impl PemSection<'_> {
     fn decode<T: PemObject>(&self, label: &str) -> Result<T, PemError> {
         let label = label.as_bytes();
         let text = [BEGIN, label, b"-----\n", self.body, b"\n", END, label, b"-----\n"].concat();
-        T::from_pem_slice(&Zeroizing::new(text))
-            .map_err(|_| PemError::Damaged { label: self.label.to_owned(), line: self.line })
+        T::from_pem_slice(&Zeroizing::new(text)).map_err(|_| PemError::Damaged {
+            label: self.label.to_owned(),
+            line: self.line,
+        })
     }
 
     /// Returns the error for a section that `openssl_command` converts.
@@ -113,7 +115,11 @@ impl PemSection<'_> {
             // openssl reads only the first section, and only if its BEGIN is at the start of a line.
             format!("sed -n 's/.*-----BEGIN/-----BEGIN/; {line},$p' FILE | {openssl_command}")
         };
-        PemError::Format { label: self.label.to_owned(), line, command }
+        PemError::Format {
+            label: self.label.to_owned(),
+            line,
+            command,
+        }
     }
 }
 
@@ -138,16 +144,27 @@ fn sections(pem: &[u8]) -> Result<Vec<PemSection<'_>>, PemError> {
         let end = format!("-----END {label}-----");
         let body_end = find(body_at, DASHES)
             .filter(|&at| pem[at..].starts_with(end.as_bytes()))
-            .ok_or_else(|| PemError::Unended { label: label.to_owned(), line })?;
-        sections.push(PemSection { label, body: &pem[body_at..body_end], line });
+            .ok_or_else(|| PemError::Unended {
+                label: label.to_owned(),
+                line,
+            })?;
+        sections.push(PemSection {
+            label,
+            body: &pem[body_at..body_end],
+            line,
+        });
         from = body_end + end.len();
     }
 }
 
 fn parse_label(bytes: &[u8]) -> Option<&str> {
     let is_label = (1..=LABEL_BYTES_MAX).contains(&bytes.len())
-        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b" .".contains(byte));
-    std::str::from_utf8(bytes).ok().filter(|label| is_label && label.trim() == *label)
+        && bytes
+            .iter()
+            .all(|byte| byte.is_ascii_alphanumeric() || b" .".contains(byte));
+    std::str::from_utf8(bytes)
+        .ok()
+        .filter(|label| is_label && label.trim() == *label)
 }
 
 #[cfg(test)]
@@ -175,8 +192,14 @@ mod tests {
             ("without newlines", format!("{first}{key}{second}{other_key}")),
             ("CRLF", lines.replace('\n', "\r\n")),
             ("CR", lines.replace('\n', "\r")),
-            ("CRLF without newlines between", format!("{first}{key}{second}{other_key}").replace('\n', "\r\n")),
-            ("text in front", format!("\u{feff}subject=CN = a{first}issuer=CN = b\n{key} # {second}--{other_key}")),
+            (
+                "CRLF without newlines between",
+                format!("{first}{key}{second}{other_key}").replace('\n', "\r\n"),
+            ),
+            (
+                "text in front",
+                format!("\u{feff}subject=CN = a{first}issuer=CN = b\n{key} # {second}--{other_key}"),
+            ),
             ("indented", format!("  {}", lines.replace('\n', "\n  "))),
             (
                 "parameters between",
@@ -186,7 +209,10 @@ mod tests {
             ),
         ] {
             let read = PemContents::read(text.as_bytes()).unwrap_or_else(|error| panic!("{case}: {error}"));
-            assert!(read.certificates == expected.certificates && read.keys == expected.keys, "{case}");
+            assert!(
+                read.certificates == expected.certificates && read.keys == expected.keys,
+                "{case}"
+            );
         }
         assert_eq!(counts("no PEM at all"), Ok((0, 0)));
     }
@@ -199,16 +225,36 @@ mod tests {
         let label = || "CERTIFICATE".to_owned();
         let without_end = second.replace("-----END CERTIFICATE-----", "");
         for (case, text, error) in [
-            ("no END", format!("{first}\n{without_end}"), PemError::Unended { label: label(), line }),
-            ("no END before a key", format!("{first}\n{without_end}{key}"), PemError::Unended { label: label(), line }),
+            (
+                "no END",
+                format!("{first}\n{without_end}"),
+                PemError::Unended { label: label(), line },
+            ),
+            (
+                "no END before a key",
+                format!("{first}\n{without_end}{key}"),
+                PemError::Unended { label: label(), line },
+            ),
             (
                 "another END",
                 format!("{first}\n{}", second.replace("END C", "END X509 C")),
                 PemError::Unended { label: label(), line },
             ),
-            ("a space", format!("{first}\n{}", second.replace("TE-----", "TE -----")), PemError::Boundary(line)),
-            ("four dashes", format!("{first}\n{}", &second[1..]), PemError::Boundary(line)),
-            ("no BEGIN", format!("{first}\nMIIB\n-----END CERTIFICATE-----"), PemError::Boundary(line + 1)),
+            (
+                "a space",
+                format!("{first}\n{}", second.replace("TE-----", "TE -----")),
+                PemError::Boundary(line),
+            ),
+            (
+                "four dashes",
+                format!("{first}\n{}", &second[1..]),
+                PemError::Boundary(line),
+            ),
+            (
+                "no BEGIN",
+                format!("{first}\nMIIB\n-----END CERTIFICATE-----"),
+                PemError::Boundary(line + 1),
+            ),
             (
                 "no base64",
                 format!("{first}\n{}", second.replace("MII", "M*I")),
@@ -224,7 +270,10 @@ mod tests {
         let [first, key] = pair("a.example");
         let [second, _] = pair("b.example");
         let line = first.lines().count() + 1;
-        for (label, command) in [("TRUSTED CERTIFICATE", "openssl x509"), ("PKCS7", "openssl pkcs7 -print_certs")] {
+        for (label, command) in [
+            ("TRUSTED CERTIFICATE", "openssl x509"),
+            ("PKCS7", "openssl pkcs7 -print_certs"),
+        ] {
             let other = second.replace("CERTIFICATE", label);
             let from_line = |line: usize| format!("sed -n 's/.*-----BEGIN/-----BEGIN/; {line},$p' FILE | {command}");
             for (text, line, command) in [
@@ -234,7 +283,15 @@ mod tests {
                 (format!("{other}\n{first}"), 1, from_line(1)),
             ] {
                 let error = counts(&text).unwrap_err();
-                assert_eq!(error, PemError::Format { label: label.to_owned(), line, command }, "{text}");
+                assert_eq!(
+                    error,
+                    PemError::Format {
+                        label: label.to_owned(),
+                        line,
+                        command
+                    },
+                    "{text}"
+                );
                 assert!(error.to_string().contains(label), "{error}");
             }
         }

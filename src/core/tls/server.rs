@@ -110,16 +110,31 @@ impl TlsServer {
     /// Returns this server with the ticket keys of the cluster, and with those of its certificates that it uses.
     pub fn with_shared(self: &Arc<Self>, shared: &SharedTls) -> Arc<Self> {
         let ordered = shared.certificates.load();
-        if let Some(extended) = self.extended.load().as_ref().filter(|of| Arc::ptr_eq(&of.ordered, &ordered)) {
+        if let Some(extended) = self
+            .extended
+            .load()
+            .as_ref()
+            .filter(|of| Arc::ptr_eq(&of.ordered, &ordered))
+        {
             return Arc::clone(&extended.server);
         }
 
         let certificates = self.merge_certificates(&ordered);
-        let built = Self::build(TlsServerSettings { certificates, ..self.settings.clone() }, Some(&shared.tickets));
+        let built = Self::build(
+            TlsServerSettings {
+                certificates,
+                ..self.settings.clone()
+            },
+            Some(&shared.tickets),
+        );
         // Certificates cannot make it fail: this server was built from the same settings.
-        let Ok(server) = built.map(Arc::new) else { return Arc::clone(self) };
-        self.extended
-            .store(Some(Arc::new(ExtendedServer { ordered: Arc::clone(&ordered), server: Arc::clone(&server) })));
+        let Ok(server) = built.map(Arc::new) else {
+            return Arc::clone(self);
+        };
+        self.extended.store(Some(Arc::new(ExtendedServer {
+            ordered: Arc::clone(&ordered),
+            server: Arc::clone(&server),
+        })));
         server
     }
 
@@ -130,8 +145,10 @@ impl TlsServer {
 
         for certificate in of_cluster {
             // The cluster has taken over the renewal of such a file, for example from certbot.
-            let replaces_file =
-                files.iter().flat_map(Certificate::names).any(|name| certificate.names().contains(name));
+            let replaces_file = files
+                .iter()
+                .flat_map(Certificate::names)
+                .any(|name| certificate.names().contains(name));
 
             if replaces_file {
                 merged.push(certificate.clone());
@@ -146,24 +163,42 @@ impl TlsServer {
     }
 
     fn has_wildcard_for(&self, name: &CertificateName) -> bool {
-        let CertificateName::Host(host) = name else { return false };
+        let CertificateName::Host(host) = name else {
+            return false;
+        };
         let (_, by_wildcard) = self.certificates_for(host);
         by_wildcard.is_some()
     }
 
     fn build(settings: TlsServerSettings, tickets: Option<&TicketKeys>) -> Result<Self, TlsError> {
-        let TlsServerSettings { certificates, default, min_version, clients, protocols, .. } = settings.clone();
+        let TlsServerSettings {
+            certificates,
+            default,
+            min_version,
+            clients,
+            protocols,
+            ..
+        } = settings.clone();
         let setup = |error: &dyn fmt::Display| TlsError::Setup(error.to_string());
         let is_default = |at: &usize| default.as_ref().is_some_and(|name| certificates[*at].lists_name(name));
         let default: Vec<usize> = (0..certificates.len()).filter(is_default).collect();
-        let identity =
-            settings_digest(&certificates, settings.default.as_deref(), min_version, clients.as_ref(), &protocols);
+        let identity = settings_digest(
+            &certificates,
+            settings.default.as_deref(),
+            min_version,
+            clients.as_ref(),
+            &protocols,
+        );
         let client_authorities = clients.as_ref().and_then(|clients| clients.authorities.validity());
-        let client_rules = clients.as_ref().map(|clients| (clients.authorities.identity, clients.required));
+        let client_rules = clients
+            .as_ref()
+            .map(|clients| (clients.authorities.identity, clients.required));
         let mut provider = provider::default_provider();
         if min_version == MinTlsVersion::Tls13 {
             // Certificates are chosen by the versions of these cipher suites.
-            provider.cipher_suites.retain(|suite| matches!(suite, SupportedCipherSuite::Tls13(_)));
+            provider
+                .cipher_suites
+                .retain(|suite| matches!(suite, SupportedCipherSuite::Tls13(_)));
         }
         let provider = Arc::new(provider);
         // rustls does not verify the certificate of a client when it resumes a session, and issues a new ticket each
@@ -187,7 +222,10 @@ impl TlsServer {
             if can_resume {
                 let scope = settings_digest(std::slice::from_ref(&certificate), None, min_version, None, &protocols);
                 config.ticketer = match tickets {
-                    Some(keys) => Arc::new(SharedTicketer { keys: keys.clone(), scope }),
+                    Some(keys) => Arc::new(SharedTicketer {
+                        keys: keys.clone(),
+                        scope,
+                    }),
                     None => provider::Ticketer::new().map_err(|error| setup(&error))?,
                 };
             }
@@ -231,21 +269,36 @@ impl TlsServer {
         hello: &ClientHello<'_>,
         local: impl FnOnce() -> Option<IpAddr>,
     ) -> Result<&Arc<ServerConfig>, UnrecognizedNameError> {
-        let local = if hello.server_name().is_none() { local().map(|ip| ip.to_canonical()) } else { None };
+        let local = if hello.server_name().is_none() {
+            local().map(|ip| ip.to_canonical())
+        } else {
+            None
+        };
         let (whole, wildcard) = match hello.server_name() {
             Some(name) => self.certificates_for(name),
             None => (local.and_then(|ip| self.addresses.get(&ip)), None),
         };
-        let default = if whole.or(wildcard).is_none() { Some(&self.default) } else { None };
+        let default = if whole.or(wildcard).is_none() {
+            Some(&self.default)
+        } else {
+            None
+        };
         let candidates = whole.into_iter().chain(wildcard).chain(default).flatten();
         let versions = |(certificate, config): &&(Certificate, Arc<ServerConfig>)| {
-            count_supported_versions(hello, &*certificate.certified_key().key, &config.crypto_provider().cipher_suites)
+            count_supported_versions(
+                hello,
+                &*certificate.certified_key().key,
+                &config.crypto_provider().cipher_suites,
+            )
         };
         // Of equal candidates, `min_by_key` returns the first.
-        let chosen =
-            candidates.map(|&index| &self.certificates[index]).min_by_key(|certificate| Reverse(versions(certificate)));
+        let chosen = candidates
+            .map(|&index| &self.certificates[index])
+            .min_by_key(|certificate| Reverse(versions(certificate)));
         chosen.map(|(_, config)| config).ok_or_else(|| {
-            let name = hello.server_name().map_or(local.map(CertificateName::Ip), CertificateName::parse);
+            let name = hello
+                .server_name()
+                .map_or(local.map(CertificateName::Ip), CertificateName::parse);
             UnrecognizedNameError { name }
         })
     }
@@ -297,7 +350,11 @@ impl TlsServer {
             issuer: certificate.issuer_name(),
             period: certificate.validity(),
         });
-        own.chain(self.client_authorities.map(|period| CertificateUse::without_names(purpose, period))).collect()
+        own.chain(
+            self.client_authorities
+                .map(|period| CertificateUse::without_names(purpose, period)),
+        )
+        .collect()
     }
 }
 
@@ -322,7 +379,12 @@ fn settings_digest(
 ) -> [u8; 32] {
     let clients = clients.map(|clients| (clients.authorities.identity, clients.required));
     let rest = format!("{default:?} {min_version:?} {clients:?} {protocols:?}");
-    digest_parts(certificates.iter().map(|certificate| &certificate.digest()[..]).chain([rest.as_bytes()]))
+    digest_parts(
+        certificates
+            .iter()
+            .map(|certificate| &certificate.digest()[..])
+            .chain([rest.as_bytes()]),
+    )
 }
 
 /// Returns the number of TLS versions in which the client supports the key. `suites` are the cipher suites of the
@@ -356,7 +418,10 @@ fn count_supported_versions(hello: &ClientHello<'_>, key: &dyn SigningKey, suite
 /// 4.2.3).
 fn is_for_tls13(scheme: &SignatureScheme) -> bool {
     use SignatureScheme as Scheme;
-    !matches!(*scheme, Scheme::RSA_PKCS1_SHA256 | Scheme::RSA_PKCS1_SHA384 | Scheme::RSA_PKCS1_SHA512)
+    !matches!(
+        *scheme,
+        Scheme::RSA_PKCS1_SHA256 | Scheme::RSA_PKCS1_SHA384 | Scheme::RSA_PKCS1_SHA512
+    )
 }
 
 /// Returns whether the client supports the curve of a key. In TLS 1.2, the list of groups also restricts the curves of

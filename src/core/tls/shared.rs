@@ -25,8 +25,14 @@ impl SharedTls {
     /// Replaces the ordered and imported certificates. Of several for the same name, clients get the first.
     pub fn set_certificates(&self, certificates: Vec<Certificate>) {
         let current = self.certificates.load();
-        let has_same_keys = current.iter().map(Certificate::digest).eq(certificates.iter().map(Certificate::digest));
-        let has_same_names = current.iter().map(Certificate::names).eq(certificates.iter().map(Certificate::names));
+        let has_same_keys = current
+            .iter()
+            .map(Certificate::digest)
+            .eq(certificates.iter().map(Certificate::digest));
+        let has_same_names = current
+            .iter()
+            .map(Certificate::names)
+            .eq(certificates.iter().map(Certificate::names));
 
         // Listeners rebuild their configurations after each change.
         if !has_same_keys || !has_same_names {

@@ -21,7 +21,9 @@ fn generate(names: &[&str]) -> (String, String) {
 
 fn certificate(names: &[&str]) -> Certificate {
     let (chain, key) = generate(names);
-    Certificate::from_server_pem(chain.as_bytes(), key.as_bytes()).unwrap().remove(0)
+    Certificate::from_server_pem(chain.as_bytes(), key.as_bytes())
+        .unwrap()
+        .remove(0)
 }
 
 fn settings(certificates: Vec<Certificate>) -> TlsServerSettings {
@@ -55,7 +57,12 @@ fn certificate_errors_name_the_cause_and_the_file() {
     for (chain, key, message, is_of_key) in [
         ("", key.as_str(), "there is no certificate in it", false),
         (key.as_str(), key.as_str(), "there is no certificate in it", false),
-        (broken, key.as_str(), "a certificate in it cannot be read: it is not an X.509 certificate", false),
+        (
+            broken,
+            key.as_str(),
+            "a certificate in it cannot be read: it is not an X.509 certificate",
+            false,
+        ),
         (
             nameless.as_str(),
             nameless_key.as_str(),
@@ -63,8 +70,18 @@ fn certificate_errors_name_the_cause_and_the_file() {
             false,
         ),
         (chain.as_str(), chain.as_str(), "there is no private key in it", true),
-        (chain.as_str(), encrypted, "its private key is encrypted with a password", true),
-        (chain.as_str(), other_key.as_str(), "its private key does not belong to the certificate", true),
+        (
+            chain.as_str(),
+            encrypted,
+            "its private key is encrypted with a password",
+            true,
+        ),
+        (
+            chain.as_str(),
+            other_key.as_str(),
+            "its private key does not belong to the certificate",
+            true,
+        ),
     ] {
         let error = Certificate::from_server_pem(chain.as_bytes(), key.as_bytes()).unwrap_err();
         assert_eq!((error.to_string().as_str(), error.is_of_key()), (message, is_of_key));
@@ -90,15 +107,38 @@ fn servers_with_the_same_settings_are_equal() {
     assert_ne!(first, new_server(settings(vec![a.clone(), b])));
     assert_ne!(
         first,
-        new_server(TlsServerSettings { default: Some("a.example".to_owned()), ..settings(vec![a.clone()]) })
+        new_server(TlsServerSettings {
+            default: Some("a.example".to_owned()),
+            ..settings(vec![a.clone()])
+        })
     );
-    assert_ne!(first, new_server(TlsServerSettings { min_version: MinTlsVersion::Tls13, ..settings(vec![a.clone()]) }));
+    assert_ne!(
+        first,
+        new_server(TlsServerSettings {
+            min_version: MinTlsVersion::Tls13,
+            ..settings(vec![a.clone()])
+        })
+    );
     let (authority, _) = generate(&["ca.example"]);
     let authorities = Authorities::from_pem(authority.as_bytes()).unwrap();
-    let clients = |required| Some(ClientCertificates { authorities: authorities.clone(), required });
-    let required = new_server(TlsServerSettings { clients: clients(true), ..settings(vec![a.clone()]) });
+    let clients = |required| {
+        Some(ClientCertificates {
+            authorities: authorities.clone(),
+            required,
+        })
+    };
+    let required = new_server(TlsServerSettings {
+        clients: clients(true),
+        ..settings(vec![a.clone()])
+    });
     assert_ne!(first, required);
-    assert_ne!(required, new_server(TlsServerSettings { clients: clients(false), ..settings(vec![a]) }));
+    assert_ne!(
+        required,
+        new_server(TlsServerSettings {
+            clients: clients(false),
+            ..settings(vec![a])
+        })
+    );
 }
 
 /// Returns the index of the certificate for a client that requests `name` at the address `local`.
@@ -120,7 +160,10 @@ fn choose_certificate_for(
     client.write_tls(&mut hello).unwrap();
     let mut acceptor = rustls::server::Acceptor::default();
     acceptor.read_tls(&mut &hello[..]).unwrap();
-    let accepted = acceptor.accept().unwrap_or_else(|(error, _)| panic!("{error}")).unwrap();
+    let accepted = acceptor
+        .accept()
+        .unwrap_or_else(|(error, _)| panic!("{error}"))
+        .unwrap();
     let config = server.choose(&accepted.client_hello(), || local.parse().ok()).ok()?;
     server.position(config)
 }
@@ -146,7 +189,11 @@ fn a_client_gets_the_certificate_of_the_requested_name() {
     ] {
         assert_eq!(choose_certificate(&server, Some(name), nowhere), index, "{name}");
     }
-    assert_eq!(choose_certificate(&server, None, nowhere), None, "without a name, no certificate matches the address");
+    assert_eq!(
+        choose_certificate(&server, None, nowhere),
+        None,
+        "without a name, no certificate matches the address"
+    );
     assert_eq!(choose_certificate(&server, None, "192.0.2.7"), Some(0));
     assert_eq!(choose_certificate(&server, None, "::ffff:192.0.2.7"), Some(0));
     assert_eq!(
@@ -156,7 +203,11 @@ fn a_client_gets_the_certificate_of_the_requested_name() {
     );
 
     let default = Some(certificates[2].names()[0].to_string());
-    let with_default = TlsServer::new(TlsServerSettings { default, ..settings(certificates) }).unwrap();
+    let with_default = TlsServer::new(TlsServerSettings {
+        default,
+        ..settings(certificates)
+    })
+    .unwrap();
     assert_eq!(choose_certificate(&with_default, Some("c.example"), nowhere), Some(2));
     assert_eq!(choose_certificate(&with_default, None, nowhere), Some(2));
     assert_eq!(choose_certificate(&with_default, None, "192.0.2.7"), Some(0));
@@ -164,8 +215,11 @@ fn a_client_gets_the_certificate_of_the_requested_name() {
 
 #[test]
 fn the_first_certificate_with_a_name_is_used() {
-    let server =
-        TlsServer::new(settings(vec![certificate(&["a.example"]), certificate(&["a.example", "b.example"])])).unwrap();
+    let server = TlsServer::new(settings(vec![
+        certificate(&["a.example"]),
+        certificate(&["a.example", "b.example"]),
+    ]))
+    .unwrap();
     assert_eq!(choose_certificate(&server, Some("a.example"), "::1"), Some(0));
     assert_eq!(choose_certificate(&server, Some("b.example"), "::1"), Some(1));
 }
@@ -178,9 +232,14 @@ fn shake_hands(client: &Arc<ClientConfig>, server: &TlsServer) -> Option<Handsha
     client.write_tls(&mut hello).unwrap();
     let mut acceptor = rustls::server::Acceptor::default();
     acceptor.read_tls(&mut &hello[..]).unwrap();
-    let accepted = acceptor.accept().unwrap_or_else(|(error, _)| panic!("{error}")).unwrap();
+    let accepted = acceptor
+        .accept()
+        .unwrap_or_else(|(error, _)| panic!("{error}"))
+        .unwrap();
     let config = Arc::clone(server.choose(&accepted.client_hello(), || None).unwrap());
-    let session = accepted.into_connection(config).unwrap_or_else(|(error, _)| panic!("{error}"));
+    let session = accepted
+        .into_connection(config)
+        .unwrap_or_else(|(error, _)| panic!("{error}"));
     let mut server = Connection::from(session);
     // The last messages of the server are tickets.
     while client.wants_write() || server.wants_write() {
@@ -206,7 +265,9 @@ fn pass_messages(from: &mut Connection, to: &mut Connection) {
 #[test]
 fn a_client_certificate_is_verified_in_each_handshake() {
     let (chain, key) = generate(&["a.example"]);
-    let own = Certificate::from_server_pem(chain.as_bytes(), key.as_bytes()).unwrap().remove(0);
+    let own = Certificate::from_server_pem(chain.as_bytes(), key.as_bytes())
+        .unwrap()
+        .remove(0);
     let authorities = Authorities::from_pem(chain.as_bytes()).unwrap();
     let profile = TlsProfile {
         name: "own".parse().unwrap(),
@@ -217,14 +278,32 @@ fn a_client_certificate_is_verified_in_each_handshake() {
     for version in [MinTlsVersion::Tls12, MinTlsVersion::Tls13] {
         for (clients, second) in [
             (None, HandshakeKind::Resumed),
-            (Some(ClientCertificates { authorities: authorities.clone(), required: true }), HandshakeKind::Full),
-            (Some(ClientCertificates { authorities: authorities.clone(), required: false }), HandshakeKind::Full),
+            (
+                Some(ClientCertificates {
+                    authorities: authorities.clone(),
+                    required: true,
+                }),
+                HandshakeKind::Full,
+            ),
+            (
+                Some(ClientCertificates {
+                    authorities: authorities.clone(),
+                    required: false,
+                }),
+                HandshakeKind::Full,
+            ),
         ] {
-            let server = TlsServerSettings { min_version: version, clients, ..settings(vec![own.clone()]) };
+            let server = TlsServerSettings {
+                min_version: version,
+                clients,
+                ..settings(vec![own.clone()])
+            };
             let server = TlsServer::new(server).unwrap();
             let tls = NodeTls::new(ClientConfigs::trusting([]).unwrap(), std::slice::from_ref(&profile)).unwrap();
             let transport = Transport::Profile(profile.name.clone());
-            let client = tls.of(&transport, InnerProtocol::Bytes, &Host::Name("a.example".into())).unwrap();
+            let client = tls
+                .of(&transport, InnerProtocol::Bytes, &Host::Name("a.example".into()))
+                .unwrap();
             let (client, _) = client.unwrap();
             let kinds = [(); 2].map(|()| shake_hands(&client, &server));
             assert_eq!(kinds, [Some(HandshakeKind::Full), Some(second)], "{version:?}");
@@ -250,8 +329,16 @@ fn client_with_schemes(schemes: &[SignatureScheme]) -> ClientConfig {
 
 fn restrict_schemes(provider: &mut CryptoProvider, schemes: &[SignatureScheme]) {
     let all = provider.signature_verification_algorithms;
-    let mapping: Vec<_> = all.mapping.iter().copied().filter(|(scheme, _)| schemes.contains(scheme)).collect();
-    provider.signature_verification_algorithms = WebPkiSupportedAlgorithms { mapping: mapping.leak(), ..all };
+    let mapping: Vec<_> = all
+        .mapping
+        .iter()
+        .copied()
+        .filter(|(scheme, _)| schemes.contains(scheme))
+        .collect();
+    provider.signature_verification_algorithms = WebPkiSupportedAlgorithms {
+        mapping: mapping.leak(),
+        ..all
+    };
 }
 
 /// Returns a certificate with a key of this type.
@@ -259,21 +346,39 @@ fn certificate_with_key(kind: &'static SignatureAlgorithm, names: &[&str]) -> Ce
     let key = KeyPair::generate_for(kind).unwrap();
     let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
     let chain = CertificateParams::new(names).unwrap().self_signed(&key).unwrap().pem();
-    Certificate::from_server_pem(chain.as_bytes(), key.serialize_pem().as_bytes()).unwrap().remove(0)
+    Certificate::from_server_pem(chain.as_bytes(), key.serialize_pem().as_bytes())
+        .unwrap()
+        .remove(0)
 }
 
 #[test]
 fn a_listener_for_tls_1_3_ignores_what_clients_support_in_tls_1_2() {
     let certificates =
         [&PKCS_RSA_SHA256, &PKCS_ECDSA_P384_SHA384].map(|kind| certificate_with_key(kind, &["a.example"]));
-    let server = TlsServerSettings { min_version: MinTlsVersion::Tls13, ..settings(certificates.into()) };
+    let server = TlsServerSettings {
+        min_version: MinTlsVersion::Tls13,
+        ..settings(certificates.into())
+    };
     // TLS 1.3 does not allow the only RSA signatures that this client supports.
     let client = client(&TLS13, |provider| {
-        provider.cipher_suites =
-            vec![suite::TLS13_AES_128_GCM_SHA256, suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256];
-        restrict_schemes(provider, &[SignatureScheme::ECDSA_NISTP384_SHA384, SignatureScheme::RSA_PKCS1_SHA256]);
+        provider.cipher_suites = vec![
+            suite::TLS13_AES_128_GCM_SHA256,
+            suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+        ];
+        restrict_schemes(
+            provider,
+            &[
+                SignatureScheme::ECDSA_NISTP384_SHA384,
+                SignatureScheme::RSA_PKCS1_SHA256,
+            ],
+        );
     });
-    let chosen = choose_certificate_for(client, &TlsServer::new(server).unwrap(), Some("a.example"), "198.51.100.1");
+    let chosen = choose_certificate_for(
+        client,
+        &TlsServer::new(server).unwrap(),
+        Some("a.example"),
+        "198.51.100.1",
+    );
     assert_eq!(chosen, Some(1));
 }
 
@@ -288,11 +393,31 @@ fn clients_get_a_certificate_type_that_they_support() {
     // Some clients list ciphers of TLS 1.3 although they do not support it.
     let misleading = [&rsa_ciphers[..], &[suite::TLS13_AES_128_GCM_SHA256]].concat();
     let clients = [
-        ("ECDSA ciphers", client(&TLS12, |with| with.cipher_suites = ecdsa_ciphers), "ecdsa"),
-        ("RSA ciphers", client(&TLS12, |with| with.cipher_suites = rsa_ciphers), "rsa"),
-        ("RSA ciphers and one of TLS 1.3", client(&TLS12, |with| with.cipher_suites = misleading), "rsa"),
-        ("no P-384", client(&TLS12, |with| with.kx_groups = vec![kx_group::X25519]), "rsa"),
-        ("ECDSA signatures", client_with_schemes(&[SignatureScheme::ECDSA_NISTP384_SHA384]), "ecdsa"),
+        (
+            "ECDSA ciphers",
+            client(&TLS12, |with| with.cipher_suites = ecdsa_ciphers),
+            "ecdsa",
+        ),
+        (
+            "RSA ciphers",
+            client(&TLS12, |with| with.cipher_suites = rsa_ciphers),
+            "rsa",
+        ),
+        (
+            "RSA ciphers and one of TLS 1.3",
+            client(&TLS12, |with| with.cipher_suites = misleading),
+            "rsa",
+        ),
+        (
+            "no P-384",
+            client(&TLS12, |with| with.kx_groups = vec![kx_group::X25519]),
+            "rsa",
+        ),
+        (
+            "ECDSA signatures",
+            client_with_schemes(&[SignatureScheme::ECDSA_NISTP384_SHA384]),
+            "ecdsa",
+        ),
         (
             "RSA signatures",
             client_with_schemes(&[SignatureScheme::RSA_PSS_SHA256, SignatureScheme::RSA_PKCS1_SHA256]),
@@ -308,12 +433,20 @@ fn clients_get_a_certificate_type_that_they_support() {
     ];
     for (certificates, kinds) in orders {
         let default = Some(certificates[0].names()[0].to_string());
-        let server = TlsServer::new(TlsServerSettings { default, ..settings(certificates) }).unwrap();
+        let server = TlsServer::new(TlsServerSettings {
+            default,
+            ..settings(certificates)
+        })
+        .unwrap();
         for (offer, client, expected) in &clients {
             let expected = kinds.iter().position(|kind| kind == expected).unwrap_or(0);
             // A wildcard is no default certificate for another name.
-            let are_default = server.certificates().all(|certificate| certificate.lists_name("a.example"));
-            for name in [Some("a.example"), Some("other.test"), None].into_iter().take(if are_default { 3 } else { 1 })
+            let are_default = server
+                .certificates()
+                .all(|certificate| certificate.lists_name("a.example"));
+            for name in [Some("a.example"), Some("other.test"), None]
+                .into_iter()
+                .take(if are_default { 3 } else { 1 })
             {
                 let chosen = choose_certificate_for(client.clone(), &server, name, "198.51.100.1");
                 assert_eq!(chosen, Some(expected), "{offer}, {name:?}, {kinds:?}");
@@ -334,14 +467,21 @@ fn a_file_can_have_several_certificates() {
     let read = Certificate::from_server_pem(file.as_bytes(), file.as_bytes()).unwrap();
     assert_eq!(format!("{read:?}"), "[[\"shop.example\"], [\"blog.example\"]]");
     for certificate in &read {
-        assert_eq!(certificate.certified_key().cert.len(), 2, "the chain has the certificate and its authority");
+        assert_eq!(
+            certificate.certified_key().cert.len(),
+            2,
+            "the chain has the certificate and its authority"
+        );
         assert!(certificate.certified_key().keys_match().is_ok());
         assert_eq!(certificate.names_without_key(), []);
     }
     let without_key = format!("{shop}{blog}");
     let read = Certificate::from_server_pem(without_key.as_bytes(), shop_key.as_bytes()).unwrap();
     assert_eq!(read.len(), 1);
-    assert_eq!(read[0].names_without_key(), [CertificateName::Host("blog.example".into())]);
+    assert_eq!(
+        read[0].names_without_key(),
+        [CertificateName::Host("blog.example".into())]
+    );
 }
 
 #[test]
@@ -353,22 +493,38 @@ fn a_self_signed_certificate_without_its_key_is_found() {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     };
-    let (authority, blog, key) = (self_signed("ca.example"), self_signed("blog.example"), KeyPair::generate().unwrap());
-    let shop = CertificateParams::new(vec!["shop.example".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+    let (authority, blog, key) = (
+        self_signed("ca.example"),
+        self_signed("blog.example"),
+        KeyPair::generate().unwrap(),
+    );
+    let shop = CertificateParams::new(vec!["shop.example".to_owned()])
+        .unwrap()
+        .signed_by(&key, &authority)
+        .unwrap();
     let file = [shop.pem(), authority.pem(), blog.pem()].concat();
     let read = Certificate::from_server_pem(file.as_bytes(), key.serialize_pem().as_bytes()).unwrap();
     assert_eq!(read.len(), 1);
-    assert_eq!(read[0].names_without_key(), [CertificateName::Host("blog.example".into())]);
+    assert_eq!(
+        read[0].names_without_key(),
+        [CertificateName::Host("blog.example".into())]
+    );
 }
 
 #[test]
 fn a_certificate_for_clients_needs_no_name() {
     let (chain, key) = generate(&[]);
-    assert_eq!(Certificate::from_pem(chain.as_bytes(), key.as_bytes()).unwrap().len(), 1);
+    assert_eq!(
+        Certificate::from_pem(chain.as_bytes(), key.as_bytes()).unwrap().len(),
+        1
+    );
 }
 
 #[test]
 fn the_post_quantum_group_is_offered_first() {
     let groups = default_provider().kx_groups;
-    assert_eq!(groups.first().map(|group| group.name()), Some(rustls::NamedGroup::X25519MLKEM768));
+    assert_eq!(
+        groups.first().map(|group| group.name()),
+        Some(rustls::NamedGroup::X25519MLKEM768)
+    );
 }

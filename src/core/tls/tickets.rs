@@ -28,7 +28,10 @@ impl TicketKey {
     /// Creates the key from 32 random bytes.
     pub fn from_secret(secret: &[u8]) -> Option<Self> {
         let id = *digest_parts([b"ticket key id", secret]).first_chunk()?;
-        Some(Self { id, key: LessSafeKey::new(UnboundKey::new(&AES_256_GCM, secret).ok()?) })
+        Some(Self {
+            id,
+            key: LessSafeKey::new(UnboundKey::new(&AES_256_GCM, secret).ok()?),
+        })
     }
 }
 
@@ -71,7 +74,8 @@ impl ProducesTickets for SharedTicketer {
         let TicketKey { id, key } = keys.first()?;
         let (mut nonce, mut session) = ([0; NONCE_LEN], plain.to_vec());
         rand::fill(&mut nonce).ok()?;
-        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(self.scope), &mut session).ok()?;
+        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(self.scope), &mut session)
+            .ok()?;
         Some([&id[..], &nonce, &session].concat())
     }
 
@@ -80,8 +84,13 @@ impl ProducesTickets for SharedTicketer {
         let (nonce, session) = rest.split_first_chunk::<NONCE_LEN>()?;
         let (keys, mut session) = (self.keys.0.load(), session.to_vec());
         let key = &keys.iter().find(|key| key.id == *id)?.key;
-        let plain =
-            key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(self.scope), &mut session).ok()?;
+        let plain = key
+            .open_in_place(
+                Nonce::assume_unique_for_key(*nonce),
+                Aad::from(self.scope),
+                &mut session,
+            )
+            .ok()?;
         Some(plain.to_vec())
     }
 }
@@ -94,12 +103,28 @@ mod tests {
     fn a_ticket_needs_its_key_and_its_scope() {
         let ticketer = |secrets: &[u8], scope: u8| {
             let keys = TicketKeys::default();
-            keys.set(secrets.iter().map(|&byte| TicketKey::from_secret(&[byte; 32]).unwrap()).collect());
-            SharedTicketer { keys, scope: [scope; 32] }
+            keys.set(
+                secrets
+                    .iter()
+                    .map(|&byte| TicketKey::from_secret(&[byte; 32]).unwrap())
+                    .collect(),
+            );
+            SharedTicketer {
+                keys,
+                scope: [scope; 32],
+            }
         };
         let mut ticket = ticketer(&[1, 2], 0).encrypt(b"session").unwrap();
-        for (secrets, scope, is_read) in [(&[2, 1][..], 0, true), (&[2], 0, false), (&[1], 1, false), (&[], 0, false)] {
-            assert_eq!(ticketer(secrets, scope).decrypt(&ticket), is_read.then(|| b"session".to_vec()));
+        for (secrets, scope, is_read) in [
+            (&[2, 1][..], 0, true),
+            (&[2], 0, false),
+            (&[1], 1, false),
+            (&[], 0, false),
+        ] {
+            assert_eq!(
+                ticketer(secrets, scope).decrypt(&ticket),
+                is_read.then(|| b"session".to_vec())
+            );
         }
         ticket[30] ^= 1;
         assert!((0..=ticket.len()).all(|length| ticketer(&[1], 0).decrypt(&ticket[..length]).is_none()));

@@ -37,7 +37,10 @@ impl ValidityPeriod {
 
     /// Reads the period of the certificate that expires last. The others may be from before a renewal.
     pub fn latest_of(certificates: &[CertificateDer<'_>]) -> Option<Self> {
-        certificates.iter().filter_map(|certificate| Self::from_certificate(certificate)).max_by_key(Self::end_ms)
+        certificates
+            .iter()
+            .filter_map(|certificate| Self::from_certificate(certificate))
+            .max_by_key(Self::end_ms)
     }
 
     /// Returns the end of the period, in milliseconds since 1970.
@@ -53,7 +56,9 @@ impl ValidityPeriod {
 
     /// Describes the end of the period if users should know of it: `expires in 12 days`, `has expired`.
     pub fn warning(&self, now: SystemTime) -> Option<String> {
-        let Ok(left) = self.end.duration_since(now) else { return Some("has expired".to_owned()) };
+        let Ok(left) = self.end.duration_since(now) else {
+            return Some("has expired".to_owned());
+        };
         let length = self.end.duration_since(self.begin).unwrap_or_default();
         if left >= WARNING_TIME_MAX.min(length / WARNING_DIVISOR) {
             return None;
@@ -82,7 +87,12 @@ pub struct CertificateUse {
 impl CertificateUse {
     /// Describes a certificate that is not that of a server.
     pub fn without_names(purpose: impl Into<String>, period: ValidityPeriod) -> Self {
-        Self { purpose: purpose.into(), names: Vec::new(), issuer: None, period }
+        Self {
+            purpose: purpose.into(),
+            names: Vec::new(),
+            issuer: None,
+            period,
+        }
     }
 }
 
@@ -114,7 +124,10 @@ impl CertificateList {
     /// Returns the purposes whose certificate has expired or expires soon, each with its end in milliseconds since
     /// 1970.
     pub fn expiring(&self, now: SystemTime) -> BTreeMap<String, u64> {
-        let expiring = self.first_to_end().into_iter().filter(|(_, period)| period.warning(now).is_some());
+        let expiring = self
+            .first_to_end()
+            .into_iter()
+            .filter(|(_, period)| period.warning(now).is_some());
         expiring.map(|(purpose, period)| (purpose, period.end_ms())).collect()
     }
 }
@@ -140,7 +153,11 @@ mod tests {
             (8, 7, Some("expires in 1 day")),
         ] {
             let period = ValidityPeriod::new(begin, begin + days * DAY);
-            assert_eq!(period.warning(begin + passed * DAY).as_deref(), expected, "day {passed} of {days}");
+            assert_eq!(
+                period.warning(begin + passed * DAY).as_deref(),
+                expected,
+                "day {passed} of {days}"
+            );
         }
     }
 
@@ -148,8 +165,17 @@ mod tests {
     fn the_list_names_only_expiring_certificates() {
         let list = CertificateList::default();
         let until = |day: u32| ValidityPeriod::new(SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH + day * DAY);
-        let certificates = [("API", 400), ("listener web", 500), ("listener web", 110), ("listener web", 120)];
-        list.set(certificates.map(|(purpose, day)| CertificateUse::without_names(purpose, until(day))).into());
+        let certificates = [
+            ("API", 400),
+            ("listener web", 500),
+            ("listener web", 110),
+            ("listener web", 120),
+        ];
+        list.set(
+            certificates
+                .map(|(purpose, day)| CertificateUse::without_names(purpose, until(day)))
+                .into(),
+        );
         let expiring = list.expiring(SystemTime::UNIX_EPOCH + 100 * DAY);
         assert_eq!(expiring, [("listener web".to_owned(), 110 * DAY_S * 1_000)].into());
     }

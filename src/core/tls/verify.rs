@@ -36,13 +36,20 @@ pub(super) struct TrustStore {
 impl TrustStore {
     /// Creates a store that trusts these certificates.
     pub(super) fn new(certificates: &[CertificateDer<'static>]) -> Result<Self, Error> {
-        let issuers = certificates.iter().filter(|certificate| may_issue(certificate)).cloned();
+        let issuers = certificates
+            .iter()
+            .filter(|certificate| may_issue(certificate))
+            .cloned();
         let (authorities, errors) = IssuerStore::new(issuers);
         if let Some(error) = errors.into_iter().next() {
             return Err(error);
         }
         let digests = certificates.iter().map(digest).collect();
-        Ok(Self { authorities: Arc::new(authorities), certificates: Arc::new(digests), count: certificates.len() })
+        Ok(Self {
+            authorities: Arc::new(authorities),
+            certificates: Arc::new(digests),
+            count: certificates.len(),
+        })
     }
 
     /// Creates a store that trusts the readable ones of these certificates, and returns the number of unreadable ones.
@@ -50,13 +57,24 @@ impl TrustStore {
         let (count, digests) = (certificates.len(), certificates.iter().map(digest).collect());
         let (authorities, errors) = IssuerStore::new(certificates.into_iter().filter(may_issue));
         let count = count - errors.len();
-        (Self { authorities: Arc::new(authorities), certificates: Arc::new(digests), count }, errors.len())
+        (
+            Self {
+                authorities: Arc::new(authorities),
+                certificates: Arc::new(digests),
+                count,
+            },
+            errors.len(),
+        )
     }
 
     /// Creates a store from trust anchors, which only have the names and keys of authorities.
     pub(super) fn from_anchors(anchors: impl IntoIterator<Item = TrustAnchor<'static>>) -> Self {
         let authorities = IssuerStore::from_anchors(anchors);
-        Self { count: authorities.len(), authorities: Arc::new(authorities), certificates: Arc::default() }
+        Self {
+            count: authorities.len(),
+            authorities: Arc::new(authorities),
+            certificates: Arc::default(),
+        }
     }
 
     /// Returns the number of trusted certificates.
@@ -66,7 +84,10 @@ impl TrustStore {
 
     /// Returns a verifier for server certificates, for the client side of TLS.
     pub(super) fn server_verifier(&self, provider: &Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
-        Arc::new(ServerVerifier { trusted: self.clone(), provider: Arc::clone(provider) })
+        Arc::new(ServerVerifier {
+            trusted: self.clone(),
+            provider: Arc::clone(provider),
+        })
     }
 
     /// Returns a verifier for client certificates, for the server side of TLS. `required`: clients without a
@@ -80,8 +101,17 @@ impl TrustStore {
         // issuer of a certificate that is trusted itself may be unknown here, so hints are sent only if all trusted
         // certificates are authorities.
         let are_authorities = self.authorities.len() == self.count;
-        let hints = if are_authorities { self.authorities.subjects() } else { Vec::new() };
-        Arc::new(ClientVerifier { trusted: self.clone(), provider: Arc::clone(provider), hints, required })
+        let hints = if are_authorities {
+            self.authorities.subjects()
+        } else {
+            Vec::new()
+        };
+        Arc::new(ClientVerifier {
+            trusted: self.clone(),
+            provider: Arc::clone(provider),
+            hints,
+            required,
+        })
     }
 
     /// Verifies a certificate whose chain was rejected with `error`. It is accepted only if it is trusted itself.
@@ -92,7 +122,9 @@ impl TrustStore {
         now: UnixTime,
         error: Error,
     ) -> Result<(), Error> {
-        let Some(fields) = x509::parse_certificate(certificate) else { return Err(error) };
+        let Some(fields) = x509::parse_certificate(certificate) else {
+            return Err(error);
+        };
         if let Some(error) = X509VersionError::from_certificate(&fields) {
             return Err(error.into());
         }
@@ -149,7 +181,12 @@ macro_rules! signature_methods {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+            verify_tls12_signature(
+                message,
+                cert,
+                dss,
+                &self.provider.signature_verification_algorithms,
+            )
         }
 
         fn verify_tls13_signature(
@@ -158,11 +195,18 @@ macro_rules! signature_methods {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+            verify_tls13_signature(
+                message,
+                cert,
+                dss,
+                &self.provider.signature_verification_algorithms,
+            )
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.provider.signature_verification_algorithms.supported_schemes()
+            self.provider
+                .signature_verification_algorithms
+                .supported_schemes()
         }
     };
 }
@@ -184,7 +228,9 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity).map_err(|error| {
-            let old = x509::parse_certificate(end_entity).as_ref().and_then(X509VersionError::from_certificate);
+            let old = x509::parse_certificate(end_entity)
+                .as_ref()
+                .and_then(X509VersionError::from_certificate);
             old.map_or(error, Error::from)
         })?;
         let algorithms = self.provider.signature_verification_algorithms.all;
@@ -192,7 +238,8 @@ impl ServerCertVerifier for ServerVerifier {
             verify_server_cert_signed_by_trust_anchor(&certificate, authorities, intermediates, now, algorithms)
         };
         self.trusted.authorities.verify(now, verify_with).or_else(|error| {
-            self.trusted.verify_if_trusted_itself(end_entity, CertificatePurpose::ServerAuth, now, error)
+            self.trusted
+                .verify_if_trusted_itself(end_entity, CertificatePurpose::ServerAuth, now, error)
         })?;
         verify_server_name(&certificate, server_name)?;
         Ok(ServerCertVerified::assertion())
@@ -234,7 +281,8 @@ impl ClientCertVerifier for ClientVerifier {
             verifier.verify_client_cert(end_entity, intermediates, now).map(drop)
         };
         self.trusted.authorities.verify(now, verify_with).or_else(|error| {
-            self.trusted.verify_if_trusted_itself(end_entity, CertificatePurpose::ClientAuth, now, error)
+            self.trusted
+                .verify_if_trusted_itself(end_entity, CertificatePurpose::ClientAuth, now, error)
         })?;
         Ok(ClientCertVerified::assertion())
     }
@@ -267,12 +315,18 @@ mod tests {
     }
 
     fn self_signed(parameters: &CertificateParams) -> CertificateDer<'static> {
-        parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        parameters
+            .self_signed(&KeyPair::generate().unwrap())
+            .unwrap()
+            .der()
+            .clone()
     }
 
     fn verify_server(trusted: &TrustStore, shown: &CertificateDer<'_>, name: &'static str) -> Result<(), Error> {
-        let (verifier, name) =
-            (trusted.server_verifier(&Arc::new(default_provider())), ServerName::try_from(name).unwrap());
+        let (verifier, name) = (
+            trusted.server_verifier(&Arc::new(default_provider())),
+            ServerName::try_from(name).unwrap(),
+        );
         verifier.verify_server_cert(shown, &[], &name, &[], NOW).map(|_| ())
     }
 
@@ -291,7 +345,13 @@ mod tests {
         assert_eq!(verify_server(&trusted, &other, NAME), unknown);
         assert_eq!(verify_client(&trusted, &other), unknown);
         let error = verify_server(&trusted, &listed, "other.example").unwrap_err();
-        assert!(matches!(error, Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })), "{error}");
+        assert!(
+            matches!(
+                error,
+                Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })
+            ),
+            "{error}"
+        );
     }
 
     #[test]
@@ -321,10 +381,16 @@ mod tests {
         let other = TrustStore::new(&[self_signed(&parameters())]).unwrap();
         for trusted in [listed, other] {
             for error in [verify_server(&trusted, &old, NAME), verify_client(&trusted, &old)].map(Result::unwrap_err) {
-                assert!(error.to_string().contains("the certificate has version 1 of X.509"), "{error}");
+                assert!(
+                    error.to_string().contains("the certificate has version 1 of X.509"),
+                    "{error}"
+                );
                 let error = std::io::Error::new(std::io::ErrorKind::InvalidData, error);
                 let error = ClientHandshakeError::new(error, ServerName::try_from(NAME).unwrap()).to_string();
-                assert!(error.starts_with("the certificate has version 1 of X.509, which has no names;"), "{error}");
+                assert!(
+                    error.starts_with("the certificate has version 1 of X.509, which has no names;"),
+                    "{error}"
+                );
                 assert!(error.ends_with("-addext 'subjectAltName=DNS:db.example'`"), "{error}");
             }
         }
@@ -335,7 +401,11 @@ mod tests {
         let authority = CertifiedIssuer::self_signed(parameters(), KeyPair::generate().unwrap()).unwrap();
         let trusted = TrustStore::new(std::slice::from_ref(authority.der())).unwrap();
         let issued = |parameters: &CertificateParams| {
-            parameters.signed_by(&KeyPair::generate().unwrap(), &authority).unwrap().der().clone()
+            parameters
+                .signed_by(&KeyPair::generate().unwrap(), &authority)
+                .unwrap()
+                .der()
+                .clone()
         };
         let mut of_node = parameters();
         of_node.is_ca = IsCa::NoCa;
@@ -353,7 +423,11 @@ mod tests {
             let mut of_authority = parameters();
             change(&mut of_authority);
             let authority = CertifiedIssuer::self_signed(of_authority, KeyPair::generate().unwrap()).unwrap();
-            let issued = of_node.signed_by(&KeyPair::generate().unwrap(), &authority).unwrap().der().clone();
+            let issued = of_node
+                .signed_by(&KeyPair::generate().unwrap(), &authority)
+                .unwrap()
+                .der()
+                .clone();
             (authority.der().clone(), issued)
         };
         let (valid, by_valid) = issue(|_| {});
@@ -368,13 +442,18 @@ mod tests {
                 other => panic!("{other:?}"),
             };
             assert!(matches!(error_of(&by_expired), CertificateError::ExpiredContext { .. }));
-            assert!(matches!(error_of(&by_early), CertificateError::NotValidYetContext { .. }));
+            assert!(matches!(
+                error_of(&by_early),
+                CertificateError::NotValidYetContext { .. }
+            ));
         }
         // The same store is used before and after an authority expires.
         let verifier = trusted.server_verifier(&Arc::new(default_provider()));
         let verify_in = |year: u64| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1_970) * 31_557_600));
-            verifier.verify_server_cert(&by_expired, &[], &ServerName::try_from(NAME).unwrap(), &[], now).is_ok()
+            verifier
+                .verify_server_cert(&by_expired, &[], &ServerName::try_from(NAME).unwrap(), &[], now)
+                .is_ok()
         };
         assert_eq!([2028, 2030, 2028].map(verify_in), [true, false, true]);
     }
@@ -387,7 +466,11 @@ mod tests {
             let alice = CertifiedIssuer::self_signed(of_alice, KeyPair::generate().unwrap()).unwrap();
             let mut of_mallory = parameters();
             of_mallory.is_ca = IsCa::NoCa;
-            let mallory = of_mallory.signed_by(&KeyPair::generate().unwrap(), &alice).unwrap().der().clone();
+            let mallory = of_mallory
+                .signed_by(&KeyPair::generate().unwrap(), &alice)
+                .unwrap()
+                .der()
+                .clone();
             let trusted = TrustStore::new(std::slice::from_ref(alice.der())).unwrap();
             assert_eq!((verify_client(&trusted, alice.der()), trusted.len()), (Ok(()), 1));
             let is_authority = is_ca != IsCa::ExplicitNoCa;
@@ -401,8 +484,19 @@ mod tests {
         let authority = CertifiedIssuer::self_signed(parameters(), KeyPair::generate().unwrap()).unwrap();
         let mut of_node = parameters();
         of_node.is_ca = IsCa::ExplicitNoCa;
-        let of_node = of_node.signed_by(&KeyPair::generate().unwrap(), &authority).unwrap().der().clone();
-        assert_eq!(verify_server(&TrustStore::new(std::slice::from_ref(&of_node)).unwrap(), &of_node, NAME), Ok(()));
+        let of_node = of_node
+            .signed_by(&KeyPair::generate().unwrap(), &authority)
+            .unwrap()
+            .der()
+            .clone();
+        assert_eq!(
+            verify_server(
+                &TrustStore::new(std::slice::from_ref(&of_node)).unwrap(),
+                &of_node,
+                NAME
+            ),
+            Ok(())
+        );
         assert!(verify_server(&TrustStore::new(&[self_signed(&parameters())]).unwrap(), &of_node, NAME).is_err());
     }
 }

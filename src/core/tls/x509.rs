@@ -108,7 +108,10 @@ pub(crate) struct CertificateFields {
 
 /// Returns the time at which a certificate expires, in milliseconds since 1970; `None` if it cannot be parsed.
 pub fn expires_at_ms(certificate: &[u8]) -> Option<u64> {
-    let until = parse_certificate(certificate)?.not_after.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+    let until = parse_certificate(certificate)?
+        .not_after
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .ok()?;
     u64::try_from(until.as_millis()).ok()
 }
 
@@ -166,7 +169,9 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
 }
 
 fn parse_key_id(value: &[u8]) -> Option<Box<[u8]>> {
-    DerReader(DerReader(value).next_of_type(tag::SEQUENCE)?).next_of_type(tag::KEY_ID).map(Box::from)
+    DerReader(DerReader(value).next_of_type(tag::SEQUENCE)?)
+        .next_of_type(tag::KEY_ID)
+        .map(Box::from)
 }
 
 /// Returns the common name in a distinguished name.
@@ -222,18 +227,27 @@ fn parse_names(value: &[u8]) -> Option<Vec<CertificateName>> {
 /// Parses a host name. Names that no client can request are ignored.
 fn parse_host(name: &[u8]) -> Option<CertificateName> {
     let name = std::str::from_utf8(name).ok()?.to_ascii_lowercase();
-    let (rest, is_wildcard) = name.strip_prefix("*.").map_or((name.as_str(), false), |rest| (rest, true));
+    let (rest, is_wildcard) = name
+        .strip_prefix("*.")
+        .map_or((name.as_str(), false), |rest| (rest, true));
     let is_label = |label: &str| {
         !label.is_empty() && label.len() <= 63 && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
     };
     if rest.len() > 253 || !rest.split('.').all(is_label) {
         return None;
     }
-    Some(if is_wildcard { CertificateName::Wildcard(rest.into()) } else { CertificateName::Host(rest.into()) })
+    Some(if is_wildcard {
+        CertificateName::Wildcard(rest.into())
+    } else {
+        CertificateName::Host(rest.into())
+    })
 }
 
 fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
-    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+    <[u8; 4]>::try_from(bytes)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
 }
 
 /// A sequence of DER values.
@@ -243,7 +257,9 @@ impl<'a> DerReader<'a> {
     /// Returns the next value with its tag; `Some(None)` at the end, `None` if the data is not valid DER.
     #[expect(clippy::option_option, reason = "the end is no fault")]
     fn next(&mut self) -> Option<Option<(u8, &'a [u8])>> {
-        let Some((&tag, rest)) = self.0.split_first() else { return Some(None) };
+        let Some((&tag, rest)) = self.0.split_first() else {
+            return Some(None);
+        };
         let (&first, mut rest) = rest.split_first()?;
         let length = match first {
             0..=0x7f => usize::from(first),
@@ -261,7 +277,9 @@ impl<'a> DerReader<'a> {
     }
 
     fn next_of_type(&mut self, expected: u8) -> Option<&'a [u8]> {
-        self.next()?.filter(|(kind, _)| *kind == expected).map(|(_, content)| content)
+        self.next()?
+            .filter(|(kind, _)| *kind == expected)
+            .map(|(_, content)| content)
     }
 
     /// Parses the version, which is omitted if it is 1, and is otherwise stored as the number before it.
@@ -287,7 +305,9 @@ impl<'a> DerReader<'a> {
         if text.len() != 14 || !text.bytes().all(|digit| digit.is_ascii_digit()) {
             return None;
         }
-        let since_1970 = DateTime::strptime("%Y%m%d%H%M%S", text).ok()?.duration_since(civil::date(1970, 1, 1).into());
+        let since_1970 = DateTime::strptime("%Y%m%d%H%M%S", text)
+            .ok()?
+            .duration_since(civil::date(1970, 1, 1).into());
         // No valid certificate is from before 1970, so such a time becomes 1970.
         SystemTime::UNIX_EPOCH.checked_add(Duration::try_from(since_1970).unwrap_or_default())
     }
@@ -314,7 +334,10 @@ mod tests {
         let fields = parse_certificate(made.der()).unwrap();
         let shown: Vec<String> = fields.names.iter().map(ToString::to_string).collect();
         assert_eq!(shown, ["shop.example", "*.example.org", "192.0.2.7", "2001:db8::1"]);
-        assert_eq!((seconds(fields.not_before), seconds(fields.not_after)), (946_598_400, 2_592_777_600));
+        assert_eq!(
+            (seconds(fields.not_before), seconds(fields.not_after)),
+            (946_598_400, 2_592_777_600)
+        );
     }
 
     #[test]
@@ -329,7 +352,10 @@ mod tests {
         };
         let both = vec![CertificatePurpose::ServerAuth, CertificatePurpose::ClientAuth];
         assert_eq!(read_with(|_| {}), (false, both.clone()));
-        assert_eq!(read_with(|made| made.is_ca = rcgen::IsCa::ExplicitNoCa), (false, both.clone()));
+        assert_eq!(
+            read_with(|made| made.is_ca = rcgen::IsCa::ExplicitNoCa),
+            (false, both.clone())
+        );
         let authority = |made: &mut rcgen::CertificateParams| {
             made.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(1));
         };
@@ -344,9 +370,11 @@ mod tests {
     #[test]
     fn names_are_parsed_and_normalized() {
         let shown = |text: &str| CertificateName::parse(text).map(|name| name.to_string());
-        for (text, name) in
-            [("Shop.example", "shop.example"), ("*.a.example", "*.a.example"), ("2001:DB8::2", "2001:db8::2")]
-        {
+        for (text, name) in [
+            ("Shop.example", "shop.example"),
+            ("*.a.example", "*.a.example"),
+            ("2001:DB8::2", "2001:db8::2"),
+        ] {
             assert_eq!(shown(text).as_deref(), Some(name));
         }
         for invalid in ["", "a b", "a.*.example", "$(id)", "a'b"] {
@@ -401,7 +429,11 @@ mod tests {
             // It counts as 1970.
             ("19691231", 0),
         ] {
-            assert_eq!(read(tag::GENERALIZED_TIME, &format!("{date}000000Z")), Some(days * 86_400), "{date}");
+            assert_eq!(
+                read(tag::GENERALIZED_TIME, &format!("{date}000000Z")),
+                Some(days * 86_400),
+                "{date}"
+            );
         }
         assert_eq!(read(tag::UTC_TIME, "491231235959Z"), Some(2_524_607_999));
         assert_eq!(read(tag::UTC_TIME, "500101000000Z"), Some(0));

@@ -34,7 +34,9 @@ impl ViewDraft<'_> {
             if let Some(latency) = change.latency_through {
                 node.latency_through = latency;
             }
-            let longer = change.drain.and_then(|(begun, since)| node.drain?.with_earlier_start(begun, since));
+            let longer = change
+                .drain
+                .and_then(|(begun, since)| node.drain?.with_earlier_start(begun, since));
             if longer.is_some() {
                 node.drain = longer;
                 self.next.deadlines_moved += 1;
@@ -67,7 +69,11 @@ impl ViewDraft<'_> {
         if change.swept.is_none() && change.pages.is_empty() && change.load.is_none() && change.demand.is_none() {
             return true;
         }
-        let existing = self.next.observers.find(id).or_else(|| self.next.observers.assign_slot(id));
+        let existing = self
+            .next
+            .observers
+            .find(id)
+            .or_else(|| self.next.observers.assign_slot(id));
         let slot = existing.or_else(|| {
             let View { observers, members, .. } = &self.next;
             let stranger = observers.find_non_member(members).filter(|_| members.contains(id))?;
@@ -81,7 +87,10 @@ impl ViewDraft<'_> {
         for (page, nodes) in change.pages {
             let places: Vec<NodePosition> = nodes.iter().map(|(place, _)| *place).collect();
             let before = self.next.observers.replace_page(slot, page, places);
-            for &place in before.iter().filter(|place| nodes.binary_search_by_key(*place, |(at, _)| *at).is_err()) {
+            for &place in before
+                .iter()
+                .filter(|place| nodes.binary_search_by_key(*place, |(at, _)| *at).is_err())
+            {
                 self.remove_report(place, slot, Some(page));
             }
             for (place, report) in nodes {
@@ -108,7 +117,10 @@ impl ViewDraft<'_> {
         match reports.binary_search_by_key(&new_report.slot, |report| report.slot) {
             Ok(at) if reports[at] == new_report => {}
             Ok(at) => self.node_mut(place).stored_reports_mut(place.is_address)[at] = new_report,
-            Err(at) => self.node_mut(place).stored_reports_mut(place.is_address).insert(at, new_report),
+            Err(at) => self
+                .node_mut(place)
+                .stored_reports_mut(place.is_address)
+                .insert(at, new_report),
         }
     }
 

@@ -34,7 +34,14 @@ impl NodeAssessment {
     }
 
     fn apply_to(self, node: &mut NodeView) {
-        let Self { verdict, latency, usage, replication, usable_since, silent_since } = self;
+        let Self {
+            verdict,
+            latency,
+            usage,
+            replication,
+            usable_since,
+            silent_since,
+        } = self;
         (node.state.verdict, node.latency) = (verdict, latency);
         (node.usage, node.replication) = (usage, replication);
         (node.usable_since, node.silent_since) = (usable_since, silent_since);
@@ -61,7 +68,15 @@ pub(super) struct NodeAssessor<'p> {
 
 impl<'p> NodeAssessor<'p> {
     pub(super) fn new(pool: &'p Pool, counting: ObserverSet, near: &'p NearbyObservers) -> Self {
-        Self { counting, near, pool, votes: Vec::new(), times: Vec::new(), figures: Vec::new(), roles: Vec::new() }
+        Self {
+            counting,
+            near,
+            pool,
+            votes: Vec::new(),
+            times: Vec::new(),
+            figures: Vec::new(),
+            roles: Vec::new(),
+        }
     }
 
     /// Updates the verdicts and measurements of `nodes`, except those that are the same in `previous`. Returns the time
@@ -83,7 +98,12 @@ impl<'p> NodeAssessor<'p> {
             }
             let cut_at = node.drain_deadline();
             let hold_ends_at = node.silent_since.map(|since| since + HOLD);
-            expires_at = [hold_ends_at, cut_at].into_iter().flatten().filter(|&at| now < at).chain(expires_at).min();
+            expires_at = [hold_ends_at, cut_at]
+                .into_iter()
+                .flatten()
+                .filter(|&at| now < at)
+                .chain(expires_at)
+                .min();
             let drain_is_over = cut_at.is_some_and(|cut_at| cut_at <= now);
             if node.drain_is_over != drain_is_over {
                 Arc::make_mut(node).drain_is_over = drain_is_over;
@@ -95,14 +115,20 @@ impl<'p> NodeAssessor<'p> {
     fn assess_node(&mut self, node: &NodeView, now: Instant) -> NodeAssessment {
         let near = self.near.observers_of(&node.node, self.pool.observe);
         // Only this peer can check a local node, so its vote always counts.
-        let near = if node.node.is_local() { near } else { self.counting.intersection(near) };
+        let near = if node.node.is_local() {
+            near
+        } else {
+            self.counting.intersection(near)
+        };
         let counting = node.deciding_observers(near, self.counting);
         let counted = || node.reports_from(counting).map(|(_, report)| report);
         self.votes.clear();
-        self.votes.extend(
-            counted()
-                .filter_map(|report| Some(HealthVote { health: report.vote?, reached_before: report.reached_before })),
-        );
+        self.votes.extend(counted().filter_map(|report| {
+            Some(HealthVote {
+                health: report.vote?,
+                reached_before: report.reached_before,
+            })
+        }));
         self.times.clear();
         self.times.extend(counted().filter_map(|report| report.latency));
         let mut figure = |of: fn(NodeHealthReport) -> Option<f64>| {
@@ -116,9 +142,15 @@ impl<'p> NodeAssessor<'p> {
         };
         self.roles.clear();
         self.roles.extend(counted().filter_map(|report| report.replication));
-        let silent_since = if self.votes.is_empty() { node.silent_since.or(Some(now)) } else { None };
-        let last_verdict = silent_since
-            .map(|since| LastVerdict { verdict: node.state.verdict, silent: now.saturating_duration_since(since) });
+        let silent_since = if self.votes.is_empty() {
+            node.silent_since.or(Some(now))
+        } else {
+            None
+        };
+        let last_verdict = silent_since.map(|since| LastVerdict {
+            verdict: node.state.verdict,
+            silent: now.saturating_duration_since(since),
+        });
         let local = if node.node.is_carried {
             None
         } else if node.live.is_suspect() {
@@ -161,7 +193,10 @@ fn combine_replication(states: &mut Vec<ReplicationState>) -> Option<Replication
     states.retain(|state| state.timeline == timeline);
     let primaries = states.iter().filter(|state| state.is_primary()).count();
     if primaries * 2 > states.len() {
-        return Some(ReplicationState { role: PostgresRole::Primary, timeline });
+        return Some(ReplicationState {
+            role: PostgresRole::Primary,
+            timeline,
+        });
     }
     let mut lags: Vec<u32> = states
         .iter()
@@ -170,5 +205,10 @@ fn combine_replication(states: &mut Vec<ReplicationState>) -> Option<Replication
             PostgresRole::Replica { lag_ms } => lag_ms,
         })
         .collect();
-    Some(ReplicationState { role: PostgresRole::Replica { lag_ms: median(&mut lags, Ord::cmp) }, timeline })
+    Some(ReplicationState {
+        role: PostgresRole::Replica {
+            lag_ms: median(&mut lags, Ord::cmp),
+        },
+        timeline,
+    })
 }

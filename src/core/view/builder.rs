@@ -96,13 +96,18 @@ pub(super) struct PoolDraft<'v> {
 impl<'v> PoolDraft<'v> {
     /// Returns the previous pool if it has the same settings, and so the same nodes at the same places.
     fn previous_if_unchanged(&self) -> Option<&'v Arc<PoolView>> {
-        self.previous.filter(|previous| Arc::ptr_eq(&previous.pool, &self.pool) && !self.has_other_nodes)
+        self.previous
+            .filter(|previous| Arc::ptr_eq(&previous.pool, &self.pool) && !self.has_other_nodes)
     }
 
     /// Counts how often the votes of the `fresh` observers on the nodes of this pool contradict each other. Recounts
     /// only nodes that changed.
     fn tally_contradictions(&self, fresh: ObserverSet) -> Arc<VoteTally> {
-        match (self.previous_if_unchanged().filter(|previous| previous.observers.fresh == fresh), &self.nodes) {
+        match (
+            self.previous_if_unchanged()
+                .filter(|previous| previous.observers.fresh == fresh),
+            &self.nodes,
+        ) {
             (Some(previous), Cow::Borrowed(_)) => Arc::clone(&previous.tally),
             (Some(previous), Cow::Owned(nodes)) => {
                 let mut tally = VoteTally::clone(&previous.tally);
@@ -122,7 +127,12 @@ impl<'v> ViewDraft<'v> {
             nodes: Cow::Borrowed(pool.instances.with_nodes()),
             has_other_nodes: false,
         });
-        Self { previous, next: previous.clone(), pools: pools.collect(), has_moved_nodes: false }
+        Self {
+            previous,
+            next: previous.clone(),
+            pools: pools.collect(),
+            has_moved_nodes: false,
+        }
     }
 
     /// Builds the view: judges the nodes and prepares the picks. Reuses every pool in which nothing changed.
@@ -130,7 +140,12 @@ impl<'v> ViewDraft<'v> {
         if self.has_moved_nodes {
             self.update_index();
         }
-        let Self { previous, mut next, pools, .. } = self;
+        let Self {
+            previous,
+            mut next,
+            pools,
+            ..
+        } = self;
         // Which votes count is decided over all pools before any node is judged.
         let alive = next.observers.alive(&next.members);
         let mut by_interval = HashMap::new();
@@ -139,7 +154,10 @@ impl<'v> ViewDraft<'v> {
         let tallies: Vec<(ObserverSet, Arc<VoteTally>)> = (pools.iter())
             .map(|draft| {
                 let interval = draft.pool.checks.first().interval;
-                let fresh = || next.observers.fresh_with_expiry(alive, next.members.is_alone(), interval, now);
+                let fresh = || {
+                    next.observers
+                        .fresh_with_expiry(alive, next.members.is_alone(), interval, now)
+                };
                 let (fresh, until) = *by_interval.entry(interval).or_insert_with(fresh);
                 stale_at = [stale_at, until].into_iter().flatten().min();
                 let tally = draft.tally_contradictions(fresh);
@@ -153,18 +171,29 @@ impl<'v> ViewDraft<'v> {
         let same_regions = Arc::ptr_eq(&next.regions, &previous.regions);
 
         let pools = pools.into_iter().zip(tallies).map(|(draft, (fresh, tally))| {
-            let observers = PoolObservers { fresh, counting: fresh.difference(doubtful) };
+            let observers = PoolObservers {
+                fresh,
+                counting: fresh.difference(doubtful),
+            };
             let same = draft
                 .previous_if_unchanged()
                 .filter(|pool| same_members && pool.observers == observers && pool.due.is_none_or(|due| now < due));
             if let (Some(pool), Cow::Borrowed(_), true) = (same, &draft.nodes, same_regions) {
                 return Arc::clone(pool);
             }
-            let PoolDraft { pool, previous, nodes, .. } = draft;
+            let PoolDraft {
+                pool, previous, nodes, ..
+            } = draft;
             let live = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.live));
             let judged = same.map(|same| same.instances.with_nodes());
             let previous = previous.map(|previous| &**previous);
-            let seen = AssessmentContext { observers, regions: &next.regions, tally, near: &near, judged };
+            let seen = AssessmentContext {
+                observers,
+                regions: &next.regions,
+                tally,
+                near: &near,
+                judged,
+            };
             Arc::new(build_pool(pool, live, previous, nodes.into_owned(), seen, now))
         });
         next.pools = pools.collect();
@@ -179,9 +208,16 @@ impl<'v> ViewDraft<'v> {
         for (at, draft) in self.pools.iter().enumerate() {
             index.pools.insert(draft.pool.name.clone(), at);
             for (number, node) in draft.nodes.iter().enumerate() {
-                let place = NodePosition { pool: at, node: number, is_address: false };
+                let place = NodePosition {
+                    pool: at,
+                    node: number,
+                    is_address: false,
+                };
                 for key in node.keys() {
-                    let place = NodePosition { is_address: key != node.key, ..place };
+                    let place = NodePosition {
+                        is_address: key != node.key,
+                        ..place
+                    };
                     if let Some(&was) = self.previous.index.keys.get(&key) {
                         moves.insert(was, place);
                     }
@@ -249,18 +285,30 @@ fn build_pool(
     live: Arc<PoolActivity>,
     previous: Option<&PoolView>,
     mut nodes: Vec<Arc<NodeView>>,
-    AssessmentContext { observers, regions, tally, near, judged }: AssessmentContext<'_>,
+    AssessmentContext {
+        observers,
+        regions,
+        tally,
+        near,
+        judged,
+    }: AssessmentContext<'_>,
     now: Instant,
 ) -> PoolView {
     let leaves_at = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now).then(|| now + LEAVING_STEP);
-    nodes.iter().for_each(|node| node.live.set_exempts_relays(!node.node.limits_relays()));
+    nodes
+        .iter()
+        .for_each(|node| node.live.set_exempts_relays(!node.node.limits_relays()));
     let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
     let ramps_at = update_weights(&pool, &mut nodes, now).then(|| now + RAMP_STEP);
     update_nodes_from_instances(&mut nodes, pool.nodes.len());
     let due = [expires_at, ramps_at, leaves_at].into_iter().flatten().min();
-    let roles =
-        ReplicationRoles::from_nodes(&pool, &nodes, previous.and_then(|previous| previous.roles.as_deref()), now)
-            .map(Arc::new);
+    let roles = ReplicationRoles::from_nodes(
+        &pool,
+        &nodes,
+        previous.and_then(|previous| previous.roles.as_deref()),
+        now,
+    )
+    .map(Arc::new);
     let instances = Instances::new(nodes, pool.nodes.len());
     let nodes = instances.with_nodes()[..pool.nodes.len()].to_vec();
     let shifted = |node: &NodeView| {
@@ -270,7 +318,14 @@ fn build_pool(
     let is_shifted = nodes.iter().any(|node| shifted(node)) && !nodes.iter().all(|node| shifted(node));
     let (all, unshifted) = (|_: &NodeView| true, |node: &NodeView| !shifted(node));
     let tiers = |turns: TierRules<'_>, previous: Option<&PoolView>| {
-        Tiers::new(&pool, &instances, regions, near, turns, previous.map(|previous| &previous.tiers))
+        Tiers::new(
+            &pool,
+            &instances,
+            regions,
+            near,
+            turns,
+            previous.map(|previous| &previous.tiers),
+        )
     };
     let beside = |tiers: Tiers, roles: Option<&Arc<ReplicationRoles>>| PoolView {
         pool: Arc::clone(&pool),
@@ -293,10 +348,34 @@ fn build_pool(
         let previous = previous.and_then(|previous| previous.readers.as_deref());
         let rank = |node: &NodeView| roles.rank_for_reads(node);
         let readers = beside(tiers(TierRules { rank: &rank, may: &all }, previous), Some(roles));
-        Arc::new(PoolView { away: away(&rank, Some(roles), previous), ..readers })
+        Arc::new(PoolView {
+            away: away(&rank, Some(roles), previous),
+            ..readers
+        })
     });
-    let (away, tiers) = (away(&node_rank, None, previous), tiers(TierRules { rank: &node_rank, may: &all }, previous));
-    PoolView { pool, live, nodes, instances, tiers, away, due, observers, tally, roles, readers }
+    let (away, tiers) = (
+        away(&node_rank, None, previous),
+        tiers(
+            TierRules {
+                rank: &node_rank,
+                may: &all,
+            },
+            previous,
+        ),
+    );
+    PoolView {
+        pool,
+        live,
+        nodes,
+        instances,
+        tiers,
+        away,
+        due,
+        observers,
+        tally,
+        roles,
+        readers,
+    }
 }
 
 /// Calculates the effective weights of the nodes. Returns true if one of them is in slow start, so that its weight has
@@ -304,7 +383,8 @@ fn build_pool(
 fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> bool {
     let ramp = |node: &NodeView| {
         let age = node.usable_since.map(|since| now.saturating_duration_since(since));
-        age.filter(|_| node.is_usable()).map(|age| weight::slow_start_factor(age, pool.slow_start))
+        age.filter(|_| node.is_usable())
+            .map(|age| weight::slow_start_factor(age, pool.slow_start))
     };
     // Backup nodes never share traffic with the others, so their slow start is calculated separately.
     let mut top = |backup: bool| {

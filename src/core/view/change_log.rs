@@ -59,7 +59,11 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
     let (id, own, at_ms) = (&node.node.id, &view.members().own().id, sys::wall_now_ms());
     let votes = view.opinions(id).into_iter().flatten().filter_map(|opinion| {
         let counts = opinion.counts();
-        Some(PeerVote { by: opinion.peer, vote: opinion.heard.vote?, counts })
+        Some(PeerVote {
+            by: opinion.peer,
+            vote: opinion.heard.vote?,
+            counts,
+        })
     });
     let judged = VerdictChange {
         node: id.clone(),
@@ -71,7 +75,12 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
         votes: votes.take(VOTES_TOLD_MAX).collect(),
     };
     let id = format!("{own}-{id}-{}-{at_ms}", judged.verdict.name());
-    Event { id, at_ms, peer: own.clone(), happened: EventKind::VerdictChanged(judged) }
+    Event {
+        id,
+        at_ms,
+        peer: own.clone(),
+        happened: EventKind::VerdictChanged(judged),
+    }
 }
 
 /// Wakes the requests that wait for a pool that was removed, and logs the number of added and removed nodes.
@@ -80,7 +89,12 @@ fn log_catalog_change_and_wake_queues(old: &View, new: &View) {
         gone.live.wake_all();
     }
     let nodes = |view: &View| view.pools().map(|pool| pool.nodes.len()).sum::<usize>();
-    let keys = |view: &View| view.pools().flat_map(|pool| &pool.nodes).map(|node| node.key).collect::<HashSet<_>>();
+    let keys = |view: &View| {
+        view.pools()
+            .flat_map(|pool| &pool.nodes)
+            .map(|node| node.key)
+            .collect::<HashSet<_>>()
+    };
     if new.has_same_catalog_as(old) {
         // Only the instances behind host names have changed.
         return;
@@ -128,10 +142,17 @@ fn common_nodes<'v>(
     // Only a new catalog or another DNS response changes the places of nodes. In that case they are found by key.
     let (old, new) = (old.instances.with_nodes(), new.instances.with_nodes());
     let moved = old.len() != new.len() || old.iter().zip(new).any(|(a, b)| a.key != b.key);
-    let by_key: HashMap<NodeKey, &Arc<NodeView>> =
-        if moved { old.iter().map(|node| (node.key, node)).collect() } else { HashMap::new() };
+    let by_key: HashMap<NodeKey, &Arc<NodeView>> = if moved {
+        old.iter().map(|node| (node.key, node)).collect()
+    } else {
+        HashMap::new()
+    };
     new.iter().enumerate().filter_map(move |(at, after)| {
-        let before = if moved { by_key.get(&after.key).copied() } else { old.get(at) };
+        let before = if moved {
+            by_key.get(&after.key).copied()
+        } else {
+            old.get(at)
+        };
         Some((before?, after))
     })
 }

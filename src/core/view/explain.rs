@@ -42,8 +42,12 @@ impl View {
         if supports(node.observation.vote) {
             return node.observation.last_result.clone();
         }
-        let reports = node.reports_from(pool.observers.counting).filter(|(_, report)| supports(report.vote));
-        let peers = reports.filter_map(|(slot, _)| self.observers.get(slot)).take(PEERS_NAMED_MAX);
+        let reports = node
+            .reports_from(pool.observers.counting)
+            .filter(|(_, report)| supports(report.vote));
+        let peers = reports
+            .filter_map(|(slot, _)| self.observers.get(slot))
+            .take(PEERS_NAMED_MAX);
         let names: Vec<&str> = peers.map(|observer| observer.id.as_str()).collect();
         if names.is_empty() {
             return node.observation.last_result.clone();
@@ -55,8 +59,13 @@ impl View {
     /// is used up, and the permit is released again. If nodes or regions take turns, the result is only one of the
     /// possible nodes.
     pub fn rehearse(&self, request: &PickRequest<'_>, rng: &mut Rng) -> Result<NodeId, UnavailableError> {
-        let apart = Self { regions: Arc::new(self.regions.with_separate_counters()), ..self.clone() };
-        apart.pick_node(request, &AttemptedNodes::default(), rng).map(|picked| picked.node().node.id.clone())
+        let apart = Self {
+            regions: Arc::new(self.regions.with_separate_counters()),
+            ..self.clone()
+        };
+        apart
+            .pick_node(request, &AttemptedNodes::default(), rng)
+            .map(|picked| picked.node().node.id.clone())
     }
 
     /// Returns the result of [`Self::rehearse`], and that of the pick for a retry which would follow it now.
@@ -67,12 +76,19 @@ impl View {
         is_suitable: impl FnOnce(&NodeView) -> bool,
         rng: &mut Rng,
     ) -> Result<(NodeId, Result<NodeId, UnavailableError>), UnavailableError> {
-        let apart = Self { regions: Arc::new(self.regions.with_separate_counters()), ..self.clone() };
+        let apart = Self {
+            regions: Arc::new(self.regions.with_separate_counters()),
+            ..self.clone()
+        };
         let first = apart.pick_node(request, &AttemptedNodes::default(), rng)?;
         let mut attempted = AttemptedNodes::default();
         attempted.add(&first);
         let next = apart.pick_node(request, &attempted, rng).and_then(|next| {
-            if is_suitable(next.node()) { Ok(next.node().node.id.clone()) } else { Err(UnavailableError::NoNode) }
+            if is_suitable(next.node()) {
+                Ok(next.node().node.id.clone())
+            } else {
+                Err(UnavailableError::NoNode)
+            }
         });
         Ok((first.node().node.id.clone(), next))
     }
@@ -82,8 +98,16 @@ impl View {
         let chance = |node: &'v Arc<NodeView>| {
             let (rank, role) = pool.rank_and_reason_for_role(node, role);
             let mut against = self.rank_reasons(node);
-            against.extend(role.map(|reason| RankReason { reason, by: self.peers_confirming_role(node) }));
-            RankedNode { region: node.node.region.as_ref().unwrap_or(self.regions().own()), rank, against, node }
+            against.extend(role.map(|reason| RankReason {
+                reason,
+                by: self.peers_confirming_role(node),
+            }));
+            RankedNode {
+                region: node.node.region.as_ref().unwrap_or(self.regions().own()),
+                rank,
+                against,
+                node,
+            }
         };
         pool.nodes.iter().map(chance).collect()
     }
@@ -93,7 +117,12 @@ impl View {
     pub fn rank_instances<'v>(&'v self, pool: &'v PoolView) -> Vec<RankedNode<'v>> {
         let chance = |node: &'v Arc<NodeView>| {
             let region = node.node.region.as_ref().unwrap_or(self.regions().own());
-            RankedNode { region, rank: node.rank(), against: self.rank_reasons(node), node }
+            RankedNode {
+                region,
+                rank: node.rank(),
+                against: self.rank_reasons(node),
+                node,
+            }
         };
         pool.instances.current().map(chance).collect()
     }
@@ -113,12 +142,19 @@ impl View {
     /// Returns the regions in the order in which they are searched for a node; empty if regions make no difference.
     /// Leaves out regions that `round_robin` and `weighted` choose, because those cannot be predicted.
     pub fn region_order<'v>(&'v self, request: &PickRequest<'v>) -> Vec<&'v RegionName> {
-        let pool = self.pool(request.pool).filter(|_| request.role != Some(ListenerRole::Writer));
+        let pool = self
+            .pool(request.pool)
+            .filter(|_| request.role != Some(ListenerRole::Writer));
         let pool = pool.map(|pool| pool.for_role(request.role));
-        let Some(pool) = pool.filter(|pool| pool.has_regions_for(request)) else { return Vec::new() };
+        let Some(pool) = pool.filter(|pool| pool.has_regions_for(request)) else {
+            return Vec::new();
+        };
         let chosen = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
         let strict = request.regions.is_some_and(|choice| choice.strict);
-        let then = pool.region_order(self.regions(), request).into_iter().filter(|_| !strict);
+        let then = pool
+            .region_order(self.regions(), request)
+            .into_iter()
+            .filter(|_| !strict);
         let mut order: Vec<&RegionName> = Vec::new();
         for name in chosen.iter().chain(then) {
             if !order.contains(&name) {
@@ -151,8 +187,13 @@ impl View {
         }
         let voters = |vote: Health| {
             let opinions = self.opinions_on(node.key).unwrap_or_default();
-            let counted = opinions.into_iter().filter(|opinion| opinion.fresh && !opinion.doubtful);
-            counted.filter(|opinion| opinion.heard.vote == Some(vote)).map(|opinion| opinion.peer).collect::<Vec<_>>()
+            let counted = opinions
+                .into_iter()
+                .filter(|opinion| opinion.fresh && !opinion.doubtful);
+            counted
+                .filter(|opinion| opinion.heard.vote == Some(vote))
+                .map(|opinion| opinion.peer)
+                .collect::<Vec<_>>()
         };
         match node.state.verdict {
             Verdict::Up => {}
@@ -174,7 +215,9 @@ impl View {
         if node.live.is_excluded() {
             add("requests_failed", own());
         }
-        let Some((pool, _)) = self.node_by_key(node.key) else { return against };
+        let Some((pool, _)) = self.node_by_key(node.key) else {
+            return against;
+        };
         let is_avoided = |instance: &NodeView| {
             instance.state.verdict == Verdict::Down || instance.is_out_of_reach() || instance.live.is_avoided()
         };

@@ -131,7 +131,9 @@ impl NodeView {
     /// or if the drain has no deadline.
     pub fn drain_deadline(&self) -> Option<Instant> {
         match self.node.admin {
-            AdminState::Draining { timeout: Some(timeout), .. } => self.drain?.since.checked_add(timeout),
+            AdminState::Draining {
+                timeout: Some(timeout), ..
+            } => self.drain?.since.checked_add(timeout),
             _ => None,
         }
     }
@@ -151,12 +153,18 @@ impl NodeView {
     pub fn drain_seen(&self, now: Instant) -> Option<DrainStatus> {
         let DrainStart { since, revision, .. } = self.drain?;
         let passed_ms = u64::try_from(now.saturating_duration_since(since).as_millis()).unwrap_or(u64::MAX);
-        Some(DrainStatus { begun: revision, passed_ms, left: self.drain_left()? })
+        Some(DrainStatus {
+            begun: revision,
+            passed_ms,
+            left: self.drain_left()?,
+        })
     }
 
     /// Returns the revision that began the current drain, if that drain has a deadline that has not passed.
     pub fn timed_drain_revision(&self) -> Option<Revision> {
-        let drain = self.drain.filter(|_| !self.drain_is_over && self.drain_deadline().is_some())?;
+        let drain = self
+            .drain
+            .filter(|_| !self.drain_is_over && self.drain_deadline().is_some())?;
         Some(drain.revision)
     }
 
@@ -167,7 +175,9 @@ impl NodeView {
 
     /// Returns false if the node is down by this peer's own checks, or by the verdict if this peer does not check it.
     pub fn may_work(&self) -> bool {
-        self.observation.vote.map_or(self.state.verdict != Verdict::Down, |vote| vote != Health::Down)
+        self.observation
+            .vote
+            .map_or(self.state.verdict != Verdict::Down, |vote| vote != Health::Down)
     }
 
     /// Returns whether this peer's own checks fail, whatever the cluster's verdict is: the cause may be the network
@@ -184,13 +194,17 @@ impl NodeView {
 
     /// Returns whether no peer's vote on this node has counted for this time.
     pub fn is_unobserved_for(&self, time: Duration, now: Instant) -> bool {
-        self.silent_since.is_some_and(|since| now.saturating_duration_since(since) >= time)
+        self.silent_since
+            .is_some_and(|since| now.saturating_duration_since(since) >= time)
     }
 
     /// Returns the report on this node that this peer sends to the others, from its own health checks and requests.
     pub fn own_report(&self) -> NodeHealthReport {
         let ejected = self.local() == LocalStatus::Ejected && !self.live.lacks_path();
-        NodeHealthReport { ejected, ..self.observation.to_report() }
+        NodeHealthReport {
+            ejected,
+            ..self.observation.to_report()
+        }
     }
 
     /// Collects the votes of the `fresh` observers on this node, by slot, to find observers that contradict the others.
@@ -216,18 +230,33 @@ impl NodeView {
 
     /// Returns the current local status of the node, by this peer's own traffic and checks.
     pub fn local(&self) -> LocalStatus {
-        if self.live.is_avoided() || self.is_out_of_reach() { LocalStatus::Ejected } else { LocalStatus::Admitted }
+        if self.live.is_avoided() || self.is_out_of_reach() {
+            LocalStatus::Ejected
+        } else {
+            LocalStatus::Admitted
+        }
     }
 
     /// Returns the time to connect to the node itself, after which this peer may suspect that it does not respond.
     pub fn connect_time(&self) -> Option<Duration> {
-        let time = if self.latency_through.is_some() { self.observation.latency } else { self.latency };
-        self.live.best_path().map(|path| path.round_trip() + time.unwrap_or_default()).or(time)
+        let time = if self.latency_through.is_some() {
+            self.observation.latency
+        } else {
+            self.latency
+        };
+        self.live
+            .best_path()
+            .map(|path| path.round_trip() + time.unwrap_or_default())
+            .or(time)
     }
 
     /// Returns the score to display: [`SCORE_MIN`] for a node that is down, else [`Self::measured_score`].
     pub fn health_score(&self) -> f64 {
-        if self.state.verdict == Verdict::Down { SCORE_MIN } else { self.measured_score() }
+        if self.state.verdict == Verdict::Down {
+            SCORE_MIN
+        } else {
+            self.measured_score()
+        }
     }
 
     /// Returns the score of the last measurements, whatever the verdict is: 50 to 100 in hundredths, for the current
@@ -262,9 +291,19 @@ impl DrainStart {
         live: &NodeActivity,
         now: Instant,
     ) -> Option<Self> {
-        let AdminState::Draining { begun: revision, .. } = admin else { return None };
-        let begins = || Self { since: now, revision, cut_before: live.counts.drains_cut.load(Relaxed) };
-        Some(previous.filter(|previous| previous.revision == revision).unwrap_or_else(begins))
+        let AdminState::Draining { begun: revision, .. } = admin else {
+            return None;
+        };
+        let begins = || Self {
+            since: now,
+            revision,
+            cut_before: live.counts.drains_cut.load(Relaxed),
+        };
+        Some(
+            previous
+                .filter(|previous| previous.revision == revision)
+                .unwrap_or_else(begins),
+        )
     }
 
     /// Returns this drain with an earlier start, if another peer has known of the same drain for longer.

@@ -56,7 +56,10 @@ impl ObservedNode {
             return self.peers_in_scope(members).collect();
         }
         let region = self.region.as_ref().unwrap_or(&members.own().region);
-        let mut near: Vec<&Member> = self.peers_in_scope(members).filter(|member| member.region == *region).collect();
+        let mut near: Vec<&Member> = self
+            .peers_in_scope(members)
+            .filter(|member| member.region == *region)
+            .collect();
         if near.iter().all(|member| members.is_guarded(&member.id)) {
             near = self.peers_in_scope(members).collect();
         }
@@ -80,7 +83,12 @@ impl ObservedNode {
         let region = self.region.as_ref().unwrap_or(members.default_node_region());
         let best = self.peers_in_scope(members).max_by_key(|member| {
             let is_unguarded = !members.is_guarded(&member.id);
-            (is_unguarded, member.region == *region, observer_rank(self.key, &member.id), Reverse(&member.id))
+            (
+                is_unguarded,
+                member.region == *region,
+                observer_rank(self.key, &member.id),
+                Reverse(&member.id),
+            )
         });
         best.unwrap_or(members.own())
     }
@@ -88,13 +96,17 @@ impl ObservedNode {
     fn peers_in_scope<'m>(&self, members: &'m Members) -> impl Iterator<Item = &'m Member> {
         // No other peer can stand in for the one that reaches such a node.
         let is_exclusive = self.is_local || matches!(self.scope, NodeScope::Peer(_));
-        let able = members.iter().filter(move |member| is_exclusive || members.is_on_duty(&member.id));
+        let able = members
+            .iter()
+            .filter(move |member| is_exclusive || members.is_on_duty(&member.id));
         able.filter(|member| self.scope.includes(self.region.as_ref(), member))
     }
 
     /// Returns whether this peer is an observer of the node.
     pub fn is_observed_here(&self, members: &Members) -> bool {
-        self.observers(members).iter().any(|member| member.id == members.own().id)
+        self.observers(members)
+            .iter()
+            .any(|member| member.id == members.own().id)
     }
 }
 
@@ -118,7 +130,10 @@ mod tests {
     fn members(texts: &[String]) -> Members {
         let member = |text: &String| {
             let (id, region) = text.split_once('@').unwrap_or((text, "eu"));
-            Member { id: id.parse().unwrap(), region: region.parse().unwrap() }
+            Member {
+                id: id.parse().unwrap(),
+                region: region.parse().unwrap(),
+            }
         };
         Members::new(member(&texts[0]), texts[1..].iter().map(member))
     }
@@ -134,7 +149,10 @@ mod tests {
     }
 
     fn ids(members: &Members, node: &ObservedNode) -> Vec<String> {
-        node.observers(members).iter().map(|member| member.id.to_string()).collect()
+        node.observers(members)
+            .iter()
+            .map(|member| member.id.to_string())
+            .collect()
     }
 
     #[test]
@@ -145,7 +163,10 @@ mod tests {
         let two = members(&["attic@home".to_owned(), "vps@eu".to_owned()]).with_guarded(guarded());
         assert_eq!(ids(&two, &at_home), ["attic", "vps"]);
         assert_eq!(at_home.responsible_peer(&two).id.as_str(), "vps");
-        let private = ObservedNode { scope: NodeScope::Region, ..at_home };
+        let private = ObservedNode {
+            scope: NodeScope::Region,
+            ..at_home
+        };
         assert_eq!(ids(&two, &private), ["attic"]);
 
         let many = members(&[vec!["attic".to_owned()], cluster(8)].concat()).with_guarded(guarded());
@@ -170,10 +191,17 @@ mod tests {
             (&["a", "b", "c", "d", "e"], Some("eu"), &["a", "b", "c", "d", "e"]),
         ] {
             let members = members(&texts(peers));
-            assert_eq!(ids(&members, &node("web-1", region)), texts(expected), "{peers:?} {region:?}");
+            assert_eq!(
+                ids(&members, &node("web-1", region)),
+                texts(expected),
+                "{peers:?} {region:?}"
+            );
         }
         let members = members(&cluster(20));
-        let everywhere = ObservedNode { observe: ObserverPolicy::Everywhere, ..node("web-1", Some("eu")) };
+        let everywhere = ObservedNode {
+            observe: ObserverPolicy::Everywhere,
+            ..node("web-1", Some("eu"))
+        };
         assert_eq!(everywhere.observers(&members).len(), 20);
         let address = NodeAddress::from_text_without_port("unix:/run/app.sock").unwrap();
         let socket = ObservedNode::new(&Node::new("app".parse().unwrap(), address), ObserverPolicy::Divided);
@@ -200,10 +228,15 @@ mod tests {
             for number in 0..1_000 {
                 let observers = ids(&members, &node(&format!("web-{number}"), Some("eu")));
                 assert_eq!(observers.len(), 3);
-                observers.into_iter().for_each(|peer| *checks.entry(peer).or_default() += 1);
+                observers
+                    .into_iter()
+                    .for_each(|peer| *checks.entry(peer).or_default() += 1);
             }
             let mean = 3_000 / count;
-            assert!(checks.len() == count && checks.values().all(|&of| of > mean / 3 && of < mean * 2), "{checks:?}");
+            assert!(
+                checks.len() == count && checks.values().all(|&of| of > mean / 3 && of < mean * 2),
+                "{checks:?}"
+            );
         }
     }
 
@@ -247,7 +280,12 @@ mod tests {
         assert_eq!(node("web-1", Some("us")).responsible_peer(&members).id.as_str(), "b");
         assert_eq!(node("web-1", Some("asia")).responsible_peer(&members).id.as_str(), "a");
         let both_orders = [["a@eu", "b@us"], ["b@us", "a@eu"]].map(|peers| peers.map(str::to_owned));
-        let of = |peers: &[String]| node("web-1", None).responsible_peer(&self::members(peers)).id.to_string();
+        let of = |peers: &[String]| {
+            node("web-1", None)
+                .responsible_peer(&self::members(peers))
+                .id
+                .to_string()
+        };
         assert_eq!(
             both_orders.each_ref().map(|peers| of(peers)),
             ["a", "a"],
@@ -263,7 +301,10 @@ mod tests {
         for own in 0..peers.len() {
             let mut rotated = peers.clone();
             rotated.rotate_left(own);
-            assert_eq!(node.is_observed_here(&members(&rotated)), observers.contains(&peers[own]));
+            assert_eq!(
+                node.is_observed_here(&members(&rotated)),
+                observers.contains(&peers[own])
+            );
         }
     }
 
@@ -274,8 +315,14 @@ mod tests {
         assert_eq!(ids(&members, &node("web-1", Some("eu"))), ["lb"]);
         assert_eq!(ids(&members, &node("web-1", Some("us"))), ["b", "c"]);
         assert_eq!(ids(&members, &node("web-1", Some("ap"))), ["b", "c", "lb"]);
-        assert_eq!((members.first().id.as_str(), members.default_node_region().as_str()), ("lb", "eu"));
-        let own = ObservedNode { scope: NodeScope::Peer("a".parse().unwrap()), ..node("web-1", Some("eu")) };
+        assert_eq!(
+            (members.first().id.as_str(), members.default_node_region().as_str()),
+            ("lb", "eu")
+        );
+        let own = ObservedNode {
+            scope: NodeScope::Peer("a".parse().unwrap()),
+            ..node("web-1", Some("eu"))
+        };
         assert_eq!(ids(&members, &own), ["a"]);
     }
 }

@@ -22,25 +22,38 @@ impl View {
     pub fn outage_handling(&self, pool: &PoolView) -> OutageHandling {
         let tries_nodes =
             pool.pool.panic == PanicMode::Open && pool.nodes.iter().any(|node| node.is_enabled_with_address());
-        let keeps_sessions = pool.nodes.iter().any(|node| match (pool.pool.sticky_by(), node.state.admin) {
-            (Some(Sticky::Cookie(_)), AdminState::Draining { .. })
-            | (Some(Sticky::Key(_)), AdminState::Draining { timeout: Some(_), .. }) => node.keeps_sessions(),
-            _ => false,
-        });
+        let keeps_sessions = pool
+            .nodes
+            .iter()
+            .any(|node| match (pool.pool.sticky_by(), node.state.admin) {
+                (Some(Sticky::Cookie(_)), AdminState::Draining { .. })
+                | (Some(Sticky::Key(_)), AdminState::Draining { timeout: Some(_), .. }) => node.keeps_sessions(),
+                _ => false,
+            });
         // The responses of a peer that cannot connect to a node, and of one that has no node for the request.
         let statuses: &[u16] = if tries_nodes { &[502, 504] } else { &[503] };
         let leads_here = |forward: &Forward| match &forward.to {
             ForwardTarget::Pool(name) => *name == pool.pool.name,
             ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|other| other.node.id == *node),
         };
-        let fallbacks = self.routes().entries().iter().filter_map(|entry| match &entry.route.then.end {
-            Some(FinalAction::Forward(forward)) if leads_here(forward) => forward.fallback.as_ref(),
-            _ => None,
-        });
+        let fallbacks = self
+            .routes()
+            .entries()
+            .iter()
+            .filter_map(|entry| match &entry.route.then.end {
+                Some(FinalAction::Forward(forward)) if leads_here(forward) => forward.fallback.as_ref(),
+                _ => None,
+            });
         let fallbacks = fallbacks.filter(|fallback| statuses.iter().any(|status| fallback.is_for(*status)));
-        let serving = fallbacks.filter_map(|fallback| self.pool(&fallback.pool)).filter(|pool| has_usable_node(pool));
+        let serving = fallbacks
+            .filter_map(|fallback| self.pool(&fallback.pool))
+            .filter(|pool| has_usable_node(pool));
         let fallbacks = serving.map(|pool| pool.pool.name.clone()).collect();
-        OutageHandling { tries_nodes, keeps_sessions, fallbacks }
+        OutageHandling {
+            tries_nodes,
+            keeps_sessions,
+            fallbacks,
+        }
     }
 }
 
@@ -53,7 +66,12 @@ impl fmt::Display for OutageHandling {
         if self.keeps_sessions {
             f.write_str("Draining nodes still serve their sessions. ")?;
         }
-        let fallbacks = self.fallbacks.iter().map(PoolName::as_str).collect::<Vec<_>>().join(", ");
+        let fallbacks = self
+            .fallbacks
+            .iter()
+            .map(PoolName::as_str)
+            .collect::<Vec<_>>()
+            .join(", ");
         match (self.tries_nodes, fallbacks.is_empty()) {
             (true, true) => f.write_str("Requests are still sent to its nodes, and fail if none of them responds."),
             (true, false) => write!(

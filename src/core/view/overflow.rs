@@ -49,14 +49,23 @@ impl RegionDemand {
     /// Returns the fraction of the demand that exceeds the capacity.
     fn excess_fraction(&self) -> f64 {
         let total = self.total_demand();
-        if total > self.capacity { (total - self.capacity) / total } else { 0.0 }
+        if total > self.capacity {
+            (total - self.capacity) / total
+        } else {
+            0.0
+        }
     }
 
     /// Returns the load of the region relative to its capacity.
     pub(super) fn load(&self) -> RegionLoad {
         let (demand, capacity) = (self.total_demand(), self.capacity);
         let accepts_guests = demand < GUESTS_UP_TO * capacity;
-        RegionLoad { excess: self.excess_fraction(), accepts_guests, demand, capacity }
+        RegionLoad {
+            excess: self.excess_fraction(),
+            accepts_guests,
+            demand,
+            capacity,
+        }
     }
 }
 
@@ -99,14 +108,24 @@ pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_
     let of_own = guest_rates.iter().enumerate().next().map_or(0.0, expected_guests);
     let part_of_guests = ((of_own + LEAST_PER_SECOND) / (of_all + least_of_all)).min(1.0);
     let share = |demand: &RegionDemand| {
-        let (total, local) = (demand.total_demand(), demand.by_peer.first().copied().unwrap_or_default());
+        let (total, local) = (
+            demand.total_demand(),
+            demand.by_peer.first().copied().unwrap_or_default(),
+        );
         let own = if total > demand.capacity {
             demand.capacity * ((local + LEAST_PER_SECOND) / (total + least_of_all)).min(1.0)
         } else {
             f64::INFINITY
         };
         let room = (GUESTS_UP_TO * demand.capacity - total.min(demand.capacity)).max(0.0);
-        RegionQuota { own, guests: if room.is_finite() { room * part_of_guests } else { f64::INFINITY } }
+        RegionQuota {
+            own,
+            guests: if room.is_finite() {
+                room * part_of_guests
+            } else {
+                f64::INFINITY
+            },
+        }
     };
     regions.iter().map(share).collect()
 }
@@ -159,13 +178,28 @@ pub(super) struct RegionCounters {
 
 impl RegionCounters {
     pub(super) fn new(now: Instant) -> Self {
-        Self { began: now, demand: RateMeter::default(), own: Allowance::unlimited(), guests: Allowance::unlimited() }
+        Self {
+            began: now,
+            demand: RateMeter::default(),
+            own: Allowance::unlimited(),
+            guests: Allowance::unlimited(),
+        }
     }
 
     /// Returns an independent copy of the region's current limits, with a new meter.
     pub(super) fn copy_limits(&self) -> Self {
-        let Self { began, demand: _, own, guests } = self;
-        Self { began: *began, demand: RateMeter::default(), own: own.copy(), guests: guests.copy() }
+        let Self {
+            began,
+            demand: _,
+            own,
+            guests,
+        } = self;
+        Self {
+            began: *began,
+            demand: RateMeter::default(),
+            own: own.copy(),
+            guests: guests.copy(),
+        }
     }
 
     /// Counts a request for which this region is the first choice.
@@ -230,17 +264,27 @@ struct Allowance {
 
 impl Allowance {
     fn unlimited() -> Self {
-        Self { interval_ns: AtomicU64::new(0), due_ns: AtomicU64::new(0) }
+        Self {
+            interval_ns: AtomicU64::new(0),
+            due_ns: AtomicU64::new(0),
+        }
     }
 
     fn copy(&self) -> Self {
         let of = |number: &AtomicU64| AtomicU64::new(number.load(Relaxed));
-        Self { interval_ns: of(&self.interval_ns), due_ns: of(&self.due_ns) }
+        Self {
+            interval_ns: of(&self.interval_ns),
+            due_ns: of(&self.due_ns),
+        }
     }
 
     /// Sets the requests per second. Converts the used part of the burst to the new rate, so that it stays the same
     /// number of requests.
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "not negative, and the cast saturates")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "not negative, and the cast saturates"
+    )]
     fn set_rate(&self, per_second: f64, elapsed: Duration) {
         let interval_ns = match per_second {
             any if any.is_infinite() => 0,
@@ -286,8 +330,15 @@ impl Allowance {
             return;
         }
         let (now_ns, burst_ns) = (nanoseconds(elapsed), max_burst_ns(interval_ns));
-        let next =
-            |due_ns: u64| Some(due_ns.max(now_ns).saturating_add(interval_ns).min(now_ns + burst_ns).max(due_ns));
+        let next = |due_ns: u64| {
+            Some(
+                due_ns
+                    .max(now_ns)
+                    .saturating_add(interval_ns)
+                    .min(now_ns + burst_ns)
+                    .max(due_ns),
+            )
+        };
         let _ = self.due_ns.fetch_update(Relaxed, Relaxed, next);
     }
 }
@@ -311,19 +362,29 @@ mod tests {
 
     /// Returns a region with this capacity and the requests per second of each peer.
     fn region_demand(capacity: f64, demand: &[f64]) -> RegionDemand {
-        RegionDemand { capacity, by_peer: demand.into() }
+        RegionDemand {
+            capacity,
+            by_peer: demand.into(),
+        }
     }
 
     #[test]
     fn guests_of_a_dead_region_fill_others_to_90_percent() {
         let dead_region = || region_demand(0.0, &[1_000.0]);
         let quotas_with = |b: f64, c: f64| {
-            region_quotas(&[dead_region(), region_demand(600.0, &[b]), region_demand(600.0, &[c])], &[0.0], 1)
+            region_quotas(
+                &[dead_region(), region_demand(600.0, &[b]), region_demand(600.0, &[c])],
+                &[0.0],
+                1,
+            )
         };
         let idle = quotas_with(0.0, 0.0);
         assert!(idle[1].guests > 539.0 && idle[1].guests <= 540.0, "{idle:?}");
         let busy = quotas_with(200.0, 400.0);
-        assert!((busy[1].guests - 340.0).abs() < 1.0 && (busy[2].guests - 140.0).abs() < 1.0, "{busy:?}");
+        assert!(
+            (busy[1].guests - 340.0).abs() < 1.0 && (busy[2].guests - 140.0).abs() < 1.0,
+            "{busy:?}"
+        );
         assert_eq!((busy[0].guests, busy[1].own), (0.0, f64::INFINITY));
         let full = quotas_with(550.0, 600.0);
         assert_eq!((full[1].guests, full[2].guests), (0.0, 0.0));
@@ -340,7 +401,16 @@ mod tests {
             (f64::INFINITY, 1e9, 0.0, true),
         ] {
             let load = region_demand(capacity, &[asked / 2.0, asked / 2.0]).load();
-            assert_eq!(load, RegionLoad { excess, accepts_guests, demand: asked, capacity }, "{asked} of {capacity}");
+            assert_eq!(
+                load,
+                RegionLoad {
+                    excess,
+                    accepts_guests,
+                    demand: asked,
+                    capacity
+                },
+                "{asked} of {capacity}"
+            );
         }
     }
 
@@ -359,7 +429,10 @@ mod tests {
         let with_guests = region_quotas(&regions(&[60.0, 0.0, 0.0]), &[60.0, 0.0, 0.0], 3);
         assert!(with_guests[1].guests > 88.0, "{with_guests:?}");
         let without_guests = region_quotas(&regions(&[0.0, 60.0, 0.0]), &[0.0, 60.0, 0.0], 3);
-        assert!(without_guests[1].guests < 1.0 && without_guests[1].guests > 0.5, "{without_guests:?}");
+        assert!(
+            without_guests[1].guests < 1.0 && without_guests[1].guests > 0.5,
+            "{without_guests:?}"
+        );
     }
 
     proptest! {
@@ -395,7 +468,13 @@ mod tests {
     /// Returns counters of a region to which this peer may send so many guests per second.
     fn guests(per_second: f64) -> RegionCounters {
         let region = RegionCounters::new(sys::now());
-        region.set_quota(RegionQuota { own: f64::INFINITY, guests: per_second }, region.began);
+        region.set_quota(
+            RegionQuota {
+                own: f64::INFINITY,
+                guests: per_second,
+            },
+            region.began,
+        );
         region
     }
 
@@ -411,7 +490,13 @@ mod tests {
         let admitted = count_admitted(1_000, 10);
         assert!((3_380..=3_420).contains(&admitted), "{admitted}");
         let later = region.began + Duration::from_secs(1_000);
-        region.set_quota(RegionQuota { own: f64::INFINITY, guests: 0.0 }, later);
+        region.set_quota(
+            RegionQuota {
+                own: f64::INFINITY,
+                guests: 0.0,
+            },
+            later,
+        );
         assert!(!region.try_admit(true, later));
         assert!(region.try_admit(false, region.began));
     }
@@ -420,15 +505,32 @@ mod tests {
     fn a_higher_quota_takes_effect_at_once() {
         let region = guests(0.05);
         let at = |ms: u64| region.began + Duration::from_millis(ms);
-        assert!(region.try_admit(true, at(0)), "the first request is admitted, the next one only after 20 seconds");
+        assert!(
+            region.try_admit(true, at(0)),
+            "the first request is admitted, the next one only after 20 seconds"
+        );
         assert!(!region.try_admit(true, at(250)));
-        region.set_quota(RegionQuota { own: f64::INFINITY, guests: 90.0 }, at(250));
-        let admitted = (0..100).filter(|step| region.try_admit(true, at(250 + step * 10))).count();
+        region.set_quota(
+            RegionQuota {
+                own: f64::INFINITY,
+                guests: 90.0,
+            },
+            at(250),
+        );
+        let admitted = (0..100)
+            .filter(|step| region.try_admit(true, at(250 + step * 10)))
+            .count();
         assert!((88..=106).contains(&admitted), "{admitted} admitted in the next second");
         // The same applies to requests of clients of the region.
         region.set_quota(RegionQuota { own: 0.05, guests: 0.0 }, at(2_000));
         assert!(region.try_admit(false, at(2_000)) && !region.try_admit(false, at(2_001)));
-        region.set_quota(RegionQuota { own: 100.0, guests: 0.0 }, at(2_002));
+        region.set_quota(
+            RegionQuota {
+                own: 100.0,
+                guests: 0.0,
+            },
+            at(2_002),
+        );
         assert!(region.try_admit(false, at(2_002)));
     }
 
@@ -439,7 +541,10 @@ mod tests {
         for ms in 0..20_000_u32 {
             if ms % 250 == 0 {
                 let guests = if ms % 500 == 0 { 100.0 } else { 10.0 };
-                let quota = RegionQuota { own: f64::INFINITY, guests };
+                let quota = RegionQuota {
+                    own: f64::INFINITY,
+                    guests,
+                };
                 region.set_quota(quota, region.began + Duration::from_millis(ms.into()));
             }
             admitted += u32::from(region.try_admit(true, region.began + Duration::from_millis(ms.into())));
@@ -456,7 +561,14 @@ mod tests {
             (0..200_u32).filter(|at| !region.try_admit(true, region.began + Duration::from_secs((at / 10).into())));
         assert_eq!(rejected.count(), 0);
 
-        for (rate, offered) in [(90.0, 90), (90.0, 400), (20.0, 20), (20.0, 200), (2.0, 30), (540.0, 1_000)] {
+        for (rate, offered) in [
+            (90.0, 90),
+            (90.0, 400),
+            (20.0, 20),
+            (20.0, 200),
+            (2.0, 30),
+            (540.0, 1_000),
+        ] {
             let region = guests(rate);
             let mut rng = sys::Rng::from_seed(7);
             // Requests arrive at random times, and every fifth arrival is a batch of five.
@@ -465,7 +577,11 @@ mod tests {
             let seconds = 60;
             while now < Duration::from_secs(seconds) {
                 let batch = if rng.fraction() < 0.2 { 5 } else { 1 };
-                admitted.extend((0..batch).filter(|_| region.try_admit(true, region.began + now)).map(|_| now));
+                admitted.extend(
+                    (0..batch)
+                        .filter(|_| region.try_admit(true, region.began + now))
+                        .map(|_| now),
+                );
                 now += Duration::from_secs_f64(-(1.0 - rng.fraction()).ln() * 1.8 / f64::from(offered));
             }
             let burst = (rate * 0.05_f64).max(16.0_f64.min(rate)).max(1.0);
@@ -478,7 +594,10 @@ mod tests {
             );
             let used = admitted.len() as f64 / seconds as f64;
             let least = 0.8 * rate.min(f64::from(offered));
-            assert!(used >= least, "{used} per second admitted of {offered} offered, with a rate of {rate}");
+            assert!(
+                used >= least,
+                "{used} per second admitted of {offered} offered, with a rate of {rate}"
+            );
         }
     }
 

@@ -19,8 +19,11 @@ impl View {
     /// no hash table has to be built again, and a pick reads the value from a cache line that it reads anyway.
     pub(super) fn update_peer_load(&self, now: Instant) -> bool {
         let alive = self.observers.alive(&self.members);
-        let mut sums: Vec<Vec<f64>> =
-            self.pools.iter().map(|pool| vec![0.0; pool.instances.with_nodes().len()]).collect();
+        let mut sums: Vec<Vec<f64>> = self
+            .pools
+            .iter()
+            .map(|pool| vec![0.0; pool.instances.with_nodes().len()])
+            .collect();
         let mut some = false;
         for (load, share) in self.peer_loads(alive, now) {
             some = true;
@@ -36,7 +39,8 @@ impl View {
                 node.live.set_in_flight_at_other_peers(rounded(*sum));
             }
             // The load of a node includes that of its instances.
-            pool.live.set_in_flight_at_other_peers(rounded(sums[..pool.nodes.len()].iter().sum()));
+            pool.live
+                .set_in_flight_at_other_peers(rounded(sums[..pool.nodes.len()].iter().sum()));
         }
         some
     }
@@ -45,7 +49,9 @@ impl View {
     /// of the node stands for several instances, returns that of the instance with the most. Only those count
     /// to which `max_connections` applies.
     pub fn highest_in_flight_at_one_peer(&self, node: &NodeView) -> u32 {
-        let Some((pool, _)) = self.node_by_key(node.key) else { return node.live.in_flight() };
+        let Some((pool, _)) = self.node_by_key(node.key) else {
+            return node.live.in_flight();
+        };
         let alive = self.observers.alive(&self.members);
         let highest = |instance: &NodeView| {
             // The reports of other peers do not tell relays from requests.
@@ -62,7 +68,9 @@ impl View {
 
     /// Returns whether any report on requests in flight at other peers still counts.
     pub(super) fn has_peer_load(&self, now: Instant) -> bool {
-        self.peer_loads(self.observers.alive(&self.members), now).next().is_some()
+        self.peer_loads(self.observers.alive(&self.members), now)
+            .next()
+            .is_some()
     }
 
     /// Returns whether any region has a configured capacity.
@@ -72,7 +80,10 @@ impl View {
 
     /// Measures the demand for each region at this peer. `elapsed`: time since the last measurement.
     pub(super) fn measure_demand(&self, elapsed: Duration) {
-        self.regions.counters().values().for_each(|live| live.update_demand(elapsed));
+        self.regions
+            .counters()
+            .values()
+            .for_each(|live| live.update_demand(elapsed));
         self.regions.guest_meter().update_rate(elapsed);
     }
 
@@ -81,9 +92,16 @@ impl View {
         if !self.limits_regions() {
             return RequestRates::default();
         }
-        let rates = self.regions.counters().iter().map(|(name, live)| (name.clone(), live.local_demand()));
+        let rates = self
+            .regions
+            .counters()
+            .iter()
+            .map(|(name, live)| (name.clone(), live.local_demand()));
         let by_region = rates.filter(|(_, per_second)| *per_second > 0.0).collect();
-        RequestRates { by_region, guests: self.regions.guest_meter().per_second() }
+        RequestRates {
+            by_region,
+            guests: self.regions.guest_meter().per_second(),
+        }
     }
 
     /// Sets the rate at which this peer may send requests to each region, from the demand at all peers and the usable
@@ -91,10 +109,16 @@ impl View {
     pub(super) fn update_region_quotas(&self, now: Instant) {
         let reported = self.current_demands(now);
         let demands: Vec<RegionDemand> = self.region_demands(&reported).map(|(_, demand)| demand).collect();
-        let guests: Vec<f64> =
-            once(self.regions.guest_meter().per_second()).chain(reported.iter().map(|demand| demand.guests)).collect();
+        let guests: Vec<f64> = once(self.regions.guest_meter().per_second())
+            .chain(reported.iter().map(|demand| demand.guests))
+            .collect();
         let peers = self.members.iter().count();
-        for (live, share) in self.regions.counters().values().zip(region_quotas(&demands, &guests, peers)) {
+        for (live, share) in self
+            .regions
+            .counters()
+            .values()
+            .zip(region_quotas(&demands, &guests, peers))
+        {
             live.set_quota(share, now);
         }
     }
@@ -102,15 +126,23 @@ impl View {
     /// Returns the load of each region, from the demand at all peers; empty if no region has a configured capacity.
     pub fn region_loads(&self, now: Instant) -> BTreeMap<RegionName, RegionLoad> {
         let reported = self.current_demands(now);
-        self.region_demands(&reported).map(|(name, demand)| (name.clone(), demand.load())).collect()
+        self.region_demands(&reported)
+            .map(|(name, demand)| (name.clone(), demand.load()))
+            .collect()
     }
 
     /// Returns the demand that the other living peers have reported lately.
     fn current_demands(&self, now: Instant) -> Vec<&PeerDemand> {
         let alive = self.observers.alive(&self.members);
-        let living = self.observers.iter().filter(move |(slot, _)| *slot != OWN && alive.contains(*slot));
+        let living = self
+            .observers
+            .iter()
+            .filter(move |(slot, _)| *slot != OWN && alive.contains(*slot));
         let demands = living.filter_map(|(_, observer)| {
-            observer.demand.as_deref().filter(|demand| demand.is_current(observer.swept, now))
+            observer
+                .demand
+                .as_deref()
+                .filter(|demand| demand.is_current(observer.swept, now))
         });
         demands.collect()
     }
@@ -118,9 +150,17 @@ impl View {
     /// Returns the demand for each region with counters. `peer_demands`: the demand at the other peers.
     fn region_demands(&self, peer_demands: &[&PeerDemand]) -> impl Iterator<Item = (&RegionName, RegionDemand)> {
         self.regions.counters().iter().map(|(name, live)| {
-            let elsewhere = peer_demands.iter().map(|demand| demand.by_region.get(name).copied().unwrap_or_default());
+            let elsewhere = peer_demands
+                .iter()
+                .map(|demand| demand.by_region.get(name).copied().unwrap_or_default());
             let by_peer = once(live.local_demand()).chain(elsewhere).collect();
-            (name, RegionDemand { capacity: self.current_capacity(name), by_peer })
+            (
+                name,
+                RegionDemand {
+                    capacity: self.current_capacity(name),
+                    by_peer,
+                },
+            )
         })
     }
 
@@ -131,7 +171,14 @@ impl View {
         let nodes = nodes.filter(|node| node.node.region.as_ref().unwrap_or(self.regions.own()) == name);
         let (all, usable) = nodes.fold((0.0, 0.0), |(all, usable), node| {
             let weight = f64::from(node.node.weight.get());
-            (all + weight, if node.is_usable() && !node.is_out_of_reach() { usable + weight } else { usable })
+            (
+                all + weight,
+                if node.is_usable() && !node.is_out_of_reach() {
+                    usable + weight
+                } else {
+                    usable
+                },
+            )
         });
         let part = if all > 0.0 { usable / all } else { 0.0 };
         let whole = self.regions.get(name).and_then(|region| region.capacity);
@@ -152,7 +199,11 @@ impl View {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "not negative, and the cast saturates")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "not negative, and the cast saturates"
+)]
 fn rounded(sum: f64) -> u32 {
     sum.round() as u32
 }

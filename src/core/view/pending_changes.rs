@@ -107,16 +107,27 @@ impl ViewChanges {
                     peer.pages.insert(page, nodes);
                 }
             }
-            Event::Load { observer, at, in_flight } => {
+            Event::Load {
+                observer,
+                at,
+                in_flight,
+            } => {
                 let in_flight = self.keys_to_positions(view, in_flight, NODES_MAX);
                 if let Some(peer) = self.peer_change(view, observer) {
-                    peer.load = Some(PeerLoad { reported_at: at, in_flight });
+                    peer.load = Some(PeerLoad {
+                        reported_at: at,
+                        in_flight,
+                    });
                 }
             }
             Event::Demand { observer, at, demand } => {
                 let by_region = demand.by_region.into_iter().take(REGIONS_MAX).collect();
                 if let Some(peer) = self.peer_change(view, observer) {
-                    peer.demand = Some(PeerDemand { reported_at: at, by_region, guests: demand.guests });
+                    peer.demand = Some(PeerDemand {
+                        reported_at: at,
+                        by_region,
+                        guests: demand.guests,
+                    });
                 }
             }
             Event::Swept { observer, at } => {
@@ -126,7 +137,10 @@ impl ViewChanges {
             }
             Event::Forgotten { observer } => {
                 if let Some(peer) = self.peer_change(view, observer) {
-                    *peer = PeerChange { forgotten: true, ..PeerChange::default() };
+                    *peer = PeerChange {
+                        forgotten: true,
+                        ..PeerChange::default()
+                    };
                 }
             }
         }
@@ -200,7 +214,9 @@ impl View {
             Event::Instances { node, instances } => find_node(node)
                 .is_some_and(|current| !instance_addresses(instances).eq(current.addresses.iter().copied())),
             Event::Heard { observer, page, nodes } => {
-                let Some(slot) = self.observers.find(observer) else { return true };
+                let Some(slot) = self.observers.find(observer) else {
+                    return true;
+                };
                 let is_new = |(key, report): &(NodeKey, NodeHealthReport)| {
                     let Some(node) = find_node(key) else { return false };
                     let reports = node.stored_reports(node.key != *key);
@@ -212,9 +228,10 @@ impl View {
                 nodes.len() < self.observers.page_nodes(slot, *page).len() || nodes.iter().any(is_new)
             }
             Event::OwnSwept { at } => self.renews_reports(OWN, *at),
-            Event::Swept { observer, at } => {
-                self.observers.find(observer).is_none_or(|slot| self.renews_reports(slot, *at))
-            }
+            Event::Swept { observer, at } => self
+                .observers
+                .find(observer)
+                .is_none_or(|slot| self.renews_reports(slot, *at)),
             Event::Members(members) => *members != self.members,
             Event::Forgotten { observer } => self.observers.find(observer).is_some(),
             Event::Share { .. } | Event::LatencyThrough { .. } | Event::Load { .. } | Event::Demand { .. } => false,

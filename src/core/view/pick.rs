@@ -41,7 +41,12 @@ pub struct PickContext {
 impl PickContext {
     /// Creates a context with only the client's address: without a hash key and without session affinity.
     pub fn of(client: IpAddr, now: Instant) -> Self {
-        Self { client, hash: None, stick: Affinity::Free, now }
+        Self {
+            client,
+            hash: None,
+            stick: Affinity::Free,
+            now,
+        }
     }
 
     /// Returns whether the session of this request may stay at `node`, which was picked for it.
@@ -90,7 +95,14 @@ pub struct PickRequest<'a> {
 impl<'a> PickRequest<'a> {
     /// Creates a request for any node of this pool, without further preferences.
     pub fn one_of(pool: &'a PoolName, ask: PickContext) -> Self {
-        Self { pool, node: None, client_region: None, regions: None, role: None, ask }
+        Self {
+            pool,
+            node: None,
+            client_region: None,
+            regions: None,
+            role: None,
+            ask,
+        }
     }
 }
 
@@ -148,7 +160,12 @@ enum Permit {
 
 impl PickedNode {
     pub(super) fn new(pool: &Arc<PoolView>, index: usize) -> Self {
-        Self { pool: Arc::clone(pool), index, strategy: None, permit: Permit::Request }
+        Self {
+            pool: Arc::clone(pool),
+            index,
+            strategy: None,
+            permit: Permit::Request,
+        }
     }
 
     /// Releases the permit of a node that is not used after all. Wakes no queued request: each of them would pick,
@@ -205,7 +222,10 @@ impl PickedNode {
         };
         let mut instances = self.pool.instances.with_positions();
         let (index, node) = instances.find(|(_, node)| may_get_copy(node) && node.live.claim_probe(now))?;
-        let has_place = self.pool.live.try_take_slot(&node.live, node.node.max_connections.get());
+        let has_place = self
+            .pool
+            .live
+            .try_take_slot(&node.live, node.node.max_connections.get());
         has_place.then(|| Self::new(&self.pool, index))
     }
 
@@ -338,7 +358,11 @@ impl PoolView {
             return Err(UnavailableError::NoNode);
         }
         let has_place = self.live.try_take_slot(&node.live, node.node.max_connections.get());
-        if has_place { Ok(PickedNode::new(self, index)) } else { Err(UnavailableError::Full) }
+        if has_place {
+            Ok(PickedNode::new(self, index))
+        } else {
+            Err(UnavailableError::Full)
+        }
     }
 
     /// Returns whether a region is chosen before a node: the pool has nodes in several regions, and its region strategy
@@ -372,7 +396,11 @@ impl PoolView {
         let Some(by_region) = self.tiers.regions.as_ref().filter(|_| self.has_regions_for(request)) else {
             // All nodes are in one region, or regions make no difference.
             let is_outside = |choice: &RegionChoice| {
-                !self.tiers.only_region.as_ref().is_some_and(|only| choice.prefer.contains(only))
+                !self
+                    .tiers
+                    .only_region
+                    .as_ref()
+                    .is_some_and(|only| choice.prefer.contains(only))
             };
             return if strict.is_some_and(is_outside) {
                 Err(UnavailableError::NoNode)
@@ -428,7 +456,9 @@ impl PoolView {
 
     /// Returns the regions in the order in which the region strategy tries them, as far as that order is predictable.
     pub(super) fn region_order<'a>(&'a self, regions: &'a Regions, request: &PickRequest<'a>) -> Vec<&'a RegionName> {
-        let Some(by_region) = &self.tiers.regions else { return Vec::new() };
+        let Some(by_region) = &self.tiers.regions else {
+            return Vec::new();
+        };
         match (self.pool.region_strategy, &by_region.chooser) {
             (RegionStrategy::Nearest, _) => by_region.nearest_first(regions, request.client_region).collect(),
             (_, RegionChooser::One(at)) => by_region.names.get(*at).into_iter().collect(),
@@ -445,12 +475,25 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        let Some(by_region) = &self.tiers.regions else { return Err(UnavailableError::NoNode) };
-        let is_there = |key: u64| by_region.of_node.get(&key).is_some_and(|name| choice.prefer.contains(name));
+        let Some(by_region) = &self.tiers.regions else {
+            return Err(UnavailableError::NoNode);
+        };
+        let is_there = |key: u64| {
+            by_region
+                .of_node
+                .get(&key)
+                .is_some_and(|name| choice.prefer.contains(name))
+        };
         let unsuspected =
             |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key) && is_there(key);
         let untried = |key: u64, _: &NodeActivity| !attempted.contains(key) && is_there(key);
-        let Tiers { usable, backup, out_of_reach, rest, .. } = &self.tiers;
+        let Tiers {
+            usable,
+            backup,
+            out_of_reach,
+            rest,
+            ..
+        } = &self.tiers;
         if let Some(settled) = self.pick_in_tier(backup, hash, rng, unsuspected) {
             return settled;
         }
@@ -492,7 +535,13 @@ impl PoolView {
         let hash = self.strategy_hash(ask);
         let untried = |key: u64, _: &NodeActivity| !attempted.contains(key);
         let unsuspected = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
-        let Tiers { usable, backup, out_of_reach, rest, .. } = &self.tiers;
+        let Tiers {
+            usable,
+            backup,
+            out_of_reach,
+            rest,
+            ..
+        } = &self.tiers;
         for tier in [usable, backup] {
             if let Some(settled) = self.pick_in_tier(tier, hash, rng, unsuspected) {
                 return settled;

@@ -34,7 +34,9 @@ impl RebalanceScope {
             (pool.strategy_in(&self.region).is_by_hash(), "hashing"),
             (pool.checks.postgres().is_some(), "PostgreSQL roles"),
         ];
-        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+        reasons
+            .into_iter()
+            .find_map(|(applies, reason)| applies.then_some(reason))
     }
 }
 
@@ -53,7 +55,10 @@ impl RebalanceRun {
 
     /// Ends the rebalance and returns the number of connections that closed. The others stay open.
     pub fn finish(self) -> u32 {
-        self.closing.iter().map(|(live, count)| count.saturating_sub(live.cancel_closing())).sum()
+        self.closing
+            .iter()
+            .map(|(live, count)| count.saturating_sub(live.cancel_closing()))
+            .sum()
     }
 }
 
@@ -73,25 +78,44 @@ impl ViewCell {
             node.is_usable() && !node.node.backup && *view.region_of(&node.node) == scope.region
         };
         let mut closing = Vec::new();
-        for pool in view.pools().filter(|pool| scope.includes(&pool.pool) && scope.skip_reason(&pool.pool).is_none()) {
+        for pool in view
+            .pools()
+            .filter(|pool| scope.includes(&pool.pool) && scope.skip_reason(&pool.pool).is_none())
+        {
             let nodes: Vec<_> = pool.instances.iter().filter(is_meant).collect();
-            let loads: Vec<_> = nodes.iter().map(|node| (node.effective_weight, node.live.load_everywhere())).collect();
+            let loads: Vec<_> = nodes
+                .iter()
+                .map(|node| (node.effective_weight, node.live.load_everywhere()))
+                .collect();
             let here = |(node, beyond): (&&Arc<NodeView>, u32)| {
-                (Arc::clone(node), own_share_of_excess(beyond, node.live.slots_in_use(), node.live.load_everywhere()))
+                (
+                    Arc::clone(node),
+                    own_share_of_excess(beyond, node.live.slots_in_use(), node.live.load_everywhere()),
+                )
             };
-            for (node, count) in nodes.iter().zip(excess_connections(&loads)).map(here).filter(|(_, count)| *count > 0)
+            for (node, count) in nodes
+                .iter()
+                .zip(excess_connections(&loads))
+                .map(here)
+                .filter(|(_, count)| *count > 0)
             {
                 node.live.mark_connections_to_close(count);
                 closing.push((Arc::clone(&node.live), count));
             }
         }
-        RebalanceRun { closing, _relay_checks: self.request_relay_checks() }
+        RebalanceRun {
+            closing,
+            _relay_checks: self.request_relay_checks(),
+        }
     }
 
     /// Makes all relays and upgraded connections of this peer close that lead to a node.
     pub fn close_connections(&self, node: &Arc<NodeActivity>) -> RebalanceRun {
         let count = node.in_flight();
         node.mark_connections_to_close(count);
-        RebalanceRun { closing: vec![(Arc::clone(node), count)], _relay_checks: self.request_relay_checks() }
+        RebalanceRun {
+            closing: vec![(Arc::clone(node), count)],
+            _relay_checks: self.request_relay_checks(),
+        }
     }
 }

@@ -87,11 +87,15 @@ pub(super) fn nearer_regions(
     names: &[RegionName],
     distance: impl Fn(&RegionName) -> Option<Duration>,
 ) -> Vec<RegionName> {
-    let mut regions: Vec<(Duration, &RegionName)> =
-        names.iter().map(|name| (distance(name).unwrap_or(Duration::MAX), name)).collect();
+    let mut regions: Vec<(Duration, &RegionName)> = names
+        .iter()
+        .map(|name| (distance(name).unwrap_or(Duration::MAX), name))
+        .collect();
     regions.sort_unstable();
     let farthest = regions.last().map_or(Duration::ZERO, |(distance, _)| *distance);
-    let nearer = regions.into_iter().filter(|(distance, _)| farthest.saturating_sub(*distance) >= EQUALLY_FAR);
+    let nearer = regions
+        .into_iter()
+        .filter(|(distance, _)| farthest.saturating_sub(*distance) >= EQUALLY_FAR);
     nearer.map(|(_, name)| name.clone()).collect()
 }
 
@@ -108,9 +112,18 @@ mod tests {
     fn shares(strategy: RegionStrategy) -> [usize; 3] {
         let names: Vec<RegionName> = ["a", "b", "c"].map(|name| name.parse().unwrap()).into();
         let stats_of = |name: &RegionName| match name.as_str() {
-            "a" => RegionStats { weight: 1.0, latency: None },
-            "b" => RegionStats { weight: 2.0, latency: Some(Duration::from_millis(20)) },
-            _ => RegionStats { weight: 1.0, latency: Some(Duration::from_millis(30)) },
+            "a" => RegionStats {
+                weight: 1.0,
+                latency: None,
+            },
+            "b" => RegionStats {
+                weight: 2.0,
+                latency: Some(Duration::from_millis(20)),
+            },
+            _ => RegionStats {
+                weight: 1.0,
+                latency: Some(Duration::from_millis(30)),
+            },
         };
         let chooser = RegionChooser::new(strategy, &names, stats_of);
         let (turns, mut rng) = (AtomicUsize::new(0), Rng::from_seed(1));
@@ -128,7 +141,10 @@ mod tests {
         assert_eq!(shares(RegionStrategy::RoundRobin), [400; 3]);
         assert_eq!(shares(RegionStrategy::LeastLatency), [0, 1_200, 0]);
         let [a, b, c] = shares(RegionStrategy::Weighted);
-        assert!(a.abs_diff(300) < 60 && b.abs_diff(600) < 60 && c.abs_diff(300) < 60, "{a} {b} {c}");
+        assert!(
+            a.abs_diff(300) < 60 && b.abs_diff(600) < 60 && c.abs_diff(300) < 60,
+            "{a} {b} {c}"
+        );
         assert_eq!(shares(RegionStrategy::Nearest), [0; 3]);
     }
 }

@@ -33,23 +33,47 @@ pub struct Regions {
 
 impl Regions {
     pub(super) fn new(own: RegionName, written: &[Region], shifts: &[Shift]) -> Self {
-        let by_name = written.iter().enumerate().map(|(at, region)| (region.name.clone(), at)).collect();
+        let by_name = written
+            .iter()
+            .enumerate()
+            .map(|(at, region)| (region.name.clone(), at))
+            .collect();
         // If two regions name the same country or continent, the first one counts.
         let (mut by_country, mut by_continent) = (HashMap::new(), HashMap::new());
         for (at, region) in written.iter().enumerate() {
-            region.countries.iter().for_each(|country| _ = by_country.entry(*country).or_insert(at));
-            region.continents.iter().for_each(|continent| _ = by_continent.entry(*continent).or_insert(at));
+            region
+                .countries
+                .iter()
+                .for_each(|country| _ = by_country.entry(*country).or_insert(at));
+            region
+                .continents
+                .iter()
+                .for_each(|continent| _ = by_continent.entry(*continent).or_insert(at));
         }
         let clients = ClientRanges::from_regions(written);
         let (live, guests, distances) = Default::default();
         let (written, shifts) = (written.to_vec(), shifts.to_vec());
-        Self { own, clients, by_name, by_country, by_continent, written, shifts, live, guests, distances }
+        Self {
+            own,
+            clients,
+            by_name,
+            by_country,
+            by_continent,
+            written,
+            shifts,
+            live,
+            guests,
+            distances,
+        }
     }
 
     /// Adds counters for the regions in which `pools` have nodes. The counters and distances of `previous` are kept.
     pub(super) fn with_counters(mut self, pools: &[Pool], previous: &Self, now: Instant) -> Self {
         let live = |name: RegionName| {
-            let live = previous.live.get(&name).map_or_else(|| Arc::new(RegionCounters::new(now)), Arc::clone);
+            let live = previous
+                .live
+                .get(&name)
+                .map_or_else(|| Arc::new(RegionCounters::new(now)), Arc::clone);
             (name, live)
         };
         self.live = self.regions_to_count(pools).into_iter().map(live).collect();
@@ -61,8 +85,16 @@ impl Regions {
     /// Returns a copy with separate counters, which start with the current values. Picks that use the copy do not
     /// affect the original.
     pub(super) fn with_separate_counters(&self) -> Self {
-        let live = self.live.iter().map(|(name, live)| (name.clone(), Arc::new(live.copy_limits()))).collect();
-        Self { live, guests: Arc::default(), ..self.clone() }
+        let live = self
+            .live
+            .iter()
+            .map(|(name, live)| (name.clone(), Arc::new(live.copy_limits())))
+            .collect();
+        Self {
+            live,
+            guests: Arc::default(),
+            ..self.clone()
+        }
     }
 
     /// Returns whether the counters are those of the regions of these pools.
@@ -76,7 +108,9 @@ impl Regions {
             return BTreeSet::new();
         }
         let nodes = pools.iter().flat_map(|pool| &pool.nodes);
-        nodes.map(|node| node.region.as_ref().unwrap_or(&self.own).clone()).collect()
+        nodes
+            .map(|node| node.region.as_ref().unwrap_or(&self.own).clone())
+            .collect()
     }
 
     /// Returns counters and limits by region; empty if no region has a configured capacity.
@@ -142,7 +176,9 @@ impl Regions {
 
     /// Returns the weight of a region relative to the others.
     pub(super) fn weight(&self, name: &RegionName) -> f64 {
-        self.get(name).map_or(RegionWeight::default(), |region| region.weight).get()
+        self.get(name)
+            .map_or(RegionWeight::default(), |region| region.weight)
+            .get()
     }
 
     /// Returns the regions for sessions of a client, the best first. Unlike [`Regions::order`], this leaves out the
@@ -156,12 +192,19 @@ impl Regions {
     /// and the peer's region. If the client's region prefers none, the peer's region comes second, followed by the
     /// regions that it prefers. All other regions come after these.
     pub fn order<'a>(&'a self, client: &'a RegionName) -> impl Iterator<Item = &'a RegionName> {
-        let prefers =
-            |name: &RegionName| self.get(name).map(|region| &region.prefer[..]).filter(|list| !list.is_empty());
+        let prefers = |name: &RegionName| {
+            self.get(name)
+                .map(|region| &region.prefer[..])
+                .filter(|list| !list.is_empty())
+        };
         let preferred = prefers(client).or_else(|| prefers(&self.own)).unwrap_or_default();
         // The regions that the client's region prefers are nearer to the client than the peer's region.
         let has_preference = prefers(client).is_some();
-        let (before, behind) = if has_preference { (None, Some(&self.own)) } else { (Some(&self.own), None) };
+        let (before, behind) = if has_preference {
+            (None, Some(&self.own))
+        } else {
+            (Some(&self.own), None)
+        };
         std::iter::once(client).chain(before).chain(preferred).chain(behind)
     }
 }

@@ -37,18 +37,27 @@ impl ReplicationRoles {
     ) -> Option<Self> {
         let check = pool.checks.postgres()?;
         let with_roles = || {
-            let enabled = nodes.iter().enumerate().filter(|(_, node)| node.state.admin != AdminState::Disabled);
+            let enabled = nodes
+                .iter()
+                .enumerate()
+                .filter(|(_, node)| node.state.admin != AdminState::Disabled);
             enabled.filter_map(|(at, node)| Some((at, node, node.replication?)))
         };
-        let newest = with_roles().map(|(_, _, replication)| replication.timeline).max().unwrap_or_default();
+        let newest = with_roles()
+            .map(|(_, _, replication)| replication.timeline)
+            .max()
+            .unwrap_or_default();
         let primaries = || with_roles().filter(|(_, node, replication)| replication.is_primary() && is_healthy(node));
         // An instance to which its host name no longer leads is not checked any more, so its last role may be outdated.
         let current = primaries().filter(|(_, node, _)| !node.has_left());
         let of_newest = current.filter(|(_, _, replication)| replication.timeline == newest);
         let rivals: Vec<usize> = of_newest.map(|(at, ..)| at).collect();
         // An operator resolves a conflict of primaries by draining all but one.
-        let settled: Vec<usize> =
-            rivals.iter().copied().filter(|at| nodes[*at].state.admin == AdminState::Enabled).collect();
+        let settled: Vec<usize> = rivals
+            .iter()
+            .copied()
+            .filter(|at| nodes[*at].state.admin == AdminState::Enabled)
+            .collect();
         let mut roles = Self {
             newest,
             primaries: if settled.len() == 1 { settled } else { rivals },
@@ -57,9 +66,14 @@ impl ReplicationRoles {
             lag_max: check.lag_max,
             behind: BTreeMap::new(),
         };
-        if roles.primary_position().is_none_or(|at| !nodes[at].is_enabled_with_address()) {
+        if roles
+            .primary_position()
+            .is_none_or(|at| !nodes[at].is_enabled_with_address())
+        {
             let had_one = |previous: &&Self| previous.headless_since.is_some() || !previous.primaries.is_empty();
-            roles.headless_since = previous.filter(had_one).map(|previous| previous.headless_since.unwrap_or(now));
+            roles.headless_since = previous
+                .filter(had_one)
+                .map(|previous| previous.headless_since.unwrap_or(now));
         }
         if pool.cut_lagging_after.is_some() {
             let is_behind = |node: &&Arc<NodeView>| {
@@ -70,7 +84,12 @@ impl ReplicationRoles {
             // Connections are closed only if a better server is available.
             let is_better =
                 |node: &Arc<NodeView>| matches!(roles.rank_for_reads(node), NodeRank::Usable | NodeRank::Backup);
-            let since = |key| previous.and_then(|previous| previous.behind.get(key)).copied().unwrap_or(now);
+            let since = |key| {
+                previous
+                    .and_then(|previous| previous.behind.get(key))
+                    .copied()
+                    .unwrap_or(now)
+            };
             let behind = nodes.iter().filter(is_behind).filter(|_| nodes.iter().any(is_better));
             roles.behind = behind.map(|node| (node.key, since(&node.key))).collect();
         }
@@ -80,13 +99,19 @@ impl ReplicationRoles {
     /// Returns the position of the primary in the pool; `None` if there is no primary, or if several servers claim to
     /// be it.
     pub(super) fn primary_position(&self) -> Option<usize> {
-        if let [primary] = self.primaries[..] { Some(primary) } else { None }
+        if let [primary] = self.primaries[..] {
+            Some(primary)
+        } else {
+            None
+        }
     }
 
     /// Returns whether a PostgreSQL server is a replica within the maximum lag.
     pub(super) fn is_within_lag(&self, node: &NodeView) -> bool {
-        let Some(ReplicationState { role: PostgresRole::Replica { lag_ms: Some(lag_ms) }, timeline }) =
-            node.replication
+        let Some(ReplicationState {
+            role: PostgresRole::Replica { lag_ms: Some(lag_ms) },
+            timeline,
+        }) = node.replication
         else {
             return false;
         };
@@ -110,19 +135,25 @@ impl ReplicationRoles {
 
     /// Returns whether a server's report that it is the PostgreSQL primary is false or doubtful.
     fn is_doubtful_primary(&self, node: &NodeView) -> bool {
-        self.primaries.len() > 1 || node.replication.is_none_or(|replication| replication.timeline < self.newest)
+        self.primaries.len() > 1
+            || node
+                .replication
+                .is_none_or(|replication| replication.timeline < self.newest)
     }
 
     /// Returns whether a PostgreSQL server certainly takes no writes any more: it reports so, or another one was
     /// promoted since. A server that does not respond may still be the primary. If several primaries are on one
     /// timeline, it is unknown which is right, so their existing connections stay open.
     pub(super) fn is_demoted(&self, node: &NodeView) -> bool {
-        node.replication.is_some_and(|replication| !replication.is_primary() || replication.timeline < self.newest)
+        node.replication
+            .is_some_and(|replication| !replication.is_primary() || replication.timeline < self.newest)
     }
 
     /// Returns the machine-readable reason why a node's own role speaks against it for clients of this role.
     pub(super) fn rank_reason(&self, node: &NodeView, role: ListenerRole) -> Option<&'static str> {
-        let Some(replication) = node.replication else { return Some("role_unknown") };
+        let Some(replication) = node.replication else {
+            return Some("role_unknown");
+        };
         match (replication.is_primary(), role) {
             (true, _) if replication.timeline < self.newest => Some("old_timeline"),
             (true, _) if self.primaries.len() > 1 => Some("rival_primaries"),

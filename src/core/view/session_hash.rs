@@ -46,7 +46,11 @@ impl SessionTables {
             SessionTable::from_candidates(residents.iter().filter(|of| of.region.as_ref() == Some(name)))
         };
         let by_region = names.into_iter().map(|name| (name.clone(), in_region(name))).collect();
-        Arc::new(Self { whole: SessionTable::from_candidates(residents.iter()), by_region, residents })
+        Arc::new(Self {
+            whole: SessionTable::from_candidates(residents.iter()),
+            by_region,
+            residents,
+        })
     }
 
     /// Returns the session table for all nodes of the pool.
@@ -72,14 +76,20 @@ impl SessionTable {
         let residents: Vec<&HashCandidate> = residents.collect();
         let keys: Vec<u64> = residents.iter().map(|of| of.key).collect();
         let weights: Vec<f64> = residents.iter().map(|of| f64::from(of.weight)).collect();
-        Self { table: MaglevTable::new(&keys, &weights), positions: residents.iter().map(|of| of.at).collect() }
+        Self {
+            table: MaglevTable::new(&keys, &weights),
+            positions: residents.iter().map(|of| of.at).collect(),
+        }
     }
 
     /// Returns the position of the first node in this hash's order for which the function `may` returns true. The order
     /// does not depend on which nodes are excluded.
     pub(super) fn find_node(&self, hash: u64, may: impl Fn(usize) -> bool) -> Option<usize> {
-        let positions =
-            self.table.candidates_for(hash).take(WALK_MAX).map(|candidate| self.positions[candidate] as usize);
+        let positions = self
+            .table
+            .candidates_for(hash)
+            .take(WALK_MAX)
+            .map(|candidate| self.positions[candidate] as usize);
         let mut last = usize::MAX;
         let in_slots = positions.into_iter().find(|&at| {
             let is_new = at != last;
@@ -90,7 +100,9 @@ impl SessionTable {
             let count = self.positions.len();
             let start = usize::try_from(hash >> 32).unwrap_or(0) % count.max(1);
             let numbers = start..start + count.min(NODES_TRIED_MAX);
-            numbers.map(|number| self.positions[number % count] as usize).find(|&at| may(at))
+            numbers
+                .map(|number| self.positions[number % count] as usize)
+                .find(|&at| may(at))
         })
     }
 }
@@ -139,7 +151,10 @@ mod tests {
             counts[tables.global_table().find_node(session, |at| at != 0).unwrap()] += 1;
         }
         assert_eq!(counts[0], 0);
-        assert!(counts[1..].iter().all(|count| count.abs_diff(2_500) < 300), "{counts:?}");
+        assert!(
+            counts[1..].iter().all(|count| count.abs_diff(2_500) < 300),
+            "{counts:?}"
+        );
     }
 
     #[test]
@@ -159,8 +174,19 @@ mod tests {
     #[test]
     fn unchanged_tables_are_reused() {
         let first = SessionTables::from_candidates(candidates(3), None);
-        assert!(Arc::ptr_eq(&SessionTables::from_candidates(candidates(3), Some(&first)), &first));
-        assert!(!Arc::ptr_eq(&SessionTables::from_candidates(candidates(4), Some(&first)), &first));
-        assert_eq!(SessionTables::from_candidates(Vec::new(), None).global_table().find_node(7, |_| true), None);
+        assert!(Arc::ptr_eq(
+            &SessionTables::from_candidates(candidates(3), Some(&first)),
+            &first
+        ));
+        assert!(!Arc::ptr_eq(
+            &SessionTables::from_candidates(candidates(4), Some(&first)),
+            &first
+        ));
+        assert_eq!(
+            SessionTables::from_candidates(Vec::new(), None)
+                .global_table()
+                .find_node(7, |_| true),
+            None
+        );
     }
 }

@@ -24,12 +24,16 @@ impl View {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> PickedNode {
-        let Some(shift) = self.shift_of_request(picked.node(), request, rng) else { return picked };
+        let Some(shift) = self.shift_of_request(picked.node(), request, rng) else {
+            return picked;
+        };
         // The request was already counted for its first choice. As a retry it is not counted again.
         let mut around = attempted.clone();
         around.add(&picked);
         let elsewhere = self.pick_elsewhere(shift, unshifted, request, &around, rng);
-        elsewhere.filter(|elsewhere| is_worth_leaving_for(elsewhere.node(), attempted)).unwrap_or(picked)
+        elsewhere
+            .filter(|elsewhere| is_worth_leaving_for(elsewhere.node(), attempted))
+            .unwrap_or(picked)
     }
 
     /// Picks a node in another region for a session whose node is full, if traffic is shifted away from the region of
@@ -73,7 +77,11 @@ impl View {
         rng: &mut Rng,
     ) -> Option<PickedNode> {
         let choice = shift_target(shift, request);
-        let request = PickRequest { node: None, regions: choice.as_ref().or(request.regions), ..*request };
+        let request = PickRequest {
+            node: None,
+            regions: choice.as_ref().or(request.regions),
+            ..*request
+        };
         let at_home = match request.ask.stick {
             // A session by hash gets the same node each time while the shift lasts.
             Affinity::Key(hash) => {
@@ -81,7 +89,9 @@ impl View {
             }
             Affinity::Free | Affinity::Node(_) => None,
         };
-        at_home.unwrap_or_else(|| unshifted.pick_by_region(&self.regions, &request, attempted, rng)).ok()
+        at_home
+            .unwrap_or_else(|| unshifted.pick_by_region(&self.regions, &request, attempted, rng))
+            .ok()
     }
 
     /// Returns whether all traffic is shifted away from the region of a node, so that its sessions move to other
@@ -116,7 +126,10 @@ fn stays_in_region(stays: RetainedShare, stick: Affinity, rng: &mut Rng) -> bool
 /// has no nodes to pick from, stays the first choice: so the request is a guest in the target region.
 fn shift_target(shift: &Shift, request: &PickRequest<'_>) -> Option<RegionChoice> {
     let to = shift.to.clone().filter(|_| request.regions.is_none())?;
-    Some(RegionChoice { prefer: vec![shift.region.clone(), to], strict: false })
+    Some(RegionChoice {
+        prefer: vec![shift.region.clone(), to],
+        strict: false,
+    })
 }
 
 #[cfg(test)]
@@ -152,12 +165,23 @@ mod tests {
             stays: RetainedShare::new(stays).unwrap(),
             to: to.map(name),
         }]);
-        let own = Member { id: "own".parse().unwrap(), region: name("us") };
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: name("us"),
+        };
         let view = first_view(&catalog, Arc::new(Members::alone(own)), sys::now());
         let mut changes = ViewChanges::default();
         for region in ["us", "eu", "ap"] {
-            let vote = Some(if down.contains(&region) { Health::Down } else { Health::Up });
-            let observation = Observation { vote, reached_before: true, ..Observation::default() };
+            let vote = Some(if down.contains(&region) {
+                Health::Down
+            } else {
+                Health::Up
+            });
+            let observation = Observation {
+                vote,
+                reached_before: true,
+                ..Observation::default()
+            };
             let id = format!("{region}-1").parse().unwrap();
             let node = NodeKey::of(&id, &"192.0.2.1:80".parse().unwrap());
             changes.add(&view, Event::Observed { node, observation });
@@ -171,13 +195,25 @@ mod tests {
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
         let pool = "web".parse().unwrap();
         for number in 0..1_000_u64 {
-            let context =
-                PickContext { stick: stick(number), ..PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now()) };
-            let picked =
-                view.pick_node(&PickRequest::one_of(&pool, context), &AttemptedNodes::default(), &mut rng).unwrap();
-            *counts.entry(picked.node().node.region.clone().unwrap().to_string()).or_default() += 1;
+            let context = PickContext {
+                stick: stick(number),
+                ..PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now())
+            };
+            let picked = view
+                .pick_node(
+                    &PickRequest::one_of(&pool, context),
+                    &AttemptedNodes::default(),
+                    &mut rng,
+                )
+                .unwrap();
+            *counts
+                .entry(picked.node().node.region.clone().unwrap().to_string())
+                .or_default() += 1;
         }
-        counts.into_iter().map(|(region, count)| (region, (count + 5) / 10)).collect()
+        counts
+            .into_iter()
+            .map(|(region, count)| (region, (count + 5) / 10))
+            .collect()
     }
 
     #[test]
@@ -188,9 +224,15 @@ mod tests {
             assert_eq!(none.get("us"), None, "{strategy:?}: {none:?}");
         }
         let quarter = shares(&view(RegionStrategy::Nearest, 25, Some("ap"), &[]), free);
-        assert!(quarter["us"].abs_diff(25) <= 4 && quarter["ap"].abs_diff(75) <= 4, "{quarter:?}");
+        assert!(
+            quarter["us"].abs_diff(25) <= 4 && quarter["ap"].abs_diff(75) <= 4,
+            "{quarter:?}"
+        );
         let target = shares(&view(RegionStrategy::Any, 0, Some("ap"), &[]), free);
-        assert!(target["eu"].abs_diff(33) <= 6 && target["ap"].abs_diff(67) <= 6, "{target:?}");
+        assert!(
+            target["eu"].abs_diff(33) <= 6 && target["ap"].abs_diff(67) <= 6,
+            "{target:?}"
+        );
         let all = shares(&view(RegionStrategy::Nearest, 100, None, &[]), free);
         assert_eq!(all["us"], 100, "{all:?}");
     }
@@ -198,14 +240,21 @@ mod tests {
     #[test]
     fn the_other_regions_take_equal_turns_during_a_shift() {
         let moved = shares(&view(RegionStrategy::RoundRobin, 0, None, &[]), |_| Affinity::Free);
-        assert!(moved["eu"].abs_diff(50) <= 1 && moved["ap"].abs_diff(50) <= 1, "{moved:?}");
+        assert!(
+            moved["eu"].abs_diff(50) <= 1 && moved["ap"].abs_diff(50) <= 1,
+            "{moved:?}"
+        );
     }
 
     #[test]
     fn a_shifted_region_serves_requests_if_no_other_region_can() {
-        let home = shares(&view(RegionStrategy::Nearest, 0, Some("eu"), &["eu", "ap"]), |_| Affinity::Free);
+        let home = shares(&view(RegionStrategy::Nearest, 0, Some("eu"), &["eu", "ap"]), |_| {
+            Affinity::Free
+        });
         assert_eq!(home["us"], 100, "{home:?}");
-        let elsewhere = shares(&view(RegionStrategy::Nearest, 0, Some("eu"), &["eu"]), |_| Affinity::Free);
+        let elsewhere = shares(&view(RegionStrategy::Nearest, 0, Some("eu"), &["eu"]), |_| {
+            Affinity::Free
+        });
         assert_eq!(elsewhere["ap"], 100, "{elsewhere:?}");
     }
 
@@ -229,8 +278,16 @@ mod tests {
             while pool.live.try_take_slot(&node.live, node.node.max_connections.get()) {}
             let name = "web".parse().unwrap();
             let client = PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now());
-            let request = PickRequest::one_of(&name, PickContext { stick: Affinity::Node(key), ..client });
-            let waits_for = view.full_session_node(&request, &AttemptedNodes::default()).map(|node| node.key);
+            let request = PickRequest::one_of(
+                &name,
+                PickContext {
+                    stick: Affinity::Node(key),
+                    ..client
+                },
+            );
+            let waits_for = view
+                .full_session_node(&request, &AttemptedNodes::default())
+                .map(|node| node.key);
             assert_eq!(waits_for, expected, "{stays} % of the traffic stays");
         }
     }
@@ -241,7 +298,10 @@ mod tests {
         let bound = |_| Affinity::Node(key);
         let all_shifted = view(RegionStrategy::Nearest, 0, None, &[]);
         assert_eq!(shares(&all_shifted, bound).get("us"), None);
-        assert!(!all_shifted.keeps_session_at(&"web".parse().unwrap(), key), "it gets a cookie for its new node");
+        assert!(
+            !all_shifted.keeps_session_at(&"web".parse().unwrap(), key),
+            "it gets a cookie for its new node"
+        );
         let some_stay = view(RegionStrategy::Nearest, 10, None, &[]);
         assert_eq!(shares(&some_stay, bound)["us"], 100);
         assert!(some_stay.keeps_session_at(&"web".parse().unwrap(), key));

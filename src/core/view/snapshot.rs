@@ -105,7 +105,9 @@ impl View {
 
     /// Returns the region of a node. The result is the same at every peer.
     pub fn region_of<'v>(&'v self, node: &'v Node) -> &'v RegionName {
-        node.region.as_ref().unwrap_or_else(|| self.members.default_node_region())
+        node.region
+            .as_ref()
+            .unwrap_or_else(|| self.members.default_node_region())
     }
 
     /// Returns the peers whose votes are ignored because they contradict all others. This peer may be one of them.
@@ -159,8 +161,9 @@ impl View {
         });
         let own = (OWN, node.own_report(), node.live.in_flight());
         let all = std::iter::once(own).chain(other_reports);
-        let mut opinions: Vec<PeerObservation> =
-            all.filter_map(|(slot, report, in_flight)| of(slot, report, in_flight)).collect();
+        let mut opinions: Vec<PeerObservation> = all
+            .filter_map(|(slot, report, in_flight)| of(slot, report, in_flight))
+            .collect();
         opinions.sort_unstable_by(|a, b| a.peer.cmp(&b.peer));
         Some(opinions)
     }

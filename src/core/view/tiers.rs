@@ -54,7 +54,10 @@ pub(super) struct RegionTiers {
 impl RegionTiers {
     fn is_same_as(&self, other: &Self) -> bool {
         let is_same = |(name, tier): (&RegionName, &Arc<Tier>)| {
-            other.tiers.get(name).is_some_and(|other_tier| Arc::ptr_eq(tier, other_tier))
+            other
+                .tiers
+                .get(name)
+                .is_some_and(|other_tier| Arc::ptr_eq(tier, other_tier))
         };
         self.tiers.len() == other.tiers.len()
             && self.tiers.iter().all(is_same)
@@ -82,7 +85,11 @@ impl RegionTiers {
             return [None; 2];
         };
         let is_usable = self.tiers.get(intended).is_some_and(|tier| !tier.positions.is_empty());
-        let instead = if is_usable { None } else { self.chooser.choose_substitute(rng) };
+        let instead = if is_usable {
+            None
+        } else {
+            self.chooser.choose_substitute(rng)
+        };
         [Some(intended), instead.and_then(|at| self.names.get(at))]
     }
 
@@ -119,13 +126,21 @@ impl Tiers {
         rules: TierRules<'_>,
         previous: Option<&Self>,
     ) -> Self {
-        let builder = TierBuilder { pool, nodes, regions, near, rules };
+        let builder = TierBuilder {
+            pool,
+            nodes,
+            regions,
+            near,
+            rules,
+        };
         let first = nodes.iter().next().map(|node| builder.region_of(node));
         let are_together = nodes.iter().all(|node| Some(builder.region_of(node)) == first);
         let only_region = first.filter(|_| are_together).cloned();
         let has_hashed_sessions =
             matches!(pool.sticky_by(), Some(Sticky::Key(_))) || !pool.sticky_fallback().is_empty();
-        let strategy = only_region.as_ref().map_or(pool.strategy, |region| pool.strategy_in(region));
+        let strategy = only_region
+            .as_ref()
+            .map_or(pool.strategy, |region| pool.strategy_in(region));
         let tier = |turn: NodeRank, previous: Option<&Arc<Tier>>| {
             builder.build_tier(strategy, &|node| (rules.rank)(node) == turn, previous)
         };
@@ -181,7 +196,11 @@ impl TierBuilder<'_> {
         previous: Option<&Arc<Tier>>,
     ) -> Arc<Tier> {
         let exact = self.pool.exact;
-        let members = || self.nodes.with_positions().filter(|(_, node)| belongs(node) && (self.rules.may)(node));
+        let members = || {
+            self.nodes
+                .with_positions()
+                .filter(|(_, node)| belongs(node) && (self.rules.may)(node))
+        };
         let positions: Vec<u32> = members().map(|(at, _)| u32::try_from(at).unwrap_or(u32::MAX)).collect();
         let candidates: Vec<PickCandidate> = members().map(|(_, node)| new_candidate(node)).collect();
         let same = previous.filter(|previous| {
@@ -191,15 +210,27 @@ impl TierBuilder<'_> {
             return Arc::clone(same);
         }
         let picker = Picker::new(strategy, exact, candidates);
-        let picker = if let Some(previous) = previous { picker.with_turns_of(&previous.picker) } else { picker };
+        let picker = if let Some(previous) = previous {
+            picker.with_turns_of(&previous.picker)
+        } else {
+            picker
+        };
         Arc::new(Tier { picker, positions })
     }
 
     /// Returns the usable nodes by region; `previous` itself if nothing has changed.
     fn build_region_tiers(&self, previous: Option<&Arc<RegionTiers>>) -> Arc<RegionTiers> {
-        let Self { pool, nodes, regions, near, rules } = self;
-        let of_node: HashMap<u64, RegionName> =
-            nodes.iter().map(|node| (node.instance_hash(), self.region_of(node).clone())).collect();
+        let Self {
+            pool,
+            nodes,
+            regions,
+            near,
+            rules,
+        } = self;
+        let of_node: HashMap<u64, RegionName> = nodes
+            .iter()
+            .map(|node| (node.instance_hash(), self.region_of(node).clone()))
+            .collect();
         let names: BTreeSet<&RegionName> = of_node.values().collect();
         let in_region = |name: &RegionName| {
             let belongs = |node: &NodeView| (rules.rank)(node) == NodeRank::Usable && self.region_of(node) == name;
@@ -207,8 +238,11 @@ impl TierBuilder<'_> {
             self.build_tier(pool.strategy_in(name), &belongs, previous)
         };
         let tiers: HashMap<RegionName, Arc<Tier>> = names.iter().map(|&name| (name.clone(), in_region(name))).collect();
-        let usable: Vec<RegionName> =
-            names.iter().filter(|&&name| !tiers[name].positions.is_empty()).map(|&name| name.clone()).collect();
+        let usable: Vec<RegionName> = names
+            .iter()
+            .filter(|&&name| !tiers[name].positions.is_empty())
+            .map(|&name| name.clone())
+            .collect();
         let latency = |name: &RegionName| {
             let nodes = tiers[name].positions.iter().map(|&at| &nodes[at as usize]);
             let of_peers = |node: &NodeView| node.latency.filter(|_| !near.is_measured_elsewhere(name));
@@ -218,15 +252,34 @@ impl TierBuilder<'_> {
             let latencies = nodes.filter_map(|node| measured_here(node).or_else(|| of_peers(node)));
             median(latencies.collect())
         };
-        let stats = |name: &RegionName| RegionStats { weight: regions.weight(name), latency: latency(name) };
+        let stats = |name: &RegionName| RegionStats {
+            weight: regions.weight(name),
+            latency: latency(name),
+        };
         let chooser = RegionChooser::new(pool.region_strategy, &usable, stats);
-        let nearer = nearer_regions(&usable, |name| regions.distances.get(name).copied().or_else(|| latency(name)));
-        let residents = nodes.iter().filter(|node| !node.node.backup).map(|node| self.region_of(node));
+        let nearer = nearer_regions(&usable, |name| {
+            regions.distances.get(name).copied().or_else(|| latency(name))
+        });
+        let residents = nodes
+            .iter()
+            .filter(|node| !node.node.backup)
+            .map(|node| self.region_of(node));
         let all: Vec<RegionName> = residents.collect::<BTreeSet<_>>().into_iter().cloned().collect();
         let intended = self.chooser_if_all_usable(&all, &usable, &chooser, previous.map(Arc::as_ref));
         let turns = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.turns));
-        let made = RegionTiers { tiers, names: usable, nearer, chooser, all, intended, of_node, turns };
-        previous.filter(|previous| made.is_same_as(previous)).map_or_else(|| Arc::new(made), Arc::clone)
+        let made = RegionTiers {
+            tiers,
+            names: usable,
+            nearer,
+            chooser,
+            all,
+            intended,
+            of_node,
+            turns,
+        };
+        previous
+            .filter(|previous| made.is_same_as(previous))
+            .map_or_else(|| Arc::new(made), Arc::clone)
     }
 
     /// Returns how the region strategy would choose among `all` regions if the nodes of all were usable. `usable`: the
@@ -245,8 +298,14 @@ impl TierBuilder<'_> {
                     RegionChooser::One(at) => previous.all.get(at),
                     _ => None,
                 });
-                let measured = if let RegionChooser::One(at) = chooser { usable.get(*at) } else { None };
-                let nearest = was.filter(|was| !usable.contains(was) && all.contains(was)).or(measured);
+                let measured = if let RegionChooser::One(at) = chooser {
+                    usable.get(*at)
+                } else {
+                    None
+                };
+                let nearest = was
+                    .filter(|was| !usable.contains(was) && all.contains(was))
+                    .or(measured);
                 let position = nearest.and_then(|nearest| all.iter().position(|name| name == nearest));
                 position.map_or(RegionChooser::Nobody, RegionChooser::One)
             }
@@ -281,7 +340,12 @@ impl TierBuilder<'_> {
 
 /// Returns the priority of a node, without regard to PostgreSQL roles.
 pub(super) fn node_rank(node: &NodeView) -> NodeRank {
-    match (node.is_enabled_with_address(), node.is_usable(), node.is_out_of_reach(), node.node.backup) {
+    match (
+        node.is_enabled_with_address(),
+        node.is_usable(),
+        node.is_out_of_reach(),
+        node.node.backup,
+    ) {
         (false, ..) => NodeRank::Excluded,
         (true, false, ..) if is_new(node) => NodeRank::Excluded,
         (true, false, ..) => NodeRank::LastResort,

@@ -42,7 +42,10 @@ impl TrafficCounter {
         let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let TrafficCounts { nodes, sums, regions } = &mut *counted;
         let mut count = 0;
-        for (pool, node) in view.pools().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node))) {
+        for (pool, node) in view
+            .pools()
+            .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
+        {
             count += 1;
             let now = node.traffic();
             // Most of many nodes are idle.
@@ -51,8 +54,13 @@ impl TrafficCounter {
             }
             let last_counts = nodes.insert(node.node.id.clone(), now).unwrap_or_default();
             let region = view.region_of(&node.node);
-            sums.entry((pool.pool.name.clone(), region.clone())).or_default().add_increase(&last_counts, &now);
-            regions.entry(region.clone()).or_default().add_increase(&last_counts, &now);
+            sums.entry((pool.pool.name.clone(), region.clone()))
+                .or_default()
+                .add_increase(&last_counts, &now);
+            regions
+                .entry(region.clone())
+                .or_default()
+                .add_increase(&last_counts, &now);
         }
         if nodes.len() > count {
             nodes.retain(|id, _| view.node(id).is_some());
@@ -66,7 +74,10 @@ impl NodeView {
     /// Returns the traffic that this peer has sent to the node since the peer started.
     pub fn traffic(&self) -> Traffic {
         let counts = &self.live.counts;
-        Traffic { tries: counts.tries(), errors: counts.errors() }
+        Traffic {
+            tries: counts.tries(),
+            errors: counts.errors(),
+        }
     }
 }
 
@@ -91,7 +102,10 @@ mod tests {
 
     #[test]
     fn traffic_of_a_region_is_kept_when_its_nodes_and_pools_are_removed() {
-        let own = Member { id: "ams".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "ams".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let members = Arc::new(Members::alone(own));
         let counter = TrafficCounter::default();
         let view = first_view(&catalog(&[("a", "eu"), ("b", "us")]), Arc::clone(&members), sys::now());
@@ -100,19 +114,31 @@ mod tests {
         live(&view, "a").counts.exchange_failures.fetch_add(900, Relaxed);
         live(&view, "b").counts.requests.fetch_add(10, Relaxed);
         let traffic_of = |sums: &TrafficSums, region: &str| {
-            let traffic = sums.get(&("web".parse().unwrap(), region.parse().unwrap())).copied().unwrap_or_default();
+            let traffic = sums
+                .get(&("web".parse().unwrap(), region.parse().unwrap()))
+                .copied()
+                .unwrap_or_default();
             (traffic.tries, traffic.errors)
         };
         let sums = counter.count(&view);
-        assert_eq!((traffic_of(&sums, "eu"), traffic_of(&sums, "us")), ((1_000, 900), (10, 0)));
+        assert_eq!(
+            (traffic_of(&sums, "eu"), traffic_of(&sums, "us")),
+            ((1_000, 900), (10, 0))
+        );
         live(&view, "b").counts.requests.fetch_add(1, Relaxed);
         let sums = counter.count(&view);
-        assert_eq!((traffic_of(&sums, "eu"), traffic_of(&sums, "us")), ((1_000, 900), (11, 0)));
+        assert_eq!(
+            (traffic_of(&sums, "eu"), traffic_of(&sums, "us")),
+            ((1_000, 900), (11, 0))
+        );
         // The catalog now has another node instead.
         let other_view = first_view(&catalog(&[("c", "us")]), Arc::clone(&members), sys::now());
         live(&other_view, "c").counts.requests.fetch_add(5, Relaxed);
         let sums = counter.count(&other_view);
-        assert_eq!((traffic_of(&sums, "eu"), traffic_of(&sums, "us")), ((1_000, 900), (16, 0)));
+        assert_eq!(
+            (traffic_of(&sums, "eu"), traffic_of(&sums, "us")),
+            ((1_000, 900), (16, 0))
+        );
         // The catalog now has no pool.
         let empty = first_view(&Catalog::default(), members, sys::now());
         assert_eq!(counter.count(&empty), TrafficSums::new());

@@ -110,9 +110,15 @@ impl VoteTally {
         };
         let peers = self.0.iter().filter(|record| record.observed > 0).count();
         let records = self.0.iter().enumerate();
-        let doubtful: Vec<usize> =
-            records.filter(|(_, record)| contradicts_all(record)).map(|(peer, _)| peer).collect();
-        if doubtful.len() * 2 > peers { Vec::new() } else { doubtful }
+        let doubtful: Vec<usize> = records
+            .filter(|(_, record)| contradicts_all(record))
+            .map(|(peer, _)| peer)
+            .collect();
+        if doubtful.len() * 2 > peers {
+            Vec::new()
+        } else {
+            doubtful
+        }
     }
 
     fn record_mut(&mut self, peer: usize) -> &mut ObserverRecord {
@@ -128,7 +134,9 @@ fn contradictions_by_peer(votes: &[(usize, Health)]) -> impl Iterator<Item = (us
     let up = votes.iter().filter(|(_, health)| *health == Health::Up).count();
     // A vote of down is no vote of up, so all votes of up come from other peers.
     let others_vote_up = up * 2 > votes.len().saturating_sub(1);
-    votes.iter().map(move |&(peer, health)| (peer, usize::from(health == Health::Down && others_vote_up)))
+    votes
+        .iter()
+        .map(move |&(peer, health)| (peer, usize::from(health == Health::Down && others_vote_up)))
 }
 
 #[cfg(test)]
@@ -182,7 +190,11 @@ mod tests {
         for peers in 1..=7_usize {
             for downs in 0..=peers {
                 let text: String = (0..peers).map(|i| if i < downs { 'D' } else { 'U' }).collect();
-                let expected = if downs * 2 > peers && downs >= peers.min(2) { Verdict::Down } else { Verdict::Up };
+                let expected = if downs * 2 > peers && downs >= peers.min(2) {
+                    Verdict::Down
+                } else {
+                    Verdict::Up
+                };
                 assert_eq!(combine_votes(&votes(&text), None, None), expected, "{text}");
             }
         }
@@ -190,7 +202,12 @@ mod tests {
 
     #[test]
     fn without_votes_the_last_verdict_expires_after_30_seconds() {
-        let last = |seconds| Some(LastVerdict { verdict: Verdict::Up, silent: Duration::from_secs(seconds) });
+        let last = |seconds| {
+            Some(LastVerdict {
+                verdict: Verdict::Up,
+                silent: Duration::from_secs(seconds),
+            })
+        };
         for (last, local, expected) in [
             (None, None, Verdict::Unknown),
             (last(0), Some(Health::Down), Verdict::Up),
@@ -207,8 +224,10 @@ mod tests {
         let mut total = VoteTally::default();
         for node in 0..peers[0].len() {
             let votes = peers.iter().map(|line| line.as_bytes()[node] as char).enumerate();
-            let votes: Vec<(usize, Health)> =
-                votes.filter(|(_, c)| *c != '-').map(|(peer, c)| (peer, health_of(c))).collect();
+            let votes: Vec<(usize, Health)> = votes
+                .filter(|(_, c)| *c != '-')
+                .map(|(peer, c)| (peer, health_of(c)))
+                .collect();
             // Each node has its own tally, as if it were the only one in its pool.
             let mut tally = VoteTally::default();
             tally.add_votes(&votes);

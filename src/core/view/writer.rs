@@ -68,14 +68,21 @@ impl ViewWriter {
 
     /// Adds an event to the next view.
     pub fn add(&mut self, event: Event, now: Instant) {
-        let at = if self.view.affects_picks(&event) { now } else { now + self.detail_delay };
+        let at = if self.view.affects_picks(&event) {
+            now
+        } else {
+            now + self.detail_delay
+        };
         self.changes.add(&self.view, event);
         self.publish_at = Some(self.publish_at.map_or(at, |planned| planned.min(at)));
     }
 
     /// Returns the time at which [`ViewWriter::advance`] has work to do.
     pub fn deadline(&self) -> Option<Instant> {
-        [self.next_view_at(), self.load_at, self.demand_at].into_iter().flatten().min()
+        [self.next_view_at(), self.load_at, self.demand_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Publishes the next view and updates its counters, if that is due. Returns true if the view has another catalog
@@ -97,7 +104,11 @@ impl ViewWriter {
     }
 
     fn next_view_at(&self) -> Option<Instant> {
-        [self.publish_at, self.view.due()].into_iter().flatten().min().map(|at| at.max(self.not_before))
+        [self.publish_at, self.view.due()]
+            .into_iter()
+            .flatten()
+            .min()
+            .map(|at| at.max(self.not_before))
     }
 
     fn publish_next_view(&mut self, now: Instant) -> bool {

@@ -97,9 +97,18 @@ impl<'a, S: Sync> DockerClient<'a, S> {
     /// Connects to an engine and selects the newest API version that both support. Nothing is cached, so the engine may
     /// be upgraded at any time.
     pub(super) async fn connect(wire: &'a DockerTransport, scope: S) -> Result<Self, DockerError> {
-        let client = Self { wire, version: API_VERSION_MAX, is_podman: false, scope };
+        let client = Self {
+            wire,
+            version: API_VERSION_MAX,
+            is_podman: false,
+            scope,
+        };
         let (version, is_podman) = client.with_timeout(READ_TIMEOUT, client.negotiate_version()).await?;
-        Ok(Self { version, is_podman, ..client })
+        Ok(Self {
+            version,
+            is_podman,
+            ..client
+        })
     }
 
     /// Returns the newest API version that both sides support, and true for Podman. A ping needs no version itself.
@@ -108,16 +117,30 @@ impl<'a, S: Sync> DockerClient<'a, S> {
         let status = response.status();
         if !status.is_success() {
             let message = "the ping failed; check that a Docker engine listens there".to_owned();
-            return Err(EngineError::Answered { status: status.as_u16(), message }.into());
+            return Err(EngineError::Answered {
+                status: status.as_u16(),
+                message,
+            }
+            .into());
         }
-        let version = response.headers().get("api-version").and_then(|version| parse_version(version.to_str().ok()?));
+        let version = response
+            .headers()
+            .get("api-version")
+            .and_then(|version| parse_version(version.to_str().ok()?));
         let version = version.ok_or("its API version is missing; check that a Docker engine listens there")?;
-        Ok((version.min(API_VERSION_MAX), response.headers().contains_key("libpod-api-version")))
+        Ok((
+            version.min(API_VERSION_MAX),
+            response.headers().contains_key("libpod-api-version"),
+        ))
     }
 
     /// Returns the containers in any state that match the filters.
     pub(super) async fn list_summaries(&self, filters: &Value) -> Result<Vec<ContainerSummary>, DockerError> {
-        self.read(&format!("/containers/json?all=true&filters={}", encode_filters(filters))).await
+        self.read(&format!(
+            "/containers/json?all=true&filters={}",
+            encode_filters(filters)
+        ))
+        .await
     }
 
     /// Sends a request that changes nothing.
@@ -180,13 +203,14 @@ impl DockerClient<'_> {
     /// stream ends with an error.
     pub(super) fn events(&self) -> impl Stream<Item = Result<Option<ContainerEvent>, DockerError>> {
         let filters = json!({ "type": ["container"], "label": [NODE_LABEL], "event": LIFE_EVENTS });
-        self.stream_events(format!("filters={}", encode_filters(&filters))).map_ok(|event| {
-            event["Actor"]["ID"].as_str().map(|id| ContainerEvent {
-                id: id.to_owned(),
-                has_ended: event["Action"] == "die",
-                is_removed: event["Action"] == "destroy" || event["Action"] == "remove",
+        self.stream_events(format!("filters={}", encode_filters(&filters)))
+            .map_ok(|event| {
+                event["Actor"]["ID"].as_str().map(|id| ContainerEvent {
+                    id: id.to_owned(),
+                    has_ended: event["Action"] == "die",
+                    is_removed: event["Action"] == "destroy" || event["Action"] == "remove",
+                })
             })
-        })
     }
 
     async fn list(&self, filters: &Value, max: usize) -> Result<Vec<Container>, DockerError> {
@@ -215,7 +239,8 @@ impl DockerClient<'_> {
         match self.with_timeout(limit.min(READ_TIMEOUT), self.get(&path)).await {
             Ok(response) => {
                 let read = ContainerDetails::from_response(response, self.scope.port, self.scope.owner);
-                read.map(Some).ok_or_else(|| self.error("the details of a container are missing".into()))
+                read.map(Some)
+                    .ok_or_else(|| self.error("the details of a container are missing".into()))
             }
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -231,7 +256,10 @@ impl DockerClient<'_> {
 
     /// Returns true if the engine has this image.
     pub(super) async fn has_image(&self, image: &str) -> Result<bool, DockerError> {
-        match self.send_within(READ_TIMEOUT, Method::GET, &format!("/images/{image}/json"), None).await {
+        match self
+            .send_within(READ_TIMEOUT, Method::GET, &format!("/images/{image}/json"), None)
+            .await
+        {
             Ok(()) => Ok(true),
             Err(error) if error.is_not_found() => Ok(false),
             Err(error) => Err(error),
@@ -263,12 +291,14 @@ impl DockerClient<'_> {
     pub(super) async fn connect_network(&self, network: &str, container: &str) -> Result<(), DockerError> {
         let path = format!("/networks/{}/connect", percent_encode(network));
         let body = json!({ "Container": container });
-        match self.send_within(CHANGE_TIME_MAX, Method::POST, &path, Some(&body)).await {
-            Err(DockerError { error: EngineError::Answered { status: 403, message }, .. })
-                if message.contains("already exists in network") =>
-            {
-                Ok(())
-            }
+        match self
+            .send_within(CHANGE_TIME_MAX, Method::POST, &path, Some(&body))
+            .await
+        {
+            Err(DockerError {
+                error: EngineError::Answered { status: 403, message },
+                ..
+            }) if message.contains("already exists in network") => Ok(()),
             result => result,
         }
     }
@@ -276,14 +306,18 @@ impl DockerClient<'_> {
     /// Starts a container, unless it is already running.
     pub(super) async fn start(&self, container: &str, deadline: Instant) -> Result<(), DockerError> {
         let left = deadline.saturating_duration_since(sys::now());
-        self.send_within(left, Method::POST, &format!("/containers/{container}/start"), None).await
+        self.send_within(left, Method::POST, &format!("/containers/{container}/start"), None)
+            .await
     }
 
     /// Stops a container, and kills it if it takes longer than `within`. Succeeds if the container has stopped or does
     /// not exist.
     pub(super) async fn stop(&self, container: &str, within: Duration) -> Result<(), DockerError> {
         let path = format!("/containers/{container}/stop?t={}", within.as_millis().div_ceil(1_000));
-        ignore_not_found(self.send_within(within + STOP_TIME_MORE, Method::POST, &path, None).await)
+        ignore_not_found(
+            self.send_within(within + STOP_TIME_MORE, Method::POST, &path, None)
+                .await,
+        )
     }
 
     /// Kills a container. Succeeds if the container has stopped or does not exist.
@@ -306,7 +340,10 @@ impl DockerClient<'_> {
     pub(super) async fn read_log_tail(&self, container: &str) -> Option<String> {
         let path = format!("/containers/{container}/logs?stdout=true&stderr=true&tail={LOG_LINES_MAX}");
         let deadline = sys::now() + READ_TIMEOUT;
-        let mut body = timeout_at(deadline.into(), self.send(Method::GET, &path, None)).await.ok()?.ok()?;
+        let mut body = timeout_at(deadline.into(), self.send(Method::GET, &path, None))
+            .await
+            .ok()?
+            .ok()?;
         let reading =
             async { while body.buffer.len() < RESPONSE_BYTES_MAX && matches!(body.fill_buffer().await, Ok(true)) {} };
         // After a timeout or an error, the part that was read is used.
@@ -314,8 +351,11 @@ impl DockerClient<'_> {
         let log = demultiplex_output(&body.buffer);
         // A character has at most four bytes.
         let end = String::from_utf8_lossy(&log[log.len().saturating_sub(4 * LOG_CHARS_MAX)..]);
-        let lines: Vec<String> =
-            end.lines().map(|line| truncate_line(line, LOG_CHARS_MAX)).filter(|line| !line.is_empty()).collect();
+        let lines: Vec<String> = end
+            .lines()
+            .map(|line| truncate_line(line, LOG_CHARS_MAX))
+            .filter(|line| !line.is_empty())
+            .collect();
         let lines = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join(" / ");
         let surplus = lines.chars().count().saturating_sub(LOG_CHARS_MAX);
         (!lines.is_empty()).then(|| lines.chars().skip(surplus).collect())
@@ -345,9 +385,14 @@ impl DockerClient<'_> {
         let request = async {
             let path = format!("/containers/{container}/exec");
             let body = json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": command });
-            let id = self.post_for_id(&path, &body, "the id of the started command is missing").await?;
+            let id = self
+                .post_for_id(&path, &body, "the id of the started command is missing")
+                .await?;
             let (path, body) = (format!("/exec/{id}/start"), json!({ "Detach": false, "Tty": false }));
-            self.send(Method::POST, &path, Some(&body)).await?.read_to_end(PRINTED_BYTES_MAX).await
+            self.send(Method::POST, &path, Some(&body))
+                .await?
+                .read_to_end(PRINTED_BYTES_MAX)
+                .await
         };
         let printed = self.with_timeout(limit, request).await?;
         Ok(String::from_utf8_lossy(&demultiplex_output(&printed)).into_owned())
@@ -368,7 +413,10 @@ impl<S: Sync> DockerClient<'_, S> {
         login: Option<&str>,
     ) -> Result<ResponseBody, BoxError> {
         let (major, minor) = self.version;
-        let response = self.wire.send_request(method, &format!("/v{major}.{minor}{path}"), body, login).await?;
+        let response = self
+            .wire
+            .send_request(method, &format!("/v{major}.{minor}{path}"), body, login)
+            .await?;
         let status = response.status();
         // A container that is already started or stopped is not modified.
         if status.is_success() || status == StatusCode::NOT_MODIFIED {
@@ -376,9 +424,15 @@ impl<S: Sync> DockerClient<'_, S> {
         }
         let body = response.into_body().read_to_end(RESPONSE_BYTES_MAX).await?;
         let json = serde_json::from_slice::<Value>(&body).unwrap_or_default();
-        let message = json["message"].as_str().map_or_else(|| String::from_utf8_lossy(&body), Into::into);
+        let message = json["message"]
+            .as_str()
+            .map_or_else(|| String::from_utf8_lossy(&body), Into::into);
         let message = truncate_line(&message, WORDS_CHARS_MAX);
-        Err(EngineError::Answered { status: status.as_u16(), message }.into())
+        Err(EngineError::Answered {
+            status: status.as_u16(),
+            message,
+        }
+        .into())
     }
 
     /// Sends a request whose response needs no content.
@@ -393,13 +447,21 @@ impl<S: Sync> DockerClient<'_, S> {
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, BoxError> {
-        let body = self.send(Method::GET, path, None).await?.read_to_end(RESPONSE_BYTES_MAX).await?;
+        let body = self
+            .send(Method::GET, path, None)
+            .await?
+            .read_to_end(RESPONSE_BYTES_MAX)
+            .await?;
         Ok(serde_json::from_slice(&body)?)
     }
 
     /// Creates something and returns its id. `missing` is the error for a response without a valid one.
     async fn post_for_id(&self, path: &str, body: &Value, missing: &'static str) -> Result<String, BoxError> {
-        let created = self.send(Method::POST, path, Some(body)).await?.read_to_end(RESPONSE_BYTES_MAX).await?;
+        let created = self
+            .send(Method::POST, path, Some(body))
+            .await?
+            .read_to_end(RESPONSE_BYTES_MAX)
+            .await?;
         let created: Value = serde_json::from_slice(&created)?;
         let id = created["Id"].as_str().filter(|id| is_container_id(id));
         Ok(id.ok_or(missing)?.to_owned())
@@ -410,15 +472,21 @@ impl<S: Sync> DockerClient<'_, S> {
         limit: Duration,
         request: impl Future<Output = Result<T, BoxError>>,
     ) -> Result<T, DockerError> {
-        let response = timeout(limit, request).await.unwrap_or_else(|_| Err(EngineError::TimedOut(limit).into()));
+        let response = timeout(limit, request)
+            .await
+            .unwrap_or_else(|_| Err(EngineError::TimedOut(limit).into()));
         response.map_err(|error| self.error(error))
     }
 
     fn error(&self, error: BoxError) -> DockerError {
-        let error = error
-            .downcast()
-            .map_or_else(|error| EngineError::Odd(describe_error(&*error)), |engine_error| *engine_error);
-        DockerError { engine: self.wire.engine.to_string(), error }
+        let error = error.downcast().map_or_else(
+            |error| EngineError::Odd(describe_error(&*error)),
+            |engine_error| *engine_error,
+        );
+        DockerError {
+            engine: self.wire.engine.to_string(),
+            error,
+        }
     }
 }
 
@@ -460,7 +528,9 @@ fn demultiplex_output(mut parts: &[u8]) -> Vec<u8> {
     }
     let mut printed = Vec::new();
     while let Some((&[_, _, _, _, a, b, c, d], rest)) = parts.split_first_chunk::<8>() {
-        let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX).min(rest.len());
+        let length = usize::try_from(u32::from_be_bytes([a, b, c, d]))
+            .unwrap_or(usize::MAX)
+            .min(rest.len());
         printed.extend_from_slice(&rest[..length]);
         parts = &rest[length..];
     }

@@ -91,7 +91,10 @@ impl Container {
     /// `port` is the port of the node inside the container.
     pub(super) fn from_summary(summary: ContainerSummary, port: u16, owner: &ContainerOwner) -> Option<Self> {
         let labels = relevant_labels(summary.labels, owner);
-        let networks = summary.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+        let networks = summary
+            .network_settings
+            .and_then(|settings| settings.networks)
+            .unwrap_or_default();
         let location = read_addresses(&networks, summary.ports.unwrap_or_default(), port);
         let id = summary.id.filter(|id| is_container_id(id))?;
         Some(Self {
@@ -150,10 +153,18 @@ fn read_addresses(
     };
     let published = |of: PortSummary| {
         let is_of_node = of.private_port == port && matches!(of.protocol.as_deref(), None | Some("" | "tcp"));
-        Some(SocketAddr::new(of.ip?.parse().ok()?, of.public_port.filter(|_| is_of_node)?))
+        Some(SocketAddr::new(
+            of.ip?.parse().ok()?,
+            of.public_port.filter(|_| is_of_node)?,
+        ))
     };
     ContainerAddresses {
-        networks: networks.values().flat_map(of_network).flatten().take(ADDRESSES_MAX).collect(),
+        networks: networks
+            .values()
+            .flat_map(of_network)
+            .flatten()
+            .take(ADDRESSES_MAX)
+            .collect(),
         published: ports.into_iter().filter_map(published).take(ADDRESSES_MAX).collect(),
     }
 }
@@ -200,7 +211,11 @@ fn relevant_labels(labels: Option<HashMap<String, String>>, owner: &ContainerOwn
 }
 
 fn owner_labels(owner: &ContainerOwner) -> [(&'static str, String); 3] {
-    [(CLUSTER_LABEL, owner.cluster_id()), (PEER_LABEL, owner.peer.to_string()), (FOLDER_LABEL, owner.folder.clone())]
+    [
+        (CLUSTER_LABEL, owner.cluster_id()),
+        (PEER_LABEL, owner.peer.to_string()),
+        (FOLDER_LABEL, owner.folder.clone()),
+    ]
 }
 
 fn read_plan_id(labels: &HashMap<String, String>) -> Option<PlanId> {
@@ -247,21 +262,30 @@ pub(super) enum PreviousContainer {
 
 impl NodeContainers {
     pub(super) fn new(containers: Vec<Container>, intent: PlanId) -> Self {
-        let (mut own, other_containers): (Vec<_>, Vec<_>) =
-            containers.into_iter().partition(|container| container.intent == Some(intent));
+        let (mut own, other_containers): (Vec<_>, Vec<_>) = containers
+            .into_iter()
+            .partition(|container| container.intent == Some(intent));
         // A running container comes first, because it is the one to keep.
         own.sort_by_key(|container| (container.state != ContainerPhase::Up, Reverse(container.created_s)));
-        Self { own, other_containers, intent }
+        Self {
+            own,
+            other_containers,
+            intent,
+        }
     }
 
     /// Returns the other containers that are running.
     pub(super) fn other_running_containers(&self) -> impl Iterator<Item = &Container> {
-        self.other_containers.iter().filter(|container| container.state == ContainerPhase::Up)
+        self.other_containers
+            .iter()
+            .filter(|container| container.state == ContainerPhase::Up)
     }
 
     /// Returns the other containers, without those of later plans.
     pub(super) fn earlier_containers(&self) -> impl Iterator<Item = &Container> {
-        self.other_containers.iter().filter(|container| container.intent.is_none_or(|intent| intent < self.intent))
+        self.other_containers
+            .iter()
+            .filter(|container| container.intent.is_none_or(|intent| intent < self.intent))
     }
 
     /// Returns the previous container of the node. It is named in the label of the plan's container. If there is no
@@ -278,7 +302,9 @@ impl NodeContainers {
             None => {}
         }
         self.current_container()
-            .map_or(PreviousContainer::Nothing, |container| PreviousContainer::Container(container.clone()))
+            .map_or(PreviousContainer::Nothing, |container| {
+                PreviousContainer::Container(container.clone())
+            })
     }
 
     /// Returns the current container of the node without the plan: a running one, or else that of the latest plan.
@@ -355,16 +381,28 @@ impl ContainerDetails {
     pub(super) fn from_response(response: ContainerInspectResponse, port: u16, owner: &ContainerOwner) -> Option<Self> {
         let labels = relevant_labels(response.config.and_then(|config| config.labels), owner);
         let network = response.network_settings.unwrap_or_default();
-        let bindings = network.ports.unwrap_or_default().remove(&format!("{port}/tcp")).flatten().unwrap_or_default();
+        let bindings = network
+            .ports
+            .unwrap_or_default()
+            .remove(&format!("{port}/tcp"))
+            .flatten()
+            .unwrap_or_default();
         let published = bindings.iter().filter_map(|binding| {
             // Without an address, the port is published at all addresses.
-            let ip = binding.host_ip.as_deref().filter(|ip| !ip.is_empty()).unwrap_or("0.0.0.0");
+            let ip = binding
+                .host_ip
+                .as_deref()
+                .filter(|ip| !ip.is_empty())
+                .unwrap_or("0.0.0.0");
             let port = binding.host_port.as_deref()?.parse().ok().filter(|&port| port != 0)?;
             Some((ip.parse().ok()?, port))
         });
         Some(Self {
             id: response.id.filter(|id| is_container_id(id))?,
-            made_for: (labels.get(NODE_LABEL).and_then(|node| node.parse().ok()), read_plan_id(&labels)),
+            made_for: (
+                labels.get(NODE_LABEL).and_then(|node| node.parse().ok()),
+                read_plan_id(&labels),
+            ),
             state: response.state?,
             networks: network.networks.unwrap_or_default(),
             published: published.collect(),
@@ -381,9 +419,9 @@ impl ContainerDetails {
                 Some(ContainerHealthStatus::Starting) => {
                     StartProgress::Waiting("its health check still reports that it is starting".to_owned())
                 }
-                Some(ContainerHealthStatus::NoCheck) | None => {
-                    StartProgress::Runs { since: state.started_at.clone().unwrap_or_default() }
-                }
+                Some(ContainerHealthStatus::NoCheck) | None => StartProgress::Runs {
+                    since: state.started_at.clone().unwrap_or_default(),
+                },
             },
             Status::Restarting => StartProgress::Waiting("it is restarting".to_owned()),
             Status::Paused => StartProgress::Waiting("it is paused".to_owned()),
@@ -399,7 +437,11 @@ impl ContainerDetails {
 
     /// Returns those of these networks that the container is not connected to.
     pub(super) fn missing_networks<'a>(&self, networks: &'a [String]) -> Vec<&'a str> {
-        networks.iter().map(String::as_str).filter(|network| !self.networks.contains_key(*network)).collect()
+        networks
+            .iter()
+            .map(String::as_str)
+            .filter(|network| !self.networks.contains_key(*network))
+            .collect()
     }
 
     /// Returns the address of the node, or `None` if the container does not have such an address.
@@ -407,8 +449,17 @@ impl ContainerDetails {
         let (ip, port) = match publish {
             PublishMode::Nowhere => (self.network_ip(networks)?, port),
             PublishMode::At(address) => {
-                let at = |ip: IpAddr| self.published.iter().find(|(bound, _)| *bound == ip).map(|(_, port)| *port);
-                let everywhere = if address.is_ipv4() { IpAddr::from([0, 0, 0, 0]) } else { IpAddr::from([0_u16; 8]) };
+                let at = |ip: IpAddr| {
+                    self.published
+                        .iter()
+                        .find(|(bound, _)| *bound == ip)
+                        .map(|(_, port)| *port)
+                };
+                let everywhere = if address.is_ipv4() {
+                    IpAddr::from([0, 0, 0, 0])
+                } else {
+                    IpAddr::from([0_u16; 8])
+                };
                 (address, at(address).or_else(|| at(everywhere))?)
             }
         };
@@ -476,7 +527,10 @@ mod tests {
         assert_eq!(previous_id(&here(all)), Some("first".to_owned()));
         own.before = Some(String::new());
         assert_eq!(
-            previous_id(&here(vec![own.clone(), container("first", None, ContainerPhase::Ended)])),
+            previous_id(&here(vec![
+                own.clone(),
+                container("first", None, ContainerPhase::Ended)
+            ])),
             None,
             "the plan started the node, so there was no previous container"
         );
@@ -493,14 +547,26 @@ mod tests {
         let older = || container("i40", Some(40), ContainerPhase::Ended);
         let mut second = container("second", None, ContainerPhase::Ended);
         second.created_s = 7;
-        assert_eq!(previous_id(&here(vec![first(), older(), second.clone()])), Some("i40".to_owned()));
-        assert_eq!(previous_id(&here(vec![second.clone(), first()])), Some("second".to_owned()));
+        assert_eq!(
+            previous_id(&here(vec![first(), older(), second.clone()])),
+            Some("i40".to_owned())
+        );
+        assert_eq!(
+            previous_id(&here(vec![second.clone(), first()])),
+            Some("second".to_owned())
+        );
         let running = container("running", None, ContainerPhase::Up);
         assert_eq!(previous_id(&here(vec![older(), running])), Some("running".to_owned()));
         let never = container("never", Some(41), ContainerPhase::New);
         let going = container("going", Some(41), ContainerPhase::Going);
-        assert_eq!(previous_id(&here(vec![never, going, first()])), Some("first".to_owned()));
-        assert_eq!(previous_id(&here(vec![container("later", Some(43), ContainerPhase::Up)])), None);
+        assert_eq!(
+            previous_id(&here(vec![never, going, first()])),
+            Some("first".to_owned())
+        );
+        assert_eq!(
+            previous_id(&here(vec![container("later", Some(43), ContainerPhase::Up)])),
+            None
+        );
         assert_eq!(previous_id(&here(Vec::new())), None);
     }
 
@@ -510,7 +576,12 @@ mod tests {
             names: Some(vec!["/us-1.i42".to_owned()]),
             state: Some(ContainerStatus::Running),
             status: Some("Up 2 minutes (unhealthy)".to_owned()),
-            labels: Some(labels.iter().map(|&(label, text)| (label.to_owned(), text.to_owned())).collect()),
+            labels: Some(
+                labels
+                    .iter()
+                    .map(|&(label, text)| (label.to_owned(), text.to_owned()))
+                    .collect(),
+            ),
             ..ContainerSummary::default()
         }
     }
@@ -522,7 +593,10 @@ mod tests {
     #[test]
     fn labels_assign_containers_to_nodes() {
         let own = read(summary(&[(NODE_LABEL, "us-1"), (INTENT_LABEL, "i42")])).unwrap();
-        assert_eq!((own.name.as_str(), own.intent), ("us-1.i42", Some(PlanId::of_revision(42))));
+        assert_eq!(
+            (own.name.as_str(), own.intent),
+            ("us-1.i42", Some(PlanId::of_revision(42)))
+        );
         assert_eq!(own.is_healthy, Some(false));
         let odd = read(summary(&[(NODE_LABEL, "us-1"), (INTENT_LABEL, "yesterday")])).unwrap();
         assert_eq!(odd.intent, None, "an operator created this container");
@@ -537,8 +611,11 @@ mod tests {
     fn a_container_is_not_healthy_before_its_health_check_succeeds() {
         let is_healthy = |status: Option<ContainerHealthStatus>, text: &str| {
             let health = status.map(|status| ContainerHealth { status: Some(status) });
-            let summary =
-                ContainerSummary { health, status: Some(text.to_owned()), ..summary(&[(NODE_LABEL, "us-1")]) };
+            let summary = ContainerSummary {
+                health,
+                status: Some(text.to_owned()),
+                ..summary(&[(NODE_LABEL, "us-1")])
+            };
             read(summary).unwrap().is_healthy
         };
         use ContainerHealthStatus as Status;
@@ -548,21 +625,38 @@ mod tests {
             (Status::Healthy, "Up 2 minutes (healthy)", Some(true)),
             (Status::NoCheck, "Up 2 minutes", None),
         ] {
-            assert_eq!((is_healthy(Some(status), text), is_healthy(None, text)), (expected, expected), "{text}");
+            assert_eq!(
+                (is_healthy(Some(status), text), is_healthy(None, text)),
+                (expected, expected),
+                "{text}"
+            );
         }
     }
 
     fn inspected(state: ContainerState) -> ContainerDetails {
-        let binding =
-            |ip: &str, port: &str| PortBinding { host_ip: Some(ip.to_owned()), host_port: Some(port.to_owned()) };
-        let on = |ip: &str| EndpointSettings { ip_address: Some(ip.to_owned()), ..EndpointSettings::default() };
+        let binding = |ip: &str, port: &str| PortBinding {
+            host_ip: Some(ip.to_owned()),
+            host_port: Some(port.to_owned()),
+        };
+        let on = |ip: &str| EndpointSettings {
+            ip_address: Some(ip.to_owned()),
+            ..EndpointSettings::default()
+        };
         let networks = [("vpn", on("10.8.0.2")), ("bridge", on("172.17.0.2")), ("none", on(""))];
         let network_settings = NetworkSettings {
             ports: Some(HashMap::from([
-                ("8000/tcp".to_owned(), Some(vec![binding("127.0.0.1", "32768"), binding("0.0.0.0", "8001")])),
+                (
+                    "8000/tcp".to_owned(),
+                    Some(vec![binding("127.0.0.1", "32768"), binding("0.0.0.0", "8001")]),
+                ),
                 ("9000/tcp".to_owned(), None),
             ])),
-            networks: Some(networks.into_iter().map(|(name, network)| (name.to_owned(), network)).collect()),
+            networks: Some(
+                networks
+                    .into_iter()
+                    .map(|(name, network)| (name.to_owned(), network))
+                    .collect(),
+            ),
         };
         let response = ContainerInspectResponse {
             id: Some("0123".to_owned()),
@@ -579,7 +673,11 @@ mod tests {
         let container = inspected(ContainerState::default());
         let at = |ip: &str| container.node_address(PublishMode::At(ip.parse().unwrap()), &[], 8000);
         assert_eq!(at("127.0.0.1").as_deref(), Some("127.0.0.1:32768"));
-        assert_eq!(at("10.0.0.5").as_deref(), Some("10.0.0.5:8001"), "the port is published on all addresses");
+        assert_eq!(
+            at("10.0.0.5").as_deref(),
+            Some("10.0.0.5:8001"),
+            "the port is published on all addresses"
+        );
         assert_eq!(at("::1"), None);
         let on = |networks: &[&str]| {
             let networks: Vec<String> = networks.iter().map(ToString::to_string).collect();
@@ -587,9 +685,16 @@ mod tests {
         };
         assert_eq!(on(&["vpn", "bridge"]).as_deref(), Some("10.8.0.2:8000"));
         assert_eq!(on(&[]).as_deref(), Some("172.17.0.2:8000"));
-        assert_eq!(on(&["gone"]).as_deref(), Some("172.17.0.2:8000"), "a missing network must be skipped");
+        assert_eq!(
+            on(&["gone"]).as_deref(),
+            Some("172.17.0.2:8000"),
+            "a missing network must be skipped"
+        );
         assert_eq!(on(&["none"]), None);
-        assert_eq!(container.missing_networks(&["vpn".to_owned(), "gone".to_owned()]), ["gone"]);
+        assert_eq!(
+            container.missing_networks(&["vpn".to_owned(), "gone".to_owned()]),
+            ["gone"]
+        );
     }
 
     #[test]
@@ -606,16 +711,32 @@ mod tests {
         for (status, health, progress) in [
             (Status::Running, None, runs.clone()),
             (Status::Running, Some(ContainerHealthStatus::NoCheck), runs),
-            (Status::Running, Some(ContainerHealthStatus::Healthy), StartProgress::Healthy),
-            (Status::Running, Some(ContainerHealthStatus::Unhealthy), StartProgress::Unhealthy),
+            (
+                Status::Running,
+                Some(ContainerHealthStatus::Healthy),
+                StartProgress::Healthy,
+            ),
+            (
+                Status::Running,
+                Some(ContainerHealthStatus::Unhealthy),
+                StartProgress::Unhealthy,
+            ),
             (
                 Status::Exited,
                 Some(ContainerHealthStatus::Healthy),
                 StartProgress::Ended("it exited with code 2".to_owned()),
             ),
-            (Status::Removing, None, StartProgress::Ended("it is being stopped or removed".to_owned())),
+            (
+                Status::Removing,
+                None,
+                StartProgress::Ended("it is being stopped or removed".to_owned()),
+            ),
         ] {
-            assert_eq!(inspected(state(status, health, Some(2))).start_progress(), progress, "{status:?} {health:?}");
+            assert_eq!(
+                inspected(state(status, health, Some(2))).start_progress(),
+                progress,
+                "{status:?} {health:?}"
+            );
         }
         for (status, health) in [
             (Status::Running, Some(ContainerHealthStatus::Starting)),
@@ -624,7 +745,10 @@ mod tests {
             (Status::Created, None),
         ] {
             assert!(
-                matches!(inspected(state(status, health, None)).start_progress(), StartProgress::Waiting(_)),
+                matches!(
+                    inspected(state(status, health, None)).start_progress(),
+                    StartProgress::Waiting(_)
+                ),
                 "{status:?}"
             );
         }

@@ -45,8 +45,20 @@ impl TrackedContainer {
     fn new(node: NodeId, shares_network: bool) -> Self {
         let location = ContainerAddresses::default();
         let (before, is_current, located_at) = (Vec::new(), true, None);
-        let placed = ContainerLocation { node, location, before, shares_network, is_current, located_at };
-        Self { placed, runs: false, is_removed: false, left: Vec::new() }
+        let placed = ContainerLocation {
+            node,
+            location,
+            before,
+            shares_network,
+            is_current,
+            located_at,
+        };
+        Self {
+            placed,
+            runs: false,
+            is_removed: false,
+            left: Vec::new(),
+        }
     }
 
     /// Sets the current location. It is empty if the container has stopped.
@@ -74,7 +86,11 @@ impl TrackedContainer {
         // Another program may use a published port by now. An address on a network of the engine can only belong to
         // another container.
         let was_old = self.left.iter().take_while(|left| is_old(left)).count();
-        self.placed.before.iter_mut().take(was_old).for_each(|before| before.published.clear());
+        self.placed
+            .before
+            .iter_mut()
+            .take(was_old)
+            .for_each(|before| before.published.clear());
     }
 }
 
@@ -84,20 +100,44 @@ impl TrackedContainers {
         // If the list is full, containers that are missing may still be running.
         let is_whole = containers.len() < CONTAINERS_MAX;
         let is_gone = |seen: &TrackedContainer| is_whole || seen.is_removed;
-        let mut gone: BTreeSet<String> =
-            self.0.iter().filter(|(_, seen)| is_gone(seen)).map(|(id, _)| id.clone()).collect();
-        for Container { id, node, location, state, shares_network, .. } in containers {
+        let mut gone: BTreeSet<String> = self
+            .0
+            .iter()
+            .filter(|(_, seen)| is_gone(seen))
+            .map(|(id, _)| id.clone())
+            .collect();
+        for Container {
+            id,
+            node,
+            location,
+            state,
+            shares_network,
+            ..
+        } in containers
+        {
             gone.remove(&id);
-            let seen = self.0.entry(id).or_insert_with(|| TrackedContainer::new(node, shares_network));
+            let seen = self
+                .0
+                .entry(id)
+                .or_insert_with(|| TrackedContainer::new(node, shares_network));
             seen.runs = state == ContainerPhase::Up;
             seen.placed.is_current = true;
             // A stopped container has no addresses, even if the list has some.
-            seen.set_location(if seen.runs { location } else { ContainerAddresses::default() }, now);
+            seen.set_location(
+                if seen.runs {
+                    location
+                } else {
+                    ContainerAddresses::default()
+                },
+                now,
+            );
         }
         for id in &gone {
             self.mark_stopped(id, now);
         }
-        self.0.iter_mut().for_each(|(id, seen)| seen.expire_locations(now, !gone.contains(id)));
+        self.0
+            .iter_mut()
+            .for_each(|(id, seen)| seen.expire_locations(now, !gone.contains(id)));
         self.0.retain(|id, seen| !gone.contains(id) || !seen.left.is_empty());
     }
 
@@ -107,10 +147,15 @@ impl TrackedContainers {
         event: Option<&ContainerEvent>,
         publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync),
     ) -> bool {
-        if let Some(removed) = event.filter(|event| event.is_removed).and_then(|event| self.0.get_mut(&event.id)) {
+        if let Some(removed) = event
+            .filter(|event| event.is_removed)
+            .and_then(|event| self.0.get_mut(&event.id))
+        {
             removed.is_removed = true;
         }
-        let Some(ended) = event.filter(|event| event.has_ended) else { return false };
+        let Some(ended) = event.filter(|event| event.has_ended) else {
+            return false;
+        };
         if self.mark_stopped(&ended.id, sys::now()) {
             publish(self.list_locations());
         }
@@ -126,7 +171,10 @@ impl TrackedContainers {
 
     /// Notes that the engine does not respond, so that containers may restart unnoticed. Returns true if that is news.
     fn mark_outdated(&mut self) -> bool {
-        let were_current = self.0.values_mut().map(|seen| std::mem::take(&mut seen.placed.is_current));
+        let were_current = self
+            .0
+            .values_mut()
+            .map(|seen| std::mem::take(&mut seen.placed.is_current));
         were_current.fold(false, |is_any, was_current| is_any | was_current)
     }
 
@@ -224,7 +272,11 @@ mod tests {
     use crate::location::NetworkAddress;
 
     fn container(id: &str, node: &str, ip: Option<&str>) -> Container {
-        let network = |ip: &str| NetworkAddress { ip: ip.parse().unwrap(), prefix: 16, gateway: None };
+        let network = |ip: &str| NetworkAddress {
+            ip: ip.parse().unwrap(),
+            prefix: 16,
+            gateway: None,
+        };
         Container {
             id: id.to_owned(),
             name: id.to_owned(),
@@ -232,10 +284,17 @@ mod tests {
             intent: None,
             before: None,
             created_s: 0,
-            state: if ip.is_some() { ContainerPhase::Up } else { ContainerPhase::Ended },
+            state: if ip.is_some() {
+                ContainerPhase::Up
+            } else {
+                ContainerPhase::Ended
+            },
             is_healthy: None,
             shares_network: false,
-            location: ContainerAddresses { networks: ip.map(network).into_iter().collect(), published: Vec::new() },
+            location: ContainerAddresses {
+                networks: ip.map(network).into_iter().collect(),
+                published: Vec::new(),
+            },
         }
     }
 
@@ -250,12 +309,21 @@ mod tests {
     #[test]
     fn earlier_addresses_of_a_container_are_remembered_for_a_minute() {
         let (now, mut tracked) = (sys::now(), TrackedContainers::default());
-        tracked.apply_list(vec![container("1", "fr", Some("10.1.0.2")), container("2", "de", Some("10.1.0.3"))], now);
+        tracked.apply_list(
+            vec![
+                container("1", "fr", Some("10.1.0.2")),
+                container("2", "de", Some("10.1.0.3")),
+            ],
+            now,
+        );
         assert_eq!(describe(&tracked), ["fr 10.1.0.2 ", "de 10.1.0.3 "]);
         assert!(tracked.mark_stopped("1", now) && !tracked.mark_stopped("1", now) && !tracked.mark_stopped("9", now));
         assert_eq!(describe(&tracked), ["fr - 10.1.0.2", "de 10.1.0.3 "]);
         let later = now + LIST_INTERVAL;
-        tracked.apply_list(vec![container("1", "fr", None), container("2", "de", Some("10.1.0.2"))], later);
+        tracked.apply_list(
+            vec![container("1", "fr", None), container("2", "de", Some("10.1.0.2"))],
+            later,
+        );
         assert_eq!(describe(&tracked), ["fr - 10.1.0.2", "de 10.1.0.2 10.1.0.3"]);
         tracked.apply_list(vec![container("1", "fr", Some("10.1.0.3"))], later + LIST_INTERVAL);
         assert_eq!(
@@ -266,8 +334,10 @@ mod tests {
         let are_current = |tracked: &TrackedContainers| tracked.list_locations().iter().all(|of| of.is_current);
         assert!(are_current(&tracked) && tracked.mark_outdated() && !tracked.mark_outdated());
         assert!(!are_current(&tracked), "the engine does not respond");
-        tracked
-            .apply_list(vec![container("1", "fr", Some("10.1.0.3"))], later + LIST_INTERVAL + FORMER_ADDRESS_LIFETIME);
+        tracked.apply_list(
+            vec![container("1", "fr", Some("10.1.0.3"))],
+            later + LIST_INTERVAL + FORMER_ADDRESS_LIFETIME,
+        );
         assert_eq!(describe(&tracked), ["fr 10.1.0.3 "]);
         let stopped = later + LIST_INTERVAL + FORMER_ADDRESS_LIFETIME;
         for time in [Duration::ZERO, FORMER_ADDRESS_LIFETIME, 2 * FORMER_ADDRESS_LIFETIME] {

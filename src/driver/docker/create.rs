@@ -29,7 +29,10 @@ pub(super) struct ContainerTexts {
 impl ContainerTexts {
     pub(super) fn from_settings(settings: &DockerSettings) -> Result<Self, DockerSettingsError> {
         let read = |key: String, text: &str| {
-            text.parse::<ContainerTemplate>().map_err(|error| DockerSettingsError { key, why: error.to_string() })
+            text.parse::<ContainerTemplate>().map_err(|error| DockerSettingsError {
+                key,
+                why: error.to_string(),
+            })
         };
         let command = settings.command.iter().enumerate();
         let named = |key: &str, texts: &std::collections::BTreeMap<String, String>| {
@@ -38,7 +41,9 @@ impl ContainerTexts {
             read.collect::<Result<Vec<_>, DockerSettingsError>>()
         };
         Ok(Self {
-            command: command.map(|(at, word)| read(format!("command[{at}]"), word)).collect::<Result<_, _>>()?,
+            command: command
+                .map(|(at, word)| read(format!("command[{at}]"), word))
+                .collect::<Result<_, _>>()?,
             environment: named("environment", &settings.environment)?,
             labels: named("labels", &settings.labels)?,
         })
@@ -53,7 +58,10 @@ impl ContainerTexts {
 
     /// Returns whether containers get the region of their node, for example to choose a VPN server.
     pub(super) fn use_region(&self) -> bool {
-        self.command.iter().chain(self.environment.iter().map(|(_, value)| value)).any(ContainerTemplate::uses_region)
+        self.command
+            .iter()
+            .chain(self.environment.iter().map(|(_, value)| value))
+            .any(ContainerTemplate::uses_region)
     }
 }
 
@@ -70,7 +78,8 @@ impl Docker {
             return Ok(own.clone());
         }
         // These are being removed. An earlier removal may not have finished.
-        self.remove_all(client, &containers.own.iter().collect::<Vec<_>>()).await?;
+        self.remove_all(client, &containers.own.iter().collect::<Vec<_>>())
+            .await?;
         let first_name = container::container_name(effect);
         let cannot = |why: &dyn Display| EffectError::new(format!("cannot create container {first_name}: {why}"));
         let mut name = first_name.clone();
@@ -90,10 +99,15 @@ impl Docker {
             }
             let cannot_pull = |why: &dyn Display| cannot(&format!("cannot pull image {image}: {why}"));
             let login = match &self.settings.registry_login_file {
-                Some(file) => read_registry_login(file, image).await.map_err(|why| cannot_pull(&why))?,
+                Some(file) => read_registry_login(file, image)
+                    .await
+                    .map_err(|why| cannot_pull(&why))?,
                 None => None,
             };
-            client.pull(image, login.as_deref()).await.map_err(|error| cannot_pull(&error))?;
+            client
+                .pull(image, login.as_deref())
+                .await
+                .map_err(|error| cannot_pull(&error))?;
             created = client.create(&name, &body).await;
         }
         if matches!(&created, Err(error) if error.is_conflict()) {
@@ -134,7 +148,11 @@ fn build_create_request(
     previous_id: Option<&str>,
     owner: &ContainerOwner,
 ) -> Result<Value, String> {
-    let command: Vec<String> = texts.command.iter().map(|word| word.fill(effect)).collect::<Result<_, _>>()?;
+    let command: Vec<String> = texts
+        .command
+        .iter()
+        .map(|word| word.fill(effect))
+        .collect::<Result<_, _>>()?;
     let variable = |(name, value): &(String, ContainerTemplate)| Ok(format!("{name}={}", value.fill(effect)?));
     let environment: Vec<String> = texts.environment.iter().map(variable).collect::<Result<_, String>>()?;
     let mut labels = container::container_labels(effect, previous_id, owner);
@@ -189,8 +207,15 @@ const REGISTRY_DEFAULT: &str = "docker.io";
 /// Errors never show the content of the file.
 async fn read_registry_login(file: &Path, image: &str) -> Result<Option<String>, String> {
     let mut text = Vec::new();
-    let read = async { File::open(file).await?.take(FILE_BYTES_MAX).read_to_end(&mut text).await };
-    read.await.map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    let read = async {
+        File::open(file)
+            .await?
+            .take(FILE_BYTES_MAX)
+            .read_to_end(&mut text)
+            .await
+    };
+    read.await
+        .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
     find_login(&text, image).map_err(|why| format!("{}: {why}", file.display()))
 }
 
@@ -198,11 +223,18 @@ fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
     let config: Value = serde_json::from_slice(text).map_err(|_| "it is not a config.json of Docker")?;
     let registry = registry_of_image(image);
     let logins = config["auths"].as_object().into_iter().flatten();
-    let Some((address, login)) = logins.into_iter().find(|(address, _)| registry_of_login(address) == registry) else {
+    let Some((address, login)) = logins
+        .into_iter()
+        .find(|(address, _)| registry_of_login(address) == registry)
+    else {
         return Ok(None);
     };
-    let decoded = login["auth"].as_str().and_then(|auth| BASE64_STANDARD.decode(auth).ok());
-    let decoded = decoded.and_then(|auth| String::from_utf8(auth).ok()).unwrap_or_default();
+    let decoded = login["auth"]
+        .as_str()
+        .and_then(|auth| BASE64_STANDARD.decode(auth).ok());
+    let decoded = decoded
+        .and_then(|auth| String::from_utf8(auth).ok())
+        .unwrap_or_default();
     let (user, password) = decoded.split_once(':').unwrap_or_default();
     let token = login["identitytoken"].as_str().unwrap_or_default();
     if password.is_empty() && token.is_empty() {
@@ -218,7 +250,9 @@ fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
 /// Returns the registry of an image: `registry.example:5000` for `registry.example:5000/team/exit:1`.
 fn registry_of_image(image: &str) -> &str {
     let first = image.split_once('/').map(|(first, _)| first);
-    first.filter(|first| first.contains(['.', ':']) || *first == "localhost").unwrap_or(REGISTRY_DEFAULT)
+    first
+        .filter(|first| first.contains(['.', ':']) || *first == "localhost")
+        .unwrap_or(REGISTRY_DEFAULT)
 }
 
 /// Returns the registry of a login, which may be written as a URL.
@@ -240,8 +274,14 @@ mod tests {
     fn containers_with_the_region_in_their_command_or_environment_may_use_it() {
         let plain = DockerSettings::of_image("exit-node:1", 8000);
         let uses_region = |settings: &DockerSettings| ContainerTexts::from_settings(settings).unwrap().use_region();
-        assert!(!uses_region(&DockerSettings { command: vec!["--name".into(), "{node}".into()], ..plain.clone() }));
-        assert!(uses_region(&DockerSettings { command: vec!["--exit={region}".into()], ..plain.clone() }));
+        assert!(!uses_region(&DockerSettings {
+            command: vec!["--name".into(), "{node}".into()],
+            ..plain.clone()
+        }));
+        assert!(uses_region(&DockerSettings {
+            command: vec!["--exit={region}".into()],
+            ..plain.clone()
+        }));
         let environment = [("COUNTRY".to_owned(), "{region}".to_owned())].into();
         assert!(uses_region(&DockerSettings { environment, ..plain }));
     }

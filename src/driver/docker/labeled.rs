@@ -75,7 +75,10 @@ impl ContainerPort {
     fn new(inner: u16, ip: Option<String>, public: Option<u16>) -> Self {
         // Podman names no address if the port is published on all of them.
         let ip = ip.and_then(|ip| ip.parse().ok()).unwrap_or(IpAddr::from([0; 4]));
-        Self { inner, published: public.filter(|port| *port != 0).map(|port| SocketAddr::new(ip, port)) }
+        Self {
+            inner,
+            published: public.filter(|port| *port != 0).map(|port| SocketAddr::new(ip, port)),
+        }
     }
 }
 
@@ -86,7 +89,9 @@ impl LabeledContainer {
         let mode = read_network_mode(summary.host_config);
         let ports = summary.ports.unwrap_or_default().into_iter();
         let ports = ports.filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "tcp")));
-        let mut ports: Vec<_> = ports.map(|of| ContainerPort::new(of.private_port, of.ip, of.public_port)).collect();
+        let mut ports: Vec<_> = ports
+            .map(|of| ContainerPort::new(of.private_port, of.ip, of.public_port))
+            .collect();
         ports.sort_unstable();
         Some(Self {
             name: read_name(summary.names, &id),
@@ -114,10 +119,18 @@ impl LabeledContainer {
             return;
         }
         for (name, bindings) in settings.ports.unwrap_or_default() {
-            let Some(inner) = name.strip_suffix("/tcp").and_then(|port| port.parse().ok()) else { continue };
-            let bindings =
-                bindings.into_iter().flatten().map(|of| (of.host_ip, of.host_port.and_then(|of| of.parse().ok())));
-            self.ports.extend(bindings.chain([(None, None)]).map(|(ip, public)| ContainerPort::new(inner, ip, public)));
+            let Some(inner) = name.strip_suffix("/tcp").and_then(|port| port.parse().ok()) else {
+                continue;
+            };
+            let bindings = bindings
+                .into_iter()
+                .flatten()
+                .map(|of| (of.host_ip, of.host_port.and_then(|of| of.parse().ok())));
+            self.ports.extend(
+                bindings
+                    .chain([(None, None)])
+                    .map(|(ip, public)| ContainerPort::new(inner, ip, public)),
+            );
         }
         self.ports.sort_unstable();
         self.ports.dedup();
@@ -132,7 +145,10 @@ fn read_networks(settings: &NetworkSettings) -> BTreeMap<String, IpAddr> {
     let networks = settings.networks.iter().flatten().filter_map(|(name, of)| {
         Some((
             name.clone(),
-            [&of.ip_address, &of.global_ipv6_address].into_iter().flatten().find_map(|ip| ip.parse().ok())?,
+            [&of.ip_address, &of.global_ipv6_address]
+                .into_iter()
+                .flatten()
+                .find_map(|ip| ip.parse().ok())?,
         ))
     });
     networks.collect()
@@ -195,7 +211,10 @@ async fn watch_engine(
                     break;
                 }
             };
-            let (id, attributes) = (event["Actor"]["ID"].as_str().unwrap_or_default(), &event["Actor"]["Attributes"]);
+            let (id, attributes) = (
+                event["Actor"]["ID"].as_str().unwrap_or_default(),
+                &event["Actor"]["Attributes"],
+            );
             let is_owner = containers.values().any(|of| of.network_owner.as_deref() == Some(id));
             if !is_container_id(id) || (!is_owner && labels.iter().all(|label| attributes[label].is_null())) {
                 continue;
@@ -221,17 +240,26 @@ async fn list_containers(
         let listed = client.list_summaries(&json!({ "label": [label] })).await?;
         let listed = listed.into_iter().filter_map(LabeledContainer::from_summary);
         // A proxy of the engine may ignore the filter.
-        containers.extend(listed.filter(|of| of.labels.contains_key(*label)).map(|of| (of.id.clone(), of)));
+        containers.extend(
+            listed
+                .filter(|of| of.labels.contains_key(*label))
+                .map(|of| (of.id.clone(), of)),
+        );
     }
     // Once its tag has moved to a newer image, the list has only the id of a container's image.
-    for container in containers.values_mut().filter(|container| container.image.starts_with("sha256:")) {
+    for container in containers
+        .values_mut()
+        .filter(|container| container.image.starts_with("sha256:"))
+    {
         container.image = match before.get(&container.id) {
             Some(known) => known.image.clone(),
             None => read_config(client, &container.id, "Image").await?,
         };
     }
     for container in containers.values_mut().filter(|container| container.is_running) {
-        let Some(owner) = &container.network_owner else { continue };
+        let Some(owner) = &container.network_owner else {
+            continue;
+        };
         let details: ContainerInspectResponse = read_details(client, owner).await?;
         container.network_owner = details.id.clone().or(container.network_owner.take());
         container.add_network(details);
@@ -263,13 +291,18 @@ async fn is_stop_signal(client: &DockerClient<'_, ()>, id: &str, signal: &Value)
         return !signal.is_null();
     };
     // An engine that takes no requests is shutting down.
-    let Ok(stop_signal) = read_config(client, id, "StopSignal").await else { return true };
+    let Ok(stop_signal) = read_config(client, id, "StopSignal").await else {
+        return true;
+    };
     [*name, *number].contains(&stop_signal.to_ascii_uppercase().trim_start_matches("SIG"))
 }
 
 /// Returns a text of the configuration of a container. It is empty if it is not set, or if the container is gone.
 async fn read_config(client: &DockerClient<'_, ()>, id: &str, key: &str) -> Result<String, DockerError> {
-    Ok(read_details::<Value>(client, id).await?["Config"][key].as_str().unwrap_or_default().to_owned())
+    Ok(read_details::<Value>(client, id).await?["Config"][key]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned())
 }
 
 /// Returns the details of the container with this id or name. They are empty if the container is gone.

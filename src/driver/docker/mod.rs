@@ -92,7 +92,14 @@ impl Docker {
         let texts = ContainerTexts::from_settings(&settings)?;
         let names = NameResolver::from_system_files();
         let wire = DockerTransport::new(settings.engine.clone(), names.clone());
-        Ok(Self { settings, texts, wire, prober: ServerProber::new(names), cpu_samples: Mutex::default(), owner })
+        Ok(Self {
+            settings,
+            texts,
+            wire,
+            prober: ServerProber::new(names),
+            cpu_samples: Mutex::default(),
+            owner,
+        })
     }
 
     /// Limits the addresses to which probes connect.
@@ -102,7 +109,14 @@ impl Docker {
     }
 
     async fn connect(&self) -> Result<DockerClient<'_>, DockerError> {
-        DockerClient::connect(&self.wire, NodeScope { port: self.settings.port, owner: &self.owner }).await
+        DockerClient::connect(
+            &self.wire,
+            NodeScope {
+                port: self.settings.port,
+                owner: &self.owner,
+            },
+        )
+        .await
     }
 
     /// Waits until the peer knows its cluster. A new member may get requests of the leader a moment earlier.
@@ -128,7 +142,9 @@ impl Docker {
 
     async fn switch(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
         let containers = self.list_containers(client, effect).await?;
-        let own = self.ensure_own_container(client, effect, &containers, containers.current_container()).await?;
+        let own = self
+            .ensure_own_container(client, effect, &containers, containers.current_container())
+            .await?;
         let running_others: Vec<&Container> = containers.other_running_containers().collect();
         self.stop_all(client, &running_others).await?;
         let done = self.start_own_container(client, &own).await?;
@@ -136,13 +152,18 @@ impl Docker {
         Ok(if stopped.is_empty() {
             done
         } else {
-            EffectResult { note: format!("{}; {stopped} stopped", done.note), ..done }
+            EffectResult {
+                note: format!("{}; {stopped} stopped", done.note),
+                ..done
+            }
         })
     }
 
     async fn start(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
         let containers = self.list_containers(client, effect).await?;
-        let mut others = containers.other_running_containers().filter(|container| !container.is_of_previous_cluster());
+        let mut others = containers
+            .other_running_containers()
+            .filter(|container| !container.is_of_previous_cluster());
         if let Some(container) = others.next() {
             let node = &effect.node.id;
             return Err(EffectError::new(format!(
@@ -151,7 +172,10 @@ impl Docker {
                 container.name, self.settings.engine
             )));
         }
-        let all = client.list_all().await.map_err(|error| request_error("containers of nodes", "listed", &error))?;
+        let all = client
+            .list_all()
+            .await
+            .map_err(|error| request_error("containers of nodes", "listed", &error))?;
         let is_replaced = |container: &&Container| {
             container.state == ContainerPhase::Up
                 && container.is_of_previous_cluster()
@@ -167,23 +191,35 @@ impl Docker {
     async fn undo(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
         let containers = self.list_containers(client, effect).await?;
         // If the node has no address, the plan was to start it, so there is no previous container to restore.
-        let before =
-            if effect.node.address.is_some() { containers.previous_container() } else { PreviousContainer::Nothing };
+        let before = if effect.node.address.is_some() {
+            containers.previous_container()
+        } else {
+            PreviousContainer::Nothing
+        };
         // The plan's containers are removed last. Until the previous container is running again, their labels name it.
         for own in containers.own.iter().filter(|own| own.state == ContainerPhase::Up) {
-            client.kill(&own.id).await.map_err(|error| container_error(own, "stopped", &error))?;
+            client
+                .kill(&own.id)
+                .await
+                .map_err(|error| container_error(own, "stopped", &error))?;
         }
         let restored = match &before {
-            PreviousContainer::Nothing => {
-                Ok(EffectResult { address: None, note: "there was no previous container".to_owned() })
-            }
+            PreviousContainer::Nothing => Ok(EffectResult {
+                address: None,
+                note: "there was no previous container".to_owned(),
+            }),
             PreviousContainer::Container(before) => {
-                let unhealthy =
-                    if before.state == ContainerPhase::Up { UnhealthyPolicy::Passes } else { UnhealthyPolicy::Fails };
+                let unhealthy = if before.state == ContainerPhase::Up {
+                    UnhealthyPolicy::Passes
+                } else {
+                    UnhealthyPolicy::Fails
+                };
                 self.start_container(client, before, unhealthy, false).await
             }
         };
-        let removed = self.remove_all(client, &containers.own.iter().collect::<Vec<_>>()).await;
+        let removed = self
+            .remove_all(client, &containers.own.iter().collect::<Vec<_>>())
+            .await;
         let done = restored?;
         removed.map(|()| done)
     }
@@ -199,17 +235,26 @@ impl Docker {
             )));
         }
         self.remove_all(client, &earlier).await?;
-        Ok(EffectResult { address: None, note: removal_note(&earlier) })
+        Ok(EffectResult {
+            address: None,
+            note: removal_note(&earlier),
+        })
     }
 
     async fn stop(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
         let containers = self.list_containers(client, effect).await?;
         let all: Vec<&Container> = containers.own.iter().chain(&containers.other_containers).collect();
-        let up: Vec<&Container> =
-            all.iter().copied().filter(|container| container.state == ContainerPhase::Up).collect();
+        let up: Vec<&Container> = all
+            .iter()
+            .copied()
+            .filter(|container| container.state == ContainerPhase::Up)
+            .collect();
         self.stop_all(client, &up).await?;
         self.remove_all(client, &all).await?;
-        Ok(EffectResult { address: None, note: removal_note(&all) })
+        Ok(EffectResult {
+            address: None,
+            note: removal_note(&all),
+        })
     }
 
     /// Starts the plan's own container, and returns the new address of the node.
@@ -220,7 +265,10 @@ impl Docker {
     ) -> Result<EffectResult, EffectError> {
         // A running container was connected to all networks before its start.
         if own.state != ContainerPhase::Up && self.settings.networks.len() > 1 {
-            let details = client.inspect(&own.id).await.map_err(|error| container_error(own, "inspected", &error))?;
+            let details = client
+                .inspect(&own.id)
+                .await
+                .map_err(|error| container_error(own, "inspected", &error))?;
             let details = details.ok_or_else(|| self.unexpected_removal_error(own))?;
             for network in details.missing_networks(&self.settings.networks) {
                 let joined = client.connect_network(network, &own.id).await;
@@ -264,7 +312,10 @@ impl Docker {
             note.push_str(", at the previous address of the node");
         }
         let how = if was_up { "was already running" } else { "was started" };
-        Ok(EffectResult { address, note: format!("container {} {how} and {note}", container.name) })
+        Ok(EffectResult {
+            address,
+            note: format!("container {} {how} and {note}", container.name),
+        })
     }
 
     /// Waits until a container is running and healthy. Returns its details with a short description of its state.
@@ -278,7 +329,9 @@ impl Docker {
         let mut ran: Option<(String, Instant)> = None;
         loop {
             // If the engine does not respond now, it may do so at the next attempt.
-            let left = deadline.saturating_duration_since(sys::now()).max(LAST_CHECK_TIMEOUT_MIN);
+            let left = deadline
+                .saturating_duration_since(sys::now())
+                .max(LAST_CHECK_TIMEOUT_MIN);
             let waits_for = match client.inspect_within(&container.id, left).await {
                 Ok(None) => return Err(self.unexpected_removal_error(container)),
                 Ok(Some(details)) => match details.start_progress() {
@@ -327,8 +380,10 @@ impl Docker {
     /// Creates the error for a container that does not run properly, with the end of its log.
     async fn startup_error(&self, client: &DockerClient<'_>, container: &Container, why: &str) -> EffectError {
         let end = client.read_log_tail(&container.id).await;
-        let end =
-            end.map_or_else(|| "its log is empty or cannot be read".to_owned(), |end| format!("end of its log: {end}"));
+        let end = end.map_or_else(
+            || "its log is empty or cannot be read".to_owned(),
+            |end| format!("end of its log: {end}"),
+        );
         EffectError::new(format!(
             "container {} on the Docker engine at {}: {why}; {end}",
             container.name, self.settings.engine
@@ -336,7 +391,13 @@ impl Docker {
     }
 
     async fn stop_all(&self, client: &DockerClient<'_>, containers: &[&Container]) -> Result<(), EffectError> {
-        run_all(containers.iter().map(|container| self.stop_one(client, container)).collect()).await
+        run_all(
+            containers
+                .iter()
+                .map(|container| self.stop_one(client, container))
+                .collect(),
+        )
+        .await
     }
 
     async fn stop_one(&self, client: &DockerClient<'_>, container: &Container) -> Result<(), EffectError> {
@@ -345,7 +406,13 @@ impl Docker {
     }
 
     async fn remove_all(&self, client: &DockerClient<'_>, containers: &[&Container]) -> Result<(), EffectError> {
-        run_all(containers.iter().map(|container| self.remove_one(client, container)).collect()).await
+        run_all(
+            containers
+                .iter()
+                .map(|container| self.remove_one(client, container))
+                .collect(),
+        )
+        .await
     }
 
     /// Removes a container and waits until it is gone. Volumes of a container that an operator created are kept.
@@ -375,12 +442,22 @@ impl Docker {
             is_same
         });
         let requests: Vec<_> = {
-            let (cpu_samples, now) = (self.cpu_samples.lock().unwrap_or_else(PoisonError::into_inner), sys::now());
-            running.iter().map(|container| (container, cpu_samples.needs_cpu_limit(&container.id, now))).collect()
+            let (cpu_samples, now) = (
+                self.cpu_samples.lock().unwrap_or_else(PoisonError::into_inner),
+                sys::now(),
+            );
+            running
+                .iter()
+                .map(|container| (container, cpu_samples.needs_cpu_limit(&container.id, now)))
+                .collect()
         };
         // All at once, because engines before Docker 24 need up to a second for each response.
         let requests = requests.into_iter().map(async |(container, lacks_limit)| {
-            let config = if lacks_limit { client.host_config(&container.id, deadline).await } else { None };
+            let config = if lacks_limit {
+                client.host_config(&container.id, deadline).await
+            } else {
+                None
+            };
             (client.stats(&container.id, deadline).await, config)
         });
         let (responses, configs): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
@@ -394,7 +471,9 @@ impl Docker {
         }
         let usages = running.iter().zip(responses).map(|(container, stats)| NodeUsage {
             node: container.node.clone(),
-            cpu_percent: stats.as_ref().and_then(|stats| cpu_samples.update_cpu_percent(&container.id, stats, now)),
+            cpu_percent: stats
+                .as_ref()
+                .and_then(|stats| cpu_samples.update_cpu_percent(&container.id, stats, now)),
             memory_mb: stats.as_ref().and_then(usage::memory_mb),
             is_healthy: container.is_healthy,
             location: Some(container.location.clone()),
@@ -407,10 +486,16 @@ impl Docker {
 impl Driver for Docker {
     async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
         if effect.action == DriverAction::Probe {
-            return self.prober.probe(effect.to.as_ref(), PROBE_TIMEOUT.min(self.settings.start_timeout)).await;
+            return self
+                .prober
+                .probe(effect.to.as_ref(), PROBE_TIMEOUT.min(self.settings.start_timeout))
+                .await;
         }
         let client = self.connect().await.map_err(|error| {
-            EffectError::new(format!("action {} of node {} failed: {error}", effect.action, effect.node.id))
+            EffectError::new(format!(
+                "action {} of node {} failed: {error}",
+                effect.action, effect.node.id
+            ))
         })?;
         self.wait_for_cluster().await?;
         match effect.action {
@@ -429,18 +514,25 @@ impl Driver for Docker {
         measure: &MeasurementRequest,
     ) -> Result<Option<MeasurementResult>, EffectError> {
         let cannot = |error: DockerError| {
-            EffectError::new(format!("cannot run a speed test in the container of node {node}: {error}"))
+            EffectError::new(format!(
+                "cannot run a speed test in the container of node {node}: {error}"
+            ))
         };
         let client = self.connect().await.map_err(cannot)?;
         let mut running = client.list_node_containers(node).await.map_err(cannot)?;
         running.retain(|container| container.state == ContainerPhase::Up);
         // During a switch, this is the container of the later plan.
-        let Some(container) = running.into_iter().max_by_key(|container| (container.intent, container.created_s))
+        let Some(container) = running
+            .into_iter()
+            .max_by_key(|container| (container.intent, container.created_s))
         else {
             return Ok(None);
         };
         let limit = Duration::from_secs(u64::from(measure.within_s)) + CHECK_INTERVAL;
-        let printed = client.run_command(&container.id, &measure.command(), limit).await.map_err(cannot)?;
+        let printed = client
+            .run_command(&container.id, &measure.command(), limit)
+            .await
+            .map_err(cannot)?;
         measure.read(&printed).map(Some).map_err(EffectError::new)
     }
 
@@ -473,14 +565,19 @@ impl Driver for Docker {
 
 impl fmt::Debug for Docker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Docker").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("Docker")
+            .field("settings", &self.settings)
+            .finish_non_exhaustive()
     }
 }
 
 /// Returns true if scaling has started this node for the pool. If that was in a previous cluster, the catalog does not
 /// know the node, so that nobody would stop it.
 fn is_started_by_scaling(node: &NodeId, pool: &PoolName) -> bool {
-    let id = node.as_str().strip_prefix(pool.as_str()).and_then(|plan| plan.strip_prefix("-i"));
+    let id = node
+        .as_str()
+        .strip_prefix(pool.as_str())
+        .and_then(|plan| plan.strip_prefix("-i"));
     id.is_some_and(|plan| plan.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
@@ -502,7 +599,10 @@ async fn wait_until_removed(
 
 /// Runs all futures, some of them concurrently, and returns the first error.
 async fn run_all<F: Future<Output = Result<(), EffectError>>>(requests: Vec<F>) -> Result<(), EffectError> {
-    let outcomes: Vec<_> = stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE_MAX).collect().await;
+    let outcomes: Vec<_> = stream::iter(requests)
+        .buffer_unordered(REQUESTS_AT_ONCE_MAX)
+        .collect()
+        .await;
     outcomes.into_iter().collect()
 }
 
@@ -515,7 +615,11 @@ fn container_error(container: &Container, done: &str, error: &DockerError) -> Ef
 }
 
 fn join_names(containers: &[&Container]) -> String {
-    let names: Vec<&str> = containers.iter().take(LISTED_NAMES_MAX).map(|container| container.name.as_str()).collect();
+    let names: Vec<&str> = containers
+        .iter()
+        .take(LISTED_NAMES_MAX)
+        .map(|container| container.name.as_str())
+        .collect();
     match containers.len().saturating_sub(LISTED_NAMES_MAX) {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),
@@ -523,5 +627,9 @@ fn join_names(containers: &[&Container]) -> String {
 }
 
 fn removal_note(containers: &[&Container]) -> String {
-    if containers.is_empty() { "nothing to remove".to_owned() } else { format!("{} removed", join_names(containers)) }
+    if containers.is_empty() {
+        "nothing to remove".to_owned()
+    } else {
+        format!("{} removed", join_names(containers))
+    }
 }

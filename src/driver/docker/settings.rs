@@ -88,9 +88,16 @@ impl FromStr for EngineAddress {
         match text.split_once("://") {
             // The port is required. Without one, 80 is hardly what the user means.
             Some(("http" | "tcp", rest)) => {
-                let address: NodeAddress =
-                    rest.strip_suffix('/').unwrap_or(rest).parse().map_err(|_| EngineAddressError::Form)?;
-                if address.tls { Err(EngineAddressError::Tls) } else { Ok(Self::Http(address)) }
+                let address: NodeAddress = rest
+                    .strip_suffix('/')
+                    .unwrap_or(rest)
+                    .parse()
+                    .map_err(|_| EngineAddressError::Form)?;
+                if address.tls {
+                    Err(EngineAddressError::Tls)
+                } else {
+                    Ok(Self::Http(address))
+                }
             }
             Some(("https", _)) => Err(EngineAddressError::Tls),
             _ => Err(EngineAddressError::Form),
@@ -125,7 +132,10 @@ const PUBLISH: Text<PublishMode> = Text::new(
     "\"container\", or an IP address of this machine",
     |text| match text {
         "container" => Ok(PublishMode::Nowhere),
-        text => text.parse::<IpAddr>().map(PublishMode::At).map_err(|_| ValueError::new("it is not an IP address")),
+        text => text
+            .parse::<IpAddr>()
+            .map(PublishMode::At)
+            .map_err(|_| ValueError::new("it is not an IP address")),
     },
     |publish| match publish {
         PublishMode::Nowhere => quote(&"container"),
@@ -193,7 +203,11 @@ impl DockerSettings {
     /// Creates settings for containers of this image with the defaults: 60 s to start, 10 s to stop. `port` is the port
     /// of the node inside the container.
     pub fn of_image(image: impl Into<String>, port: u16) -> Self {
-        Self { image: image.into(), port, ..defaults(Self::read) }
+        Self {
+            image: image.into(),
+            port,
+            ..defaults(Self::read)
+        }
     }
 
     /// Returns all invalid settings.
@@ -205,7 +219,10 @@ impl DockerSettings {
             faults.add("engine", EngineAddressError::Form.to_string());
         }
         if !is_image_name(&self.image) {
-            faults.add("image", "it is not the name of an image, such as \"registry.example/name:tag\"");
+            faults.add(
+                "image",
+                "it is not the name of an image, such as \"registry.example/name:tag\"",
+            );
         }
         if self.port == 0 {
             faults.add("port", "0 is not allowed, use 1 to 65535");
@@ -220,7 +237,10 @@ impl DockerSettings {
         }
         self.find_faulty_texts(&mut faults);
         self.find_faulty_names(&mut faults);
-        if self.memory_max_bytes.is_some_and(|bytes| bytes < MEMORY_BYTES_MIN || i64::try_from(bytes).is_err()) {
+        if self
+            .memory_max_bytes
+            .is_some_and(|bytes| bytes < MEMORY_BYTES_MIN || i64::try_from(bytes).is_err())
+        {
             faults.add(
                 "memory_max_mb",
                 format!("write 7 or more: Docker needs at least {MEMORY_BYTES_MIN} bytes (6 MiB)"),
@@ -270,7 +290,10 @@ impl DockerSettings {
                 faults.add(&key, "it is not the name of a network");
             }
             if NETWORKS_WITHOUT_ADDRESS.contains(&network.as_str()) || network.starts_with("container:") {
-                faults.add(&key, format!("in the network {network}, a container has no address of its own"));
+                faults.add(
+                    &key,
+                    format!("in the network {network}, a container has no address of its own"),
+                );
             }
             if self.networks[..at].contains(network) {
                 faults.add(&key, "it is listed twice");
@@ -288,9 +311,14 @@ impl DockerSettings {
         faults.check_count("capabilities", self.capabilities.len(), ENTRIES_MAX);
         for (at, capability) in self.capabilities.iter().enumerate() {
             if !is_name(capability)
-                || !capability.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_')
+                || !capability
+                    .bytes()
+                    .all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_')
             {
-                faults.add(&format!("capabilities[{at}]"), "it is not the name of a capability, such as \"NET_ADMIN\"");
+                faults.add(
+                    &format!("capabilities[{at}]"),
+                    "it is not the name of a capability, such as \"NET_ADMIN\"",
+                );
             }
         }
     }
@@ -340,7 +368,10 @@ struct DockerSettingsErrors(Vec<DockerSettingsError>);
 
 impl DockerSettingsErrors {
     fn add(&mut self, key: &str, why: impl Into<String>) {
-        self.0.push(DockerSettingsError { key: key.to_owned(), why: why.into() });
+        self.0.push(DockerSettingsError {
+            key: key.to_owned(),
+            why: why.into(),
+        });
     }
 
     fn check_count(&mut self, key: &str, count: usize, max: usize) {
@@ -386,11 +417,21 @@ mod tests {
             ("tcp://Proxy:2375/", "http://proxy:2375"),
             ("http://[::1]:2375", "http://[::1]:2375"),
         ] {
-            assert_eq!(text.parse::<EngineAddress>().map(|engine| engine.to_string()), Ok(shown.to_owned()), "{text}");
+            assert_eq!(
+                text.parse::<EngineAddress>().map(|engine| engine.to_string()),
+                Ok(shown.to_owned()),
+                "{text}"
+            );
         }
-        for text in
-            ["", "run/docker.sock", "unix://docker.sock", "http://proxy", "http://https://a", "ssh://a:1", "a:1"]
-        {
+        for text in [
+            "",
+            "run/docker.sock",
+            "unix://docker.sock",
+            "http://proxy",
+            "http://https://a",
+            "ssh://a:1",
+            "a:1",
+        ] {
             assert!(text.parse::<EngineAddress>().is_err(), "{text}");
         }
         assert_eq!("https://a:2376".parse::<EngineAddress>(), Err(EngineAddressError::Tls));
@@ -398,9 +439,15 @@ mod tests {
 
     #[test]
     fn all_invalid_settings_are_reported_together() {
-        assert_eq!(DockerSettings::of_image("registry.example:5000/a/exit-node:1.2", 8000).faults(), []);
+        assert_eq!(
+            DockerSettings::of_image("registry.example:5000/a/exit-node:1.2", 8000).faults(),
+            []
+        );
         let texts = |pairs: &[(&str, &str)]| {
-            pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect::<BTreeMap<_, _>>()
+            pairs
+                .iter()
+                .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+                .collect::<BTreeMap<_, _>>()
         };
         let faulty = DockerSettings {
             engine: EngineAddress::Socket("docker.sock".into()),

@@ -108,12 +108,19 @@ impl ContainerTemplate {
 
 impl ContainerVariable {
     fn resolve_value(&self, effect: &Effect) -> Result<String, String> {
-        let server =
-            || effect.to.as_ref().ok_or_else(|| format!("{self} has no value: plan {} has no server", effect.intent));
+        let server = || {
+            effect
+                .to
+                .as_ref()
+                .ok_or_else(|| format!("{self} has no value: plan {} has no server", effect.intent))
+        };
         let address = |server: &EffectServer| {
             let read = server.address.parse::<ServerAddress>();
             read.map_err(|error| {
-                format!("{self} has no value: the address of server {} is invalid: {error}", server.id)
+                format!(
+                    "{self} has no value: the address of server {} is invalid: {error}",
+                    server.id
+                )
             })
         };
         Ok(match self {
@@ -133,7 +140,8 @@ impl ContainerVariable {
             Self::ServerLabel(label) => {
                 let server = server()?;
                 let text = server.labels.get(&**label);
-                text.ok_or_else(|| format!("{self} has no value: server {} has no such label", server.id))?.to_string()
+                text.ok_or_else(|| format!("{self} has no value: server {} has no such label", server.id))?
+                    .to_string()
             }
             Self::Node => effect.node.id.to_string(),
             Self::Pool => effect.node.pool.to_string(),
@@ -148,7 +156,10 @@ impl fmt::Display for ContainerVariable {
         match self {
             Self::ServerLabel(label) => write!(f, "{{{LABEL}{label}}}"),
             plain => {
-                let word = WORDS.iter().find(|(_, candidate)| candidate == plain).map_or("", |(word, _)| word);
+                let word = WORDS
+                    .iter()
+                    .find(|(_, candidate)| candidate == plain)
+                    .map_or("", |(word, _)| word);
                 write!(f, "{{{word}}}")
             }
         }
@@ -162,7 +173,11 @@ impl FromStr for ContainerVariable {
         if let Some(label) = word.strip_prefix(LABEL).filter(|label| !label.is_empty()) {
             return Ok(Self::ServerLabel(label.into()));
         }
-        WORDS.into_iter().find(|(candidate, _)| *candidate == word).map(|(_, word)| word).ok_or(())
+        WORDS
+            .into_iter()
+            .find(|(candidate, _)| *candidate == word)
+            .map(|(_, word)| word)
+            .ok_or(())
     }
 }
 
@@ -189,8 +204,10 @@ impl FromStr for ContainerTemplate {
                 rest = after;
                 continue;
             }
-            let (word, after) =
-                behind.split_once('}').filter(|_| brace == "{").ok_or(ContainerTemplateError::Brace { at })?;
+            let (word, after) = behind
+                .split_once('}')
+                .filter(|_| brace == "{")
+                .ok_or(ContainerTemplateError::Brace { at })?;
             let word = word.parse().map_err(|()| ContainerTemplateError::Unknown { at })?;
             if !plain.is_empty() {
                 pieces.push(ContainerTemplatePart::Text(std::mem::take(&mut plain).into()));
@@ -220,7 +237,9 @@ mod tests {
     use crate::effect::DriverAction;
 
     fn filled(text: &str, effect: &Effect) -> Result<String, String> {
-        text.parse::<ContainerTemplate>().unwrap_or_else(|error| panic!("{text}: {error}")).fill(effect)
+        text.parse::<ContainerTemplate>()
+            .unwrap_or_else(|error| panic!("{text}: {error}"))
+            .fill(effect)
     }
 
     #[test]
@@ -251,22 +270,53 @@ mod tests {
             filled("a {server.host}", &effect).unwrap_err(),
             "{server.host} has no value: plan i42 has no server"
         );
-        assert_eq!(filled("{node}", &effect).as_deref(), Ok("us-1"), "this template needs no server");
+        assert_eq!(
+            filled("{node}", &effect).as_deref(),
+            Ok("us-1"),
+            "this template needs no server"
+        );
         effect.to = Some(server("vpn-3", "10.0.0.3", &[]));
         let no_port = filled("{server.port}", &effect).unwrap_err();
-        assert!(no_port.contains("{server.port}") && no_port.contains("vpn-3 has no port"), "{no_port}");
+        assert!(
+            no_port.contains("{server.port}") && no_port.contains("vpn-3 has no port"),
+            "{no_port}"
+        );
         let no_label = filled("{server.labels.config}", &effect).unwrap_err();
-        assert!(no_label.contains("{server.labels.config}") && no_label.contains("no such label"), "{no_label}");
+        assert!(
+            no_label.contains("{server.labels.config}") && no_label.contains("no such label"),
+            "{no_label}"
+        );
         effect.to = Some(server("vpn-3", "a b", &[]));
-        assert!(filled("{server.host}", &effect).unwrap_err().contains("the address of server vpn-3"));
+        assert!(
+            filled("{server.host}", &effect)
+                .unwrap_err()
+                .contains("the address of server vpn-3")
+        );
     }
 
     #[test]
     fn syntax_errors_name_the_position_and_not_the_text() {
-        assert_eq!("{nodes}".parse::<ContainerTemplate>(), Err(ContainerTemplateError::Unknown { at: 1 }));
-        assert_eq!("ä {server.labels.}".parse::<ContainerTemplate>(), Err(ContainerTemplateError::Unknown { at: 3 }));
-        for (text, at) in [("{", 1), ("}", 1), ("{node", 1), ("node}", 5), ("a}b{c}", 2), ("{node}}", 7)] {
-            assert_eq!(text.parse::<ContainerTemplate>(), Err(ContainerTemplateError::Brace { at }), "{text}");
+        assert_eq!(
+            "{nodes}".parse::<ContainerTemplate>(),
+            Err(ContainerTemplateError::Unknown { at: 1 })
+        );
+        assert_eq!(
+            "ä {server.labels.}".parse::<ContainerTemplate>(),
+            Err(ContainerTemplateError::Unknown { at: 3 })
+        );
+        for (text, at) in [
+            ("{", 1),
+            ("}", 1),
+            ("{node", 1),
+            ("node}", 5),
+            ("a}b{c}", 2),
+            ("{node}}", 7),
+        ] {
+            assert_eq!(
+                text.parse::<ContainerTemplate>(),
+                Err(ContainerTemplateError::Brace { at }),
+                "{text}"
+            );
         }
         assert_eq!("a\0b".parse::<ContainerTemplate>(), Err(ContainerTemplateError::Zero));
         assert_eq!(

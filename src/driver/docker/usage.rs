@@ -50,12 +50,20 @@ impl UsageSamples {
 
     /// Returns true if the limit of this container must be requested from the engine.
     pub(super) fn needs_cpu_limit(&self, id: &str, now: Instant) -> bool {
-        self.limits.get(id).is_none_or(|limit| now.saturating_duration_since(limit.at) >= LIMIT_LIFETIME)
+        self.limits
+            .get(id)
+            .is_none_or(|limit| now.saturating_duration_since(limit.at) >= LIMIT_LIFETIME)
     }
 
     /// Stores the CPU limit of a container.
     pub(super) fn set_cpu_limit(&mut self, id: &str, config: &HostConfig, now: Instant) {
-        self.limits.insert(id.to_owned(), CpuLimit { at: now, cpus: cpu_limit(config) });
+        self.limits.insert(
+            id.to_owned(),
+            CpuLimit {
+                at: now,
+                cpus: cpu_limit(config),
+            },
+        );
     }
 
     /// Returns the CPU usage of a container since the last call, in percent of the processors that it may use. Returns
@@ -77,19 +85,25 @@ impl UsageSamples {
         }
         // The counter is lower than before if the container was restarted.
         let used = sample.container_ns.checked_sub(last.container_ns);
-        let passed = sample.machine_ns.checked_sub(last.machine_ns).filter(|&passed| passed > 0);
-        let cpu_percent = used.zip(passed).zip(self.limits.get(id)).and_then(|((used, passed), limit)| {
-            #[expect(clippy::cast_precision_loss, reason = "a percentage needs few digits")]
-            let share = used as f64 / passed as f64;
-            // Share of the machine, divided by the part of it that the container may use. It can exceed 100 % for a
-            // moment, because the usage of an earlier quota period may be counted late.
-            let machine = cpu_stats.online_cpus.filter(|&cpus| cpus > 0).map(f64::from);
-            let part = match limit.cpus {
-                Some(cpus) => (cpus / machine?).min(1.0),
-                None => 1.0,
-            };
-            Some((share * 100.0 / part).min(100.0))
-        });
+        let passed = sample
+            .machine_ns
+            .checked_sub(last.machine_ns)
+            .filter(|&passed| passed > 0);
+        let cpu_percent = used
+            .zip(passed)
+            .zip(self.limits.get(id))
+            .and_then(|((used, passed), limit)| {
+                #[expect(clippy::cast_precision_loss, reason = "a percentage needs few digits")]
+                let share = used as f64 / passed as f64;
+                // Share of the machine, divided by the part of it that the container may use. It can exceed 100 % for a
+                // moment, because the usage of an earlier quota period may be counted late.
+                let machine = cpu_stats.online_cpus.filter(|&cpus| cpus > 0).map(f64::from);
+                let part = match limit.cpus {
+                    Some(cpus) => (cpus / machine?).min(1.0),
+                    None => 1.0,
+                };
+                Some((share * 100.0 / part).min(100.0))
+            });
         self.samples.insert(id.to_owned(), CpuSample { cpu_percent, ..sample });
         cpu_percent
     }
@@ -97,7 +111,13 @@ impl UsageSamples {
 
 /// Returns the maximum number of processors that a container may use, or `None` for all.
 fn cpu_limit(config: &HostConfig) -> Option<f64> {
-    let HostConfig { nano_cpus, cpu_quota, cpu_period, cpuset_cpus, .. } = config;
+    let HostConfig {
+        nano_cpus,
+        cpu_quota,
+        cpu_period,
+        cpuset_cpus,
+        ..
+    } = config;
     #[expect(clippy::cast_precision_loss, reason = "a percentage needs few digits")]
     let ratio = |of: i64, to: i64| of as f64 / to as f64;
     let positive = |number: &Option<i64>| number.filter(|&number| number > 0);
@@ -120,7 +140,10 @@ fn count_cpus_in_set(set: &str) -> Option<f64> {
 /// Returns the memory of a container in MB, without caches that can be freed.
 pub(super) fn memory_mb(stats: &ContainerStatsResponse) -> Option<f64> {
     let ContainerMemoryStats { usage, stats } = stats.memory_stats.as_ref()?;
-    let cache = stats.as_ref().and_then(|stats| CACHES.iter().find_map(|name| stats.get(*name))).copied();
+    let cache = stats
+        .as_ref()
+        .and_then(|stats| CACHES.iter().find_map(|name| stats.get(*name)))
+        .copied();
     #[expect(clippy::cast_precision_loss, reason = "millions need few digits")]
     let bytes = (*usage)?.saturating_sub(cache.unwrap_or_default()) as f64;
     Some(bytes / 1e6)
@@ -134,7 +157,9 @@ mod tests {
     use super::*;
 
     fn stats(container_ns: u64, machine_ns: u64) -> ContainerStatsResponse {
-        let cpu_usage = ContainerCpuUsage { total_usage: Some(container_ns) };
+        let cpu_usage = ContainerCpuUsage {
+            total_usage: Some(container_ns),
+        };
         ContainerStatsResponse {
             cpu_stats: Some(ContainerCpuStats {
                 cpu_usage: Some(cpu_usage),
@@ -152,9 +177,16 @@ mod tests {
         samples.set_cpu_limit("a", &HostConfig::default(), began);
         let after = |ms| began + Duration::from_millis(ms);
         const S: u64 = 1_000_000_000;
-        assert_eq!(samples.update_cpu_percent("a", &stats(0, 100 * S), began), None, "one sample is not enough");
+        assert_eq!(
+            samples.update_cpu_percent("a", &stats(0, 100 * S), began),
+            None,
+            "one sample is not enough"
+        );
         // Four cores have four seconds of CPU time in one second; the container used 1.5 of them.
-        assert_eq!(samples.update_cpu_percent("a", &stats(S * 3 / 2, 104 * S), after(1_000)), Some(37.5));
+        assert_eq!(
+            samples.update_cpu_percent("a", &stats(S * 3 / 2, 104 * S), after(1_000)),
+            Some(37.5)
+        );
         assert_eq!(
             samples.update_cpu_percent("a", &stats(S * 2, 104 * S + 1), after(1_010)),
             Some(37.5),
@@ -170,7 +202,10 @@ mod tests {
             None,
             "the CPU time of the machine has not increased"
         );
-        assert_eq!(samples.update_cpu_percent("a", &ContainerStatsResponse::default(), after(4_000)), None);
+        assert_eq!(
+            samples.update_cpu_percent("a", &ContainerStatsResponse::default(), after(4_000)),
+            None
+        );
         samples.retain_containers(&HashSet::from(["b"]));
         assert_eq!(
             samples.update_cpu_percent("a", &stats(2 * S, 112 * S), after(5_000)),
@@ -183,9 +218,19 @@ mod tests {
     fn cpu_usage_is_relative_to_the_limit_of_the_container() {
         const S: u64 = 1_000_000_000;
         let began = sys::now();
-        let milli = |milli: i64| HostConfig { nano_cpus: Some(milli * 1_000_000), ..HostConfig::default() };
-        let quota = |quota, period| HostConfig { cpu_quota: Some(quota), cpu_period: period, ..HostConfig::default() };
-        let set = |set: &str| HostConfig { cpuset_cpus: Some(set.to_owned()), ..HostConfig::default() };
+        let milli = |milli: i64| HostConfig {
+            nano_cpus: Some(milli * 1_000_000),
+            ..HostConfig::default()
+        };
+        let quota = |quota, period| HostConfig {
+            cpu_quota: Some(quota),
+            cpu_period: period,
+            ..HostConfig::default()
+        };
+        let set = |set: &str| HostConfig {
+            cpuset_cpus: Some(set.to_owned()),
+            ..HostConfig::default()
+        };
         // The container used half a second of CPU time in one second, on four cores.
         for (config, percent) in [
             (HostConfig::default(), 12.5),
@@ -200,12 +245,20 @@ mod tests {
             (set("0-1, 3"), 100.0 / 6.0),
             (set(""), 12.5),
             (set("3-1"), 12.5),
-            (HostConfig { cpuset_cpus: Some("0,1".to_owned()), ..milli(1_000) }, 50.0),
+            (
+                HostConfig {
+                    cpuset_cpus: Some("0,1".to_owned()),
+                    ..milli(1_000)
+                },
+                50.0,
+            ),
         ] {
             let mut samples = UsageSamples::default();
             samples.set_cpu_limit("a", &config, began);
             samples.update_cpu_percent("a", &stats(0, 0), began);
-            let found = samples.update_cpu_percent("a", &stats(S / 2, 4 * S), began + Duration::from_secs(1)).unwrap();
+            let found = samples
+                .update_cpu_percent("a", &stats(S / 2, 4 * S), began + Duration::from_secs(1))
+                .unwrap();
             assert!((found - percent).abs() < 1e-9, "{found}, not {percent}: {config:?}");
         }
         let mut samples = UsageSamples::default();
@@ -240,7 +293,10 @@ mod tests {
             }),
             ..ContainerStatsResponse::default()
         };
-        assert_eq!(memory_mb(&with(&[("inactive_file", 20_000_000), ("cache", 40_000_000)])), Some(30.0));
+        assert_eq!(
+            memory_mb(&with(&[("inactive_file", 20_000_000), ("cache", 40_000_000)])),
+            Some(30.0)
+        );
         assert_eq!(memory_mb(&with(&[("cache", 60_000_000)])), Some(0.0));
         assert_eq!(memory_mb(&with(&[])), Some(50.0));
         assert_eq!(memory_mb(&ContainerStatsResponse::default()), None);

@@ -67,7 +67,9 @@ impl DockerTransport {
         let unreachable = |error: BoxError| EngineError::Unreachable(error.to_string());
         let (stream, host): (BoxedStream, _) = match &self.engine {
             EngineAddress::Socket(path) => {
-                let stream = UnixStream::connect(path).await.map_err(|error| unreachable(error.into()))?;
+                let stream = UnixStream::connect(path)
+                    .await
+                    .map_err(|error| unreachable(error.into()))?;
                 (Box::new(stream), "docker".to_owned())
             }
             EngineAddress::Http(address) => {
@@ -95,7 +97,9 @@ impl DockerTransport {
 /// Lets a connection fail if the other machine is gone. The stream of events has no data for days, and would not notice
 /// a crash of the machine, or a firewall that has forgotten the connection.
 fn enable_keepalive(stream: &TcpStream) {
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_TIME)
+        .with_interval(KEEPALIVE_INTERVAL);
     let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }
 
@@ -112,7 +116,10 @@ mod tests {
         enable_keepalive(&stream);
         let socket = SockRef::from(&stream);
         assert!(socket.keepalive().unwrap());
-        let times = (socket.tcp_keepalive_time().unwrap(), socket.tcp_keepalive_interval().unwrap());
+        let times = (
+            socket.tcp_keepalive_time().unwrap(),
+            socket.tcp_keepalive_interval().unwrap(),
+        );
         assert_eq!(times, (KEEPALIVE_TIME, KEEPALIVE_INTERVAL));
     }
 }

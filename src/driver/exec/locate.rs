@@ -74,7 +74,10 @@ impl Locator {
         program: &Program,
         publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync),
     ) {
-        let program = Program { timeout: program.timeout.min(TIMEOUT_MAX), ..program.clone() };
+        let program = Program {
+            timeout: program.timeout.min(TIMEOUT_MAX),
+            ..program.clone()
+        };
         let secrets: Vec<String> = program.environment.values().cloned().collect();
         let (mut located, mut located_at) = (LocatedNodes::default(), None);
         let mut is_failing = false;
@@ -82,7 +85,10 @@ impl Locator {
             let began = sys::now();
             let found = run_locate_command(&program).await.map_err(|why| {
                 let path = program.command.first().map_or("", String::as_str);
-                sanitize_line(&remove_secrets(&format!("command {path}, called to locate nodes: {why}"), &secrets))
+                sanitize_line(&remove_secrets(
+                    &format!("command {path}, called to locate nodes: {why}"),
+                    &secrets,
+                ))
             });
             match &found {
                 Ok(nodes) => {
@@ -135,22 +141,32 @@ fn parse_nodes(ended: &CommandResult) -> Result<NodeAddresses, String> {
     let LocateOutput { nodes, error } =
         output.map_err(|error| format!("it succeeded, but its output is not the expected JSON: {error}"))?;
     if let Some(error) = error {
-        return Err(if error.trim().is_empty() { "it reported a failure without a reason".to_owned() } else { error });
+        return Err(if error.trim().is_empty() {
+            "it reported a failure without a reason".to_owned()
+        } else {
+            error
+        });
     }
     let nodes = nodes.ok_or("it succeeded, but its output has no `nodes`")?;
     if nodes.len() > LOCATED_CONTAINERS_MAX {
-        return Err(format!("it printed {} nodes; the maximum is {LOCATED_CONTAINERS_MAX}", nodes.len()));
+        return Err(format!(
+            "it printed {} nodes; the maximum is {LOCATED_CONTAINERS_MAX}",
+            nodes.len()
+        ));
     }
     let mut by_address: BTreeMap<SocketAddr, NodeId> = BTreeMap::new();
     for (node, text) in nodes {
-        let address: NodeAddress =
-            text.parse().map_err(|error| format!("it printed an invalid address for node {node}: {error}"))?;
+        let address: NodeAddress = text
+            .parse()
+            .map_err(|error| format!("it printed an invalid address for node {node}: {error}"))?;
         // A name may already have the address of another node, or still the old one.
         let address = address.literal().ok_or_else(|| {
             format!("it printed the host name {text:?} for node {node}; it must print the current IP address")
         })?;
         if address.ip().is_unspecified() || address.port() == 0 {
-            return Err(format!("it printed {address} for node {node}, at which nobody can reach the node"));
+            return Err(format!(
+                "it printed {address} for node {node}, at which nobody can reach the node"
+            ));
         }
         if let Some(other) = by_address.insert(address, node.clone()) {
             return Err(format!("it printed the address {address} for both {other} and {node}"));
@@ -161,7 +177,10 @@ fn parse_nodes(ended: &CommandResult) -> Result<NodeAddresses, String> {
 
 /// Returns the location of a node that is reachable at a single address.
 fn addresses_with_only(address: SocketAddr) -> ContainerAddresses {
-    ContainerAddresses { networks: Vec::new(), published: vec![address] }
+    ContainerAddresses {
+        networks: Vec::new(),
+        published: vec![address],
+    }
 }
 
 impl LocatedNodes {
@@ -180,7 +199,8 @@ impl LocatedNodes {
                 address != Some(*former) && now.saturating_duration_since(*left) < FORMER_ADDRESS_LIFETIME
             });
         }
-        self.0.retain(|_, node| node.address.is_some() || !node.before.is_empty());
+        self.0
+            .retain(|_, node| node.address.is_some() || !node.before.is_empty());
     }
 
     /// Returns the locations of all nodes. `is_current`: the last run of the command succeeded. `located_at`: the time
@@ -189,7 +209,11 @@ impl LocatedNodes {
         let locations = self.0.iter().map(|(id, node)| ContainerLocation {
             node: id.clone(),
             location: node.address.map(addresses_with_only).unwrap_or_default(),
-            before: node.before.iter().map(|(address, _)| addresses_with_only(*address)).collect(),
+            before: node
+                .before
+                .iter()
+                .map(|(address, _)| addresses_with_only(*address))
+                .collect(),
             shares_network: false,
             is_current,
             located_at,
@@ -207,12 +231,19 @@ mod tests {
     use crate::location::{ContainerLocations, ContainerPresence};
 
     fn addresses(nodes: &[(&str, &str)]) -> NodeAddresses {
-        nodes.iter().map(|(node, address)| (node.parse().unwrap(), address.parse().unwrap())).collect()
+        nodes
+            .iter()
+            .map(|(node, address)| (node.parse().unwrap(), address.parse().unwrap()))
+            .collect()
     }
 
     fn parse(code: i32, stdout: &str) -> Result<NodeAddresses, String> {
         let status = ExitStatus::from_raw(code << 8);
-        parse_nodes(&CommandResult { status, stdout: stdout.into(), stderr: b"no access\n".to_vec() })
+        parse_nodes(&CommandResult {
+            status,
+            stdout: stdout.into(),
+            stderr: b"no access\n".to_vec(),
+        })
     }
 
     #[test]
@@ -226,10 +257,26 @@ mod tests {
             (0, "{}", "no `nodes`"),
             (0, r#"{"node": {}}"#, "unknown field"),
             (0, r#"{"nodes": {"us 1": "10.0.1.10:3128"}}"#, "not the expected JSON"),
-            (0, r#"{"nodes": {"us-1": "10.0.1.10"}}"#, "invalid address for node us-1"),
-            (0, r#"{"nodes": {"us-1": "vpn.example:3128"}}"#, "must print the current IP address"),
-            (0, r#"{"nodes": {"a": "10.0.1.10:1", "b": "10.0.1.10:1"}}"#, "10.0.1.10:1 for both a and b"),
-            (0, r#"{"nodes": {"us-1": "0.0.0.0:3128"}}"#, "0.0.0.0:3128 for node us-1"),
+            (
+                0,
+                r#"{"nodes": {"us-1": "10.0.1.10"}}"#,
+                "invalid address for node us-1",
+            ),
+            (
+                0,
+                r#"{"nodes": {"us-1": "vpn.example:3128"}}"#,
+                "must print the current IP address",
+            ),
+            (
+                0,
+                r#"{"nodes": {"a": "10.0.1.10:1", "b": "10.0.1.10:1"}}"#,
+                "10.0.1.10:1 for both a and b",
+            ),
+            (
+                0,
+                r#"{"nodes": {"us-1": "0.0.0.0:3128"}}"#,
+                "0.0.0.0:3128 for node us-1",
+            ),
             (0, r#"{"error": "no VPN"}"#, "no VPN"),
             (3, r#"{"error": "no VPN"}"#, "exit status: 3: no VPN"),
             (3, r#"{"nodes": {}}"#, "exit status: 3: no access"),
@@ -237,7 +284,9 @@ mod tests {
             let error = parse(code, stdout).unwrap_err();
             assert!(error.contains(expected), "{stdout}: {error}");
         }
-        let many: Vec<String> = (0..=LOCATED_CONTAINERS_MAX).map(|n| format!("\"n{n}\": \"10.0.0.1:80\"")).collect();
+        let many: Vec<String> = (0..=LOCATED_CONTAINERS_MAX)
+            .map(|n| format!("\"n{n}\": \"10.0.0.1:80\""))
+            .collect();
         let error = parse(0, &format!("{{\"nodes\": {{{}}}}}", many.join(","))).unwrap_err();
         assert!(error.contains("it printed 1001 nodes"), "{error}");
     }
@@ -251,14 +300,34 @@ mod tests {
         };
         let (here, gone) = (Some(ContainerPresence::Here), Some(ContainerPresence::Gone));
         nodes.apply_addresses(&addresses(&[("fr", "10.0.0.1:80"), ("de", "10.0.0.2:80")]), start);
-        assert_eq!((presence(&nodes, "fr", "10.0.0.1:80"), presence(&nodes, "fr", "10.0.0.2:80")), (here, gone));
+        assert_eq!(
+            (
+                presence(&nodes, "fr", "10.0.0.1:80"),
+                presence(&nodes, "fr", "10.0.0.2:80")
+            ),
+            (here, gone)
+        );
 
         nodes.apply_addresses(&addresses(&[("fr", "10.0.0.2:80")]), start + INTERVAL);
-        assert_eq!((presence(&nodes, "fr", "10.0.0.1:80"), presence(&nodes, "fr", "10.0.0.2:80")), (gone, here));
+        assert_eq!(
+            (
+                presence(&nodes, "fr", "10.0.0.1:80"),
+                presence(&nodes, "fr", "10.0.0.2:80")
+            ),
+            (gone, here)
+        );
         assert_eq!(presence(&nodes, "de", "10.0.0.2:80"), gone, "the node has stopped");
-        assert!(nodes.list_locations(false, None).iter().all(|location| !location.is_current));
+        assert!(
+            nodes
+                .list_locations(false, None)
+                .iter()
+                .all(|location| !location.is_current)
+        );
 
-        nodes.apply_addresses(&addresses(&[("fr", "10.0.0.2:80")]), start + INTERVAL + FORMER_ADDRESS_LIFETIME);
+        nodes.apply_addresses(
+            &addresses(&[("fr", "10.0.0.2:80")]),
+            start + INTERVAL + FORMER_ADDRESS_LIFETIME,
+        );
         assert_eq!(presence(&nodes, "fr", "10.0.0.1:80"), None);
         assert_eq!(nodes.0.len(), 1, "a node that stopped long ago is forgotten");
     }

@@ -87,7 +87,11 @@ impl Exec {
     /// Creates a driver. The settings are not checked here, but by each effect and by [`Driver::usage`].
     pub fn new(mut settings: ExecSettings) -> Self {
         settings.program.timeout = settings.program.timeout.min(TIMEOUT_MAX);
-        Self { settings, prober: ServerProber::new(NameResolver::from_system_files()), locator: Locator::default() }
+        Self {
+            settings,
+            prober: ServerProber::new(NameResolver::from_system_files()),
+            locator: Locator::default(),
+        }
     }
 
     /// Limits the addresses to which probes connect.
@@ -168,7 +172,11 @@ impl Driver for Exec {
 
     /// Checks that the command can be run, and returns the nodes that it located last.
     async fn usage(&self) -> Result<Vec<NodeUsage>, EffectError> {
-        self.settings.program.check_executable().await.map_err(|why| EffectError::new(sanitize_line(&why)))?;
+        self.settings
+            .program
+            .check_executable()
+            .await
+            .map_err(|why| EffectError::new(sanitize_line(&why)))?;
         self.locator.latest_nodes()
     }
 
@@ -194,7 +202,13 @@ fn try_lock_file(path: &Path) -> io::Result<Option<File>> {
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
     // The content belongs to the process that has the lock, so it is not changed before.
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(file)),
         Err(Errno::WOULDBLOCK) => Ok(None),
@@ -208,26 +222,42 @@ fn parse_outcome(ended: &CommandResult) -> Result<EffectResult, String> {
     let printed = stdout.trim_ascii();
     let output = (!printed.is_empty()).then(|| serde_json::from_slice::<CommandOutput>(printed));
     if !status.success() {
-        return Err(describe_failure(ended, output.and_then(Result::ok).and_then(|output| output.error)));
+        return Err(describe_failure(
+            ended,
+            output.and_then(Result::ok).and_then(|output| output.error),
+        ));
     }
-    let Some(output) = output else { return Ok(EffectResult::default()) };
+    let Some(output) = output else {
+        return Ok(EffectResult::default());
+    };
     let CommandOutput { address, note, error } =
         output.map_err(|error| format!("it succeeded, but its output is not the expected JSON: {error}"))?;
     if let Some(error) = error {
-        return Err(if error.trim().is_empty() { "it reported a failure without a reason".to_owned() } else { error });
+        return Err(if error.trim().is_empty() {
+            "it reported a failure without a reason".to_owned()
+        } else {
+            error
+        });
     }
     let address = address.map(|text| {
         let read = text.parse::<NodeAddress>();
         read.map_err(|error| format!("it succeeded, but printed an invalid address: {error}"))
     });
     let address = address.transpose()?.map(|address| address.to_string());
-    Ok(EffectResult { address, note: sanitize_line(&note.unwrap_or_default()) })
+    Ok(EffectResult {
+        address,
+        note: sanitize_line(&note.unwrap_or_default()),
+    })
 }
 
 /// Describes why a command has failed: by the `error` that it printed, or else by its last line on standard error.
 fn describe_failure(ended: &CommandResult, error: Option<String>) -> String {
     let (status, complaint) = (ended.status, error.unwrap_or_else(|| ended.last_stderr_line()));
-    if complaint.is_empty() { status.to_string() } else { format!("{status}: {complaint}") }
+    if complaint.is_empty() {
+        status.to_string()
+    } else {
+        format!("{status}: {complaint}")
+    }
 }
 
 #[cfg(test)]

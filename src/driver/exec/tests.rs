@@ -66,7 +66,9 @@ impl Setup {
     /// Returns the processes whose ids the script wrote to the file `processes`.
     fn processes(&self) -> Vec<Pid> {
         let ids = self.read("processes");
-        ids.lines().map(|id| Pid::from_raw(id.parse().unwrap()).unwrap()).collect()
+        ids.lines()
+            .map(|id| Pid::from_raw(id.parse().unwrap()).unwrap())
+            .collect()
     }
 }
 
@@ -88,13 +90,19 @@ fn settings(folder: &Path) -> ExecSettings {
         environment: BTreeMap::from([("FOLDER".to_owned(), text(folder))]),
         timeout: Duration::from_secs(60),
     };
-    ExecSettings { program, probes: false, locates: false, folder: folder.join("driver") }
+    ExecSettings {
+        program,
+        probes: false,
+        locates: false,
+        folder: folder.join("driver"),
+    }
 }
 
 /// Returns whether a process is running. Zombies do not count.
 fn is_running(process: Pid) -> bool {
     let stat = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['Z', 'X']))
+    stat.rsplit_once(") ")
+        .is_some_and(|(_, state)| !state.starts_with(['Z', 'X']))
 }
 
 /// Saves its input and its process id, and waits for the file `go` between the log entries `began` and `ended`.
@@ -109,7 +117,10 @@ const WAITING_SCRIPT: &str = r#"
 #[tokio::test]
 async fn the_command_reads_the_effect_as_json() {
     let setup = Setup::new(r#"cat > "$FOLDER/input""#);
-    let sent = Effect { again: true, ..effect((2, 7), DriverAction::Switch) };
+    let sent = Effect {
+        again: true,
+        ..effect((2, 7), DriverAction::Switch)
+    };
     assert_eq!(setup.exec().act(&sent).await, Ok(EffectResult::default()));
     let input: serde_json::Value = serde_json::from_str(&setup.read("input")).unwrap();
     let expected = serde_json::json!({
@@ -123,7 +134,11 @@ async fn the_command_reads_the_effect_as_json() {
     });
     assert_eq!(input, expected);
     // A shorter input must not end with the rest of the longer one before it.
-    let short = Effect { from: None, to: None, ..sent };
+    let short = Effect {
+        from: None,
+        to: None,
+        ..sent
+    };
     assert_eq!(setup.exec().act(&short).await, Ok(EffectResult::default()));
     assert_eq!(serde_json::from_str::<Effect>(&setup.read("input")).unwrap(), short);
 }
@@ -142,7 +157,10 @@ async fn the_command_inherits_nothing_from_the_peer() {
     let environment = setup.read("environment");
     let mut names: Vec<_> = environment.lines().filter_map(|line| line.split_once('=')).collect();
     names.sort_unstable();
-    assert_eq!(names, [("FOLDER", setup.folder.path().to_str().unwrap()), ("PATH", PATH)]);
+    assert_eq!(
+        names,
+        [("FOLDER", setup.folder.path().to_str().unwrap()), ("PATH", PATH)]
+    );
     assert_eq!(setup.read("where"), "/\n");
     let stat = setup.read("stat");
     let (id, rest) = stat.split_once(" (").unwrap();
@@ -154,8 +172,14 @@ async fn the_command_inherits_nothing_from_the_peer() {
 async fn path_in_the_settings_replaces_the_default_path() {
     let setup = Setup::new(r#"echo "$PATH" > "$FOLDER/path""#);
     let mut settings = setup.settings();
-    settings.program.environment.insert("PATH".to_owned(), "/nowhere".to_owned());
-    Exec::new(settings).act(&effect((2, 7), DriverAction::Switch)).await.unwrap();
+    settings
+        .program
+        .environment
+        .insert("PATH".to_owned(), "/nowhere".to_owned());
+    Exec::new(settings)
+        .act(&effect((2, 7), DriverAction::Switch))
+        .await
+        .unwrap();
     assert_eq!(setup.read("path"), "/nowhere\n");
 }
 
@@ -174,22 +198,48 @@ async fn output_and_exit_status_determine_the_result() {
         (" \n", None, ""),
         ("{}", None, ""),
         (r#"{"note": "two\nlines\u001b[2J"} "#, None, "two lines?[2J"),
-        (r#"{"address": "10.0.1.11:8000", "note": null}"#, Some("10.0.1.11:8000"), ""),
-        (r#"{"address": "https://Web.Example", "note": "on"}"#, Some("https://web.example:443"), "on"),
+        (
+            r#"{"address": "10.0.1.11:8000", "note": null}"#,
+            Some("10.0.1.11:8000"),
+            "",
+        ),
+        (
+            r#"{"address": "https://Web.Example", "note": "on"}"#,
+            Some("https://web.example:443"),
+            "on",
+        ),
     ] {
-        let expected = EffectResult { address: address.map(str::to_owned), note: note.to_owned() };
+        let expected = EffectResult {
+            address: address.map(str::to_owned),
+            note: note.to_owned(),
+        };
         // Standard error is ignored if the command succeeds.
         assert_eq!(run(stdout, "warning", "0").await, Ok(expected), "{stdout}");
     }
     for (stdout, stderr, status, expected) in [
-        ("", "first\\nlast\\033[31m line\\n\\n", "3", "exit status: 3: last?[31m line"),
+        (
+            "",
+            "first\\nlast\\033[31m line\\n\\n",
+            "3",
+            "exit status: 3: last?[31m line",
+        ),
         ("", "", "1", "exit status: 1"),
-        (r#"{"error": "no such host"}"#, "trace", "1", "exit status: 1: no such host"),
+        (
+            r#"{"error": "no such host"}"#,
+            "trace",
+            "1",
+            "exit status: 1: no such host",
+        ),
         ("half a thing", "disk full", "1", "exit status: 1: disk full"),
         (r#"{"error": "no such host"}"#, "", "0", "no such host"),
         (r#"{"error": ""}"#, "", "0", "it reported a failure without a reason"),
         (r#"{"adress": "10.0.1.11:8000"}"#, "", "0", "unknown field `adress`"),
-        (r#"{"address": "10.0.1.11"}"#, "", "0", "printed an invalid address: the port is missing"),
+        (
+            r#"{"address": "10.0.1.11"}"#,
+            "",
+            "0",
+            "printed an invalid address: the port is missing",
+        ),
         ("done", "", "0", "not the expected JSON"),
         ("[]", "", "0", "not the expected JSON"),
         ("{} {}", "", "0", "not the expected JSON"),
@@ -294,15 +344,23 @@ async fn a_command_that_ignores_sigterm_is_killed() {
     );
     let processes = setup.processes();
     assert_eq!(processes.len(), 2);
-    setup.wait_until(|_| processes.iter().all(|process| !is_running(*process))).await;
+    setup
+        .wait_until(|_| processes.iter().all(|process| !is_running(*process)))
+        .await;
 }
 
 #[tokio::test]
 async fn a_command_with_too_much_output_is_stopped() {
-    for (script, stream) in [("echo $$ >> $FOLDER/processes; exec yes", "output"), ("exec yes >&2", "error")] {
+    for (script, stream) in [
+        ("echo $$ >> $FOLDER/processes; exec yes", "output"),
+        ("exec yes >&2", "error"),
+    ] {
         let setup = Setup::new(script);
         let error = setup.act(DriverAction::Switch).await.unwrap_err().why;
-        assert!(error.contains(&format!("more than 64 KiB to standard {stream}")), "{error}");
+        assert!(
+            error.contains(&format!("more than 64 KiB to standard {stream}")),
+            "{error}"
+        );
         assert!(setup.processes().into_iter().all(|process| !is_running(process)));
     }
 }
@@ -333,10 +391,22 @@ async fn the_next_command_waits_while_a_process_holds_the_input_of_the_last_one(
     );
     setup.act(DriverAction::Start).await.unwrap();
     let stop = effect((2, 7), DriverAction::Stop);
-    let error = setup.exec_with_timeout(Duration::from_millis(300)).act(&stop).await.unwrap_err().why;
-    assert!(error.contains("an earlier command for this node") && error.contains("command-web-1.json"), "{error}");
+    let error = setup
+        .exec_with_timeout(Duration::from_millis(300))
+        .act(&stop)
+        .await
+        .unwrap_err()
+        .why;
+    assert!(
+        error.contains("an earlier command for this node") && error.contains("command-web-1.json"),
+        "{error}"
+    );
     let input: Effect = serde_json::from_str(&setup.read("driver/command-web-1.json")).unwrap();
-    assert_eq!(input.action, DriverAction::Start, "the input of the earlier command must not be overwritten");
+    assert_eq!(
+        input.action,
+        DriverAction::Start,
+        "the input of the earlier command must not be overwritten"
+    );
     assert_eq!(setup.processes().len(), 1);
     // Commands for other nodes do not wait.
     let mut other_node = stop.clone();
@@ -354,21 +424,37 @@ async fn a_command_continues_after_cancellation_and_the_next_one_waits() {
     setup.wait_until(|setup| setup.read("log") == "began\n").await;
     first.abort();
     assert!(first.await.unwrap_err().is_cancelled());
-    let again = Effect { again: true, ..effect((3, 7), DriverAction::Switch) };
-    let error = setup.exec_with_timeout(Duration::from_millis(300)).act(&again).await.unwrap_err().why;
+    let again = Effect {
+        again: true,
+        ..effect((3, 7), DriverAction::Switch)
+    };
+    let error = setup
+        .exec_with_timeout(Duration::from_millis(300))
+        .act(&again)
+        .await
+        .unwrap_err()
+        .why;
     assert!(error.contains("an earlier command for this node"), "{error}");
     let second = setup.spawn_act(&again);
     assert_eq!(setup.read("log"), "began\n");
     setup.write("go");
     second.await.unwrap().unwrap();
     assert_eq!(setup.read("log"), "began\nended\nbegan\nended\n");
-    let inputs: Vec<Effect> = setup.read("inputs").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let inputs: Vec<Effect> = setup
+        .read("inputs")
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
     assert_eq!(inputs, [effect((2, 7), DriverAction::Switch), again]);
 }
 
 fn executor(folder: &Path) -> Executor {
     let driver: Arc<dyn Driver> = Arc::new(Exec::new(settings(folder)));
-    Executor::new(BTreeMap::from([("vpn".parse().unwrap(), driver)]), folder.join("fences"), Rng::from_seed(1))
+    Executor::new(
+        BTreeMap::from([("vpn".parse().unwrap(), driver)]),
+        folder.join("fences"),
+        Rng::from_seed(1),
+    )
 }
 
 fn switch(of_term: u64) -> ExecutorRequest {
@@ -383,7 +469,13 @@ async fn request_switch(executor: &Executor, of_term: u64) -> ExecutorResponse {
     loop {
         match executor.order(switch(of_term)).await {
             ExecutorResponse::NoFence { challenge } => {
-                executor.order(ExecutorRequest::Fence { node: node("web-1"), term: term(of_term), challenge }).await;
+                executor
+                    .order(ExecutorRequest::Fence {
+                        node: node("web-1"),
+                        term: term(of_term),
+                        challenge,
+                    })
+                    .await;
             }
             ExecutorResponse::Unable { .. } => {}
             response => return response,
@@ -435,8 +527,15 @@ async fn a_restarted_peer_waits_for_the_command_of_the_killed_peer() {
     }
     assert_eq!(response, ExecutorResponse::Done(EffectResult::default()));
     assert_eq!(setup.read("log"), "began\nended\nbegan\nended\n");
-    let inputs: Vec<Effect> = setup.read("inputs").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let again = Effect { again: true, ..effect((3, 7), DriverAction::Switch) };
+    let inputs: Vec<Effect> = setup
+        .read("inputs")
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let again = Effect {
+        again: true,
+        ..effect((3, 7), DriverAction::Switch)
+    };
     assert_eq!(inputs, [effect((2, 7), DriverAction::Switch), again]);
 }
 
@@ -448,31 +547,67 @@ async fn servers_are_probed_over_tcp_unless_the_command_supports_probes() {
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let probe = async |address: &str| {
         let to = Some(server("host-2", address));
-        setup.exec().act(&Effect { to, ..effect((2, 7), DriverAction::Probe) }).await
+        setup
+            .exec()
+            .act(&Effect {
+                to,
+                ..effect((2, 7), DriverAction::Probe)
+            })
+            .await
     };
-    assert_eq!(probe(&open.to_string()).await.unwrap().note, format!("server host-2 accepts connections at {open}"));
+    assert_eq!(
+        probe(&open.to_string()).await.unwrap().note,
+        format!("server host-2 accepts connections at {open}")
+    );
     let by_name = probe(&format!("localhost:{}", open.port())).await.unwrap();
-    assert_eq!(by_name.note, format!("server host-2 accepts connections at localhost:{}", open.port()));
+    assert_eq!(
+        by_name.note,
+        format!("server host-2 accepts connections at localhost:{}", open.port())
+    );
     let error = probe(&closed.to_string()).await.unwrap_err().why;
-    assert!(error.contains(&format!("cannot connect to server host-2 at {closed}: ")), "{error}");
-    assert_eq!(probe("127.0.0.1").await.unwrap().note, "not probed: 127.0.0.1 has no port to connect to");
+    assert!(
+        error.contains(&format!("cannot connect to server host-2 at {closed}: ")),
+        "{error}"
+    );
+    assert_eq!(
+        probe("127.0.0.1").await.unwrap().note,
+        "not probed: 127.0.0.1 has no port to connect to"
+    );
     assert!(probe("http://nonsense").await.unwrap_err().why.contains("scheme"));
-    let nowhere = Effect { to: None, ..effect((2, 7), DriverAction::Probe) };
-    assert_eq!(setup.exec().act(&nowhere).await.unwrap().note, "not probed: the plan has no server");
+    let nowhere = Effect {
+        to: None,
+        ..effect((2, 7), DriverAction::Probe)
+    };
+    assert_eq!(
+        setup.exec().act(&nowhere).await.unwrap().note,
+        "not probed: the plan has no server"
+    );
     assert_eq!(setup.read("input"), "", "the command must not run");
 
-    let exec = Exec::new(ExecSettings { probes: true, ..setup.settings() });
+    let exec = Exec::new(ExecSettings {
+        probes: true,
+        ..setup.settings()
+    });
     exec.act(&effect((2, 7), DriverAction::Probe)).await.unwrap();
-    assert_eq!(serde_json::from_str::<Effect>(&setup.read("input")).unwrap(), effect((2, 7), DriverAction::Probe));
+    assert_eq!(
+        serde_json::from_str::<Effect>(&setup.read("input")).unwrap(),
+        effect((2, 7), DriverAction::Probe)
+    );
 }
 
 #[test]
 fn debug_output_hides_secrets() {
     let setup = Setup::new("");
     let mut settings = setup.settings();
-    settings.program.environment.insert("TOKEN".to_owned(), "hunter2".to_owned());
+    settings
+        .program
+        .environment
+        .insert("TOKEN".to_owned(), "hunter2".to_owned());
     settings.program.command.push("--password=hunter2".to_owned());
     for shown in [format!("{settings:?}"), format!("{:?}", Exec::new(settings))] {
-        assert!(shown.contains("TOKEN") && shown.contains("/bin/sh") && !shown.contains("hunter2"), "{shown}");
+        assert!(
+            shown.contains("TOKEN") && shown.contains("/bin/sh") && !shown.contains("hunter2"),
+            "{shown}"
+        );
     }
 }

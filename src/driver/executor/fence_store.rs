@@ -28,10 +28,20 @@ impl ExecutorInner {
             let file = FenceFile::new(&self.folder, id);
             state.memory = match run_blocking(move || file.read()).await.map_err(unable_response)? {
                 Some(fence) => FenceState::Whole { fence, on_disk: true },
-                None => FenceState::Lost { challenge: lock(&self.rng).bits(), challenged_term: None },
+                None => FenceState::Lost {
+                    challenge: lock(&self.rng).bits(),
+                    challenged_term: None,
+                },
             };
         }
-        if let (FenceState::Lost { challenge, challenged_term }, Some(term)) = (&mut state.memory, effect_term) {
+        if let (
+            FenceState::Lost {
+                challenge,
+                challenged_term,
+            },
+            Some(term),
+        ) = (&mut state.memory, effect_term)
+        {
             if challenged_term.is_some_and(|challenged_term| challenged_term < term) {
                 *challenge = lock(&self.rng).bits();
             }
@@ -43,9 +53,9 @@ impl ExecutorInner {
             let _ = self.save_fence(state, fence).await;
         }
         match &state.memory {
-            FenceState::Unread => {
-                Err(unable_response("the plan state of this node is not loaded yet; try again".to_owned()))
-            }
+            FenceState::Unread => Err(unable_response(
+                "the plan state of this node is not loaded yet; try again".to_owned(),
+            )),
             FenceState::Lost { challenge, .. } => Err(ExecutorResponse::NoFence { challenge: *challenge }),
             FenceState::Whole { fence, .. } => Ok(fence),
         }
@@ -58,7 +68,11 @@ impl ExecutorInner {
         previous: &Fence,
         fence: Fence,
     ) -> Result<(), String> {
-        if *previous == fence { Ok(()) } else { self.save_fence(state, fence).await }
+        if *previous == fence {
+            Ok(())
+        } else {
+            self.save_fence(state, fence).await
+        }
     }
 
     pub(super) async fn save_fence(&self, state: &mut ExecutorNodeState, fence: Fence) -> Result<(), String> {
@@ -94,5 +108,7 @@ impl ExecutorInner {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    spawn_blocking(work).await.unwrap_or_else(|error| Err(format!("the disk access failed unexpectedly: {error}")))
+    spawn_blocking(work)
+        .await
+        .unwrap_or_else(|error| Err(format!("the disk access failed unexpectedly: {error}")))
 }

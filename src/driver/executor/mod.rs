@@ -158,7 +158,10 @@ impl Executor {
         };
         let (sender, response) = oneshot::channel();
         let is_settled = Arc::new(AtomicBool::new(false));
-        let caller = RequestCaller { reply: sender, is_settled: Arc::clone(&is_settled) };
+        let caller = RequestCaller {
+            reply: sender,
+            is_settled: Arc::clone(&is_settled),
+        };
         let inner = Arc::clone(&self.0);
         tokio::spawn(async move {
             let _permit = permit;
@@ -181,15 +184,18 @@ impl ExecutorInner {
     async fn measure_inside(&self, node: &NodeId, measure: &MeasurementRequest) -> ExecutorResponse {
         // The requesting peer has checked the target against its own settings. The settings of this peer decide what
         // may be reached from here.
-        let may = self
-            .may_measure
-            .0
-            .get()
-            .map_or(Err("this peer cannot run speed tests inside containers".to_owned()), |may| may(measure));
+        let may = self.may_measure.0.get().map_or(
+            Err("this peer cannot run speed tests inside containers".to_owned()),
+            |may| may(measure),
+        );
         if let Err(why) = may {
-            return ExecutorResponse::Failed { why: sanitize_line(&why) };
+            return ExecutorResponse::Failed {
+                why: sanitize_line(&why),
+            };
         }
-        let Ok(_permit) = self.measures.acquire().await else { return ExecutorResponse::Measured(None) };
+        let Ok(_permit) = self.measures.acquire().await else {
+            return ExecutorResponse::Measured(None);
+        };
         let drivers = Arc::clone(&self.drivers.borrow());
         let mut failed = None;
         for driver in drivers.values() {
@@ -199,7 +205,9 @@ impl ExecutorInner {
                 Err(EffectError { why }) => failed = Some(why),
             }
         }
-        failed.map_or(ExecutorResponse::Measured(None), |why| ExecutorResponse::Failed { why: sanitize_line(&why) })
+        failed.map_or(ExecutorResponse::Measured(None), |why| ExecutorResponse::Failed {
+            why: sanitize_line(&why),
+        })
     }
 
     async fn process_request(self: Arc<Self>, request: ExecutorRequest, caller: RequestCaller) {
@@ -283,7 +291,10 @@ impl ExecutorInner {
                         if !caller.disable_cancel_if_waiting() {
                             return RequestStep::Gone;
                         }
-                        let effect = Effect { again: again || effect.again, ..effect };
+                        let effect = Effect {
+                            again: again || effect.again,
+                            ..effect
+                        };
                         return RequestStep::Await(
                             self.start_effect(shared, state, key, (driver, effect, permit)).await,
                         );
@@ -345,7 +356,9 @@ impl ExecutorInner {
         let drivers = Arc::clone(&self.drivers.borrow());
         let found = drivers.get(driver).cloned();
         let found = found.ok_or_else(|| {
-            unable_response(format!("this peer has no driver {driver}; add a [[driver]] with this name to its file"))
+            unable_response(format!(
+                "this peer has no driver {driver}; add a [[driver]] with this name to its file"
+            ))
         })?;
         let (permits, most, of) = match is_probe {
             true => (&self.probes, PROBES_MAX, "probes"),
@@ -402,9 +415,9 @@ impl ExecutorInner {
         tokio::spawn(async move {
             let outcome = match act.await {
                 Ok(outcome) => sanitize_result(outcome, &secrets),
-                Err(error) if error.is_panic() => {
-                    Err(EffectError::new("the driver failed unexpectedly (panic); see the log of the peer"))
-                }
+                Err(error) if error.is_panic() => Err(EffectError::new(
+                    "the driver failed unexpectedly (panic); see the log of the peer",
+                )),
                 // The runtime is shutting down, so it is unknown how much was done.
                 Err(_) => return,
             };

@@ -61,8 +61,13 @@ impl ExecutorNodeStates {
             return Some(Arc::clone(node));
         }
         if self.nodes.len() >= NODES_REMEMBERED_MAX {
-            let idle = self.nodes.iter().filter(|(_, (_, shared))| ExecutorNodeState::may_be_forgotten(shared));
-            let oldest = idle.min_by_key(|(_, (last_request, _))| *last_request).map(|(id, _)| id.clone())?;
+            let idle = self
+                .nodes
+                .iter()
+                .filter(|(_, (_, shared))| ExecutorNodeState::may_be_forgotten(shared));
+            let oldest = idle
+                .min_by_key(|(_, (last_request, _))| *last_request)
+                .map(|(id, _)| id.clone())?;
             self.nodes.remove(&oldest);
         }
         let node = Arc::default();
@@ -86,6 +91,9 @@ impl ExecutorNodeState {
         self.undelivered.retain(|running_effect| {
             !running_effect.is_delivered.load(Ordering::Acquire) && running_effect.ended.get().is_some_and(is_recent)
         });
-        self.undelivered.iter().find(|running_effect| running_effect.key == *key).cloned()
+        self.undelivered
+            .iter()
+            .find(|running_effect| running_effect.key == *key)
+            .cloned()
     }
 }

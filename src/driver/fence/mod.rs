@@ -126,7 +126,10 @@ impl Fence {
 
     /// Returns the response to a request that is too old.
     pub(crate) fn stale_response(&self) -> ExecutorResponse {
-        ExecutorResponse::Stale { term: self.term, intent: self.plan.as_ref().map(|plan| plan.intent) }
+        ExecutorResponse::Stale {
+            term: self.term,
+            intent: self.plan.as_ref().map(|plan| plan.intent),
+        }
     }
 
     /// Decides about an effect. Call [`Fence::raise_term`] before. `is_busy` is true if an effect is running that
@@ -145,7 +148,9 @@ impl Fence {
         if is_busy {
             return FenceDecision::Respond(ExecutorResponse::Running);
         }
-        FenceDecision::Run { again: plan.is_some_and(|plan| plan.steps.contains_key(&effect.action)) }
+        FenceDecision::Run {
+            again: plan.is_some_and(|plan| plan.steps.contains_key(&effect.action)),
+        }
     }
 
     /// Notes that the driver is about to be called. A later plan replaces the previous one. Probes are not noted,
@@ -155,7 +160,10 @@ impl Fence {
             return;
         }
         let plan = self.plan.take().filter(|plan| plan.intent == intent);
-        let mut plan = plan.unwrap_or(FencedPlan { intent, steps: BTreeMap::new() });
+        let mut plan = plan.unwrap_or(FencedPlan {
+            intent,
+            steps: BTreeMap::new(),
+        });
         plan.steps.insert(action, ActionStatus::Begun);
         self.plan = Some(plan);
     }
@@ -205,7 +213,9 @@ impl Fence {
 
     /// Decodes the file of this node.
     pub(crate) fn decode(node: &NodeId, file: &[u8]) -> Result<Self, FenceError> {
-        let Some((head, body)) = file.split_at_checked(HEAD_BYTES) else { return Err(FenceError::Length(file.len())) };
+        let Some((head, body)) = file.split_at_checked(HEAD_BYTES) else {
+            return Err(FenceError::Length(file.len()));
+        };
         if !head.starts_with(&MAGIC) {
             return Err(FenceError::Foreign);
         }
@@ -238,7 +248,9 @@ impl FencedPlan {
             ActionStatus::Begun => None,
             ActionStatus::Done(done) => Some(ExecutorResponse::Done(done.clone())),
             ActionStatus::Failed(_) if is_retryable(action) => None,
-            ActionStatus::Failed(failed) => Some(ExecutorResponse::Failed { why: failed.why.clone() }),
+            ActionStatus::Failed(failed) => Some(ExecutorResponse::Failed {
+                why: failed.why.clone(),
+            }),
         }
     }
 
@@ -281,7 +293,10 @@ pub(crate) fn sanitize_result(
     match outcome {
         Ok(EffectResult { address, note }) => {
             let address = address.map(|text| normalize_node_address(&text)).transpose()?;
-            Ok(EffectResult { address, note: sanitize(&note) })
+            Ok(EffectResult {
+                address,
+                note: sanitize(&note),
+            })
         }
         Err(EffectError { why }) => Err(EffectError::new(sanitize(&why))),
     }
@@ -291,15 +306,22 @@ pub(crate) fn sanitize_result(
 /// because they would match parts of common words.
 pub(crate) fn remove_secrets(text: &str, secrets: &[String]) -> String {
     const SECRET_BYTES_MIN: usize = 6;
-    let mut secrets: Vec<&String> = secrets.iter().filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect();
+    let mut secrets: Vec<&String> = secrets
+        .iter()
+        .filter(|secret| secret.len() >= SECRET_BYTES_MIN)
+        .collect();
     secrets.sort_unstable_by_key(|secret| std::cmp::Reverse(secret.len()));
-    secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret.as_str(), "(secret)"))
+    secrets.iter().fold(text.to_owned(), |text, secret| {
+        text.replace(secret.as_str(), "(secret)")
+    })
 }
 
 fn normalize_node_address(text: &str) -> Result<String, EffectError> {
     match text.parse::<NodeAddress>() {
         Ok(address) => Ok(address.to_string()),
-        Err(error) => Err(EffectError::new(sanitize_line(&format!("the driver returned an invalid address: {error}")))),
+        Err(error) => Err(EffectError::new(sanitize_line(&format!(
+            "the driver returned an invalid address: {error}"
+        )))),
     }
 }
 
@@ -317,7 +339,11 @@ impl FenceFile {
     /// All names have the same ending. So the temporary or damaged file of node `a` is never that of a node `a.new`.
     pub(crate) fn new(folder: &Path, node: &NodeId) -> Self {
         let file = DurableFile::new(folder, &format!("fence-{node}.record"), HEAD_BYTES + BODY_BYTES_MAX);
-        Self { node: node.clone(), folder: folder.to_owned(), file }
+        Self {
+            node: node.clone(),
+            folder: folder.to_owned(),
+            file,
+        }
     }
 
     /// Reads the fence. Returns `None` if there is no file, or if it was damaged and has been renamed.
@@ -352,7 +378,9 @@ impl FenceFile {
 
     /// Writes the fence. It is on disk when this returns.
     pub(crate) fn write(&self, fence: &Fence) -> Result<(), String> {
-        let bytes = fence.encode().map_err(|error| format!("{}: {error}", self.file.path().display()))?;
+        let bytes = fence
+            .encode()
+            .map_err(|error| format!("{}: {error}", self.file.path().display()))?;
         // If the folder cannot be created, the write reports the error.
         let _ = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
         self.file.replace(&bytes).map_err(|error| error.to_string())

@@ -15,13 +15,20 @@ fn fence(of_term: u64) -> Fence {
 fn with_steps(mut fence: Fence, steps: &[(u64, DriverAction, Result<&str, &str>)]) -> Fence {
     for (of_intent, action, outcome) in steps {
         fence.record_start(intent(*of_intent), *action);
-        fence.record_result(intent(*of_intent), *action, &outcome.map(done).map_err(EffectError::new));
+        fence.record_result(
+            intent(*of_intent),
+            *action,
+            &outcome.map(done).map_err(EffectError::new),
+        );
     }
     fence
 }
 
 fn done(note: &str) -> EffectResult {
-    EffectResult { address: None, note: note.to_owned() }
+    EffectResult {
+        address: None,
+        note: note.to_owned(),
+    }
 }
 
 fn run(again: bool) -> FenceDecision {
@@ -36,13 +43,20 @@ fn failed(decision: &FenceDecision) -> &str {
 }
 
 fn stale(of_term: u64, of_intent: Option<u64>) -> FenceDecision {
-    FenceDecision::Respond(ExecutorResponse::Stale { term: term(of_term), intent: of_intent.map(intent) })
+    FenceDecision::Respond(ExecutorResponse::Stale {
+        term: term(of_term),
+        intent: of_intent.map(intent),
+    })
 }
 
 #[test]
 fn a_new_fence_allows_every_action() {
     for action in DriverAction::ALL {
-        assert_eq!(fence(3).decide_effect(&effect((3, 1), action), false), run(false), "{action}");
+        assert_eq!(
+            fence(3).decide_effect(&effect((3, 1), action), false),
+            run(false),
+            "{action}"
+        );
     }
 }
 
@@ -58,7 +72,10 @@ fn every_action_of_an_earlier_term_is_rejected() {
             );
         }
     }
-    assert_eq!(self::fence(3).decide_effect(&effect((2, 9), DriverAction::Switch), false), stale(3, None));
+    assert_eq!(
+        self::fence(3).decide_effect(&effect((2, 9), DriverAction::Switch), false),
+        stale(3, None)
+    );
 }
 
 #[test]
@@ -66,32 +83,56 @@ fn an_earlier_plan_is_rejected_even_in_a_later_term() {
     let mut fence = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved"))]);
     fence.raise_term(term(5));
     for action in DriverAction::ALL {
-        assert_eq!(fence.decide_effect(&effect((5, 6), action), false), stale(5, Some(7)), "{action}");
+        assert_eq!(
+            fence.decide_effect(&effect((5, 6), action), false),
+            stale(5, Some(7)),
+            "{action}"
+        );
     }
 }
 
 #[test]
 fn a_later_plan_discards_the_steps_of_the_earlier_one() {
-    let mut fence = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved")), (7, DriverAction::Undo, Err("no"))]);
-    assert_eq!(fence.decide_effect(&effect((3, 8), DriverAction::Switch), false), run(false));
+    let mut fence = with_steps(
+        fence(3),
+        &[
+            (7, DriverAction::Switch, Ok("moved")),
+            (7, DriverAction::Undo, Err("no")),
+        ],
+    );
+    assert_eq!(
+        fence.decide_effect(&effect((3, 8), DriverAction::Switch), false),
+        run(false)
+    );
     fence.record_start(intent(8), DriverAction::Switch);
     assert_eq!(
         fence.decide_effect(&effect((3, 8), DriverAction::Undo), false),
         run(false),
         "the steps of plan 7 must not count"
     );
-    assert_eq!(fence.decide_effect(&effect((3, 7), DriverAction::Undo), false), stale(3, Some(8)));
+    assert_eq!(
+        fence.decide_effect(&effect((3, 7), DriverAction::Undo), false),
+        stale(3, Some(8))
+    );
 }
 
 #[test]
 fn a_completed_action_returns_its_result_again() {
-    for action in
-        [DriverAction::Switch, DriverAction::Finish, DriverAction::Undo, DriverAction::Start, DriverAction::Stop]
-    {
+    for action in [
+        DriverAction::Switch,
+        DriverAction::Finish,
+        DriverAction::Undo,
+        DriverAction::Start,
+        DriverAction::Stop,
+    ] {
         let fence = with_steps(fence(3), &[(7, action, Ok("as asked"))]);
         for is_busy in [false, true] {
             let decision = fence.decide_effect(&effect((4, 7), action), is_busy);
-            assert_eq!(decision, FenceDecision::Respond(ExecutorResponse::Done(done("as asked"))), "{action}");
+            assert_eq!(
+                decision,
+                FenceDecision::Respond(ExecutorResponse::Done(done("as asked"))),
+                "{action}"
+            );
         }
     }
 }
@@ -104,18 +145,30 @@ fn only_cleanup_actions_are_retried_after_a_failure() {
     }
     for action in [DriverAction::Undo, DriverAction::Finish, DriverAction::Stop] {
         let fence = with_steps(fence(3), &[(7, action, Err("no disk"))]);
-        assert_eq!(fence.decide_effect(&effect((4, 7), action), false), run(true), "{action}");
+        assert_eq!(
+            fence.decide_effect(&effect((4, 7), action), false),
+            run(true),
+            "{action}"
+        );
     }
 }
 
 #[test]
 fn an_interrupted_action_runs_again_and_is_marked_as_repeated() {
-    for action in
-        [DriverAction::Switch, DriverAction::Finish, DriverAction::Undo, DriverAction::Start, DriverAction::Stop]
-    {
+    for action in [
+        DriverAction::Switch,
+        DriverAction::Finish,
+        DriverAction::Undo,
+        DriverAction::Start,
+        DriverAction::Stop,
+    ] {
         let mut fence = fence(3);
         fence.record_start(intent(7), action);
-        assert_eq!(fence.decide_effect(&effect((4, 7), action), false), run(true), "{action}");
+        assert_eq!(
+            fence.decide_effect(&effect((4, 7), action), false),
+            run(true),
+            "{action}"
+        );
         assert_eq!(
             fence.decide_effect(&effect((4, 7), action), true),
             FenceDecision::Respond(ExecutorResponse::Running),
@@ -131,7 +184,11 @@ fn no_action_starts_while_another_one_is_running() {
     for action in DriverAction::ALL {
         for of_intent in [7, 8] {
             let decision = fence.decide_effect(&effect((4, of_intent), action), true);
-            assert_eq!(decision, FenceDecision::Respond(ExecutorResponse::Running), "{action} of {of_intent}");
+            assert_eq!(
+                decision,
+                FenceDecision::Respond(ExecutorResponse::Running),
+                "{action} of {of_intent}"
+            );
         }
     }
 }
@@ -146,8 +203,20 @@ fn switch_start_and_finish_fail_after_undo() {
         started(fence(3)),
         with_steps(fence(3), &[(7, DriverAction::Undo, Ok("back"))]),
         with_steps(fence(3), &[(7, DriverAction::Undo, Err("no"))]),
-        with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved")), (7, DriverAction::Undo, Ok("back"))]),
-        with_steps(fence(3), &[(7, DriverAction::Switch, Err("no")), (7, DriverAction::Undo, Ok("back"))]),
+        with_steps(
+            fence(3),
+            &[
+                (7, DriverAction::Switch, Ok("moved")),
+                (7, DriverAction::Undo, Ok("back")),
+            ],
+        ),
+        with_steps(
+            fence(3),
+            &[
+                (7, DriverAction::Switch, Err("no")),
+                (7, DriverAction::Undo, Ok("back")),
+            ],
+        ),
     ] {
         for action in [DriverAction::Switch, DriverAction::Start, DriverAction::Finish] {
             let decision = undone.decide_effect(&effect((4, 7), action), false);
@@ -158,8 +227,13 @@ fn switch_start_and_finish_fail_after_undo() {
 
 #[test]
 fn a_switch_does_not_run_after_finish() {
-    let both =
-        with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved")), (7, DriverAction::Finish, Ok("for good"))]);
+    let both = with_steps(
+        fence(3),
+        &[
+            (7, DriverAction::Switch, Ok("moved")),
+            (7, DriverAction::Finish, Ok("for good")),
+        ],
+    );
     let decision = both.decide_effect(&effect((4, 7), DriverAction::Switch), false);
     assert_eq!(decision, FenceDecision::Respond(ExecutorResponse::Done(done("moved"))));
     // The fence was lost between the two actions.
@@ -171,18 +245,38 @@ fn a_switch_does_not_run_after_finish() {
 
 #[test]
 fn undo_is_rejected_only_after_a_successful_finish() {
-    let finished =
-        with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved")), (7, DriverAction::Finish, Ok("for good"))]);
+    let finished = with_steps(
+        fence(3),
+        &[
+            (7, DriverAction::Switch, Ok("moved")),
+            (7, DriverAction::Finish, Ok("for good")),
+        ],
+    );
     assert!(
         failed(&finished.decide_effect(&effect((3, 7), DriverAction::Undo), false)).contains("the plan was finished")
     );
-    let half = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved")), (7, DriverAction::Finish, Err("no"))]);
-    assert_eq!(half.decide_effect(&effect((3, 7), DriverAction::Undo), false), run(false));
+    let half = with_steps(
+        fence(3),
+        &[
+            (7, DriverAction::Switch, Ok("moved")),
+            (7, DriverAction::Finish, Err("no")),
+        ],
+    );
+    assert_eq!(
+        half.decide_effect(&effect((3, 7), DriverAction::Undo), false),
+        run(false)
+    );
 }
 
 #[test]
 fn start_fails_after_stop() {
-    let stopped = with_steps(fence(3), &[(7, DriverAction::Start, Ok("there")), (7, DriverAction::Stop, Ok("gone"))]);
+    let stopped = with_steps(
+        fence(3),
+        &[
+            (7, DriverAction::Start, Ok("there")),
+            (7, DriverAction::Stop, Ok("gone")),
+        ],
+    );
     assert!(
         failed(&stopped.decide_effect(&effect((3, 7), DriverAction::Start), false)).contains("the node was stopped")
     );
@@ -196,16 +290,34 @@ fn probes_are_fenced_by_term_and_not_recorded() {
     fence.record_result(intent(9), DriverAction::Probe, &Ok(done("there")));
     assert_eq!(fence, before);
     fence.raise_term(term(5));
-    assert_eq!(fence.decide_effect(&effect((4, 9), DriverAction::Probe), false), stale(5, Some(7)));
-    assert_eq!(fence.decide_effect(&effect((5, 9), DriverAction::Probe), false), run(false));
+    assert_eq!(
+        fence.decide_effect(&effect((4, 9), DriverAction::Probe), false),
+        stale(5, Some(7))
+    );
+    assert_eq!(
+        fence.decide_effect(&effect((5, 9), DriverAction::Probe), false),
+        run(false)
+    );
 }
 
 #[test]
 fn results_of_drivers_are_validated_and_sanitized() {
-    let good = EffectResult { address: Some("https://Web.Example".to_owned()), note: "a\0b".to_owned() };
-    let sanitized = EffectResult { address: Some("https://web.example:443".to_owned()), note: "a?b".to_owned() };
+    let good = EffectResult {
+        address: Some("https://Web.Example".to_owned()),
+        note: "a\0b".to_owned(),
+    };
+    let sanitized = EffectResult {
+        address: Some("https://web.example:443".to_owned()),
+        note: "a?b".to_owned(),
+    };
     assert_eq!(sanitize_result(Ok(good), &[]), Ok(sanitized));
-    let bad = sanitize_result(Ok(EffectResult { address: Some("nowhere".to_owned()), note: String::new() }), &[]);
+    let bad = sanitize_result(
+        Ok(EffectResult {
+            address: Some("nowhere".to_owned()),
+            note: String::new(),
+        }),
+        &[],
+    );
     assert!(bad.unwrap_err().why.contains("an invalid address: the port is missing"));
 }
 
@@ -213,8 +325,10 @@ fn results_of_drivers_are_validated_and_sanitized() {
 fn fences_of_any_size_survive_a_round_trip() {
     let longest = |action| {
         let host = format!("{}.{}", "h".repeat(63), "h.".repeat(94));
-        let result =
-            EffectResult { address: Some(format!("https://{host}h:65535")), note: "\u{10ffff}\"".repeat(10_000) };
+        let result = EffectResult {
+            address: Some(format!("https://{host}h:65535")),
+            note: "\u{10ffff}\"".repeat(10_000),
+        };
         (intent(u64::MAX), action, sanitize_result(Ok(result), &[]))
     };
     let mut full = Fence::new(node(&"x".repeat(63)), Term::MAX);
@@ -223,7 +337,13 @@ fn fences_of_any_size_survive_a_round_trip() {
         full.record_start(of_intent, action);
         full.record_result(of_intent, action, &outcome);
     }
-    let some = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved")), (7, DriverAction::Undo, Err("no"))]);
+    let some = with_steps(
+        fence(3),
+        &[
+            (7, DriverAction::Switch, Ok("moved")),
+            (7, DriverAction::Undo, Err("no")),
+        ],
+    );
     for fence in [fence(0), some, full] {
         assert_eq!(Fence::decode(fence.node(), &fence.encode().unwrap()), Ok(fence));
     }
@@ -232,17 +352,28 @@ fn fences_of_any_size_survive_a_round_trip() {
 /// The format is frozen: later versions must read the files of this one.
 #[test]
 fn the_file_format_is_stable() {
-    let mut fence = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved")), (7, DriverAction::Undo, Err("no"))]);
+    let mut fence = with_steps(
+        fence(3),
+        &[
+            (7, DriverAction::Switch, Ok("moved")),
+            (7, DriverAction::Undo, Err("no")),
+        ],
+    );
     fence.record_start(intent(7), DriverAction::Stop);
     let steps = r#"{"switch":{"done":{"address":null,"note":"moved"}},"undo":{"failed":{"why":"no"}},"stop":"begun"}"#;
     let body = format!(r#"{{"node":"web-1","term":3,"plan":{{"intent":"i7","steps":{steps}}}}}"#).into_bytes();
     let length = u32::try_from(body.len()).unwrap().to_be_bytes();
-    assert_eq!(fence.encode().unwrap(), [&b"ekfence1"[..], &length, &checksum(&body), &body].concat());
+    assert_eq!(
+        fence.encode().unwrap(),
+        [&b"ekfence1"[..], &length, &checksum(&body), &body].concat()
+    );
 }
 
 #[test]
 fn truncated_extended_and_corrupt_files_are_rejected() {
-    let whole = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved"))]).encode().unwrap();
+    let whole = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved"))])
+        .encode()
+        .unwrap();
     for cut in 0..whole.len() {
         assert!(Fence::decode(&node(WEB), &whole[..cut]).is_err(), "cut to {cut}");
     }
@@ -260,9 +391,21 @@ fn truncated_extended_and_corrupt_files_are_rejected() {
 fn inconsistent_files_and_files_of_other_nodes_are_rejected() {
     let bytes = fence(3).encode().unwrap();
     assert_eq!(Fence::decode(&node("web-2"), &bytes), Err(FenceError::Node(node(WEB))));
-    for steps in [BTreeMap::new(), BTreeMap::from([(DriverAction::Probe, ActionStatus::Begun)])] {
-        let invalid = Fence { plan: Some(FencedPlan { intent: intent(7), steps }), ..fence(3) };
-        assert_eq!(Fence::decode(&node(WEB), &invalid.encode().unwrap()), Err(FenceError::Contradiction));
+    for steps in [
+        BTreeMap::new(),
+        BTreeMap::from([(DriverAction::Probe, ActionStatus::Begun)]),
+    ] {
+        let invalid = Fence {
+            plan: Some(FencedPlan {
+                intent: intent(7),
+                steps,
+            }),
+            ..fence(3)
+        };
+        assert_eq!(
+            Fence::decode(&node(WEB), &invalid.encode().unwrap()),
+            Err(FenceError::Contradiction)
+        );
     }
 }
 
@@ -293,10 +436,19 @@ fn a_read_error_does_not_count_as_damage() {
 #[test]
 fn node_names_that_look_like_file_suffixes_do_not_collide() {
     let folder = tempfile::tempdir().unwrap();
-    let names = ["a", "a.new", "a.record", "a.record.new", "a.damaged", "a.record.damaged"];
+    let names = [
+        "a",
+        "a.new",
+        "a.record",
+        "a.record.new",
+        "a.damaged",
+        "a.record.damaged",
+    ];
     for round in 1..=2 {
         for name in names {
-            FenceFile::new(folder.path(), &node(name)).write(&Fence::new(node(name), term(round))).unwrap();
+            FenceFile::new(folder.path(), &node(name))
+                .write(&Fence::new(node(name), term(round)))
+                .unwrap();
         }
         for name in names {
             assert_eq!(
@@ -311,8 +463,14 @@ fn node_names_that_look_like_file_suffixes_do_not_collide() {
 /// An event in the life of an executor.
 #[derive(Clone, Debug)]
 enum Event {
-    Order { term: u64, intent: u64, action: DriverAction },
-    End { is_ok: bool },
+    Order {
+        term: u64,
+        intent: u64,
+        action: DriverAction,
+    },
+    End {
+        is_ok: bool,
+    },
     Restart,
 }
 
@@ -415,12 +573,20 @@ proptest! {
 #[test]
 fn secrets_are_removed_from_results() {
     let secrets = ["s3cr3t-t0k3n", "s3cr3t-t0k3n-2", "info"].map(str::to_owned);
-    let sanitized =
-        |note: &str| match sanitize_result(Ok(EffectResult { address: None, note: note.to_owned() }), &secrets) {
-            Ok(done) => done.note,
-            Err(failed) => failed.why,
-        };
-    assert_eq!(sanitized("curl: https://u:s3cr3t-t0k3n-2@x failed"), "curl: https://u:(secret)@x failed");
+    let sanitized = |note: &str| match sanitize_result(
+        Ok(EffectResult {
+            address: None,
+            note: note.to_owned(),
+        }),
+        &secrets,
+    ) {
+        Ok(done) => done.note,
+        Err(failed) => failed.why,
+    };
+    assert_eq!(
+        sanitized("curl: https://u:s3cr3t-t0k3n-2@x failed"),
+        "curl: https://u:(secret)@x failed"
+    );
     assert_eq!(sanitized("info: as ever"), "info: as ever");
     let failed = sanitize_result(Err(EffectError::new("token s3cr3t-t0k3n is refused")), &secrets);
     assert_eq!(failed, Err(EffectError::new("token (secret) is refused")));
@@ -431,7 +597,12 @@ fn only_old_files_of_removed_nodes_are_deleted() {
     let folder = tempfile::tempdir().unwrap();
     let exec = folder.path().join("exec");
     fs::create_dir(&exec).unwrap();
-    let done = || Ok(EffectResult { address: None, note: String::new() });
+    let done = || {
+        Ok(EffectResult {
+            address: None,
+            note: String::new(),
+        })
+    };
     for (name, steps, outcome) in [
         ("stopped", &[DriverAction::Stop][..], done()),
         ("undone", &[DriverAction::Start, DriverAction::Undo], done()),
@@ -454,7 +625,17 @@ fn only_old_files_of_removed_nodes_are_deleted() {
         "the files are not old enough yet"
     );
     assert_eq!(remove_files_of_gone_nodes(folder.path(), Duration::ZERO, &beside), 2);
-    let left = |folder: &Path| fs::read_dir(folder).unwrap().filter(|of| of.as_ref().unwrap().path().is_file()).count();
+    let left = |folder: &Path| {
+        fs::read_dir(folder)
+            .unwrap()
+            .filter(|of| of.as_ref().unwrap().path().is_file())
+            .count()
+    };
     assert_eq!((left(folder.path()), left(&exec)), (3, 3));
-    assert!(FenceFile::new(folder.path(), &node("stopped")).read().unwrap().is_none());
+    assert!(
+        FenceFile::new(folder.path(), &node("stopped"))
+            .read()
+            .unwrap()
+            .is_none()
+    );
 }

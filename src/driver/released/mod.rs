@@ -26,7 +26,10 @@ fn fences_and_requests_stay_compatible_with_released_versions() {
     let server = |id: &str, address: &str, labels: &[(&str, &str)]| EffectServer {
         id: id.parse().unwrap(),
         address: address.to_owned(),
-        labels: labels.iter().map(|(key, value)| (Arc::from(*key), Arc::from(*value))).collect(),
+        labels: labels
+            .iter()
+            .map(|(key, value)| (Arc::from(*key), Arc::from(*value)))
+            .collect(),
     };
     let effect = Effect {
         action: DriverAction::Switch,
@@ -42,7 +45,10 @@ fn fences_and_requests_stay_compatible_with_released_versions() {
         to: Some(server("rack-2", "10.0.0.2:51820", &[])),
         again: true,
     };
-    let order = ExecutorRequest::Act { driver: "vpn".parse().unwrap(), effect: Box::new(effect) };
+    let order = ExecutorRequest::Act {
+        driver: "vpn".parse().unwrap(),
+        effect: Box::new(effect),
+    };
     let samples = [file, Sample::json("order/act/switch", order)];
     let json: &[(&str, Rewrite)] = &[
         ("fence", rewrite::<Fence>),

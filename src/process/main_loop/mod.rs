@@ -62,11 +62,17 @@ impl PeerProcess {
     ) -> Result<Self, CliError> {
         let manager = environment.notify_socket().and_then(|address| {
             let manager = ServiceManager::new(address, inherited);
-            manager.inspect_err(|error| tracing::warn!(%error, "Cannot use the address in NOTIFY_SOCKET")).ok()
+            manager
+                .inspect_err(|error| tracing::warn!(%error, "Cannot use the address in NOTIFY_SOCKET"))
+                .ok()
         });
         // The API sends one request at a time.
         let (sender, requests) = mpsc::channel(1);
-        let status = watch::Sender::new(RestartStatus { process: process::id(), restarting: true, error: None });
+        let status = watch::Sender::new(RestartStatus {
+            process: process::id(),
+            restarting: true,
+            error: None,
+        });
         Ok(Self {
             stops: StopSignals::install()?,
             signals,
@@ -75,7 +81,10 @@ impl PeerProcess {
             obstacle,
             command_socket: environment.command_socket(),
             requests,
-            control: RestartControl { requests: sender, status: status.subscribe() },
+            control: RestartControl {
+                requests: sender,
+                status: status.subscribe(),
+            },
             status,
             restart_due_since: None,
             earlier: EarlierPeers::default(),
@@ -86,7 +95,9 @@ impl PeerProcess {
     pub(crate) fn set_up_api(&self, api: &BoundApi, shown_settings: Vec<Setting>) {
         api.set_shown_settings(shown_settings);
         api.allow_restarts(self.control.clone());
-        let Some(path) = self.command_socket.clone() else { return };
+        let Some(path) = self.command_socket.clone() else {
+            return;
+        };
         match CommandSocket::bind(path) {
             Ok(socket) => api.set_command_socket(socket),
             Err(error) => tracing::info!(
@@ -108,7 +119,9 @@ impl PeerProcess {
         let unused = kept.take_except(&BoundSockets::configured_addresses(settings));
         let mut bound = BoundSockets::bind(settings, &mut stored);
         drop(stored);
-        let Some(manager) = self.manager.as_mut().filter(|_| bound.is_err()) else { return bound };
+        let Some(manager) = self.manager.as_mut().filter(|_| bound.is_err()) else {
+            return bound;
+        };
         if !unused.is_empty() {
             // If systemd does not respond, the address stays in use, which is reported below.
             let _ = manager.remove_sockets(&unused);
@@ -195,7 +208,10 @@ impl PeerProcess {
     /// Lets systemd keep the listening sockets open while the service restarts.
     fn store_sockets(&mut self, running: &Peer) {
         let Some(manager) = &mut self.manager else { return };
-        if let Err(error) = running.copy_sockets().and_then(|sockets| manager.store_sockets(&sockets)) {
+        if let Err(error) = running
+            .copy_sockets()
+            .and_then(|sockets| manager.store_sockets(&sockets))
+        {
             tracing::warn!(
                 %error,
                 "Cannot store the listening sockets in systemd. New connections are refused while the service restarts."
@@ -211,7 +227,12 @@ impl PeerProcess {
             "Shutting down: waiting for active requests. Send the signal again after a second to exit immediately."
         );
         let until = self.drain_deadline_from_now();
-        let Self { stops, earlier, manager, .. } = self;
+        let Self {
+            stops,
+            earlier,
+            manager,
+            ..
+        } = self;
         let stopped = async {
             let finished = running.stop_with(manager.is_some(), earlier.wait_ended()).await;
             earlier.finish(until).await && finished

@@ -31,7 +31,10 @@ type AfterRestart = ControlFlow<Result<(), CliError>, Peer>;
 /// Saves the shared state, unless the new process can get it from another peer.
 async fn save_only_copies(handles: &Handles) -> Result<(), String> {
     let secrets = &handles.secrets;
-    if secrets.keepers().is_some_and(|keepers| keepers.iter().any(|peer| *peer != handles.id)) {
+    if secrets
+        .keepers()
+        .is_some_and(|keepers| keepers.iter().any(|peer| *peer != handles.id))
+    {
         return Ok(());
     }
     secrets.save().await?;
@@ -52,9 +55,15 @@ impl PeerProcess {
             Ok((successor, sockets)) => {
                 self.restart_due_since = None;
                 if let Some(request) = request {
-                    let new_api = successor.api().filter(|api| *api != running.api().url()).map(str::to_owned);
+                    let new_api = successor
+                        .api()
+                        .filter(|api| *api != running.api().url())
+                        .map(str::to_owned);
                     // The client may have gone. The restart goes on.
-                    let _ = request.reply.send(Ok(NewProcess { id: successor.id(), new_api }));
+                    let _ = request.reply.send(Ok(NewProcess {
+                        id: successor.id(),
+                        new_api,
+                    }));
                 }
                 return self.hand_over(running, successor, sockets).await;
             }
@@ -71,7 +80,11 @@ impl PeerProcess {
             }
             None => self.retry_later_or_log_failure(&error),
         }
-        if must_stop { ControlFlow::Break(self.shut_down(running).await) } else { ControlFlow::Continue(running) }
+        if must_stop {
+            ControlFlow::Break(self.shut_down(running).await)
+        } else {
+            ControlFlow::Continue(running)
+        }
     }
 
     /// Starts a new process, and waits until it has checked its settings and no other peer restarts. Returns it with
@@ -136,7 +149,9 @@ impl PeerProcess {
         let (released, mut folder) = running.stop_except_workers();
         let taken_over = async {
             if timeout(RELEASE_MAX, folder.wait()).await.is_err() {
-                return Err(format!("the disk is too slow to release the data folder within {RELEASE_MAX:?}"));
+                return Err(format!(
+                    "the disk is too slow to release the data folder within {RELEASE_MAX:?}"
+                ));
             }
             successor.start_peer().await
         };
@@ -156,7 +171,8 @@ impl PeerProcess {
         };
         successor.kill().await;
         tracing::error!(reason, "The restart failed. This process goes on.");
-        self.resume_after_failure(released, folder, &sockets, values, reason).await
+        self.resume_after_failure(released, folder, &sockets, values, reason)
+            .await
     }
 
     /// Lets the new process accept connections, and finishes the active requests of this one.
@@ -172,7 +188,10 @@ impl PeerProcess {
             successor.reload_settings();
         }
         let channel = successor.report_replaced().await;
-        tracing::info!(process, "The new process accepts connections. This one finishes its requests.");
+        tracing::info!(
+            process,
+            "The new process accepts connections. This one finishes its requests."
+        );
         let until = self.drain_deadline_from_now();
         let Self { stops, earlier, .. } = self;
         let interrupted = async {
@@ -182,7 +201,11 @@ impl PeerProcess {
         };
         let view = released.view().clone();
         let finished = finish_all(released.finish(), earlier, until);
-        wait_stopped(finish_with_reports(finished, report_active_requests(&channel, &view)), interrupted).await
+        wait_stopped(
+            finish_with_reports(finished, report_active_requests(&channel, &view)),
+            interrupted,
+        )
+        .await
     }
 
     /// Shuts the workers of a released peer down, because no process takes their place.
@@ -241,11 +264,14 @@ impl PeerProcess {
         let mut sockets = sockets.try_clone().map_err(|error| error.to_string())?;
         let sockets = BoundSockets::bind(&settings, &mut sockets).map_err(|error| error.to_string())?;
         self.set_up_api(sockets.api(), values.to_vec());
-        start_on(settings, sockets, ready(())).await.map_err(|error| error.to_string())
+        start_on(settings, sockets, ready(()))
+            .await
+            .map_err(|error| error.to_string())
     }
 
     fn set_restart_status(&self, restarting: bool, error: Option<String>) {
-        self.status.send_modify(|status| (status.restarting, status.error) = (restarting, error));
+        self.status
+            .send_modify(|status| (status.restarting, status.error) = (restarting, error));
     }
 
     /// Handles a restart by a signal that has not begun: tries again soon if other peers are restarting, and otherwise

@@ -19,7 +19,13 @@ use super::record::ExchangeNote;
 use crate::http::fields::Fields;
 
 /// Header fields with credentials, which are never logged.
-const SECRET: [&str; 5] = ["authorization", "proxy-authorization", "cookie", "set-cookie", "authentication-info"];
+const SECRET: [&str; 5] = [
+    "authorization",
+    "proxy-authorization",
+    "cookie",
+    "set-cookie",
+    "authentication-info",
+];
 
 /// The status that is logged for a client that disconnected before it got a response, as in nginx.
 const CLIENT_GONE: u64 = 499;
@@ -150,8 +156,10 @@ impl Field {
         if let Some((_, field)) = FIELDS.iter().find(|(name, _)| *name == word) {
             return Ok(field.clone());
         }
-        let named =
-            |prefix: &str| word.strip_prefix(prefix).filter(|name| crate::http::fields::is_token(name.as_bytes()));
+        let named = |prefix: &str| {
+            word.strip_prefix(prefix)
+                .filter(|name| crate::http::fields::is_token(name.as_bytes()))
+        };
         let (name, field): (_, fn(String) -> Self) = match (named("header:"), named("answer_header:")) {
             (Some(name), _) => (name, Self::Header),
             (_, Some(name)) => (name, Self::AnswerHeader),
@@ -165,7 +173,10 @@ impl Field {
 
     /// Returns the names of all placeholders for log templates.
     pub(super) fn placeholder_names() -> String {
-        let names = FIELDS.iter().map(|(name, _)| *name).chain(["header:<name>", "answer_header:<name>"]);
+        let names = FIELDS
+            .iter()
+            .map(|(name, _)| *name)
+            .chain(["header:<name>", "answer_header:<name>"]);
         names.collect::<Vec<_>>().join(", ")
     }
 }
@@ -186,7 +197,9 @@ impl<'a> LogFieldValue<'a> {
     }
 
     fn from_bytes(bytes: Option<&'a [u8]>) -> Self {
-        bytes.filter(|bytes| !bytes.is_empty()).map_or(Self::Nothing, |bytes| Self::Bytes(bytes.into()))
+        bytes
+            .filter(|bytes| !bytes.is_empty())
+            .map_or(Self::Nothing, |bytes| Self::Bytes(bytes.into()))
     }
 
     /// Writes the value to a log line, or a hyphen if there is none.
@@ -253,9 +266,15 @@ impl<'a> AccessLogRecord<'a> {
             Field::Protocol => LogFieldValue::from_text(request.map(|request| request.protocol)),
             Field::Request => match request {
                 Some(request) => {
-                    let target = if with_query { request.target.into() } else { without_secrets(request.target) };
+                    let target = if with_query {
+                        request.target.into()
+                    } else {
+                        without_secrets(request.target)
+                    };
                     LogFieldValue::Bytes(
-                        [request.method, b" ", &target, b" ", request.protocol.as_bytes()].concat().into(),
+                        [request.method, b" ", &target, b" ", request.protocol.as_bytes()]
+                            .concat()
+                            .into(),
                     )
                 }
                 None => LogFieldValue::Nothing,
@@ -265,9 +284,9 @@ impl<'a> AccessLogRecord<'a> {
                 (None, super::ExchangeEnd::ClientGone) if request.is_some() => LogFieldValue::Number(CLIENT_GONE),
                 (None, _) => LogFieldValue::Nothing,
             },
-            Field::GrpcStatus => {
-                note.grpc_status.map_or(LogFieldValue::Nothing, |status| LogFieldValue::Number(status.code().into()))
-            }
+            Field::GrpcStatus => note.grpc_status.map_or(LogFieldValue::Nothing, |status| {
+                LogFieldValue::Number(status.code().into())
+            }),
             Field::BytesIn => LogFieldValue::Number(note.bytes_in),
             Field::BytesOut => LogFieldValue::Number(note.bytes_out),
             Field::DurationMs => LogFieldValue::Duration(self.duration),
@@ -276,9 +295,10 @@ impl<'a> AccessLogRecord<'a> {
             Field::UserAgent => LogFieldValue::from_bytes(of_request("user-agent")),
             Field::Referer => url_value(of_request("referer"), with_query),
             Field::RequestId => LogFieldValue::from_bytes(of_request("x-request-id")),
-            Field::TraceId => {
-                note.trace.as_ref().map_or(LogFieldValue::Nothing, |trace| LogFieldValue::Plain(trace.id().into()))
-            }
+            Field::TraceId => note
+                .trace
+                .as_ref()
+                .map_or(LogFieldValue::Nothing, |trace| LogFieldValue::Plain(trace.id().into())),
             Field::TlsVersion => LogFieldValue::from_text(self.tls.map(|tls| tls.0)),
             Field::Own => LogFieldValue::from_bytes(note.own.map(str::as_bytes)),
             Field::End => LogFieldValue::from_text(Some(note.end.name())),
@@ -437,5 +457,10 @@ fn needs_escape(character: char) -> bool {
 
 fn write_hex_escape(byte: u8, out: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    out.extend_from_slice(&[b'\\', b'x', DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+    out.extend_from_slice(&[
+        b'\\',
+        b'x',
+        DIGITS[usize::from(byte >> 4)],
+        DIGITS[usize::from(byte & 15)],
+    ]);
 }

@@ -76,7 +76,10 @@ impl FromStr for LogTemplate {
         if text.len() > LOG_FORMAT_BYTES_MAX {
             return Err(AccessLogFormatError::TooLong);
         }
-        if text.chars().any(|character| character.is_control() && character != '\t') {
+        if text
+            .chars()
+            .any(|character| character.is_control() && character != '\t')
+        {
             return Err(AccessLogFormatError::Control);
         }
         let (mut pieces, mut plain, mut rest) = (Vec::new(), String::new(), text);
@@ -100,9 +103,16 @@ impl FromStr for LogTemplate {
         if !plain.is_empty() {
             pieces.push(LogTemplatePart::Text(plain));
         }
-        match pieces.iter().filter(|piece| matches!(piece, LogTemplatePart::Field(_))).count() {
+        match pieces
+            .iter()
+            .filter(|piece| matches!(piece, LogTemplatePart::Field(_)))
+            .count()
+        {
             0 => Err(AccessLogFormatError::Unknown),
-            1..=LOG_PLACEHOLDERS_MAX => Ok(Self { written: text.to_owned(), pieces }),
+            1..=LOG_PLACEHOLDERS_MAX => Ok(Self {
+                written: text.to_owned(),
+                pieces,
+            }),
             _ => Err(AccessLogFormatError::TooLong),
         }
     }

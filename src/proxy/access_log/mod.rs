@@ -71,9 +71,11 @@ section! {
 
 fn read_destination(s: &mut SectionReader<'_>) -> Option<LogDestination> {
     match OutputKeys::read(s)? {
-        OutputKeys { to, facility: Some(_) } if !to.is_syslog() => {
-            s.reject("facility", "only syslog uses a facility", "remove it, or set to = \"syslog\"")
-        }
+        OutputKeys { to, facility: Some(_) } if !to.is_syslog() => s.reject(
+            "facility",
+            "only syslog uses a facility",
+            "remove it, or set to = \"syslog\"",
+        ),
         OutputKeys { to, facility } => Some(to.with_facility(facility.unwrap_or_default())),
     }
 }
@@ -89,7 +91,10 @@ impl AccessLogSettings {
             }
             LogDestination::SyslogUnix(socket, _) if !socket.exists() => {
                 let socket = socket.display();
-                s.warn("to", format!("there is no socket {socket}; lines are lost until a syslog server creates it"));
+                s.warn(
+                    "to",
+                    format!("there is no socket {socket}; lines are lost until a syslog server creates it"),
+                );
             }
             LogDestination::Stdout | LogDestination::SyslogUnix(..) | LogDestination::SyslogUdp(..) => {}
         }
@@ -112,7 +117,9 @@ impl AccessLog {
 
     /// Logs a request or connection if it is sampled. Errors of the server are always logged.
     pub(crate) fn log_if_sampled(&self, record: &AccessLogRecord<'_>, rng: &mut Rng) {
-        let AccessLogSettings { format, sample, query, .. } = &self.settings;
+        let AccessLogSettings {
+            format, sample, query, ..
+        } = &self.settings;
         let is_failure = record.note.server_error().is_some();
         if !is_failure && *sample != SamplingRate::ALL && rng.fraction() >= sample.get() {
             return;
@@ -134,15 +141,26 @@ pub(super) fn open_logs(
     listeners: &[ListenerSettings],
     open_listeners: &[Arc<OpenListener>],
 ) -> Vec<Result<Option<Arc<AccessLog>>, BindError>> {
-    let mut writers: Vec<Arc<LogWriter>> =
-        open_listeners.iter().filter_map(|listener| listener.log.as_ref()).map(|log| Arc::clone(&log.writer)).collect();
+    let mut writers: Vec<Arc<LogWriter>> = open_listeners
+        .iter()
+        .filter_map(|listener| listener.log.as_ref())
+        .map(|log| Arc::clone(&log.writer))
+        .collect();
     let logs = listeners.iter().map(|listener| {
-        let Some(settings) = &listener.access_log else { return Ok(None) };
+        let Some(settings) = &listener.access_log else {
+            return Ok(None);
+        };
         let settings = settings.clone();
         if let Some(writer) = writers.iter().find(|writer| writer.to == settings.to) {
-            return Ok(Some(Arc::new(AccessLog { settings, writer: Arc::clone(writer) })));
+            return Ok(Some(Arc::new(AccessLog {
+                settings,
+                writer: Arc::clone(writer),
+            })));
         }
-        let fail = |error| BindError::Log { name: listener.name.to_string(), error };
+        let fail = |error| BindError::Log {
+            name: listener.name.to_string(),
+            error,
+        };
         let log = AccessLog::open(settings).map_err(fail)?;
         writers.push(Arc::clone(&log.writer));
         Ok(Some(log))

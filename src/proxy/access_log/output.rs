@@ -26,9 +26,19 @@ const FILE_MODE: u32 = 0o640;
 
 /// An open destination of access log lines.
 pub(super) enum LogSink {
-    Stdout { is_torn: bool },
-    File { path: PathBuf, file: File, is_torn: bool },
-    Syslog { to: LogDestination, socket: Option<SyslogSocket>, head: SyslogHeader },
+    Stdout {
+        is_torn: bool,
+    },
+    File {
+        path: PathBuf,
+        file: File,
+        is_torn: bool,
+    },
+    Syslog {
+        to: LogDestination,
+        socket: Option<SyslogSocket>,
+        head: SyslogHeader,
+    },
 }
 
 /// A connected syslog socket.
@@ -52,7 +62,11 @@ impl LogSink {
     pub(super) fn open(to: &LogDestination) -> io::Result<Self> {
         Ok(match to {
             LogDestination::Stdout => Self::Stdout { is_torn: false },
-            LogDestination::File(path) => Self::File { path: path.clone(), file: open_file(path)?, is_torn: false },
+            LogDestination::File(path) => Self::File {
+                path: path.clone(),
+                file: open_file(path)?,
+                is_torn: false,
+            },
             LogDestination::SyslogUnix(_, facility) => Self::open_syslog(to, *facility, Some(TimeZone::system())),
             LogDestination::SyslogUdp(_, facility) => Self::open_syslog(to, *facility, None),
         })
@@ -62,8 +76,17 @@ impl LogSink {
         let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let host: String = host.trim().chars().filter(char::is_ascii_graphic).take(255).collect();
         let host = if host.is_empty() { "-".to_owned() } else { host };
-        let head = SyslogHeader { priority: facility.priority(), local_zone, host, pid: std::process::id() };
-        Self::Syslog { to: to.clone(), socket: None, head }
+        let head = SyslogHeader {
+            priority: facility.priority(),
+            local_zone,
+            host,
+            pid: std::process::id(),
+        };
+        Self::Syslog {
+            to: to.clone(),
+            socket: None,
+            head,
+        }
     }
 
     /// Reopens the log file at its path. If that fails, the old file stays in use.
@@ -97,7 +120,12 @@ impl LogSink {
 fn open_file(path: &Path) -> io::Result<File> {
     // Opening a named pipe waits until another process reads it, unless this one can read it too.
     let is_pipe = fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo());
-    OpenOptions::new().read(is_pipe).append(true).create(true).mode(FILE_MODE).open(path)
+    OpenOptions::new()
+        .read(is_pipe)
+        .append(true)
+        .create(true)
+        .mode(FILE_MODE)
+        .open(path)
 }
 
 /// Writes log lines to `out`. If the last write ended within a line, ends that line first, so that the next one stays
@@ -169,7 +197,12 @@ impl SyslogSocket {
 
 impl SyslogHeader {
     fn format_datagram(&self, line: &[u8], now: Timestamp) -> Vec<u8> {
-        let Self { priority, local_zone, host, pid } = self;
+        let Self {
+            priority,
+            local_zone,
+            host,
+            pid,
+        } = self;
         let mut datagram = match local_zone {
             None => format!("<{priority}>1 {now:.6} {host} {TAG} {pid} access - ").into_bytes(),
             Some(zone) => {
@@ -199,7 +232,12 @@ mod tests {
             (None, "<134>1 2027-01-01T22:04:05.000000Z lb evenkeel 7 access - GET /"),
         ] {
             let local_zone = zone.map(|zone| TimeZone::get(zone).unwrap());
-            let head = SyslogHeader { priority: 134, local_zone, host: "lb".to_owned(), pid: 7 };
+            let head = SyslogHeader {
+                priority: 134,
+                local_zone,
+                host: "lb".to_owned(),
+                pid: 7,
+            };
             let datagram = head.format_datagram(b"GET /", "2027-01-01T22:04:05Z".parse().unwrap());
             assert_eq!(String::from_utf8(datagram).unwrap(), expected, "{zone:?}");
         }

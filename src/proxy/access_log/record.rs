@@ -96,12 +96,17 @@ impl ExchangeNote {
     /// Creates the data for a TCP connection. It counts as ended by the stop of the peer unless another reason is
     /// recorded.
     pub(crate) fn for_tcp_connection() -> Self {
-        Self { end: ExchangeEnd::PeerEnded, ..Self::default() }
+        Self {
+            end: ExchangeEnd::PeerEnded,
+            ..Self::default()
+        }
     }
 
     /// Returns the status of an error of the server, or the one for which the status of a gRPC call stands.
     pub(crate) fn server_error(&self) -> Option<u16> {
-        self.status.filter(|status| *status >= 500).or_else(|| self.grpc_status?.server_error())
+        self.status
+            .filter(|status| *status >= 500)
+            .or_else(|| self.grpc_status?.server_error())
     }
 
     /// Records that the request is sent to this node, after this number of retries.
@@ -117,13 +122,17 @@ impl ExchangeNote {
     /// Records the peer through which the last attempt leads.
     pub(crate) fn record_carrier(&mut self, carrier: &Carrier) {
         self.through = Some(carrier.path.peer().clone());
-        self.trace.iter_mut().for_each(|trace| trace.record_carrier(carrier.path.peer()));
+        self.trace
+            .iter_mut()
+            .for_each(|trace| trace.record_carrier(carrier.path.peer()));
     }
 
     /// Records the head of the node's response.
     pub(crate) fn record_response(&mut self, status: u16) {
         self.status = Some(status);
-        self.node_time = self.sent_at.map(|sent_at| sys::now().saturating_duration_since(sent_at));
+        self.node_time = self
+            .sent_at
+            .map(|sent_at| sys::now().saturating_duration_since(sent_at));
         self.trace.iter_mut().for_each(|trace| trace.record_response(status));
     }
 
@@ -137,7 +146,9 @@ impl ExchangeNote {
     pub(crate) fn record_switch_back_to_node(&mut self, picked: &PickedNode, sent_at: Instant) {
         self.record_attempt(picked, self.retries);
         self.sent_at = Some(sent_at);
-        self.trace.iter_mut().for_each(|trace| trace.record_switch_back_to_node(&picked.node().node.id));
+        self.trace
+            .iter_mut()
+            .for_each(|trace| trace.record_switch_back_to_node(&picked.node().node.id));
     }
 
     /// Records that the node did not respond.

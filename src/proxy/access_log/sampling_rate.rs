@@ -8,8 +8,11 @@ pub struct SamplingRate(f64);
 
 impl SamplingRate {
     /// Setting type for a share of requests.
-    pub const SETTING: Decimal<Self> =
-        Decimal { allowed: "a number above 0, at most 1", read: Self::new, show: |share| share.get().to_string() };
+    pub const SETTING: Decimal<Self> = Decimal {
+        allowed: "a number above 0, at most 1",
+        read: Self::new,
+        show: |share| share.get().to_string(),
+    };
 
     /// The rate 1, which samples everything.
     pub const ALL: Self = Self(1.0);

@@ -32,17 +32,27 @@ fn line(format: &str, target: &[u8], fields: &Fields, note: &ExchangeNote) -> Ve
         note,
     };
     let mut out = Vec::new();
-    format.parse::<AccessLogFormat>().unwrap().write(&record, false, &mut out);
+    format
+        .parse::<AccessLogFormat>()
+        .unwrap()
+        .write(&record, false, &mut out);
     out
 }
 
 fn note() -> ExchangeNote {
-    ExchangeNote { status: Some(200), bytes_out: 12, pool: Some("web".parse().unwrap()), ..ExchangeNote::default() }
+    ExchangeNote {
+        status: Some(200),
+        bytes_out: 12,
+        pool: Some("web".parse().unwrap()),
+        ..ExchangeNote::default()
+    }
 }
 
 fn fields(pairs: &[(&str, &[u8])]) -> Fields {
     let mut fields = Fields::default();
-    pairs.iter().for_each(|(name, value)| fields.push(name.as_bytes(), value));
+    pairs
+        .iter()
+        .for_each(|(name, value)| fields.push(name.as_bytes(), value));
     fields
 }
 
@@ -52,8 +62,11 @@ fn text(line: Vec<u8>) -> String {
 
 #[test]
 fn named_formats_have_the_standard_layout_and_omit_the_query() {
-    let headers =
-        fields(&[("Referer", b"https://a.example/b?token=1"), ("User-Agent", b"curl/8"), ("X-Request-Id", b"r-1")]);
+    let headers = fields(&[
+        ("Referer", b"https://a.example/b?token=1"),
+        ("User-Agent", b"curl/8"),
+        ("X-Request-Id", b"r-1"),
+    ]);
     let common = "203.0.113.7 - - [01/Mar/2026:12:34:56 +0000] \"GET /cart HTTP/1.1\" 200 12";
     assert_eq!(text(line("common", b"/cart?token=2", &headers, &note())), common);
     let combined = format!("{common} \"https://a.example/b\" \"curl/8\"");
@@ -110,7 +123,10 @@ fn valid_destinations_are_parsed_and_others_are_rejected() {
     ] {
         assert_eq!(text.parse::<LogDestination>().unwrap().to_string(), text);
     }
-    assert_eq!("syslog".parse::<LogDestination>().unwrap().to_string(), "syslog:unix:/dev/log");
+    assert_eq!(
+        "syslog".parse::<LogDestination>().unwrap().to_string(),
+        "syslog:unix:/dev/log"
+    );
     for text in [
         "",
         "stderr",
@@ -130,7 +146,10 @@ fn unsafe_characters_are_escaped_and_long_values_truncated() {
     let unsafe_value = "\r\n\0\"\\\t\u{85}\u{2028}\u{202e}\u{7f}é".as_bytes();
     let headers = fields(&[("User-Agent", unsafe_value)]);
     let logged = text(line("{user_agent}", b"/", &headers, &note()));
-    assert_eq!(logged, "\\x0D\\x0A\\x00\\x22\\x5C\\x09\\xC2\\x85\\xE2\\x80\\xA8\\xE2\\x80\\xAE\\x7Fé");
+    assert_eq!(
+        logged,
+        "\\x0D\\x0A\\x00\\x22\\x5C\\x09\\xC2\\x85\\xE2\\x80\\xA8\\xE2\\x80\\xAE\\x7Fé"
+    );
     let json: serde_json::Value = serde_json::from_slice(&line("json", b"/", &headers, &note())).unwrap();
     assert_eq!(
         json["user_agent"],
@@ -139,7 +158,10 @@ fn unsafe_characters_are_escaped_and_long_values_truncated() {
     );
     let long_headers = fields(&[("User-Agent", &[b'a'; 100_000])]);
     let logged = text(line("{user_agent}", b"/", &long_headers, &note()));
-    assert_eq!((logged.chars().count(), logged.ends_with('…')), (LOG_FIELD_BYTES_MAX + 1, true));
+    assert_eq!(
+        (logged.chars().count(), logged.ends_with('…')),
+        (LOG_FIELD_BYTES_MAX + 1, true)
+    );
 }
 
 proptest! {
@@ -162,7 +184,14 @@ proptest! {
 
 #[test]
 fn a_sampling_rate_is_above_zero_and_at_most_one() {
-    for (rate, is_valid) in [(0.0, false), (-1.0, false), (0.001, true), (1.0, true), (1.1, false), (f64::NAN, false)] {
+    for (rate, is_valid) in [
+        (0.0, false),
+        (-1.0, false),
+        (0.001, true),
+        (1.0, true),
+        (1.1, false),
+        (f64::NAN, false),
+    ] {
         assert_eq!(SamplingRate::new(rate).is_some(), is_valid, "{rate}");
     }
 }

@@ -84,13 +84,21 @@ impl LogWriter {
         let state = Arc::<State>::default();
         let (its_state, its_to) = (Arc::clone(&state), to.clone());
         let thread = thread::Builder::new().name("access-log".to_owned());
-        thread.spawn(move || write_queued_lines(lines, sink, &its_state, &its_to)).map_err(fail)?;
-        Ok(Arc::new(Self { to: to.clone(), queue, state }))
+        thread
+            .spawn(move || write_queued_lines(lines, sink, &its_state, &its_to))
+            .map_err(fail)?;
+        Ok(Arc::new(Self {
+            to: to.clone(),
+            queue,
+            state,
+        }))
     }
 
     /// Queues a log line without its line break. Drops it if the queue is full.
     pub(super) fn queue_line(&self, line: Vec<u8>) {
-        let State { counts, bytes_waiting, .. } = &*self.state;
+        let State {
+            counts, bytes_waiting, ..
+        } = &*self.state;
         let length = line.len();
         let is_full = bytes_waiting.fetch_add(length, Relaxed) + length > LOG_BYTES_WAITING_MAX;
         if is_full || self.queue.try_send(Message::Line(line)).is_err() {
@@ -141,7 +149,11 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
                 Message::Wake => {}
                 Message::Flush(done) => flushed.push(done),
             }
-            next = if batch.len() < BATCH_BYTES_MAX { lines.try_recv().ok() } else { None };
+            next = if batch.len() < BATCH_BYTES_MAX {
+                lines.try_recv().ok()
+            } else {
+                None
+            };
         }
         if state.reopens.swap(false, Relaxed) {
             match sink.reopen() {
@@ -168,7 +180,10 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
             let _ = done.send(());
         });
         if is_queue_empty {
-            #[expect(clippy::disallowed_methods, reason = "waiting for the next line would cost a wake-up for each")]
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "waiting for the next line would cost a wake-up for each"
+            )]
             thread::sleep(PAUSE);
         }
     }

@@ -32,12 +32,17 @@ impl ProgramCaller {
     /// the pool has them.
     pub(super) async fn connect(&self, picked: &PickedNode, protocol: InnerProtocol) -> Result<Opened, ConnectError> {
         let (node, pool) = (picked.node(), &picked.pool().pool);
-        let tls = self.tls.load().of(&pool.transport(&node.node), protocol, &node.node.address.host)?;
+        let tls = self
+            .tls
+            .load()
+            .of(&pool.transport(&node.node), protocol, &node.node.address.host)?;
         increment(&node.live.counts.connections);
         let opening = async {
             let ((mut io, carrier), own) = open(picked).await?;
             if let Some(version) = pool.proxy_protocol {
-                io.write_all(&version.header(own.as_ref())).await.map_err(ConnectError::Failed)?;
+                io.write_all(&version.header(own.as_ref()))
+                    .await
+                    .map_err(ConnectError::Failed)?;
             }
             if let Some((config, name)) = tls {
                 let secured = TlsConnector::from(config).connect(name.clone(), io).await;
@@ -46,17 +51,25 @@ impl ProgramCaller {
             Ok((io, carrier))
         };
         let within = pool.connect_timeout;
-        timeout(opening_timeout(node, within), opening).await.unwrap_or(Err(ConnectError::Timeout(within)))
+        timeout(opening_timeout(node, within), opening)
+            .await
+            .unwrap_or(Err(ConnectError::Timeout(within)))
     }
 
     /// Counts a failed connection and suspects its node, unless the cause is elsewhere. Returns the error for the
     /// program.
     pub(super) fn report_connect_failure(&self, node: &NodeView, error: ConnectError) -> CallError {
-        if !matches!(error, ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_)) {
+        if !matches!(
+            error,
+            ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_)
+        ) {
             increment(&node.live.counts.connect_failures);
             self.report_failed_node(node);
         }
-        CallError::Connect { node: node.node.id.clone(), error: Box::new(error) }
+        CallError::Connect {
+            node: node.node.id.clone(),
+            error: Box::new(error),
+        }
     }
 }
 
@@ -67,7 +80,9 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
     if node.node.is_carried {
         let convert = |error| ConnectError::from_carrier(error, within);
         let (carrier, mut stream) = Carrier::open(node.live.best_path(), node.key, within).map_err(convert)?;
-        std::future::poll_fn(|cx| stream.poll_connected(cx)).await.map_err(convert)?;
+        std::future::poll_fn(|cx| stream.poll_connected(cx))
+            .await
+            .map_err(convert)?;
         return Ok(((Box::new(stream), Some(carrier)), None));
     }
     let mut last = ConnectError::NoAddress;
@@ -78,7 +93,10 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(Ok(stream)) => {
                 sys::tune_connection(&stream);
-                let own = stream.local_addr().ok().map(|local| ConnectionInfo::new(local, address));
+                let own = stream
+                    .local_addr()
+                    .ok()
+                    .map(|local| ConnectionInfo::new(local, address));
                 return Ok(((Box::new(stream), None), own));
             }
             Ok(Err(error)) => last = ConnectError::from_socket(error, address),
@@ -98,7 +116,9 @@ pub struct NodeStream {
 /// Leaves out the state of the peer, which is large and has secrets.
 impl Debug for NodeStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeStream").field("node", &self.permit.node().node.id).finish_non_exhaustive()
+        f.debug_struct("NodeStream")
+            .field("node", &self.permit.node().node.id)
+            .finish_non_exhaustive()
     }
 }
 

@@ -60,7 +60,12 @@ impl fmt::Debug for CallError {
 impl CallError {
     /// Creates the error for a response. The text of hyper names only the step that has failed, and not the cause.
     pub(super) fn from_hyper(node: &NodeId, error: &hyper::Error) -> Self {
-        let cause = std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default();
-        Self::Response { node: node.clone(), error: format!("{error}{cause}").into() }
+        let cause = std::error::Error::source(error)
+            .map(|cause| format!(": {cause}"))
+            .unwrap_or_default();
+        Self::Response {
+            node: node.clone(),
+            error: format!("{error}{cause}").into(),
+        }
     }
 }

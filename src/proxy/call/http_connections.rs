@@ -71,12 +71,20 @@ struct OpenConnections {
 
 impl HttpConnections {
     pub(super) fn new(settings: ConnectionPoolSettings) -> Self {
-        Self { settings, nodes: Mutex::new(Some(HashMap::new())), added: Notify::new() }
+        Self {
+            settings,
+            nodes: Mutex::new(Some(HashMap::new())),
+            added: Notify::new(),
+        }
     }
 
     /// Keeps a connection for further requests.
     pub(super) fn keep(&self, picked: &PickedNode, connection: CallConnection) {
-        let count_max = picked.pool().pool.idle_connections.map_or(self.settings.connections_max, |of| of as usize);
+        let count_max = picked
+            .pool()
+            .pool
+            .idle_connections
+            .map_or(self.settings.connections_max, |of| of as usize);
         self.with_node(picked.node(), |node| match connection.sender {
             Sender::Http2(_) => node.shared = Some(connection),
             Sender::Http1(_) => node.idle.extend((node.idle.len() < count_max).then_some(connection)),
@@ -85,7 +93,9 @@ impl HttpConnections {
 
     /// Gives no further request to a connection that has failed.
     pub(super) fn discard(&self, node: &NodeView, setup: &Arc<Setup>) {
-        self.with_node(node, |node| node.shared.take_if(|shared| Arc::ptr_eq(&shared.setup, setup)));
+        self.with_node(node, |node| {
+            node.shared.take_if(|shared| Arc::ptr_eq(&shared.setup, setup))
+        });
     }
 
     pub(super) fn close(&self) {
@@ -116,13 +126,22 @@ impl HttpConnections {
             if !is_http2 {
                 // One whose response has just ended may not be ready yet.
                 let is_ready = |of: &CallConnection| matches!(&of.sender, Sender::Http1(sender) if sender.is_ready());
-                let at = node.idle.iter().rposition(|of| is_ready(of) && self.is_usable(of, now))?;
+                let at = node
+                    .idle
+                    .iter()
+                    .rposition(|of| is_ready(of) && self.is_usable(of, now))?;
                 return Some(node.idle.remove(at));
             }
             let shared = node.shared.as_mut().filter(|of| self.is_usable(of, now))?;
-            let Sender::Http2(sender) = &shared.sender else { return None };
+            let Sender::Http2(sender) = &shared.sender else {
+                return None;
+            };
             let (sender, setup) = (Sender::Http2(sender.clone()), Arc::clone(&shared.setup));
-            Some(CallConnection { sender, setup, used_at: shared.used_at.replace(now) })
+            Some(CallConnection {
+                sender,
+                setup,
+                used_at: shared.used_at.replace(now),
+            })
         })?
     }
 
@@ -160,15 +179,22 @@ impl ProgramCaller {
     ) -> Result<CallConnection, ConnectError> {
         let reuse = || {
             let reused = (is_http2 || !fresh_only).then(|| self.connections.take(picked.node(), is_http2, sys::now()));
-            reused.flatten().map(|of| CallConnection { used_at: of.used_at.filter(|_| !fresh_only), ..of })
+            reused.flatten().map(|of| CallConnection {
+                used_at: of.used_at.filter(|_| !fresh_only),
+                ..of
+            })
         };
         if let Some(connection) = reuse() {
             return Ok(connection);
         }
         // On the heap, so that requests over open connections do not need the memory.
         let opening = Box::pin(async {
-            let turn = self.connections.with_node(picked.node(), |node| Arc::clone(&node.opening));
-            let Some(turn) = turn.filter(|_| is_http2) else { return self.open_http(picked, is_http2).await };
+            let turn = self
+                .connections
+                .with_node(picked.node(), |node| Arc::clone(&node.opening));
+            let Some(turn) = turn.filter(|_| is_http2) else {
+                return self.open_http(picked, is_http2).await;
+            };
             let _turn = turn.lock().await;
             match reuse() {
                 Some(connection) => Ok(connection),
@@ -176,27 +202,57 @@ impl ProgramCaller {
             }
         });
         let within = picked.pool().pool.connect_timeout;
-        timeout(opening_timeout(picked.node(), within), opening).await.unwrap_or(Err(ConnectError::Timeout(within)))
+        timeout(opening_timeout(picked.node(), within), opening)
+            .await
+            .unwrap_or(Err(ConnectError::Timeout(within)))
     }
 
     async fn open_http(&self, picked: &PickedNode, is_http2: bool) -> Result<CallConnection, ConnectError> {
-        let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
+        let protocol = if is_http2 {
+            InnerProtocol::Http2
+        } else {
+            InnerProtocol::Http
+        };
         let (io, carrier) = self.connect(picked, protocol).await?;
-        let authority = picked.node().node.address.authority().parse().map_err(|_| ConnectError::NoAddress)?;
-        let (io, setup) = (TokioIo::new(io), Arc::new(Setup { carrier, authority, opened: sys::now() }));
+        let authority = picked
+            .node()
+            .node
+            .address
+            .authority()
+            .parse()
+            .map_err(|_| ConnectError::NoAddress)?;
+        let (io, setup) = (
+            TokioIo::new(io),
+            Arc::new(Setup {
+                carrier,
+                authority,
+                opened: sys::now(),
+            }),
+        );
         let failed = |error| ConnectError::Failed(io::Error::other(error));
         // The errors of a connection reach its requests.
         let sender = if is_http2 {
             let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.map_err(failed)?;
             tokio::spawn(connection);
             let (shared, setup) = (Sender::Http2(sender.clone()), Arc::clone(&setup));
-            self.connections.keep(picked, CallConnection { sender: shared, setup, used_at: None });
+            self.connections.keep(
+                picked,
+                CallConnection {
+                    sender: shared,
+                    setup,
+                    used_at: None,
+                },
+            );
             Sender::Http2(sender)
         } else {
             let (sender, connection) = http1::handshake(io).await.map_err(failed)?;
             tokio::spawn(connection.with_upgrades());
             Sender::Http1(sender)
         };
-        Ok(CallConnection { sender, setup, used_at: None })
+        Ok(CallConnection {
+            sender,
+            setup,
+            used_at: None,
+        })
     }
 }

@@ -54,7 +54,14 @@ impl ProgramCaller {
         address: IpAddr,
         settings: ConnectionPoolSettings,
     ) -> Self {
-        Self { view, tls, suspects, address, connections: HttpConnections::new(settings), is_stopped: false.into() }
+        Self {
+            view,
+            tls,
+            suspects,
+            address,
+            connections: HttpConnections::new(settings),
+            is_stopped: false.into(),
+        }
     }
 
     /// Closes the connections that are no longer useful, for as long as the peer runs.

@@ -42,7 +42,9 @@ pub struct CallTarget {
 /// Leaves out the state of the peer, which is large and has secrets.
 impl fmt::Debug for CallTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CallTarget").field("pool", &self.pool).finish_non_exhaustive()
+        f.debug_struct("CallTarget")
+            .field("pool", &self.pool)
+            .finish_non_exhaustive()
     }
 }
 
@@ -52,14 +54,23 @@ impl CallTarget {
         let mut picked = self.pick_first(&self.request()?).await?;
         picked.begin_relay();
         picked.count_request();
-        Ok(Node { picked: Arc::new(picked), caller: Arc::clone(&self.caller) })
+        Ok(Node {
+            picked: Arc::new(picked),
+            caller: Arc::clone(&self.caller),
+        })
     }
 
     pub(super) fn request(&self) -> Result<PickRequest<'_>, CallError> {
         let pool = self.pool.as_ref().map_err(|why| CallError::Name(why.clone()))?;
-        let mut ask = PickContext { hash: self.session, ..PickContext::of(self.caller.address, sys::now()) };
+        let mut ask = PickContext {
+            hash: self.session,
+            ..PickContext::of(self.caller.address, sys::now())
+        };
         if let Some(hash) = self.session
-            && self.caller.current_pool(pool).is_some_and(|of| has_session_tables(&of.pool))
+            && self
+                .caller
+                .current_pool(pool)
+                .is_some_and(|of| has_session_tables(&of.pool))
         {
             ask.stick = Affinity::Key(hash);
         }
@@ -111,12 +122,26 @@ impl CallTarget {
     ) -> PickedNode {
         let (pool, first) = (picked.pool(), &picked.node().node);
         let has_hashes = || has_session_tables(&pool.pool) || pool.pool.strategy == Strategy::ConsistentHash;
-        let Some(session) = self.session.filter(|_| !has_hashes()) else { return picked };
+        let Some(session) = self.session.filter(|_| !has_hashes()) else {
+            return picked;
+        };
         let is_like_first = |of: &NodeView| (&of.node.region, of.node.backup) == (&first.region, first.backup);
         let rank = |id: &&NodeId| hash_bytes(&(session ^ hash_bytes(id.as_str().as_bytes())).to_le_bytes());
-        let able = pool.nodes.iter().filter(|of| is_healthy(of) && is_like_first(of) && !tried.contains_node(of));
-        let Some(id) = able.map(|of| &of.node.id).max_by_key(rank).filter(|id| **id != first.id) else { return picked };
-        let preferred = PickRequest { node: Some(PreferredNode { id, strict: true }), ..*request };
+        let able = pool
+            .nodes
+            .iter()
+            .filter(|of| is_healthy(of) && is_like_first(of) && !tried.contains_node(of));
+        let Some(id) = able
+            .map(|of| &of.node.id)
+            .max_by_key(rank)
+            .filter(|id| **id != first.id)
+        else {
+            return picked;
+        };
+        let preferred = PickRequest {
+            node: Some(PreferredNode { id, strict: true }),
+            ..*request
+        };
         pick_next_now(&*self.caller, &preferred, tried).unwrap_or(picked)
     }
 }
@@ -172,14 +197,20 @@ impl Node {
     /// Unix socket, so that only [`Self::connect`] reaches it.
     pub fn address(&self) -> Option<SocketAddr> {
         let node = self.picked.node();
-        node.addresses.first().copied().filter(|_| !node.node.has_placeholder_address())
+        node.addresses
+            .first()
+            .copied()
+            .filter(|_| !node.node.has_placeholder_address())
     }
 
     /// Opens a connection with the timeout and the TLS settings of the pool, through another peer if the node is in a
     /// private region. A failure is reported for the node.
     pub async fn connect(&self) -> Result<NodeStream, CallError> {
         match self.caller.connect(&self.picked, InnerProtocol::Bytes).await {
-            Ok((io, _)) => Ok(NodeStream { io, permit: Arc::clone(&self.picked) }),
+            Ok((io, _)) => Ok(NodeStream {
+                io,
+                permit: Arc::clone(&self.picked),
+            }),
             Err(error) => Err(self.caller.report_connect_failure(self.picked.node(), error)),
         }
     }

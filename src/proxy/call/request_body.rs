@@ -41,14 +41,32 @@ impl RequestBody {
         let upload = (!body.is_end_stream()).then(|| {
             let (size, source) = (body.size_hint(), Box::pin(body.map_err(Into::into)));
             let (kept, bytes, has_ended, error, attempt, is_waiting, has_moved) = Default::default();
-            Arc::new(Mutex::new(Upload { source, size, kept, bytes, has_ended, error, attempt, is_waiting, has_moved }))
+            Arc::new(Mutex::new(Upload {
+                source,
+                size,
+                kept,
+                bytes,
+                has_ended,
+                error,
+                attempt,
+                is_waiting,
+                has_moved,
+            }))
         });
-        Self { upload, attempt: 0, read: 0 }
+        Self {
+            upload,
+            attempt: 0,
+            read: 0,
+        }
     }
 
     /// Returns the body for the current attempt.
     pub(super) fn for_attempt(&self) -> Self {
-        Self { upload: self.upload.clone(), attempt: self.lock().map_or(0, |upload| upload.attempt), read: 0 }
+        Self {
+            upload: self.upload.clone(),
+            attempt: self.lock().map_or(0, |upload| upload.attempt),
+            read: 0,
+        }
     }
 
     /// Lets the current attempt read nothing more.
@@ -65,7 +83,8 @@ impl RequestBody {
 
     /// Returns true if the node has read a part of the body since the last call, or waits for one.
     pub(super) fn take_progress(&self) -> bool {
-        self.lock().is_some_and(|mut upload| std::mem::take(&mut upload.has_moved) || upload.is_waiting)
+        self.lock()
+            .is_some_and(|mut upload| std::mem::take(&mut upload.has_moved) || upload.is_waiting)
     }
 
     /// Returns the error with which the body of the program has failed.
@@ -88,7 +107,9 @@ impl Upload {
         (self.is_waiting, self.has_moved, self.has_ended) = (false, true, frame.is_none());
         Poll::Ready(frame.map(|frame| {
             let frame = frame.map_err(|error| self.error.insert(error).to_string())?;
-            self.bytes = self.bytes.saturating_add(frame.data_ref().map_or(0, Bytes::len).max(size_of_val(&frame)));
+            self.bytes = self
+                .bytes
+                .saturating_add(frame.data_ref().map_or(0, Bytes::len).max(size_of_val(&frame)));
             self.kept.extend(copy_frame(&frame));
             if self.bytes > REPLAY_BYTES_MAX {
                 self.kept.clear();
@@ -99,7 +120,11 @@ impl Upload {
 }
 
 fn copy_frame(frame: &Frame<Bytes>) -> Option<Frame<Bytes>> {
-    frame.data_ref().cloned().map(Frame::data).or_else(|| frame.trailers_ref().cloned().map(Frame::trailers))
+    frame
+        .data_ref()
+        .cloned()
+        .map(Frame::data)
+        .or_else(|| frame.trailers_ref().cloned().map(Frame::trailers))
 }
 
 impl Body for RequestBody {
@@ -121,7 +146,8 @@ impl Body for RequestBody {
 
     fn is_end_stream(&self) -> bool {
         let has_read_all = |of: &Upload| self.read > 0 && self.read >= of.kept.len() && of.attempt == self.attempt;
-        self.lock().is_none_or(|upload| has_read_all(&upload) && upload.source.is_end_stream())
+        self.lock()
+            .is_none_or(|upload| has_read_all(&upload) && upload.source.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {

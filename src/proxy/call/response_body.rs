@@ -29,7 +29,9 @@ pub struct PoolResponseBody {
 /// Leaves out the state of the peer, which is large and has secrets.
 impl fmt::Debug for PoolResponseBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PoolResponseBody").field("status", &self.status).finish_non_exhaustive()
+        f.debug_struct("PoolResponseBody")
+            .field("status", &self.status)
+            .finish_non_exhaustive()
     }
 }
 
@@ -41,10 +43,18 @@ pub(super) fn grpc_failure(fields: &HeaderMap) -> Option<u16> {
 impl PoolResponseBody {
     /// Counts the response, and releases its node and its connection. hyper closes one whose body was not read.
     pub(super) fn finish(&mut self) {
-        let Some((picked, connection)) = self.exchange.take() else { return };
+        let Some((picked, connection)) = self.exchange.take() else {
+            return;
+        };
         count_response(self.status, &picked);
         if matches!(connection.sender, Sender::Http1(_)) {
-            self.caller.connections.keep(&picked, CallConnection { used_at: Some(sys::now()), ..connection });
+            self.caller.connections.keep(
+                &picked,
+                CallConnection {
+                    used_at: Some(sys::now()),
+                    ..connection
+                },
+            );
         }
     }
 }
@@ -55,13 +65,22 @@ impl Body for PoolResponseBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
         let this = &mut *self;
-        let Some((picked, connection)) = &this.exchange else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx)).transpose().map_err(|error| {
-            if connection.setup.carrier.as_ref().is_none_or(|carrier| carrier.error().is_none()) {
-                picked.node().live.counts.count_incomplete_response(this.status);
-            }
-            CallError::from_hyper(&picked.node().node.id, &error)
-        });
+        let Some((picked, connection)) = &this.exchange else {
+            return Poll::Ready(None);
+        };
+        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx))
+            .transpose()
+            .map_err(|error| {
+                if connection
+                    .setup
+                    .carrier
+                    .as_ref()
+                    .is_none_or(|carrier| carrier.error().is_none())
+                {
+                    picked.node().live.counts.count_incomplete_response(this.status);
+                }
+                CallError::from_hyper(&picked.node().node.id, &error)
+            });
         let trailers = frame.as_ref().ok().and_then(|frame| frame.as_ref()?.trailers_ref());
         this.status = trailers.and_then(grpc_failure).unwrap_or(this.status);
         if !matches!(frame, Ok(Some(_))) || this.body.is_end_stream() {

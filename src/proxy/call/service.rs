@@ -46,7 +46,10 @@ pub struct PoolService {
 impl CallTarget {
     /// Returns the service for requests to the pool. With `is_grpc`, they always use HTTP/2.
     pub fn service(&self, is_grpc: bool) -> PoolService {
-        PoolService { target: self.clone(), is_grpc }
+        PoolService {
+            target: self.clone(),
+            is_grpc,
+        }
     }
 }
 
@@ -60,10 +63,22 @@ impl PoolService {
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
         let (service, (head, body)) = (self.clone(), request.into_parts());
-        let (method, body) = (Method::from_token(head.method.as_str().as_bytes()), RequestBody::new(body));
+        let (method, body) = (
+            Method::from_token(head.method.as_str().as_bytes()),
+            RequestBody::new(body),
+        );
         async move {
             let (pick, attempts) = (service.target.request()?, Attempts::default());
-            PendingCall { service: &service, head, method, body, pick, attempts }.run().await
+            PendingCall {
+                service: &service,
+                head,
+                method,
+                body,
+                pick,
+                attempts,
+            }
+            .run()
+            .await
         }
     }
 }
@@ -104,7 +119,12 @@ impl PendingCall<'_> {
                 Ok((response, connection, status)) => {
                     let better = self.pick_better_node(&picked, response.status().as_u16()).await;
                     let (caller, exchange) = (Arc::clone(caller), Some((picked, connection)));
-                    let response = response.map(|body| PoolResponseBody { body, caller, exchange, status });
+                    let response = response.map(|body| PoolResponseBody {
+                        body,
+                        caller,
+                        exchange,
+                        status,
+                    });
                     let Some(better) = better else { return Ok(response) };
                     drop(response);
                     self.body.end_attempt();
@@ -119,7 +139,11 @@ impl PendingCall<'_> {
                 RetryTarget::No => return Err(error),
                 RetryTarget::SameNode => {
                     let has_path = !picked.node().node.is_carried || picked.node().live.best_path().is_some();
-                    let repeats_max = if failure == AttemptError::Path { LOST_PATHS_MAX } else { REFUSALS_MAX };
+                    let repeats_max = if failure == AttemptError::Path {
+                        LOST_PATHS_MAX
+                    } else {
+                        REFUSALS_MAX
+                    };
                     // Otherwise it goes to another node, which needs no protection from this retry.
                     (failure, repeats) = (AttemptError::Connect, repeats + 1);
                     has_path && repeats <= u32::from(repeats_max) && caller.may_still_use(picked.node(), &self.pick.ask)
@@ -150,9 +174,15 @@ impl PendingCall<'_> {
 
     async fn pick_after_failure(&mut self, picked: PickedNode, failure: AttemptError) -> Option<PickedNode> {
         let caller = &*self.service.target.caller;
-        self.attempts.record_failure_and_wait_for_retry(caller, picked, failure, &self.pick).await.then_some(())?;
+        self.attempts
+            .record_failure_and_wait_for_retry(caller, picked, failure, &self.pick)
+            .await
+            .then_some(())?;
         let next = self.service.target.pick_next(&self.pick, self.attempts.nodes()).await?;
-        match self.attempts.decide_and_count_retry(&next, failure, &self.pick, sys::now()) {
+        match self
+            .attempts
+            .decide_and_count_retry(&next, failure, &self.pick, sys::now())
+        {
             RetryDecision::No => return None,
             RetryDecision::AtOnce => {}
             RetryDecision::AfterPause => sleep(self.service.target.caller.with_rng(retry_pause)).await,
@@ -181,8 +211,10 @@ impl PendingCall<'_> {
         };
         let (failure, error) = match received {
             Ok(Ok(response)) => {
-                let (now, status) =
-                    (sys::now(), grpc_failure(response.headers()).unwrap_or(response.status().as_u16()));
+                let (now, status) = (
+                    sys::now(),
+                    grpc_failure(response.headers()).unwrap_or(response.status().as_u16()),
+                );
                 node.live.record_response_time(status, now - sent);
                 node.live.note_response(sent, now);
                 picked.pool().live.times.note(now - sent);
@@ -190,7 +222,11 @@ impl PendingCall<'_> {
             }
             Ok(Err(mut error)) => {
                 let (is_unsent, error) = (error.take_message().is_some(), error.into_error());
-                let failure = if is_unsent { AttemptError::Unprocessed } else { classify(&error, &connection) };
+                let failure = if is_unsent {
+                    AttemptError::Unprocessed
+                } else {
+                    classify(&error, &connection)
+                };
                 if let Some(error) = self.body.take_error() {
                     return Err((failure, CallError::RequestBody(error)));
                 }
@@ -245,7 +281,10 @@ impl PendingCall<'_> {
                 }
                 look_at = look_at.min(silence.next_check());
             }
-            let state = |view: &View| view.node_by_key(node.key).map(|(_, of)| (of.may_work(), of.drain_deadline()));
+            let state = |view: &View| {
+                view.node_by_key(node.key)
+                    .map(|(_, of)| (of.may_work(), of.drain_deadline()))
+            };
             let (works, cut_at) = caller.with_view(state).unwrap_or_default();
             if cut_at.is_some_and(|at| at <= now) {
                 increment(&live.counts.drains_cut);
@@ -272,9 +311,14 @@ impl PendingCall<'_> {
     /// Returns the head of the request for a connection. Its host is that of the program, or else that of the node.
     fn head_for(&self, picked: &PickedNode, connection: &CallConnection) -> Parts {
         let (mut head, pool) = (self.head.clone(), &picked.pool().pool);
-        let in_field = head.headers.remove(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let in_field = head
+            .headers
+            .remove(HOST)
+            .and_then(|host| Authority::try_from(host.as_bytes()).ok());
         let mut uri = std::mem::take(&mut head.uri).into_parts();
-        let of_program = in_field.or(uri.authority.take()).filter(|_| pool.host_sent == HostHeaderSource::Client);
+        let of_program = in_field
+            .or(uri.authority.take())
+            .filter(|_| pool.host_sent == HostHeaderSource::Client);
         let host = of_program.unwrap_or_else(|| connection.setup.authority.clone());
         uri.path_and_query.get_or_insert(PathAndQuery::from_static("/"));
         if matches!(connection.sender, Sender::Http2(_)) {
@@ -282,7 +326,8 @@ impl PendingCall<'_> {
             let scheme = if is_plain { Scheme::HTTP } else { Scheme::HTTPS };
             (uri.scheme, uri.authority, head.version) = (Some(scheme), Some(host), Version::HTTP_2);
         } else {
-            head.headers.extend(HeaderValue::from_str(host.as_str()).map(|host| (HOST, host)));
+            head.headers
+                .extend(HeaderValue::from_str(host.as_str()).map(|host| (HOST, host)));
             (uri.scheme, head.version) = (None, Version::HTTP_11);
         }
         // It has a path, and either both a scheme and a host or neither.
@@ -294,7 +339,12 @@ impl PendingCall<'_> {
 /// Returns the kind of failure of a request that was sent.
 fn classify(error: &hyper::Error, connection: &CallConnection) -> AttemptError {
     let is_refused = h2_error(error).filter(|error| error.is_remote()).is_some_and(|error| {
-        error.reason() == Some(if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
+        error.reason()
+            == Some(if error.is_go_away() {
+                h2::Reason::NO_ERROR
+            } else {
+                h2::Reason::REFUSED_STREAM
+            })
     });
     match connection.setup.carrier.as_ref().and_then(|carrier| carrier.error()) {
         _ if is_refused => AttemptError::Unprocessed,

@@ -155,7 +155,12 @@ impl Pump {
         let mut out = Vec::with_capacity(OUT_BYTES_FIRST);
         head(&mut out);
         let head_length = if encoder == Encoder::Frames { out.len() } else { 0 };
-        *self = Self { out, head_length, trailers: std::mem::take(&mut self.trailers), ..Self::new(decoder, encoder) };
+        *self = Self {
+            out,
+            head_length,
+            trailers: std::mem::take(&mut self.trailers),
+            ..Self::new(decoder, encoder)
+        };
     }
 
     /// Makes the pump keep a copy of the body from here on, up to the limit that [`Pump::poll`] gets. `expected` is the
@@ -256,7 +261,12 @@ impl Pump {
         A: AsyncRead + Framed + Unpin,
         B: AsyncWrite + Framed + Unpin,
     {
-        let turn_ends = self.bytes_moved + if self.codec.is_some() { COMPRESSED_TURN_BYTES } else { TURN_BYTES };
+        let turn_ends = self.bytes_moved
+            + if self.codec.is_some() {
+                COMPRESSED_TURN_BYTES
+            } else {
+                TURN_BYTES
+            };
         loop {
             let wants_input = self.decode_input(from, OUT_BYTES_MAX, replay_bytes_max)?;
             if self.out_written < self.out.len() || self.direct > 0 {
@@ -309,7 +319,11 @@ impl Pump {
                         }
                         return Poll::Pending;
                     }
-                    self.full_reads = if from.input.is_full() { self.full_reads.saturating_add(1) } else { 0 };
+                    self.full_reads = if from.input.is_full() {
+                        self.full_reads.saturating_add(1)
+                    } else {
+                        0
+                    };
                 }
                 State::Moving => {}
             }
@@ -319,7 +333,10 @@ impl Pump {
     /// Returns true if the rest of the body may be so short that [`Pump::read_short_rest`] takes it.
     pub(crate) fn may_have_short_rest(&self) -> bool {
         let unwritten = (self.out.len() + self.direct) as u64;
-        self.decoder.remaining().map_or(self.bytes_moved, |left| left.saturating_add(unwritten)) <= SHORT_REST_BYTES_MAX
+        self.decoder
+            .remaining()
+            .map_or(self.bytes_moved, |left| left.saturating_add(unwritten))
+            <= SHORT_REST_BYTES_MAX
     }
 
     /// Reads what has arrived of a short body, although the sink accepts nothing. Returns true if the body has ended,
@@ -360,7 +377,8 @@ impl Pump {
                 DecodeStep::Data { skip, len } => {
                     from.input.consume(skip);
                     self.has_read = true;
-                    self.add_to_output(from, len, replay_bytes_max).map_err(PumpError::Compress)?;
+                    self.add_to_output(from, len, replay_bytes_max)
+                        .map_err(PumpError::Compress)?;
                 }
                 DecodeStep::More { skip } => {
                     from.input.consume(skip);

@@ -42,7 +42,9 @@ fn chunked(data: &[u8], size: usize) -> Vec<u8> {
 }
 
 fn data() -> Vec<u8> {
-    (0..200_000_u32).map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect()
+    (0..200_000_u32)
+        .map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()[3])
+        .collect()
 }
 
 #[tokio::test]
@@ -64,9 +66,15 @@ async fn a_body_is_copied_unchanged_at_any_chunk_and_buffer_size() {
 #[tokio::test]
 async fn truncated_and_malformed_bodies_are_errors() {
     let truncated = Pump::new(Decoder::new(Length::Counted(10)), Encoder::Plain);
-    assert!(matches!(pump(truncated, b"short".to_vec(), 64).await.0, Err(PumpError::Body(ProtocolError::Incomplete))));
+    assert!(matches!(
+        pump(truncated, b"short".to_vec(), 64).await.0,
+        Err(PumpError::Body(ProtocolError::Incomplete))
+    ));
     let malformed = Pump::new(Decoder::new(Length::Chunked), Encoder::Plain);
-    assert!(matches!(pump(malformed, b"5\r\nhello!".to_vec(), 64).await.0, Err(PumpError::Body(ProtocolError::Chunk))));
+    assert!(matches!(
+        pump(malformed, b"5\r\nhello!".to_vec(), 64).await.0,
+        Err(PumpError::Body(ProtocolError::Chunk))
+    ));
 }
 
 /// Aborts a copy after `first` bytes, resumes it at another node, and returns the data that this node gets.
@@ -90,9 +98,16 @@ fn pump_in_two_attempts(input: &[u8], first: usize) -> Vec<u8> {
     let mut second_pump = Pump::new(decoder, Encoder::Plain);
     let mut out = Vec::new();
     second_pump.continue_body(replay_copy, true);
-    assert!(!second_pump.has_read_nothing(), "a resumed body must not count as unread");
+    assert!(
+        !second_pump.has_read_nothing(),
+        "a resumed body must not count as unread"
+    );
     let (mut sink, mut reader) = duplex(1 << 20);
-    assert!(second_pump.poll(&mut cx, &mut from, &mut sink, &pool, KEPT_BYTES_MAX).is_ready());
+    assert!(
+        second_pump
+            .poll(&mut cx, &mut from, &mut sink, &pool, KEPT_BYTES_MAX)
+            .is_ready()
+    );
     let mut buf = vec![0; 1 << 20];
     let mut read = tokio::io::ReadBuf::new(&mut buf);
     let _ = Pin::new(&mut reader).poll_read(&mut cx, &mut read);
@@ -107,11 +122,19 @@ fn pump_in_two_attempts(input: &[u8], first: usize) -> Vec<u8> {
 fn a_chunked_body_resumes_at_another_node() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let _guard = runtime.enter();
-    for (body, data) in
-        [(&b"5\r\nhello\r\n6;x=y\r\n world\r\n0\r\n\r\nNEXT"[..], &b"hello world"[..]), (b"0\r\n\r\nNEXT", b"")]
-    {
+    for (body, data) in [
+        (
+            &b"5\r\nhello\r\n6;x=y\r\n world\r\n0\r\n\r\nNEXT"[..],
+            &b"hello world"[..],
+        ),
+        (b"0\r\n\r\nNEXT", b""),
+    ] {
         for first in 1..body.len() {
-            assert_eq!(pump_in_two_attempts(body, first), data, "{first} bytes at the first node");
+            assert_eq!(
+                pump_in_two_attempts(body, first),
+                data,
+                "{first} bytes at the first node"
+            );
         }
     }
 }
@@ -130,7 +153,10 @@ fn an_aborted_body_is_removed_before_the_next_request() {
 
     let mut pump = Pump::new(Decoder::new(Length::Counted(5_000)), Encoder::Plain);
     pump.start_replay_copy(0);
-    assert!(pump.poll(&mut cx, &mut from, &mut sink, &pool, 1 << 20).is_pending(), "the sink takes 16 bytes");
+    assert!(
+        pump.poll(&mut cx, &mut from, &mut sink, &pool, 1 << 20).is_pending(),
+        "the sink takes 16 bytes"
+    );
     let left = pump.stop(&mut from);
     assert!(pump.has_replay_copy(), "the whole body has arrived");
     assert_eq!((left.remaining(), from.input.filled()), (Some(0), &b"GET /next"[..]));
@@ -142,7 +168,10 @@ fn an_incomplete_aborted_body_is_not_kept() {
     let _guard = runtime.enter();
     let pool = BufferPool::default();
     let mut cx = Context::from_waker(Waker::noop());
-    for (length, input) in [(Length::Counted(10), &b"short"[..]), (Length::Chunked, b"5\r\nshort\r\n")] {
+    for (length, input) in [
+        (Length::Counted(10), &b"short"[..]),
+        (Length::Chunked, b"5\r\nshort\r\n"),
+    ] {
         let (mut writer, source) = duplex(64);
         let (mut sink, _reader) = duplex(64);
         let mut from = BufferedStream::new(source);
@@ -162,7 +191,10 @@ async fn a_pump_that_never_has_to_wait_lets_other_tasks_run() {
     for turn in [TURN_BYTES, COMPRESSED_TURN_BYTES] {
         let (mut writer, source) = duplex(4 << 20);
         writer.write_all(&vec![b'x'; 3 << 20]).await.unwrap();
-        let (mut from, mut pump) = (BufferedStream::new(source), Pump::new(Decoder::Counted(3 << 20), Encoder::Plain));
+        let (mut from, mut pump) = (
+            BufferedStream::new(source),
+            Pump::new(Decoder::Counted(3 << 20), Encoder::Plain),
+        );
         if turn == COMPRESSED_TURN_BYTES {
             let place = CodecLimiter::default().try_acquire(1).unwrap();
             pump.enable_compression(Codec::new(CompressionAlgorithm::Gzip, 1, place));
@@ -174,6 +206,9 @@ async fn a_pump_that_never_has_to_wait_lets_other_tasks_run() {
             polled
         };
         poll_fn(&mut take_turn).await.unwrap();
-        assert!((turn..2 * turn).contains(&turns[0]) && turns.last() == Some(&(3 << 20)), "{turns:?}");
+        assert!(
+            (turn..2 * turn).contains(&turns[0]) && turns.last() == Some(&(3 << 20)),
+            "{turns:?}"
+        );
     }
 }

@@ -187,7 +187,11 @@ pub struct ExplainContext {
 impl Explainer {
     /// Creates an explainer that reads the current listeners and view.
     pub fn new(listeners: watch::Receiver<Listeners>, view: ViewCell, beside: ExplainContext) -> Self {
-        Self { listeners, view, beside }
+        Self {
+            listeners,
+            view,
+            beside,
+        }
     }
 
     /// Explains how this request would be handled now. The picked node is one of several possible ones: it depends on
@@ -197,7 +201,12 @@ impl Explainer {
         let explanation = self.explain_without_bans(question, rng)?;
         let is_banned = explanation.view.client_lists().banned.contains(explanation.client);
         if is_banned && !matches!(explanation.end, Close(_) | Health | Malformed(..)) {
-            return Ok(Explanation { routes: Vec::new(), limits: Vec::new(), end: Banned, ..explanation });
+            return Ok(Explanation {
+                routes: Vec::new(),
+                limits: Vec::new(),
+                end: Banned,
+                ..explanation
+            });
         }
         Ok(explanation)
     }
@@ -210,13 +219,23 @@ impl Explainer {
         }
         let view = self.view.load();
         let is_trusted = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
-        let client = (question.from.to_canonical(), question.server_name.as_deref().map(str::as_bytes));
+        let client = (
+            question.from.to_canonical(),
+            question.server_name.as_deref().map(str::as_bytes),
+        );
         let is_passed_through = find_passthrough(&view, listener, client, &self.beside.geo, rng).is_some();
         let end = match (&settings.protocol, &question.head) {
             _ if is_trusted && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
             _ if !is_trusted && question.proxy.is_some() => ExplainedAction::Close(ProxyHeaderError::Untrusted),
             (Protocol::Http(http), Some(head)) if !is_passed_through => {
-                return Ok(explain_request((listener, http), view, &self.beside, head, question.from, rng));
+                return Ok(explain_request(
+                    (listener, http),
+                    view,
+                    &self.beside,
+                    head,
+                    question.from,
+                    rng,
+                ));
             }
             (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
             (Protocol::Proxy(proxy), _) if !proxy.admits(client.0) => ExplainedAction::Reset,
@@ -228,7 +247,15 @@ impl Explainer {
         };
         let client_region = self.region_of(client.0).unwrap_or_else(|| view.regions().own().clone());
         let (listener, routes, limits) = (settings.name.clone(), Vec::new(), Vec::new());
-        Ok(Explanation { view, listener, client: client.0, client_region, routes, limits, end })
+        Ok(Explanation {
+            view,
+            listener,
+            client: client.0,
+            client_region,
+            routes,
+            limits,
+            end,
+        })
     }
 
     /// Returns the region of a client address, if the catalog or the GeoIP file has one.
@@ -258,9 +285,15 @@ impl Explainer {
             let with_names = || takes().find(|listener| view.routes().needs_server_name(&listener.settings().name));
             let best = is_handshake.then(with_names).flatten();
             let best = best.or_else(|| takes().find(|listener| Some(listener.settings().scheme()) == scheme));
-            return best.or_else(|| takes().next()).map(Arc::clone).ok_or(ExplainError::NoneTakes(protocol));
+            return best
+                .or_else(|| takes().next())
+                .map(Arc::clone)
+                .ok_or(ExplainError::NoneTakes(protocol));
         };
-        let found = listeners.iter().find(|listener| listener.settings().name == *name).map(Arc::clone);
+        let found = listeners
+            .iter()
+            .find(|listener| listener.settings().name == *name)
+            .map(Arc::clone);
         let found = found.ok_or_else(|| ExplainError::NoListener(name.clone()))?;
         if accepts(&found) || speaks(&found) == "proxy" {
             Ok(found)
@@ -290,7 +323,10 @@ fn explain_forward(
         ExplainedTraffic::Request(target, no_retry) => (None, Some(target), no_retry),
         ExplainedTraffic::Connection(role) => (role, None, None),
     };
-    let pick_request = PickRequest { role, ..upstream.pick_request(ask, region) };
+    let pick_request = PickRequest {
+        role,
+        ..upstream.pick_request(ask, region)
+    };
     let (pick, next) = match view.rehearse_with_retry(&pick_request, is_healthy, rng) {
         Ok((node, next)) => (Ok(node), Some(next)),
         Err(error) => (Err(error), None),
@@ -317,15 +353,32 @@ fn explain_forward(
 impl Explanation {
     /// Returns the name of the route that determined the final action; `None`: the listener did.
     pub fn ending_route(&self) -> Option<&RouteName> {
-        self.routes.last().map(|entry| &entry.route).filter(|route| route.then.end.is_some()).map(|route| &route.name)
+        self.routes
+            .last()
+            .map(|entry| &entry.route)
+            .filter(|route| route.then.end.is_some())
+            .map(|route| &route.name)
     }
 
     /// Returns the route whose limit rejects the request, and what the peer does then; `None`: no limit is reached.
     pub fn rejection(&self) -> Option<(&RouteName, ExplainedAction)> {
-        let (route, status) = self.limits.iter().find_map(|limit| Some((&limit.route, limit.refuses?)))?;
+        let (route, status) = self
+            .limits
+            .iter()
+            .find_map(|limit| Some((&limit.route, limit.refuses?)))?;
         // TCP has no message for a rejection.
-        let is_tcp = matches!(self.end, ExplainedAction::Reset | ExplainedAction::Forward { target: None, .. });
-        Some((route, if is_tcp { ExplainedAction::Reset } else { ExplainedAction::Refuse(status) }))
+        let is_tcp = matches!(
+            self.end,
+            ExplainedAction::Reset | ExplainedAction::Forward { target: None, .. }
+        );
+        Some((
+            route,
+            if is_tcp {
+                ExplainedAction::Reset
+            } else {
+                ExplainedAction::Refuse(status)
+            },
+        ))
     }
 }
 
@@ -340,7 +393,11 @@ fn explain_connection(
     let role = listener.settings().role();
     let client_region = client_region(&view, geo, client);
     // An explained connection has no MQTT client id.
-    let inputs = TcpPickInputs { client, client_id: None, role };
+    let inputs = TcpPickInputs {
+        client,
+        client_id: None,
+        role,
+    };
     let decision = match destination {
         Some(destination) => match_proxy_routes(&view, listener, (client, destination), geo, rng),
         None => match_routes(&view, (listener, is_decrypted), (client, server_name), geo, rng),
@@ -362,13 +419,28 @@ fn explain_connection(
     let routes = decision.before.iter().chain(&decision.end).map(Arc::clone).collect();
     let limits = request_limits::limit_statuses(limiter, &decision, client, |_| None, sys::now());
     let client_region = client_region.unwrap_or_else(|| view.regions().own().clone());
-    Explanation { listener: listener.settings().name.clone(), client, client_region, routes, limits, end: ended, view }
+    Explanation {
+        listener: listener.settings().name.clone(),
+        client,
+        client_region,
+        routes,
+        limits,
+        end: ended,
+        view,
+    }
 }
 
 /// Returns the destination that a client of a proxy listener has for the URL in a question.
 fn find_destination(question: &ExplainRequest) -> Option<Destination> {
     let mut request = RequestHead::default();
     parse_request(question.head.as_ref()?, false, &mut request).ok()?;
-    let url = format!("{}://{}", question.scheme?.as_str(), String::from_utf8_lossy(&request.authority));
-    Some(Destination { address: parse_destination(&url)?, exit_region: None })
+    let url = format!(
+        "{}://{}",
+        question.scheme?.as_str(),
+        String::from_utf8_lossy(&request.authority)
+    );
+    Some(Destination {
+        address: parse_destination(&url)?,
+        exit_region: None,
+    })
 }

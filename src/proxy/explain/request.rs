@@ -29,7 +29,12 @@ use crate::{request_limits, sticky};
 pub(super) fn explain_request(
     (listener, settings): (&OpenListener, &HttpSettings),
     view: Arc<View>,
-    ExplainContext { cookie_keys, geo, limiter, maintenance }: &ExplainContext,
+    ExplainContext {
+        cookie_keys,
+        geo,
+        limiter,
+        maintenance,
+    }: &ExplainContext,
     head: &[u8],
     sender: IpAddr,
     rng: &mut Rng,
@@ -42,18 +47,34 @@ pub(super) fn explain_request(
     let client = routed.client;
     let client_region = routed.region(&view, (settings, origin, geo), &request).cloned();
     let (end, routes, limits) = match refused {
-        Some(refusal) => (ExplainedAction::Malformed(refusal.status, refusal.reason), Vec::new(), Vec::new()),
+        Some(refusal) => (
+            ExplainedAction::Malformed(refusal.status, refusal.reason),
+            Vec::new(),
+            Vec::new(),
+        ),
         // `Max-Forwards: 0` addresses the peer itself and not a node.
-        None if request.max_forwards == Some(0) => {
-            (ExplainedAction::Answer(StatusReply::OPTIONS.status), Vec::new(), Vec::new())
-        }
+        None if request.max_forwards == Some(0) => (
+            ExplainedAction::Answer(StatusReply::OPTIONS.status),
+            Vec::new(),
+            Vec::new(),
+        ),
         // The health endpoint reports the health of this peer. The health of the pool is explained below.
         None if health_endpoint::is_health_request(settings, &request) => {
             (ExplainedAction::Health, Vec::new(), Vec::new())
         }
         None => {
-            let routes = routed.decision.before.iter().chain(&routed.decision.end).map(Arc::clone).collect();
-            let end = routed.decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+            let routes = routed
+                .decision
+                .before
+                .iter()
+                .chain(&routed.decision.end)
+                .map(Arc::clone)
+                .collect();
+            let end = routed
+                .decision
+                .end
+                .as_ref()
+                .and_then(|entry| entry.route.then.end.as_ref());
             let closed = maintenance.time_left_ms((&request.authority, client), &routed.decision, sys::wall_now_ms);
             let ended = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
                 _ if closed.is_some() => ExplainedAction::Maintenance,
@@ -65,19 +86,28 @@ pub(super) fn explain_request(
                     ExplainedAction::Malformed(StatusReply::AMBIGUOUS.status, StatusReply::AMBIGUOUS.reason)
                 }
                 Some(RouteAction::Forward(upstream)) => {
-                    let ask = view.pool(&upstream.pool).map_or(PickContext::of(client, sys::now()), |pool| {
-                        let (keys, now_s) = (cookie_keys.load(), sys::wall_now_ms() / 1_000);
-                        let (stick, _) =
-                            sticky::session_affinity(&request, client, (pool, upstream.regions), &view, &keys, now_s);
-                        PickContext {
-                            hash: sticky::strategy_hash(&request, &pool.pool),
-                            stick,
-                            ..PickContext::of(client, sys::now())
-                        }
-                    });
+                    let ask = view
+                        .pool(&upstream.pool)
+                        .map_or(PickContext::of(client, sys::now()), |pool| {
+                            let (keys, now_s) = (cookie_keys.load(), sys::wall_now_ms() / 1_000);
+                            let (stick, _) = sticky::session_affinity(
+                                &request,
+                                client,
+                                (pool, upstream.regions),
+                                &view,
+                                &keys,
+                                now_s,
+                            );
+                            PickContext {
+                                hash: sticky::strategy_hash(&request, &pool.pool),
+                                stick,
+                                ..PickContext::of(client, sys::now())
+                            }
+                        });
                     let target = String::from_utf8_lossy(routed.target_for_node(&request)).into_owned();
-                    let no_retry =
-                        view.pool(&upstream.pool).and_then(|pool| find_no_retry_reason(&request, &pool.pool));
+                    let no_retry = view
+                        .pool(&upstream.pool)
+                        .and_then(|pool| find_no_retry_reason(&request, &pool.pool));
                     explain_forward(
                         &view,
                         &upstream,
@@ -93,7 +123,12 @@ pub(super) fn explain_request(
                 Some(RouteAction::Redirect(redirect)) => {
                     let mut to = Vec::new();
                     if let Some(entry) = &routed.decision.end {
-                        render(&redirect.to, &routed.facts(listener, &request), &entry.route.name, &mut to);
+                        render(
+                            &redirect.to,
+                            &routed.facts(listener, &request),
+                            &entry.route.name,
+                            &mut to,
+                        );
                     }
                     ExplainedAction::Redirect(redirect.status, String::from_utf8_lossy(&to).into_owned())
                 }
@@ -117,11 +152,23 @@ pub(super) fn explain_request(
                 None => ExplainedAction::Refuse(503),
             };
             let field = |name: &FieldName| single_value(&request.fields, name);
-            (ended, routes, request_limits::limit_statuses(limiter, &routed.decision, client, field, sys::now()))
+            (
+                ended,
+                routes,
+                request_limits::limit_statuses(limiter, &routed.decision, client, field, sys::now()),
+            )
         }
     };
     let client_region = client_region.unwrap_or_else(|| view.regions().own().clone());
-    Explanation { listener: listener.settings().name.clone(), client, client_region, routes, limits, end, view }
+    Explanation {
+        listener: listener.settings().name.clone(),
+        client,
+        client_region,
+        routes,
+        limits,
+        end,
+        view,
+    }
 }
 
 /// Returns the reason why this request never leaves a node of the pool that does not respond. `None`: it is sent to
@@ -157,7 +204,11 @@ mod tests {
         use NoRetryReason::{Body, Disabled, NoRetries};
         let pool = |avoid_silent_nodes, retries| {
             let pool = Pool::new("web".parse().unwrap());
-            Pool { avoid_silent_nodes, retries, ..pool }
+            Pool {
+                avoid_silent_nodes,
+                retries,
+                ..pool
+            }
         };
         let usual = pool(true, 2);
         let (short, long) = (Length::Counted(65_536), Length::Counted(65_537));
@@ -175,7 +226,12 @@ mod tests {
             (Method::Get, Length::None, false, &pool(true, 0), Some(NoRetries)),
         ] {
             let description = format!("{method:?} {length:?} {expects_continue}");
-            let request = RequestHead { method, length, expects_continue, ..RequestHead::default() };
+            let request = RequestHead {
+                method,
+                length,
+                expects_continue,
+                ..RequestHead::default()
+            };
             assert_eq!(find_no_retry_reason(&request, pool), expected, "{description}");
         }
     }

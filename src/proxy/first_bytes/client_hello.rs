@@ -25,7 +25,11 @@ pub(crate) fn find_server_name(mut bytes: &[u8]) -> Option<Option<Arc<str>>> {
     // The message may be divided among several records.
     let mut message = Vec::new();
     loop {
-        if !bytes.iter().zip(HANDSHAKE_RECORD).all(|(byte, expected)| byte == expected) {
+        if !bytes
+            .iter()
+            .zip(HANDSHAKE_RECORD)
+            .all(|(byte, expected)| byte == expected)
+        {
             return Some(None);
         }
         take(&mut bytes, RECORD_HEADER_BYTES - 2)?;
@@ -65,7 +69,9 @@ fn take<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u8]> {
 
 /// Takes a field whose length is in the `length_bytes` bytes before it.
 fn take_with_length<'b>(bytes: &mut &'b [u8], length_bytes: usize) -> Option<&'b [u8]> {
-    let length = take(bytes, length_bytes)?.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte));
+    let length = take(bytes, length_bytes)?
+        .iter()
+        .fold(0, |length, byte| (length << 8) | usize::from(*byte));
     take(bytes, length)
 }
 
@@ -80,9 +86,17 @@ pub(crate) fn sample_hello(name: Option<&str>, record_bytes: usize) -> Vec<u8> {
         let names = with_length(2, &[HOST_NAME, &with_length(2, name.as_bytes())].concat());
         extensions.extend([SERVER_NAME_EXTENSION, &with_length(2, &names)].concat());
     }
-    let hello = [&[3; VERSION_AND_RANDOM_BYTES][..], &[0, 0, 2, 0x13, 1, 1, 0], &with_length(2, &extensions)].concat();
+    let hello = [
+        &[3; VERSION_AND_RANDOM_BYTES][..],
+        &[0, 0, 2, 0x13, 1, 1, 0],
+        &with_length(2, &extensions),
+    ]
+    .concat();
     let message = [&[CLIENT_HELLO][..], &with_length(3, &hello)].concat();
-    message.chunks(record_bytes).flat_map(|part| [HANDSHAKE_RECORD, &[1], &with_length(2, part)].concat()).collect()
+    message
+        .chunks(record_bytes)
+        .flat_map(|part| [HANDSHAKE_RECORD, &[1], &with_length(2, part)].concat())
+        .collect()
 }
 
 #[cfg(test)]
@@ -100,14 +114,27 @@ mod tests {
             (None, 16_384, None),
         ] {
             let hello = sample_hello(name, record_bytes);
-            assert!((0..hello.len()).all(|end| find_server_name(&hello[..end]).is_none()), "{name:?}");
-            assert_eq!(find_server_name(&hello), Some(expected.map(Arc::from)), "{name:?} {record_bytes}");
+            assert!(
+                (0..hello.len()).all(|end| find_server_name(&hello[..end]).is_none()),
+                "{name:?}"
+            );
+            assert_eq!(
+                find_server_name(&hello),
+                Some(expected.map(Arc::from)),
+                "{name:?} {record_bytes}"
+            );
         }
     }
 
     #[test]
     fn other_protocols_are_recognized_without_waiting() {
-        for bytes in [&b"S"[..], b"\0\x0e8", b"\x16\x00", b"\x16\x03\x01\0\0", b"\x16\x03\x01\0\x01\x02"] {
+        for bytes in [
+            &b"S"[..],
+            b"\0\x0e8",
+            b"\x16\x00",
+            b"\x16\x03\x01\0\0",
+            b"\x16\x03\x01\0\x01\x02",
+        ] {
             assert_eq!(find_server_name(bytes), Some(None), "{bytes:?}");
         }
     }

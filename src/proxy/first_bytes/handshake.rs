@@ -70,7 +70,11 @@ async fn perform_handshake(
     tls: &ListenerTls,
     stream: BufferedStream<Stream>,
 ) -> Result<TlsStream, HandshakeError> {
-    let BufferedStream { io: Stream::Plain(tcp), mut input } = stream else {
+    let BufferedStream {
+        io: Stream::Plain(tcp),
+        mut input,
+    } = stream
+    else {
         return Err(io::Error::from(io::ErrorKind::InvalidInput).into());
     };
     let accepted = accept_client_hello(input.filled(), &tcp);
@@ -89,7 +93,12 @@ async fn perform_handshake(
         Ok(session) => session,
         Err((error, alert)) => return Err(send_alert(&tcp, error, alert).into()),
     };
-    let mut stream = TlsStream::new(Stream::Plain(tcp), Connection::Server(session), worker.scratch.clone(), rest);
+    let mut stream = TlsStream::new(
+        Stream::Plain(tcp),
+        Connection::Server(session),
+        worker.scratch.clone(),
+        rest,
+    );
     let shaken = poll_fn(|cx| stream.poll_handshake(cx)).await;
     if let Err(error) = shaken {
         // The connection closes afterwards, whatever the result.
@@ -103,11 +112,17 @@ async fn perform_handshake(
 fn accept_client_hello(mut bytes: &[u8], tcp: &TcpStream) -> io::Result<(Accepted, Vec<u8>)> {
     let mut acceptor = Acceptor::default();
     while !bytes.is_empty() && acceptor.read_tls(&mut bytes)? > 0 {
-        if let Some(accepted) = acceptor.accept().map_err(|(error, alert)| send_alert(tcp, error, alert))? {
+        if let Some(accepted) = acceptor
+            .accept()
+            .map_err(|(error, alert)| send_alert(tcp, error, alert))?
+        {
             return Ok((accepted, bytes.to_vec()));
         }
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "the client sent no complete ClientHello"))
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the client sent no complete ClientHello",
+    ))
 }
 
 /// Sends a TLS alert to a client, as far as the kernel accepts it immediately, and converts the error.

@@ -76,7 +76,8 @@ impl Arrival {
         let mut timer = DeadlineTimer::new(deadline);
         let read = async {
             if settings.proxy_protocol {
-                self.read_proxy_header(worker, listener, &mut timer, deadline, permit).await?;
+                self.read_proxy_header(worker, listener, &mut timer, deadline, permit)
+                    .await?;
             }
             self.read_server_name(worker, settings, &mut timer, deadline).await
         };
@@ -92,11 +93,18 @@ impl Arrival {
             }
             Err(ArrivalError::Closed) => return None,
         }
-        let Some(tls) = settings.tls.as_ref().filter(|_| !self.is_passed_through(worker, listener)) else {
+        let Some(tls) = settings
+            .tls
+            .as_ref()
+            .filter(|_| !self.is_passed_through(worker, listener))
+        else {
             return Some(self);
         };
         let stream = handshake::accept(worker, listener, tls, self.client, self.info.client, deadline).await?;
-        Some(Self { client: BufferedStream::new(stream), ..self })
+        Some(Self {
+            client: BufferedStream::new(stream),
+            ..self
+        })
     }
 
     /// Replaces the sender by the client in its PROXY header, if it is a trusted proxy.
@@ -145,12 +153,23 @@ impl Arrival {
                 return Ok(());
             }
             let first_byte = |bytes: &[u8]| bytes.first().copied();
-            if read_ahead(&mut self.client, timer, &worker.buffers, SILENCE_MAX, first_byte).await.is_err() {
+            if read_ahead(&mut self.client, timer, &worker.buffers, SILENCE_MAX, first_byte)
+                .await
+                .is_err()
+            {
                 self.forbidden.client_hello = true;
                 return Ok(());
             }
         }
-        match read_ahead(&mut self.client, timer, &worker.buffers, time_until(deadline), find_server_name).await {
+        match read_ahead(
+            &mut self.client,
+            timer,
+            &worker.buffers,
+            time_until(deadline),
+            find_server_name,
+        )
+        .await
+        {
             Err(ReadAheadError::Timeout) => return Err(ArrivalError::Timeout),
             // A health check of a proxy has only sent its header.
             Err(ReadAheadError::Ended) if listener.proxy_protocol && self.client.input.is_empty() => {
@@ -163,9 +182,14 @@ impl Arrival {
     }
 
     fn is_passed_through(&self, worker: &Worker, listener: &OpenListener) -> bool {
-        let client = (self.info.client.ip(), self.info.server_name.as_deref().map(str::as_bytes));
+        let client = (
+            self.info.client.ip(),
+            self.info.server_name.as_deref().map(str::as_bytes),
+        );
         let (geo, rng) = (&worker.shared.geo, &mut worker.rng.borrow_mut());
-        worker.with_view(|view| find_passthrough(view, listener, client, geo, rng)).is_some()
+        worker
+            .with_view(|view| find_passthrough(view, listener, client, geo, rng))
+            .is_some()
     }
 }
 

@@ -22,7 +22,11 @@ pub(super) struct ProxyError {
 
 impl ProxyError {
     /// The client has disconnected or is silent, so it gets no response.
-    pub(super) const GONE: Self = Self { status: 0, code: socks::FAILURE, reason: "" };
+    pub(super) const GONE: Self = Self {
+        status: 0,
+        code: socks::FAILURE,
+        reason: "",
+    };
     pub(super) const NO_LOGIN: Self = Self::forbidden(407, "a login is required");
     pub(super) const NO_ACCESS: Self = Self::forbidden(403, "this user may not use this proxy");
     pub(super) const BAD_USER_NAME: Self =
@@ -38,15 +42,27 @@ impl ProxyError {
     pub(super) const NO_RESPONSE: Self = Self::failed(socks::FAILURE, "the destination sent no valid response");
 
     pub(super) const fn forbidden(status: u16, reason: &'static str) -> Self {
-        Self { status, code: socks::NOT_ALLOWED, reason }
+        Self {
+            status,
+            code: socks::NOT_ALLOWED,
+            reason,
+        }
     }
 
     pub(super) const fn malformed(code: u8, reason: &'static str) -> Self {
-        Self { status: 400, code, reason }
+        Self {
+            status: 400,
+            code,
+            reason,
+        }
     }
 
     const fn failed(code: u8, reason: &'static str) -> Self {
-        Self { status: 502, code, reason }
+        Self {
+            status: 502,
+            code,
+            reason,
+        }
     }
 
     /// Returns the end of the connection for the access log.
@@ -61,7 +77,11 @@ impl ProxyError {
 
 impl From<RequestError> for ProxyError {
     fn from(RequestError { status, reason }: RequestError) -> Self {
-        Self { status, code: socks::FAILURE, reason }
+        Self {
+            status,
+            code: socks::FAILURE,
+            reason,
+        }
     }
 }
 

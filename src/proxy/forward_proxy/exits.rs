@@ -32,17 +32,38 @@ impl ExitSearch<'_> {
     /// Tries the exits of a pool, and then those of its fallback. A client that names a region gets an exit in that
     /// one, or in those that the route names instead, and in no other.
     pub(super) async fn open(&self, target: &UpstreamTarget<'_>) -> Result<Outbound, ProxyError> {
-        let asked = self.request.destination.exit_region.as_ref().map(|region| RegionChoice {
-            prefer: target.regions.map_or_else(|| vec![region.clone()], |of_route| of_route.prefer.clone()),
-            strict: true,
-        });
+        let asked = self
+            .request
+            .destination
+            .exit_region
+            .as_ref()
+            .map(|region| RegionChoice {
+                prefer: target
+                    .regions
+                    .map_or_else(|| vec![region.clone()], |of_route| of_route.prefer.clone()),
+                strict: true,
+            });
         let (client, geo) = (self.info.client.ip(), &self.worker.shared.geo);
         let region = self.worker.with_view(|view| client_region(view, geo, client));
         let first = target.pick_request(PickContext::of(client, sys::now()), region.as_ref());
-        let first = PickRequest { regions: asked.as_ref().or(target.regions), ..first };
-        match (self.open_in_pool(first, target.fallback.is_some()).await, target.fallback) {
+        let first = PickRequest {
+            regions: asked.as_ref().or(target.regions),
+            ..first
+        };
+        match (
+            self.open_in_pool(first, target.fallback.is_some()).await,
+            target.fallback,
+        ) {
             (Err(_), Some(fallback)) => {
-                self.open_in_pool(PickRequest { pool: &fallback.pool, node: None, ..first }, false).await
+                self.open_in_pool(
+                    PickRequest {
+                        pool: &fallback.pool,
+                        node: None,
+                        ..first
+                    },
+                    false,
+                )
+                .await
             }
             (opened, _) => opened,
         }
@@ -64,12 +85,20 @@ impl ExitSearch<'_> {
                 return Err(error);
             }
             let error = match self.open_at_exit(&picked, &pick_request, &attempts, has_fallback).await {
-                Ok(outbound) => return Ok(Outbound { picked: Some(picked), ..outbound }),
+                Ok(outbound) => {
+                    return Ok(Outbound {
+                        picked: Some(picked),
+                        ..outbound
+                    });
+                }
                 Err(error) => error,
             };
             // Other errors may be those of the destination, so they count as retries: all exits would have them.
-            let failure =
-                if error == ProxyError::EXIT_DOWN { AttemptError::Connect } else { AttemptError::LocalConnect };
+            let failure = if error == ProxyError::EXIT_DOWN {
+                AttemptError::Connect
+            } else {
+                AttemptError::LocalConnect
+            };
             if !attempts.record_failure_and_check_retry(&picked, failure, &pick_request, sys::now()) {
                 return Err(error);
             }
@@ -104,10 +133,19 @@ impl ExitSearch<'_> {
 
     fn pick_context(&self, pool: &PoolName, regions: Option<&RegionChoice>, attempts: &Attempts) -> PickContext {
         self.worker.with_view(|view| {
-            let context =
-                TcpPickInputs { client: self.info.client.ip(), client_id: None, role: None }.pick_context(pool, view);
-            let Some((session, pool)) = self.request.session.zip(view.pool(pool)) else { return context };
-            PickContext { stick: pool.exit_for_session(session, regions, view.regions(), attempts.nodes()), ..context }
+            let context = TcpPickInputs {
+                client: self.info.client.ip(),
+                client_id: None,
+                role: None,
+            }
+            .pick_context(pool, view);
+            let Some((session, pool)) = self.request.session.zip(view.pool(pool)) else {
+                return context;
+            };
+            PickContext {
+                stick: pool.exit_for_session(session, regions, view.regions(), attempts.nodes()),
+                ..context
+            }
         })
     }
 
@@ -123,7 +161,10 @@ impl ExitSearch<'_> {
             let (alternatives, mode) = ((pick_request, attempts), ConnectMode::Confirmed);
             let connected = connect_to_node(self.worker, self.listener, picked, alternatives, (self.info, mode)).await;
             let connection = connected.map_err(|_| ProxyError::EXIT_DOWN)?;
-            Ok::<_, ProxyError>(Outbound { carrier: connection.setup.carrier, ..Outbound::new(connection.stream) })
+            Ok::<_, ProxyError>(Outbound {
+                carrier: connection.setup.carrier,
+                ..Outbound::new(connection.stream)
+            })
         };
         let give_up = async {
             sleep(picked.pool().pool.exit.timeout).await;
@@ -139,7 +180,10 @@ impl ExitSearch<'_> {
             () = give_up => return Err(ProxyError::TIMEOUT),
         };
         match opened {
-            Ok(Ok(())) if !outbound.is_tunnel => Ok(Outbound { is_tunnel: false, ..connect().await? }),
+            Ok(Ok(())) if !outbound.is_tunnel => Ok(Outbound {
+                is_tunnel: false,
+                ..connect().await?
+            }),
             Ok(opened) => opened.map(|()| outbound),
             Err(error) => {
                 if let Some(times) = self.worker.exits_failed.count_and_take_if_due(sys::now()) {

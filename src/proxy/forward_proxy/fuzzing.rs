@@ -12,9 +12,14 @@ pub(crate) fn check_request(bytes: &[u8]) {
     check_end(bytes, parse_greeting);
     check_end(bytes, parse_login);
     let of_socks = check_end(bytes, parse_connect).and_then(|text| parse_destination(&text));
-    let of_http = check_end(bytes, |bytes| Some(parse_http_request(bytes)?.map(|(length, (to, _))| (length, to))));
+    let of_http = check_end(bytes, |bytes| {
+        Some(parse_http_request(bytes)?.map(|(length, (to, _))| (length, to)))
+    });
     for destination in of_socks.into_iter().chain(of_http).map(|address| address.to_string()) {
-        assert!(destination.bytes().all(|byte| byte.is_ascii_graphic()), "{destination:?}");
+        assert!(
+            destination.bytes().all(|byte| byte.is_ascii_graphic()),
+            "{destination:?}"
+        );
     }
 }
 

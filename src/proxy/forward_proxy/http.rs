@@ -35,7 +35,10 @@ fn parse_http_head(bytes: &[u8]) -> Result<(NodeAddress, RequestHead), ProxyErro
         }
         Ok(()) => format!("http://{}", String::from_utf8_lossy(&head.authority)),
     };
-    Ok((parse_destination(&destination).ok_or(ProxyError::BAD_DESTINATION)?, head))
+    Ok((
+        parse_destination(&destination).ok_or(ProxyError::BAD_DESTINATION)?,
+        head,
+    ))
 }
 
 /// Parses `host:port` or a URL without a path. Each host gets one form, so that routes cannot be bypassed by another.
@@ -46,7 +49,12 @@ pub(crate) fn parse_destination(text: &str) -> Option<NodeAddress> {
         Host::Ip(ip) => Host::Ip(ip.to_canonical()),
         Host::Name(name) => {
             let from_host = text.split_once("://").map_or(text, |(_, rest)| rest);
-            Host::Name(from_host.get(..name.trim_end_matches('.').len())?.to_ascii_lowercase().into())
+            Host::Name(
+                from_host
+                    .get(..name.trim_end_matches('.').len())?
+                    .to_ascii_lowercase()
+                    .into(),
+            )
         }
     };
     Some(NodeAddress { host, ..address })
@@ -60,9 +68,15 @@ mod tests {
     fn a_request_has_one_destination_or_an_error() {
         for (head, expected) in [
             ("CONNECT Example.COM.:443 HTTP/1.0\r\n\r\n", Ok("example.com:443")),
-            ("\r\nCONNECT [::ffff:10.0.0.1]:22 HTTP/1.1\r\nHost: other\r\n\r\n", Ok("10.0.0.1:22")),
+            (
+                "\r\nCONNECT [::ffff:10.0.0.1]:22 HTTP/1.1\r\nHost: other\r\n\r\n",
+                Ok("10.0.0.1:22"),
+            ),
             ("GET http://a.test/b?c HTTP/1.1\r\nHost: other\r\n\r\n", Ok("a.test:80")),
-            ("CONNECT -A_b-.c--d.test.:443 HTTP/1.1\r\n\r\n", Ok("-a_b-.c--d.test:443")),
+            (
+                "CONNECT -A_b-.c--d.test.:443 HTTP/1.1\r\n\r\n",
+                Ok("-a_b-.c--d.test:443"),
+            ),
             ("GET http://a-.test/ HTTP/1.1\r\nHost: other\r\n\r\n", Ok("a-.test:80")),
             ("CONNECT a.test HTTP/1.1\r\n\r\n", Err(400)),
             ("CONNECT a.test:0 HTTP/1.1\r\n\r\n", Err(400)),
@@ -72,7 +86,9 @@ mod tests {
             ("GET https://a.test/ HTTP/1.1\r\nHost: a.test\r\n\r\n", Err(421)),
             ("\u{4}\u{1}", Err(400)),
         ] {
-            let parsed = parse_http_request(head.as_bytes()).unwrap().map_err(|error| error.status);
+            let parsed = parse_http_request(head.as_bytes())
+                .unwrap()
+                .map_err(|error| error.status);
             let parsed = parsed.map(|(length, (to, _))| (length, format!("{}:{}", to.host, to.port)));
             assert_eq!(parsed, expected.map(|to| (head.len(), to.to_owned())), "{head}");
             assert!(

@@ -26,7 +26,10 @@ impl ExitChoice {
         let region = region.map(|region| region.to_ascii_lowercase().parse()).transpose();
         // All releases have to compute the same hash.
         let session = session.map(|session| hash_bytes(format!("{user}:{session}").as_bytes()));
-        Ok(Self { region: region.map_err(|_| ProxyError::BAD_USER_NAME)?, session })
+        Ok(Self {
+            region: region.map_err(|_| ProxyError::BAD_USER_NAME)?,
+            session,
+        })
     }
 }
 
@@ -38,11 +41,19 @@ pub(super) async fn authenticate(
     login: ClientLogin,
 ) -> Result<ExitChoice, ProxyError> {
     let Some((name, password)) = login else {
-        return if settings.users.is_empty() { Ok(ExitChoice::default()) } else { Err(ProxyError::NO_LOGIN) };
+        return if settings.users.is_empty() {
+            Ok(ExitChoice::default())
+        } else {
+            Err(ProxyError::NO_LOGIN)
+        };
     };
     let name = ProxyUserName::parse(&name);
     if !settings.users.is_empty() {
-        worker.shared.logins.check_password(UserKind::Proxy, name.user, password, client).await?;
+        worker
+            .shared
+            .logins
+            .check_password(UserKind::Proxy, name.user, password, client)
+            .await?;
         if !is_named_in(name.user, &settings.users) {
             return Err(ProxyError::NO_ACCESS);
         }

@@ -62,7 +62,9 @@ pub(crate) async fn serve(
     worker: &Worker,
     listener: &OpenListener,
     settings: &ForwardProxySettings,
-    Arrival { client: stream, info, .. }: Arrival,
+    Arrival {
+        client: stream, info, ..
+    }: Arrival,
 ) {
     let (began, ip, relayed) = (sys::now(), info.client.ip(), RelayedBytes::new(listener));
     let mut log_guard = ConnectionLogGuard::new(worker, listener, &stream.io, info.client, began);
@@ -74,7 +76,9 @@ pub(crate) async fn serve(
     let mut client = ProxyClient::new(stream, DeadlineTimer::new(began), &worker.buffers);
     let opening = async {
         let reading = client.read_request(async |login| authenticate(worker, settings, ip, login).await);
-        let request = timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ProxyError::GONE))?;
+        let request = timeout(REQUEST_TIMEOUT, reading)
+            .await
+            .unwrap_or(Err(ProxyError::GONE))?;
         log_guard.record_destination(&request.destination.address);
         let reaching = reach_destination(worker, listener, settings, &info, &request);
         let reached =
@@ -83,23 +87,45 @@ pub(crate) async fn serve(
         Ok::<_, ProxyError>((request.plain, outbound, permits))
     };
     let failure = match opening.await {
-        Ok((plain, Outbound { mut stream, first_bytes, picked, carrier, is_tunnel }, _permits)) => {
+        Ok((
+            plain,
+            Outbound {
+                mut stream,
+                first_bytes,
+                picked,
+                carrier,
+                is_tunnel,
+            },
+            _permits,
+        )) => {
             if let Some(picked) = &picked {
                 log_guard.record_node(picked, carrier.as_deref());
                 picked.count_request();
             }
             let node = picked.as_ref().map(|picked| &picked.node().live);
             let over = || worker.take_closing_reason(node?, None);
-            let limits = RelayLimits { idle: settings.idle_timeout, over: &over, withholds: None };
+            let limits = RelayLimits {
+                idle: settings.idle_timeout,
+                over: &over,
+                withholds: None,
+            };
             let node = node.map(AsRef::as_ref);
-            let (up, down) = (|bytes| relayed.count_up(node, bytes), |bytes| relayed.count_down(node, bytes));
+            let (up, down) = (
+                |bytes| relayed.count_up(node, bytes),
+                |bytes| relayed.count_down(node, bytes),
+            );
             let ended = match plain {
                 Some(request) => {
-                    let exit = picked.as_ref().filter(|_| !is_tunnel).map(|picked| &picked.pool().pool.exit);
+                    let exit = picked
+                        .as_ref()
+                        .filter(|_| !is_tunnel)
+                        .map(|picked| &picked.pool().pool.exit);
                     plain::forward(&mut client, &mut stream, (&request, exit), &limits, (&up, &down)).await
                 }
                 None if client.confirm_tunnel(&first_bytes).await => {
-                    let ProxyClient { stream: from, timer, .. } = &mut client;
+                    let ProxyClient {
+                        stream: from, timer, ..
+                    } = &mut client;
                     Ok(relay(from, &mut stream, timer, limits, &worker.buffers, &up, &down).await)
                 }
                 None => Err(ProxyError::GONE),
@@ -140,7 +166,16 @@ async fn reach_destination(
     let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
     let reaching = async {
         match action.ok_or(ProxyError::NO_EXIT)? {
-            RouteAction::Forward(target) => ExitSearch { worker, listener, info, request }.open(&target).await,
+            RouteAction::Forward(target) => {
+                ExitSearch {
+                    worker,
+                    listener,
+                    info,
+                    request,
+                }
+                .open(&target)
+                .await
+            }
             RouteAction::Direct(allowed) => connect(worker, &request.destination.address, allowed).await,
             RouteAction::Refuse(status) => Err(ProxyError::forbidden(status, "blocked by a routing rule")),
             RouteAction::Redirect(_) | RouteAction::Answer(_) | RouteAction::Files(_) => {
@@ -148,19 +183,28 @@ async fn reach_destination(
             }
         }
     };
-    Ok((timeout(settings.tunnel_timeout, reaching).await.unwrap_or(Err(ProxyError::TIMEOUT))?, permits))
+    Ok((
+        timeout(settings.tunnel_timeout, reaching)
+            .await
+            .unwrap_or(Err(ProxyError::TIMEOUT))?,
+        permits,
+    ))
 }
 
 const FORBIDDEN: ProxyError = ProxyError::forbidden(403, "the address is not public, or belongs to a peer");
 
 /// Connects to a public address of the destination, or to one in `allowed`.
 async fn connect(worker: &Worker, to: &NodeAddress, allowed: &[Cidr]) -> Result<Outbound, ProxyError> {
-    let mut addresses = resolve(&to.host, &worker.names).await.map_err(|_| ProxyError::UNREACHABLE)?;
+    let mut addresses = resolve(&to.host, &worker.names)
+        .await
+        .map_err(|_| ProxyError::UNREACHABLE)?;
     addresses.retain(|ip| may_reach(*ip, allowed, |ip| (worker.shared.is_peer)(ip) || is_local_address(ip)));
     if addresses.is_empty() {
         return Err(FORBIDDEN);
     }
-    let stream = connect_to_any(addresses, to.port).await.map_err(|_| ProxyError::UNREACHABLE)?;
+    let stream = connect_to_any(addresses, to.port)
+        .await
+        .map_err(|_| ProxyError::UNREACHABLE)?;
     let _ = stream.set_nodelay(true);
     Ok(Outbound::new(Stream::Plain(stream)))
 }
@@ -181,7 +225,11 @@ mod tests {
         let others = "127.0.0.1 0.0.0.0 ::1 :: 169.254.0.1 fe80::1 10.2.0.1 172.16.0.1 192.168.0.1 100.64.0.1 fd00::1 \
             224.0.0.1 255.255.255.255 ::ffff:127.0.0.1 64:ff9b::10.2.0.1 2002:7f00:1:: 203.0.113.9 64:ff9b::203.0.113.9";
         for ip in others.split(' ').chain(reached) {
-            assert_eq!(may_reach(ip.parse().unwrap(), &allowed, |ip| ip == peer), reached.contains(&ip), "{ip}");
+            assert_eq!(
+                may_reach(ip.parse().unwrap(), &allowed, |ip| ip == peer),
+                reached.contains(&ip),
+                "{ip}"
+            );
         }
     }
 }

@@ -28,16 +28,25 @@ use crate::stream::{AbortOnClose, BufferedStream, Stream};
 /// functions are called with the number of bytes from the client and to it. After an error, the client has no response
 /// yet.
 pub(super) async fn forward(
-    ProxyClient { stream: client, timer, buffers, .. }: &mut ProxyClient<'_>,
+    ProxyClient {
+        stream: client,
+        timer,
+        buffers,
+        ..
+    }: &mut ProxyClient<'_>,
     server: &mut BufferedStream<Stream>,
     (request, exit): (&RequestHead, Option<&ExitSettings>),
     limits: &RelayLimits<'_>,
     (count_up, count_down): (&dyn Fn(u64), &dyn Fn(u64)),
 ) -> Result<RelayEnd, ProxyError> {
     let mut upload = Pump::until_close();
-    upload.restart(Decoder::for_request(request, None), Encoder::new(request.length, false), |out| {
-        write_request_head(request, exit, HeadWriter::new(false, out));
-    });
+    upload.restart(
+        Decoder::for_request(request, None),
+        Encoder::new(request.length, false),
+        |out| {
+            write_request_head(request, exit, HeadWriter::new(false, out));
+        },
+    );
     let (mut download, mut is_sent, mut state) = (Download::new(), false, None);
     let ended = poll_fn(|cx| {
         if let Some(end) = (limits.over)() {
@@ -51,7 +60,11 @@ pub(super) async fn forward(
                 Poll::Pending => {}
             }
         }
-        let presence = if is_sent { client.poll_presence_by_reading(cx, buffers) } else { ClientPresence::Here };
+        let presence = if is_sent {
+            client.poll_presence_by_reading(cx, buffers)
+        } else {
+            ClientPresence::Here
+        };
         match download.poll(cx, server, &mut client.io, request, buffers) {
             Poll::Ready(end) => return Poll::Ready(end),
             Poll::Pending if presence == ClientPresence::Gone => return Poll::Ready(RelayEnd::Broken),
@@ -60,7 +73,12 @@ pub(super) async fn forward(
         let now = Some((upload.progress() + download.pump.progress(), presence));
         if std::mem::replace(&mut state, now) != now {
             timer.set_deadline(
-                sys::now() + if presence == ClientPresence::Here { limits.idle } else { HALF_CLOSED_TIMEOUT },
+                sys::now()
+                    + if presence == ClientPresence::Here {
+                        limits.idle
+                    } else {
+                        HALF_CLOSED_TIMEOUT
+                    },
             );
         }
         timer.poll(cx).map(|()| RelayEnd::Idle)
@@ -85,7 +103,11 @@ fn write_request_head(request: &RequestHead, exit: Option<&ExitSettings>, mut ou
         &request.authority,
         url.as_ref().unwrap_or(&request.target),
     );
-    for field in request.fields.iter().filter(|field| !field.dropped && !field.known.is_hop_by_hop()) {
+    for field in request
+        .fields
+        .iter()
+        .filter(|field| !field.dropped && !field.known.is_hop_by_hop())
+    {
         if !matches!(field.known, KnownField::Host | KnownField::Disguised) {
             out.field(field.name, field.value);
         }
@@ -111,7 +133,11 @@ struct Download {
 impl Download {
     fn new() -> Self {
         let pump = Pump::without_message();
-        Self { reader: ResponseReader::new(Tolerance::Lenient), pump, is_final: false }
+        Self {
+            reader: ResponseReader::new(Tolerance::Lenient),
+            pump,
+            is_final: false,
+        }
     }
 
     fn poll(
@@ -137,11 +163,20 @@ impl Download {
             }
             self.is_final = head.status >= 200;
             if self.is_final {
-                let (plan, date) = (ResponsePlan::new(request, &head, false), httpdate::fmt_http_date(sys::wall_now()));
+                let (plan, date) = (
+                    ResponsePlan::new(request, &head, false),
+                    httpdate::fmt_http_date(sys::wall_now()),
+                );
                 let write = |out: &mut Vec<u8>| write_response_head(request, &head, plan, &date, None, out);
-                self.pump.restart(Decoder::for_response(head.length, Tolerance::Lenient), plan.encoder, write);
+                self.pump.restart(
+                    Decoder::for_response(head.length, Tolerance::Lenient),
+                    plan.encoder,
+                    write,
+                );
             } else if !request.is_http10 {
-                self.pump.restart(Decoder::Ended, Encoder::Plain, |out| write_interim_head(request, &head, out));
+                self.pump.restart(Decoder::Ended, Encoder::Plain, |out| {
+                    write_interim_head(request, &head, out)
+                });
             }
         }
     }

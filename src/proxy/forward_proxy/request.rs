@@ -50,7 +50,12 @@ pub(super) struct ProxyClient<'w> {
 
 impl<'w> ProxyClient<'w> {
     pub(super) fn new(stream: BufferedStream<Stream>, timer: DeadlineTimer, buffers: &'w BufferPool) -> Self {
-        Self { stream, timer, buffers, protocol: ClientProtocol::Http }
+        Self {
+            stream,
+            timer,
+            buffers,
+            protocol: ClientProtocol::Http,
+        }
     }
 
     /// Reads the request in the protocol that its first byte tells. The function `authenticate` checks the login.
@@ -58,17 +63,26 @@ impl<'w> ProxyClient<'w> {
         &mut self,
         authenticate: impl AsyncFnOnce(ClientLogin) -> Result<ExitChoice, ProxyError>,
     ) -> Result<ProxyRequest, ProxyError> {
-        let is_socks = self.read_message(|bytes| Some(Ok((0, *bytes.first()? == socks::VERSION)))).await?;
+        let is_socks = self
+            .read_message(|bytes| Some(Ok((0, *bytes.first()? == socks::VERSION))))
+            .await?;
         let (address, plain, choice) = if is_socks {
             let (address, choice) = self.read_socks_request(authenticate).await?;
             (address, None, choice)
         } else {
             let (address, head) = self.read_message(parse_http_request).await?;
             let choice = authenticate(head.fields.first_value(b"proxy-authorization").and_then(parse_basic)).await?;
-            (address, Some(head).filter(|head| head.method != Method::Connect), choice)
+            (
+                address,
+                Some(head).filter(|head| head.method != Method::Connect),
+                choice,
+            )
         };
         Ok(ProxyRequest {
-            destination: Destination { address, exit_region: choice.region },
+            destination: Destination {
+                address,
+                exit_region: choice.region,
+            },
             session: choice.session,
             plain,
         })
@@ -104,7 +118,10 @@ impl<'w> ProxyClient<'w> {
     }
 
     async fn send(&mut self, bytes: &[u8]) -> Result<(), ProxyError> {
-        write_while_read(&mut self.stream.io, bytes).await.then_some(()).ok_or(ProxyError::GONE)
+        write_while_read(&mut self.stream.io, bytes)
+            .await
+            .then_some(())
+            .ok_or(ProxyError::GONE)
     }
 
     /// Tells the client that its tunnel is open, and sends the bytes that the destination has sent so far. Returns
@@ -123,8 +140,15 @@ impl<'w> ProxyClient<'w> {
             ClientProtocol::Socks(step) => socks::encode_error(step, code),
             // Clients show no body of a response to CONNECT, so the reason is also in the status line.
             ClientProtocol::Http => {
-                let challenge = if status == 407 { "Proxy-Authenticate: Basic realm=\"proxy\"\r\n" } else { "" };
-                let fields = format!("{challenge}Content-Type: text/plain\r\nContent-Length: {}", reason.len() + 1);
+                let challenge = if status == 407 {
+                    "Proxy-Authenticate: Basic realm=\"proxy\"\r\n"
+                } else {
+                    ""
+                };
+                let fields = format!(
+                    "{challenge}Content-Type: text/plain\r\nContent-Length: {}",
+                    reason.len() + 1
+                );
                 format!("HTTP/1.1 {status} {reason}\r\n{fields}\r\nConnection: close\r\n\r\n{reason}\n").into_bytes()
             }
         };

@@ -32,7 +32,11 @@ pub(super) enum SocksStep {
 pub(super) fn parse_greeting(bytes: &[u8]) -> Parsed<bool> {
     let methods = counted(bytes.get(1..)?)?;
     let has_password = methods.contains(&PASSWORD);
-    Some(if has_password || methods.contains(&NOBODY) { Ok((2 + methods.len(), has_password)) } else { Err(MALFORMED) })
+    Some(if has_password || methods.contains(&NOBODY) {
+        Ok((2 + methods.len(), has_password))
+    } else {
+        Err(MALFORMED)
+    })
 }
 
 /// Parses a user name and a password.
@@ -43,7 +47,10 @@ pub(super) fn parse_login(bytes: &[u8]) -> Parsed<(String, Zeroizing<String>)> {
     let user = counted(&bytes[1..])?;
     let password = counted(&bytes[2 + user.len()..])?;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    Some(Ok((3 + user.len() + password.len(), (text(user), text(password).into()))))
+    Some(Ok((
+        3 + user.len() + password.len(),
+        (text(user), text(password).into()),
+    )))
 }
 
 /// Parses a request to connect, and returns its destination as `host:port`.
@@ -56,16 +63,29 @@ pub(super) fn parse_connect(bytes: &[u8]) -> Parsed<String> {
             counted(rest).map(|name| (1 + name.len(), String::from_utf8_lossy(name).into()))?
         }
         [VERSION, CONNECT, ..] => {
-            return Some(Err(ProxyError::malformed(UNKNOWN_ADDRESS_TYPE, "unknown type of address")));
+            return Some(Err(ProxyError::malformed(
+                UNKNOWN_ADDRESS_TYPE,
+                "unknown type of address",
+            )));
         }
         [VERSION, ..] => {
-            return Some(Err(ProxyError::malformed(UNKNOWN_COMMAND, "of SOCKS5, only CONNECT is supported")));
+            return Some(Err(ProxyError::malformed(
+                UNKNOWN_COMMAND,
+                "of SOCKS5, only CONNECT is supported",
+            )));
         }
         _ => return Some(Err(MALFORMED)),
     };
     let port = u16::from_be_bytes(*rest[length..].first_chunk()?);
     // Some clients send an IPv6 address as a name.
-    Some(Ok((6 + length, if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })))
+    Some(Ok((
+        6 + length,
+        if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
+        },
+    )))
 }
 
 /// Returns the bytes that follow their number.
@@ -99,14 +119,20 @@ mod tests {
             (&b"\x05\x01\x00\x01\x0a\x00\x00\x01\x01\xbb"[..], Ok("10.0.0.1:443")),
             (b"\x05\x01\x00\x03\x06a.test\x00\x50", Ok("a.test:80")),
             (b"\x05\x01\x00\x03\x03::1\x00\x50", Ok("[::1]:80")),
-            (b"\x05\x01\x00\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x00\x50", Ok("[::1]:80")),
+            (
+                b"\x05\x01\x00\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x00\x50",
+                Ok("[::1]:80"),
+            ),
             (b"\x05\x02\x00\x01", Err(UNKNOWN_COMMAND)),
             (b"\x05\x03\x00\x01", Err(UNKNOWN_COMMAND)),
             (b"\x05\x01\x00\x09", Err(UNKNOWN_ADDRESS_TYPE)),
         ] {
             let parsed = parse_connect(bytes).unwrap().map_err(|error| error.code);
             assert_eq!(parsed, expected.map(|to| (bytes.len(), to.to_owned())));
-            assert!((0..bytes.len()).all(|end| parse_connect(&bytes[..end]).is_none()), "{bytes:?}");
+            assert!(
+                (0..bytes.len()).all(|end| parse_connect(&bytes[..end]).is_none()),
+                "{bytes:?}"
+            );
         }
     }
 

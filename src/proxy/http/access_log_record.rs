@@ -25,11 +25,20 @@ impl<'s, 'a> AccessLogGuard<'s, 'a> {
 
 impl Drop for AccessLogGuard<'_, '_> {
     fn drop(&mut self) {
-        let ClientConnection { context, client, exchange, .. } = &mut *self.0;
+        let ClientConnection {
+            context,
+            client,
+            exchange,
+            ..
+        } = &mut *self.0;
         if exchange.note.as_ref().is_some_and(|note| note.is_open) {
             // An HTTP/2 connection drops its requests when it ends, and usually the client has ended it.
             let is_client_gone = matches!(client.io, Stream::Http2(_)) && !context.worker.is_draining();
-            let end = if is_client_gone { ExchangeEnd::ClientGone } else { ExchangeEnd::PeerEnded };
+            let end = if is_client_gone {
+                ExchangeEnd::ClientGone
+            } else {
+                ExchangeEnd::PeerEnded
+            };
             exchange.record(|note| note.end = end);
             record_request(context, exchange);
         }
@@ -39,15 +48,30 @@ impl Drop for AccessLogGuard<'_, '_> {
 /// Assigns the request to a trace, if traces are enabled.
 pub(super) fn begin_trace(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
     let ConnectionContext { worker, origin, .. } = context;
-    let (Some(traces), Some(note)) = (&worker.shared.traces, &mut exchange.note) else { return };
+    let (Some(traces), Some(note)) = (&worker.shared.traces, &mut exchange.note) else {
+        return;
+    };
     let rng = &mut worker.rng.borrow_mut();
-    note.trace = Some(RequestTrace::begin(&traces.settings, &mut exchange.request.fields, origin.trusted, rng));
+    note.trace = Some(RequestTrace::begin(
+        &traces.settings,
+        &mut exchange.request.fields,
+        origin.trusted,
+        rng,
+    ));
 }
 
 /// Records that the request is sent to this node after `retries` earlier attempts, and sends the trace context to the
 /// node.
 pub(super) fn record_attempt(worker: &Worker, exchange: &mut Exchange, picked: &PickedNode, retries: u8) {
-    let Exchange { request, routed, note: Some(note), .. } = exchange else { return };
+    let Exchange {
+        request,
+        routed,
+        note: Some(note),
+        ..
+    } = exchange
+    else {
+        return;
+    };
     note.record_attempt(picked, retries);
     if let Some(trace) = &mut note.trace {
         let rng = &mut worker.rng.borrow_mut();
@@ -73,7 +97,13 @@ pub(super) fn record_request(context: &ConnectionContext<'_>, exchange: &mut Exc
         return;
     }
     let is_logged = |_: &&AccessLog| {
-        exchange.routed.decision.routes().filter_map(|route| route.then.access_log).last() != Some(false)
+        exchange
+            .routed
+            .decision
+            .routes()
+            .filter_map(|route| route.then.access_log)
+            .last()
+            != Some(false)
     };
     let log = context.listener.log.as_deref().filter(is_logged);
     write_record(context, exchange, log, true);
@@ -86,8 +116,22 @@ pub(super) fn record_unreadable_request(context: &ConnectionContext<'_>, exchang
 }
 
 fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: Option<&AccessLog>, has_request: bool) {
-    let ConnectionContext { worker, listener, origin, .. } = context;
-    let Exchange { request, response, routed, upload, download, began, note, .. } = exchange;
+    let ConnectionContext {
+        worker,
+        listener,
+        origin,
+        ..
+    } = context;
+    let Exchange {
+        request,
+        response,
+        routed,
+        upload,
+        download,
+        began,
+        note,
+        ..
+    } = exchange;
     let Some(note) = note.as_deref_mut() else { return };
     if log.is_none() && !note.trace.as_ref().is_some_and(RequestTrace::is_recorded) {
         *note = ExchangeNote::default();
@@ -114,7 +158,11 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
         began: wall.checked_sub(duration).unwrap_or(wall),
         duration,
         // A request that was not routed has only the address of the sender.
-        client: if routed.client.is_unspecified() { origin.client.ip() } else { routed.client },
+        client: if routed.client.is_unspecified() {
+            origin.client.ip()
+        } else {
+            routed.client
+        },
         sender: origin.client,
         listener: &listener.settings().name,
         route: routed.decision.end.as_ref().map(|entry| &entry.route.name),

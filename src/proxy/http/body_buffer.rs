@@ -59,7 +59,14 @@ pub(super) async fn read_body_ahead(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
 ) -> ControlFlow<Reply> {
-    let ClientConnection { context, client, exchange: Exchange { request, replay, grpc, .. }, .. } = &*connection;
+    let ClientConnection {
+        context,
+        client,
+        exchange: Exchange {
+            request, replay, grpc, ..
+        },
+        ..
+    } = &*connection;
     let is_missing = match request.length {
         Length::None | Length::UntilClose => false,
         Length::Counted(length) => (client.input.len() as u64) < length,
@@ -69,7 +76,9 @@ pub(super) async fn read_body_ahead(
         return Continue(());
     }
     let of_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(&pool.pool));
-    let Some(pool) = context.worker.with_view(of_pool) else { return Continue(()) };
+    let Some(pool) = context.worker.with_view(of_pool) else {
+        return Continue(());
+    };
     let needs_length = request.length == Length::Chunked && pool.waits_for_body_length();
     if request.may_buffer_body(&pool) && (needs_length || REQUEST_BUFFERS.has_room()) {
         // On the heap, so that other requests do not need the memory.
@@ -95,15 +104,30 @@ pub(super) async fn read_body_ahead(
 async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Reply> {
     let request = &mut connection.exchange.request;
     let message = EncodedMessage::new(|out| write_continue(request, out), &[], Encoder::Plain);
-    if message.send_without_end(&mut connection.client.io).await { Continue(()) } else { Break(Reply::ClientGone) }
+    if message.send_without_end(&mut connection.client.io).await {
+        Continue(())
+    } else {
+        Break(Reply::ClientGone)
+    }
 }
 
 /// Reads the body of the request, until it ends or exceeds the `buffer` of its pool, or there is no time or memory
 /// left for it. The node gets the rest as it arrives. With `needs_length`, the body waits for memory while it has time.
 async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_length: bool) -> ControlFlow<Reply> {
     let max = usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX);
-    let ClientConnection { context, client, timer, exchange } = connection;
-    let Exchange { request, routed, upload, body_memory, .. } = exchange;
+    let ClientConnection {
+        context,
+        client,
+        timer,
+        exchange,
+    } = connection;
+    let Exchange {
+        request,
+        routed,
+        upload,
+        body_memory,
+        ..
+    } = exchange;
     let (settings, began) = (context.settings, sys::now());
     upload.restart(Decoder::for_request(request, routed.max_body), Encoder::Keep, |_| {});
     // A copy that grows step by step would take up to twice the memory.
@@ -113,11 +137,19 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
         _ => (0, Some(began + UNKNOWN_LENGTH_WAIT)),
     };
     upload.start_replay_copy(usize::try_from(expected).unwrap_or(0));
-    let copies = if pool.http2 || routed.keeps_body_copy(request) { 2 } else { 1 };
+    let copies = if pool.http2 || routed.keeps_body_copy(request) {
+        2
+    } else {
+        1
+    };
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
-            let allowed = if !needs_length || body_memory.claim_room() { max } else { max.min(SMALL_BODY_BYTES) };
+            let allowed = if !needs_length || body_memory.claim_room() {
+                max
+            } else {
+                max.min(SMALL_BODY_BYTES)
+            };
             let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed);
             let has_memory = body_memory.grow_to(copies * upload.bytes_moved());
             let now = sys::now();
@@ -143,7 +175,9 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
                 return Poll::Pending;
             }
             let counts = &context.listener.failures;
-            let is_slow = deadlines.rate_deadline(settings, upload).is_some_and(|deadline| now >= deadline);
+            let is_slow = deadlines
+                .rate_deadline(settings, upload)
+                .is_some_and(|deadline| now >= deadline);
             if now >= deadlines.idle_deadline(settings) {
                 increment(&counts.timeouts_stream_idle);
                 return Poll::Ready(Break(Reply::Last(StatusReply::BODY_TIMEOUT)));

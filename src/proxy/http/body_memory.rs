@@ -21,7 +21,11 @@ pub(super) struct MemoryLimit {
 
 impl MemoryLimit {
     const fn new(max: u64) -> Self {
-        Self { used: AtomicU64::new(0), max, is_reserve_taken: AtomicBool::new(false) }
+        Self {
+            used: AtomicU64::new(0),
+            max,
+            is_reserve_taken: AtomicBool::new(false),
+        }
     }
 
     /// Returns true if the bodies use less memory than they may.
@@ -41,7 +45,11 @@ pub(crate) struct BodyMemory {
 impl BodyMemory {
     /// Creates an empty share.
     pub(super) fn new(limit: &'static MemoryLimit) -> Self {
-        Self { limit, bytes: 0, has_reserve: false }
+        Self {
+            limit,
+            bytes: 0,
+            has_reserve: false,
+        }
     }
 
     /// Counts a buffer of this size. Returns false if all buffers together exceed their limit.
@@ -91,7 +99,10 @@ mod tests {
         assert_eq!(bodies.each_mut().map(BodyMemory::claim_room), [true, false, false]);
         let [first, mut second, mut third] = bodies;
         drop(first);
-        assert_eq!([third.claim_room(), second.claim_room(), third.claim_room()], [true, false, true]);
+        assert_eq!(
+            [third.claim_room(), second.claim_room(), third.claim_room()],
+            [true, false, true]
+        );
         third.release();
         assert_eq!([second.claim_room(), third.claim_room()], [true, true]);
     }

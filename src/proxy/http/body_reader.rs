@@ -39,7 +39,11 @@ pub(super) async fn read_body(
             }
             DecodeStep::More { skip } => {
                 from.input.consume(skip);
-                if poll_fn(|cx| from.poll_fill(cx, buffers)).await.map_err(|_| ProtocolError::Incomplete)? == 0 {
+                if poll_fn(|cx| from.poll_fill(cx, buffers))
+                    .await
+                    .map_err(|_| ProtocolError::Incomplete)?
+                    == 0
+                {
                     decoder.end_input()?;
                 }
             }

@@ -51,7 +51,14 @@ impl<'a> ConnectionContext<'a> {
         (origin, info): (RequestOrigin, &'a ConnectionInfo),
     ) -> Self {
         let own_connections = OwnConnections::new(worker, info);
-        Self { worker, listener, settings, origin, own_connections, sender: origin.client.ip().to_string().into() }
+        Self {
+            worker,
+            listener,
+            settings,
+            origin,
+            own_connections,
+            sender: origin.client.ip().to_string().into(),
+        }
     }
 
     /// Returns true if this peer can keep the connection open for another request.
@@ -86,7 +93,12 @@ impl<'a> ClientConnection<'a> {
         let now = sys::now();
         let timer = DeadlineTimer::new(now + context.settings.head_timeout);
         let is_recorded = context.listener.log.is_some() || context.worker.shared.traces.is_some();
-        Self { context, client, timer, exchange: Exchange::new(now, is_recorded) }
+        Self {
+            context,
+            client,
+            timer,
+            exchange: Exchange::new(now, is_recorded),
+        }
     }
 
     /// Makes this the last request of a client that sends no more, unless it has already sent another one.
@@ -99,7 +111,12 @@ impl<'a> ClientConnection<'a> {
     /// overtakes the response (RFC 9112 section 9.6). Only the time is limited and not the number of bytes, because an
     /// upload with an early response can have any size.
     pub(crate) async fn close(&mut self) {
-        let Self { context: ConnectionContext { worker, settings, .. }, client, timer, .. } = self;
+        let Self {
+            context: ConnectionContext { worker, settings, .. },
+            client,
+            timer,
+            ..
+        } = self;
         // Over TLS there may be more to write, and the client may not read it.
         timer.set_deadline(sys::now() + settings.stream_idle_timeout);
         let is_sent = poll_fn(|cx| match Pin::new(&mut client.io).poll_shutdown(cx) {
@@ -159,22 +176,39 @@ struct UsedHeader {
 
 impl<'a> OwnConnections<'a> {
     fn new(worker: &'a Worker, info: &'a ConnectionInfo) -> Self {
-        Self { worker, info, headers: RefCell::default() }
+        Self {
+            worker,
+            info,
+            headers: RefCell::default(),
+        }
     }
 
     /// Returns the PROXY header for a request of this client, if the picked node expects one.
     pub(super) fn proxy_header(&self, picked: &PickedNode, client: IpAddr) -> Option<Box<[u8]>> {
         let version = picked.pool().pool.proxy_protocol?;
         // `X-Forwarded-For` has no port.
-        let port = if client == self.info.client.ip() { self.info.client.port() } else { 0 };
-        let info = ConnectionInfo { client: SocketAddr::new(client, port), ..self.info.clone() };
+        let port = if client == self.info.client.ip() {
+            self.info.client.port()
+        } else {
+            0
+        };
+        let info = ConnectionInfo {
+            client: SocketAddr::new(client, port),
+            ..self.info.clone()
+        };
         let (node, header): (_, Box<[u8]>) = (&picked.node().live, version.header(Some(&info)).into());
         let mut headers = self.headers.borrow_mut();
-        if !headers.iter().any(|used| Arc::ptr_eq(&used.node, node) && used.header == header) {
+        if !headers
+            .iter()
+            .any(|used| Arc::ptr_eq(&used.node, node) && used.header == header)
+        {
             if headers.len() == HEADERS_MAX {
                 headers.pop_front().iter().for_each(|oldest| self.close(oldest));
             }
-            headers.push_back(UsedHeader { node: Arc::clone(node), header: header.clone() });
+            headers.push_back(UsedHeader {
+                node: Arc::clone(node),
+                header: header.clone(),
+            });
         }
         Some(header)
     }

@@ -21,8 +21,11 @@ use crate::dashboard_request::{DashboardRequest, DashboardRole, DashboardUser};
 const PASSED_FIELDS: [&str; 3] = ["content-type", "origin", "sec-fetch-site"];
 /// Time limit for a page, which is above that of the dashboard itself.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-const UNAVAILABLE: StatusReply =
-    StatusReply { status: 503, reason: "the dashboard is unavailable at this peer", retry_after_s: Some(1) };
+const UNAVAILABLE: StatusReply = StatusReply {
+    status: 503,
+    reason: "the dashboard is unavailable at this peer",
+    retry_after_s: Some(1),
+};
 
 /// Returns the highest role that a route gives to the user of its login.
 pub(super) fn find_role(then: &Actions, user: &Identity) -> Option<DashboardRole> {
@@ -48,25 +51,56 @@ pub(super) async fn show(connection: &mut ClientConnection<'_>, user: DashboardU
             None => return Reply::Last(StatusReply::BODY_TOO_LARGE),
         },
     };
-    let Ok(request) = convert_request(&connection.exchange.request, body) else { return StatusReply::NO_FILE.into() };
-    let ((reply, response), queue) = (oneshot::channel(), connection.context.worker.shared.dashboard.load_full());
+    let Ok(request) = convert_request(&connection.exchange.request, body) else {
+        return StatusReply::NO_FILE.into();
+    };
+    let ((reply, response), queue) = (
+        oneshot::channel(),
+        connection.context.worker.shared.dashboard.load_full(),
+    );
     if queue.is_none_or(|queue| queue.try_send(DashboardRequest { request, user, reply }).is_err()) {
         return UNAVAILABLE.into();
     }
-    let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, response).await else { return UNAVAILABLE.into() };
+    let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, response).await else {
+        return UNAVAILABLE.into();
+    };
     let mut fields = Fields::default();
-    for (name, value) in response.headers().iter().filter(|(name, _)| *name != http::header::CONTENT_LENGTH) {
+    for (name, value) in response
+        .headers()
+        .iter()
+        .filter(|(name, _)| *name != http::header::CONTENT_LENGTH)
+    {
         fields.push(name.as_str().as_bytes(), value.as_bytes());
     }
     let (status, body) = (response.status().as_u16(), response.body().to_vec());
-    let reason = if status == 403 { "refused by the dashboard" } else { "page of the dashboard" };
-    Reply::Local(LocalReply::Checked(AuthorizationResponse { status, fields, body, reason }))
+    let reason = if status == 403 {
+        "refused by the dashboard"
+    } else {
+        "page of the dashboard"
+    };
+    Reply::Local(LocalReply::Checked(AuthorizationResponse {
+        status,
+        fields,
+        body,
+        reason,
+    }))
 }
 
 fn convert_request(head: &RequestHead, body: Vec<u8>) -> http::Result<http::Request<Vec<u8>>> {
     // The reply needs the length of the body, and leaves the body out itself.
-    let method = if head.method == Method::Head { b"GET" } else { head.method.as_bytes() };
-    let request = http::Request::builder().method(method).uri(&head.target[..]).header("host", &head.authority[..]);
-    let passed = PASSED_FIELDS.into_iter().filter_map(|name| Some((name, head.fields.first_value(name.as_bytes())?)));
-    passed.fold(request, |request, (name, value)| request.header(name, value)).body(body)
+    let method = if head.method == Method::Head {
+        b"GET"
+    } else {
+        head.method.as_bytes()
+    };
+    let request = http::Request::builder()
+        .method(method)
+        .uri(&head.target[..])
+        .header("host", &head.authority[..]);
+    let passed = PASSED_FIELDS
+        .into_iter()
+        .filter_map(|name| Some((name, head.fields.first_value(name.as_bytes())?)));
+    passed
+        .fold(request, |request, (name, value)| request.header(name, value))
+        .body(body)
 }

@@ -47,7 +47,11 @@ impl EncodedMessage {
 
     /// Sends the message like [`Self::send`], and leaves an HTTP/2 stream open for more data.
     pub(crate) async fn send_without_end(&self, to: &mut Stream) -> bool {
-        let bytes = if to.is_http2() { &self.bytes[self.head_length..] } else { &self.bytes };
+        let bytes = if to.is_http2() {
+            &self.bytes[self.head_length..]
+        } else {
+            &self.bytes
+        };
         to.send_head(self.head()).is_ok() && write_while_read(to, bytes).await
     }
 }
@@ -84,6 +88,9 @@ mod tests {
         };
         let (is_sent, ()) = tokio::join!(write_while_read(&mut io, &reply), read_slowly);
         assert!(is_sent);
-        assert!(!write_while_read(&mut io, &reply).await, "the client has stopped reading");
+        assert!(
+            !write_while_read(&mut io, &reply).await,
+            "the client has stopped reading"
+        );
     }
 }

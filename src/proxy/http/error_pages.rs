@@ -38,7 +38,11 @@ section! {
 impl ErrorPages {
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.pages.is_empty() {
-            s.error("page", "it is missing", "write page = { status = \"500-599\", file = \"50x.html\" }");
+            s.error(
+                "page",
+                "it is missing",
+                "write page = { status = \"500-599\", file = \"50x.html\" }",
+            );
         }
     }
 }
@@ -57,7 +61,11 @@ section! {
 
 impl ErrorPage {
     fn read(s: &mut SectionReader<'_>) -> Option<Self> {
-        let PageKeys { status: statuses, file, content_type } = PageKeys::read(s)?;
+        let PageKeys {
+            status: statuses,
+            file,
+            content_type,
+        } = PageKeys::read(s)?;
         let errors = StatusRange::new(400, 599)?;
         if !statuses.iter().all(|range| range.is_within(errors)) {
             return s.reject(
@@ -67,13 +75,20 @@ impl ErrorPage {
             );
         }
         let extension = file.extension().unwrap_or_default().to_ascii_lowercase();
-        let by_extension = TYPES.iter().find(|(end, _)| extension == *end).map(|(_, kind)| Arc::from(*kind));
+        let by_extension = TYPES
+            .iter()
+            .find(|(end, _)| extension == *end)
+            .map(|(_, kind)| Arc::from(*kind));
         let Some(content_type) = content_type.or(by_extension) else {
             let hint = "add content_type = \"text/html; charset=utf-8\"";
             return s.reject("file", "the extension of the file does not tell its content type", hint);
         };
         let body = NamedFile::new("file", &file).read(s, ERROR_PAGE_BYTES_MAX)?;
-        Some(Self { statuses, body: body.into(), content_type })
+        Some(Self {
+            statuses,
+            body: body.into(),
+            content_type,
+        })
     }
 }
 
@@ -91,7 +106,9 @@ pub struct ErrorPage {
 impl ErrorPages {
     /// Returns the error page for a status.
     pub(crate) fn find_page(&self, status: u16) -> Option<&ErrorPage> {
-        self.pages.iter().find(|page| page.statuses.iter().any(|range| range.contains(status)))
+        self.pages
+            .iter()
+            .find(|page| page.statuses.iter().any(|range| range.contains(status)))
     }
 }
 
@@ -111,16 +128,32 @@ pub(super) fn replacement_reply(pages: &ErrorPages, response: &ResponseHead) -> 
         }
     }
     let reason = "the upstream server responded with an error";
-    Some((StatusReply { status: response.status, reason, retry_after_s: None }, kept_fields))
+    Some((
+        StatusReply {
+            status: response.status,
+            reason,
+            retry_after_s: None,
+        },
+        kept_fields,
+    ))
 }
 
 /// Returns true if the client accepts JSON but neither text nor HTML, as programs do.
 pub(super) fn wants_json(request: &Fields) -> bool {
-    let accepted =
-        || request.iter().filter(|field| field.name.eq_ignore_ascii_case(b"accept")).map(|field| field.value);
+    let accepted = || {
+        request
+            .iter()
+            .filter(|field| field.name.eq_ignore_ascii_case(b"accept"))
+            .map(|field| field.value)
+    };
     let mut takes_json = false;
     for range in fields::list_elements(accepted()) {
-        let kind = range.split(|&byte| byte == b';').next().unwrap_or_default().trim_ascii().to_ascii_lowercase();
+        let kind = range
+            .split(|&byte| byte == b';')
+            .next()
+            .unwrap_or_default()
+            .trim_ascii()
+            .to_ascii_lowercase();
         if kind == b"*/*" || kind.starts_with(b"text/") || kind == b"application/xhtml+xml" {
             return false;
         }
@@ -132,7 +165,10 @@ pub(super) fn wants_json(request: &Fields) -> bool {
 impl RequestHead {
     /// Returns true if a browser loads a page with this request, and can repeat it without harm.
     pub(super) fn wants_page(&self) -> bool {
-        let accepted = self.fields.iter().filter(|field| field.name.eq_ignore_ascii_case(b"accept"));
+        let accepted = self
+            .fields
+            .iter()
+            .filter(|field| field.name.eq_ignore_ascii_case(b"accept"));
         let mut ranges = fields::list_elements(accepted.map(|field| field.value));
         self.method == Method::Get && ranges.any(|range| range.starts_with(b"text/html"))
     }
@@ -143,8 +179,11 @@ pub(super) fn problem_details(reply: &StatusReply, phrase: &str, id: Option<&str
     let id = id.map(|id| format!(",\"request_id\":\"{id}\"")).unwrap_or_default();
     let mut body = Vec::with_capacity(128);
     // These texts come from this program, and contain no quotes.
-    let written =
-        writeln!(body, "{{\"status\":{},\"title\":\"{phrase}\",\"detail\":\"{}\"{id}}}", reply.status, reply.reason);
+    let written = writeln!(
+        body,
+        "{{\"status\":{},\"title\":\"{phrase}\",\"detail\":\"{}\"{id}}}",
+        reply.status, reply.reason
+    );
     debug_assert!(written.is_ok(), "a Vec takes everything");
     body
 }

@@ -92,7 +92,8 @@ impl Exchange {
     /// Counts the response of this node, which is not forwarded to the client.
     pub(super) fn record_discarded_response(&mut self, picked: &PickedNode) {
         count_response(self.response.status, picked);
-        self.timeline.record_failure(picked, format!("status {}", self.response.status));
+        self.timeline
+            .record_failure(picked, format!("status {}", self.response.status));
         self.record(ExchangeNote::record_discarded_response);
     }
 

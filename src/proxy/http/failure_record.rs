@@ -17,7 +17,11 @@ const TEXT_BYTES_MAX: usize = 256;
 
 /// Returns true if the current attempt has responded too late for its pool, or has not responded for that long.
 pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) -> bool {
-    context.worker.shared.failed_requests.is_slow(&picked.pool().pool, exchange.timeline.response_time(exchange.began))
+    context
+        .worker
+        .shared
+        .failed_requests
+        .is_slow(&picked.pool().pool, exchange.timeline.response_time(exchange.began))
 }
 
 /// Lists a request whose node has sent the head of its response, if that is an error or late, or if another node has
@@ -25,7 +29,11 @@ pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, pick
 pub(super) fn record_response(context: &ConnectionContext<'_>, exchange: &mut Exchange, picked: &PickedNode) {
     let status = exchange.response.status;
     // A second attempt at the same node follows an idle connection that the node has closed, which is no fault.
-    let is_retried = exchange.timeline.failed.iter().any(|of| of.node.as_ref() != Some(&picked.node().node.id));
+    let is_retried = exchange
+        .timeline
+        .failed
+        .iter()
+        .any(|of| of.node.as_ref() != Some(&picked.node().node.id));
     let cause = match status {
         500.. => "the node responded with an error",
         _ if is_retried => "another node had to respond",
@@ -59,14 +67,22 @@ pub(super) fn record_local_reply(
         LocalReply::Fixed(_) if exchange.routed.decision.end.is_none() => return None,
         _ => Some(reply.status()).filter(|status| *status >= 400)?,
     };
-    count_error(exchange, status >= 500 && !matches!(reply, LocalReply::Status(of) if of.is_maintenance()));
+    count_error(
+        exchange,
+        status >= 500 && !matches!(reply, LocalReply::Status(of) if of.is_maintenance()),
+    );
     keep(context, exchange, (Some(status), reply.reason()), None)
 }
 
 /// Lists a request whose client has disconnected, if it has waited too long or an attempt has failed.
 pub(super) fn record_disconnect(context: &ConnectionContext<'_>, exchange: &Exchange) {
     if !exchange.timeline.failed.is_empty() {
-        keep(context, exchange, (None, "the client disconnected before the response"), None);
+        keep(
+            context,
+            exchange,
+            (None, "the client disconnected before the response"),
+            None,
+        );
     }
 }
 
@@ -85,10 +101,27 @@ fn keep(
     (status, cause): (Option<u16>, &'static str),
     responding: Option<&PickedNode>,
 ) -> Option<String> {
-    let Exchange { request, response, routed, timeline, began, .. } = exchange;
-    let client = if routed.client.is_unspecified() { context.origin.client.ip() } else { routed.client };
-    let route = timeline.refused_by.as_ref().or(routed.decision.end.as_ref().map(|entry| &entry.route.name));
-    let (site, path) = (routed.decision.site().map(|(site, _)| site), path::without_query(&request.target));
+    let Exchange {
+        request,
+        response,
+        routed,
+        timeline,
+        began,
+        ..
+    } = exchange;
+    let client = if routed.client.is_unspecified() {
+        context.origin.client.ip()
+    } else {
+        routed.client
+    };
+    let route = timeline
+        .refused_by
+        .as_ref()
+        .or(routed.decision.end.as_ref().map(|entry| &entry.route.name));
+    let (site, path) = (
+        routed.decision.site().map(|(site, _)| site),
+        path::without_query(&request.target),
+    );
     let text = |bytes: &[u8]| match timeline.is_unreadable {
         true => String::new(),
         false => sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)])),
@@ -100,7 +133,9 @@ fn keep(
         let attempts: Vec<NodeAttempt> = timeline.failed.iter().cloned().chain(last).collect();
         let elapsed = now.saturating_duration_since(began).as_millis();
         FailedRequest {
-            id: id.insert(format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16)).clone(),
+            id: id
+                .insert(format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16))
+                .clone(),
             at_ms: sys::wall_now_ms().saturating_sub(u64::try_from(elapsed).unwrap_or_default()),
             client: client.to_canonical(),
             method: text(request.method.as_bytes()),
@@ -115,6 +150,10 @@ fn keep(
         }
     };
     let listener = &context.listener.settings().name;
-    context.worker.shared.failed_requests.keep((listener, site, route, status, cause), (client, path), now, describe);
+    context
+        .worker
+        .shared
+        .failed_requests
+        .keep((listener, site, route, status, cause), (client, path), now, describe);
     id
 }

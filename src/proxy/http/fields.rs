@@ -81,7 +81,11 @@ impl KnownField {
             19 => (Self::ProxyAuthorization, b"proxy-authorization"),
             _ => return Self::Other,
         };
-        if name.eq_ignore_ascii_case(lower) { field } else { Self::Other }
+        if name.eq_ignore_ascii_case(lower) {
+            field
+        } else {
+            Self::Other
+        }
     }
 
     /// Classifies the name of a header field that [`Self::from_listed_name`] does not recognize.
@@ -89,16 +93,27 @@ impl KnownField {
         const FORWARDED: &[u8] = b"x-forwarded-";
         let has_other_sign = name.iter().any(|&byte| sign_to_hyphen(byte) != byte);
         let is_forwarded = name.len() > FORWARDED.len()
-            && name.iter().zip(FORWARDED).all(|(&byte, &lower)| sign_to_hyphen(byte).eq_ignore_ascii_case(&lower));
+            && name
+                .iter()
+                .zip(FORWARDED)
+                .all(|(&byte, &lower)| sign_to_hyphen(byte).eq_ignore_ascii_case(&lower));
         match (is_forwarded, has_other_sign) {
             (true, false) => Self::XForwarded,
             (true, true) => Self::Disguised,
             (false, false) => Self::Other,
             (false, true) => {
                 let mut real = [0; NAME_BYTES_MAX];
-                let Some(real) = real.get_mut(..name.len()) else { return Self::Other };
-                real.iter_mut().zip(name).for_each(|(real, &byte)| *real = sign_to_hyphen(byte));
-                if Self::from_listed_name(real) == Self::Other { Self::Other } else { Self::Disguised }
+                let Some(real) = real.get_mut(..name.len()) else {
+                    return Self::Other;
+                };
+                real.iter_mut()
+                    .zip(name)
+                    .for_each(|(real, &byte)| *real = sign_to_hyphen(byte));
+                if Self::from_listed_name(real) == Self::Other {
+                    Self::Other
+                } else {
+                    Self::Disguised
+                }
             }
         }
     }
@@ -123,7 +138,10 @@ impl KnownField {
 
 /// Compares two names of header fields. Case is ignored, and all signs are equal.
 pub(crate) fn eq_ignore_case_and_separator(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).all(|(&a, &b)| sign_to_hyphen(a).eq_ignore_ascii_case(&sign_to_hyphen(b)))
+    a.len() == b.len()
+        && a.iter()
+            .zip(b)
+            .all(|(&a, &b)| sign_to_hyphen(a).eq_ignore_ascii_case(&sign_to_hyphen(b)))
 }
 
 /// Returns a hyphen for any sign. In the names of variables, PHP writes `-` and `.` as `_`, and some CGI servers do
@@ -234,7 +252,13 @@ impl Fields {
         // The limit of a head is far below 4 GiB.
         let [start, middle, end] =
             [start, start + name.len(), self.bytes.len()].map(|at| u32::try_from(at).unwrap_or(u32::MAX));
-        self.places.push(FieldPosition { start, middle, end, known, dropped: false });
+        self.places.push(FieldPosition {
+            start,
+            middle,
+            end,
+            known,
+            dropped: false,
+        });
         known
     }
 
@@ -265,7 +289,8 @@ impl Fields {
 
     /// Removes the fields that [`Self::drop_field_and_variants`] would drop, so that routes and logs do not see them.
     pub(crate) fn remove_field_and_variants(&mut self, name: &[u8]) {
-        self.places.retain(|place| !eq_ignore_case_and_separator(&self.bytes[place.name()], name));
+        self.places
+            .retain(|place| !eq_ignore_case_and_separator(&self.bytes[place.name()], name));
     }
 
     /// Returns all fields of the message head, including dropped ones.
@@ -280,18 +305,29 @@ impl Fields {
 
     /// Returns the values of all occurrences of a field, in order.
     pub(crate) fn values(&self, known: KnownField) -> impl DoubleEndedIterator<Item = &[u8]> {
-        let places = if self.occurring & known.bit() == 0 { &[] } else { &self.places[..] };
-        places.iter().filter(move |place| place.known == known).map(|place| &self.bytes[place.value()])
+        let places = if self.occurring & known.bit() == 0 {
+            &[]
+        } else {
+            &self.places[..]
+        };
+        places
+            .iter()
+            .filter(move |place| place.known == known)
+            .map(|place| &self.bytes[place.value()])
     }
 
     /// Returns the first value of the field with this name, in upper or lower case. Dropped fields are ignored.
     pub(crate) fn first_value(&self, name: &[u8]) -> Option<&[u8]> {
-        self.iter().find(|field| !field.dropped && field.name.eq_ignore_ascii_case(name)).map(|field| field.value)
+        self.iter()
+            .find(|field| !field.dropped && field.name.eq_ignore_ascii_case(name))
+            .map(|field| field.value)
     }
 
     /// Returns the first value that was received for the field with this name, even if the field was dropped.
     pub(crate) fn first_value_including_dropped(&self, name: &[u8]) -> Option<&[u8]> {
-        self.iter().find(|field| field.name.eq_ignore_ascii_case(name)).map(|field| field.value)
+        self.iter()
+            .find(|field| field.name.eq_ignore_ascii_case(name))
+            .map(|field| field.value)
     }
 
     /// Parses `Connection` and drops the fields that it names, except those that only this proxy may drop or set: a
@@ -330,7 +366,10 @@ impl Fields {
 /// Returns the elements of a comma-separated list, without surrounding white space and empty elements (RFC 9110 section
 /// 5.6.1).
 pub(crate) fn list_elements<'a>(values: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = &'a [u8]> {
-    values.flat_map(|value| value.split(|&byte| byte == b',')).map(<[u8]>::trim_ascii).filter(|item| !item.is_empty())
+    values
+        .flat_map(|value| value.split(|&byte| byte == b','))
+        .map(<[u8]>::trim_ascii)
+        .filter(|item| !item.is_empty())
 }
 
 /// Returns true if the bytes are a token (RFC 9110 section 5.6.2).
@@ -354,7 +393,9 @@ pub(crate) fn is_token_byte(byte: u8) -> bool {
 /// Returns true if every byte is allowed in the value of a header field (RFC 9110 section 5.5).
 pub(crate) fn is_field_value(value: &[u8]) -> bool {
     // Without an early end, many bytes are checked at once.
-    value.iter().fold(true, |is_valid, &byte| is_valid & ((byte >= 0x20 && byte != 0x7f) | (byte == b'\t')))
+    value.iter().fold(true, |is_valid, &byte| {
+        is_valid & ((byte >= 0x20 && byte != 0x7f) | (byte == b'\t'))
+    })
 }
 
 #[cfg(test)]
@@ -408,14 +449,24 @@ mod tests {
         fields.push(b"Connection", b"x-secret, host,, content-length");
         fields.push(b"connection", b"Keep-Alive, x-forwarded-for, X-None");
         let options = fields.apply_connection_options();
-        assert_eq!(options, Some(ConnectionOptions { keep_alive: true, ..ConnectionOptions::default() }));
+        assert_eq!(
+            options,
+            Some(ConnectionOptions {
+                keep_alive: true,
+                ..ConnectionOptions::default()
+            })
+        );
         let dropped: Vec<bool> = fields.iter().map(|field| field.dropped).collect();
         assert_eq!(dropped, [true, false, false, false, false, false, false]);
     }
 
     #[test]
     fn too_many_connection_options_are_rejected() {
-        for (count, is_read) in [(CONNECTION_OPTIONS_MAX, true), (CONNECTION_OPTIONS_MAX + 1, false), (14_000, false)] {
+        for (count, is_read) in [
+            (CONNECTION_OPTIONS_MAX, true),
+            (CONNECTION_OPTIONS_MAX + 1, false),
+            (14_000, false),
+        ] {
             let mut fields = Fields::default();
             fields.push(b"Connection", vec!["a"; count].join(",").as_bytes());
             assert_eq!(fields.apply_connection_options().is_some(), is_read, "{count}");

@@ -33,7 +33,11 @@ pub(crate) fn write_head_for_node(
     let is_of_client = pool.host_sent == HostHeaderSource::Client && !head.authority.is_empty();
     let of_node = (!is_of_client).then(|| node.address.authority());
     let host = of_node.as_ref().map_or(&*head.authority, String::as_bytes);
-    let scheme = if out.is_http2() && pool.transport(node) != Transport::Plain { Scheme::Https } else { Scheme::Http };
+    let scheme = if out.is_http2() && pool.transport(node) != Transport::Plain {
+        Scheme::Https
+    } else {
+        Scheme::Http
+    };
     out.request_line(head.method.as_bytes(), scheme, host, target);
     write_client_fields(head, context.origin, edits, &mut out);
     write_upgrade_fields(head, &mut out);
@@ -141,7 +145,11 @@ pub(super) fn write_forwarded_fields(
 ) {
     let is_forwarded = |known| origin.trusted && head.fields.values(known).next().is_some();
     let write_chain = |known, out: &mut Vec<u8>| {
-        for value in head.fields.values(known).filter(|value| origin.trusted && !value.is_empty()) {
+        for value in head
+            .fields
+            .values(known)
+            .filter(|value| origin.trusted && !value.is_empty())
+        {
             out.extend_from_slice(value);
             out.extend_from_slice(b", ");
         }
@@ -174,8 +182,11 @@ pub(super) fn write_forwarded_fields(
     }
     out.field_with(b"Forwarded", |out| {
         write_chain(KnownField::Forwarded, out);
-        let (before, after): (&[u8], &[u8]) =
-            if origin.client.is_ipv4() { (b"for=", b"") } else { (b"for=\"[", b"]\"") };
+        let (before, after): (&[u8], &[u8]) = if origin.client.is_ipv4() {
+            (b"for=", b"")
+        } else {
+            (b"for=\"[", b"]\"")
+        };
         out.extend_from_slice(before);
         out.extend_from_slice(sender.as_bytes());
         out.extend_from_slice(after);
@@ -204,8 +215,14 @@ impl ResponsePlan {
     pub(crate) fn new(request: &RequestHead, response: &ResponseHead, may_persist: bool) -> Self {
         match Encoder::new(response.length, request.is_http2) {
             // HTTP/1.0 has no chunks: the body ends when the connection closes.
-            Encoder::Chunked if request.is_http10 => Self { encoder: Encoder::Plain, persistent: false },
-            encoder => Self { encoder, persistent: may_persist },
+            Encoder::Chunked if request.is_http10 => Self {
+                encoder: Encoder::Plain,
+                persistent: false,
+            },
+            encoder => Self {
+                encoder,
+                persistent: may_persist,
+            },
         }
     }
 }
@@ -311,7 +328,8 @@ mod tests {
             (&["1.1 evenkeel-b, 1.1 evenkeel-b, 1.1 evenkeel-b, 1.1 OWN"], false),
         ] {
             let mut head = RequestHead::default();
-            vias.iter().for_each(|via| head.fields.push(b"Via", via.replace("OWN", &own).as_bytes()));
+            vias.iter()
+                .for_each(|via| head.fields.push(b"Via", via.replace("OWN", &own).as_bytes()));
             assert_eq!(is_in_loop(&head, &keys), expected, "{vias:?}");
         }
     }
@@ -324,19 +342,39 @@ mod tests {
         for (sender, fields, forwarded) in [
             ("10.0.0.1", &[address, scheme][..], None),
             ("10.0.0.1", &[scheme], None),
-            ("10.0.0.1", &[("X-Forwarded-For", "")], Some("for=10.0.0.1;host=\"a\";proto=http")),
+            (
+                "10.0.0.1",
+                &[("X-Forwarded-For", "")],
+                Some("for=10.0.0.1;host=\"a\";proto=http"),
+            ),
             (
                 "10.0.0.1",
                 &[address, scheme, chain],
                 Some("for=198.51.100.7;proto=https, for=10.0.0.1;host=\"a\";proto=http"),
             ),
-            ("203.0.113.1", &[address, scheme], Some("for=203.0.113.1;host=\"a\";proto=http")),
+            (
+                "203.0.113.1",
+                &[address, scheme],
+                Some("for=203.0.113.1;host=\"a\";proto=http"),
+            ),
         ] {
-            let mut head = RequestHead { authority: b"a".to_vec(), ..RequestHead::default() };
-            fields.iter().for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
+            let mut head = RequestHead {
+                authority: b"a".to_vec(),
+                ..RequestHead::default()
+            };
+            fields
+                .iter()
+                .for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
             let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &proxies);
             let mut out = Vec::new();
-            write_forwarded_fields(&head, origin, sender, &proxies, None, &mut HeadWriter::new(false, &mut out));
+            write_forwarded_fields(
+                &head,
+                origin,
+                sender,
+                &proxies,
+                None,
+                &mut HeadWriter::new(false, &mut out),
+            );
             let written = String::from_utf8(out).unwrap();
             let line = written.lines().find_map(|line| line.strip_prefix("Forwarded: "));
             assert_eq!(line, forwarded, "{sender} {fields:?}");

@@ -27,11 +27,22 @@ pub(crate) struct GrpcCall {
 
 /// Finds out whether a request is a gRPC call, and begins to watch its deadline. gRPC-Web is ordinary HTTP.
 pub(super) fn begin_call(connection: &mut ClientConnection<'_>) {
-    let Stream::Http2(stream) = &mut connection.client.io else { return };
-    let Exchange { request, began, grpc, .. } = &mut connection.exchange;
-    let rest = request.fields.first_value(b"content-type").and_then(|kind| kind.strip_prefix(b"application/grpc"));
+    let Stream::Http2(stream) = &mut connection.client.io else {
+        return;
+    };
+    let Exchange {
+        request, began, grpc, ..
+    } = &mut connection.exchange;
+    let rest = request
+        .fields
+        .first_value(b"content-type")
+        .and_then(|kind| kind.strip_prefix(b"application/grpc"));
     if matches!(rest, Some([] | [b'+' | b';', ..])) {
-        let deadline = request.fields.first_value(TIMEOUT).and_then(parse_timeout).map(|timeout| *began + timeout);
+        let deadline = request
+            .fields
+            .first_value(TIMEOUT)
+            .and_then(parse_timeout)
+            .map(|timeout| *began + timeout);
         deadline.into_iter().for_each(|deadline| stream.set_deadline(deadline));
         *grpc = Some(GrpcCall { deadline, status: None });
     }
@@ -43,7 +54,9 @@ fn parse_timeout(text: &[u8]) -> Option<Duration> {
     if !(1..=TIMEOUT_DIGITS_MAX).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }
-    let count = digits.iter().fold(0, |count, digit| count * 10 + u64::from(digit - b'0'));
+    let count = digits
+        .iter()
+        .fold(0, |count, digit| count * 10 + u64::from(digit - b'0'));
     Some(match unit {
         b'H' => Duration::from_secs(count * 3_600),
         b'M' => Duration::from_secs(count * 60),
@@ -59,7 +72,9 @@ impl GrpcCall {
     /// Lowers `grpc-timeout` to the time that is left, if the call has waited here. The deadline of the node stays a
     /// little later than this one, so that its passing is not taken for a failure of the node.
     pub(super) fn lower_timeout(&self, request: &mut RequestHead, now: Instant) {
-        let (Some(deadline), Some(sent)) = (self.deadline, request.fields.first_value(TIMEOUT)) else { return };
+        let (Some(deadline), Some(sent)) = (self.deadline, request.fields.first_value(TIMEOUT)) else {
+            return;
+        };
         let left = deadline.saturating_duration_since(now) + Duration::from_millis(2);
         let text = format!("{}m", left.as_millis());
         if parse_timeout(sent).is_some_and(|sent| left < sent) && text.len() <= TIMEOUT_DIGITS_MAX + 1 {
@@ -100,12 +115,19 @@ pub(super) fn status_fields(status: GrpcStatus, reason: &str) -> Fields {
 fn find_status(exchange: &Exchange) -> Option<GrpcStatus> {
     exchange.grpc?;
     let in_head = || exchange.response.fields.first_value(STATUS);
-    exchange.download.trailers().first_value(STATUS).or_else(in_head).map(GrpcStatus::parse)
+    exchange
+        .download
+        .trailers()
+        .first_value(STATUS)
+        .or_else(in_head)
+        .map(GrpcStatus::parse)
 }
 
 /// Returns the HTTP status that counts for the node. A call that has failed there has status 200 all the same.
 pub(super) fn status_for_node(exchange: &Exchange) -> u16 {
-    find_status(exchange).and_then(GrpcStatus::server_error).unwrap_or(exchange.response.status)
+    find_status(exchange)
+        .and_then(GrpcStatus::server_error)
+        .unwrap_or(exchange.response.status)
 }
 
 /// Records the status of a call whose response was forwarded completely.
@@ -145,10 +167,16 @@ mod tests {
         ] {
             let mut request = RequestHead::default();
             request.fields.push(TIMEOUT, sent.as_bytes());
-            let call =
-                GrpcCall { deadline: parse_timeout(sent.as_bytes()).map(|timeout| began + timeout), status: None };
+            let call = GrpcCall {
+                deadline: parse_timeout(sent.as_bytes()).map(|timeout| began + timeout),
+                status: None,
+            };
             call.lower_timeout(&mut request, began + Duration::from_millis(waited_ms));
-            assert_eq!(request.fields.first_value(TIMEOUT), Some(expected.as_bytes()), "{sent} after {waited_ms} ms");
+            assert_eq!(
+                request.fields.first_value(TIMEOUT),
+                Some(expected.as_bytes()),
+                "{sent} after {waited_ms} ms"
+            );
         }
     }
 }

@@ -25,7 +25,11 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
             Continue(()) => is_new = false,
         }
     };
-    let reply = if connection.exchange.routed.is_preflight { login::reduce_to_cors(connection, reply) } else { reply };
+    let reply = if connection.exchange.routed.is_preflight {
+        login::reduce_to_cors(connection, reply)
+    } else {
+        reply
+    };
     let next = send_reply(connection, reply).await;
     let ClientConnection { context, exchange, .. } = connection;
     if matches!(next, ConnectionAction::Tunnel(..)) {

@@ -22,7 +22,14 @@ pub(super) fn health_response(worker: &Worker, listener: &OpenListener) -> Fixed
     let (name, nodes, usable) = worker.with_view(|view| {
         let name = listener.current_pool_name(view);
         let nodes = view.pool(name).map_or(&[][..], |pool| &pool.nodes);
-        (name, nodes.len(), nodes.iter().filter(|node| node.is_usable() && !node.live.is_suspect()).count())
+        (
+            name,
+            nodes.len(),
+            nodes
+                .iter()
+                .filter(|node| node.is_usable() && !node.live.is_suspect())
+                .count(),
+        )
     });
     // A balancer in front has to send the request that wakes the pool.
     let is_asleep = || worker.with_view(|view| view.pool(name).is_some_and(|pool| pool.pool.is_asleep()));

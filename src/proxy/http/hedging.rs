@@ -48,7 +48,12 @@ impl HedgedRequests {
     /// Cancels the request at all silent nodes because another node has responded, which may show that they hang.
     pub(super) fn cancel_after_response(&mut self) {
         for hedged in self.0.drain(..) {
-            hedged.upstream.picked.node().live.record_faster_node(hedged.sent_at, sys::now());
+            hedged
+                .upstream
+                .picked
+                .node()
+                .live
+                .record_faster_node(hedged.sent_at, sys::now());
         }
     }
 
@@ -59,7 +64,10 @@ impl HedgedRequests {
 
     /// Returns the time at which the last silent node has used up its response timeout. `None`: there is no such node.
     pub(super) fn last_deadline(&self) -> Option<Instant> {
-        self.0.iter().map(|hedged| hedged.sent_at + hedged.upstream.picked.pool().pool.response_timeout).max()
+        self.0
+            .iter()
+            .map(|hedged| hedged.sent_at + hedged.upstream.picked.pool().pool.response_timeout)
+            .max()
     }
 
     /// Returns the request whose silent node has responded. `response` has the head of its response.
@@ -136,7 +144,11 @@ pub(super) struct AlternativeFinder<'r> {
 impl<'r> AlternativeFinder<'r> {
     /// Prepares the search for another node, in case the node `picked` does not respond to the request.
     pub(super) fn new(picked: &PickedNode, pick_request: &'r PickRequest<'r>, attempts: &'r Attempts) -> Self {
-        Self { pick_request, attempts, is_watched: picked.pool().pool.avoid_silent_nodes }
+        Self {
+            pick_request,
+            attempts,
+            is_watched: picked.pool().pool.avoid_silent_nodes,
+        }
     }
 
     /// Returns true if the node is checked for silence. A silent node gets no new requests, even if this one must
@@ -165,7 +177,12 @@ impl<'r> AlternativeFinder<'r> {
     pub(super) fn pick_other_node(&self, worker: &Worker, silent: &PickedNode) -> Option<(PickedNode, RetryPermit)> {
         let mut attempted = self.attempts.nodes().clone();
         attempted.add(silent);
-        if !silent.pool().instances.iter().any(|node| node.key != silent.node().key && is_healthy(node)) {
+        if !silent
+            .pool()
+            .instances
+            .iter()
+            .any(|node| node.key != silent.node().key && is_healthy(node))
+        {
             return None;
         }
         let permit = silent.pool().live.try_acquire_retry_uncounted()?;

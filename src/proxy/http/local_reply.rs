@@ -74,7 +74,10 @@ impl LocalReply {
             Self::Status(reply) | Self::Instead(reply, _) => {
                 let phrase = reason_phrase(reply.status);
                 if error_pages::wants_json(&request.fields) {
-                    ("application/problem+json", error_pages::problem_details(reply, phrase, id).into())
+                    (
+                        "application/problem+json",
+                        error_pages::problem_details(reply, phrase, id).into(),
+                    )
                 } else if let Some(page) = pages.find_page(reply.status) {
                     (&page.content_type, Cow::Borrowed(&page.body))
                 } else if *reply == StatusReply::WAKING {
@@ -121,7 +124,9 @@ impl LocalReply {
                 fields.iter().for_each(|kept| field(kept.name, kept.value));
             }
             Self::Grpc(status, reason) => {
-                grpc::status_fields(*status, reason).iter().for_each(|of_call| field(of_call.name, of_call.value));
+                grpc::status_fields(*status, reason)
+                    .iter()
+                    .for_each(|of_call| field(of_call.name, of_call.value));
             }
             Self::Redirect(..) | Self::Fixed(_) => {}
         }
@@ -188,7 +193,11 @@ mod tests {
 
     #[test]
     fn replies_that_depend_on_the_accept_field_tell_caches_so() {
-        let fixed = FixedResponse { status: 404, body: "none".into(), content_type: "text/plain".into() };
+        let fixed = FixedResponse {
+            status: 404,
+            body: "none".into(),
+            content_type: "text/plain".into(),
+        };
         let missing = StatusReply::NO_FILE;
         for (reply, expected) in [
             (LocalReply::Status(missing), Some("Vary: Accept")),

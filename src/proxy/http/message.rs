@@ -112,7 +112,11 @@ impl RequestHead {
 
     /// Sets the length of a body for which the client has announced none.
     pub(crate) fn set_length(&mut self, bytes: u64) {
-        self.length = if bytes == 0 { Length::None } else { Length::Counted(bytes) };
+        self.length = if bytes == 0 {
+            Length::None
+        } else {
+            Length::Counted(bytes)
+        };
     }
 
     /// Returns true if the body may be read before a node of this pool is picked.
@@ -141,9 +145,13 @@ impl RequestHead {
 
     /// Returns true if the client offered the protocol that the node chose in this 101 response.
     pub(crate) fn offers_chosen_protocol(&self, response: &ResponseHead) -> bool {
-        response.fields.values(KnownField::Upgrade).next().is_some_and(|chosen| {
-            list_elements(self.fields.values(KnownField::Upgrade)).any(|offer| offer.eq_ignore_ascii_case(chosen))
-        })
+        response
+            .fields
+            .values(KnownField::Upgrade)
+            .next()
+            .is_some_and(|chosen| {
+                list_elements(self.fields.values(KnownField::Upgrade)).any(|offer| offer.eq_ignore_ascii_case(chosen))
+            })
     }
 }
 
@@ -167,7 +175,9 @@ impl ResponseHead {
     pub(crate) fn may_precede_stray_body(&self, request: &RequestHead) -> bool {
         // The head for the client may lack these fields, but the node has sent them.
         let announces_body = || {
-            self.fields.values(KnownField::ContentLength).any(|length| length != b"0")
+            self.fields
+                .values(KnownField::ContentLength)
+                .any(|length| length != b"0")
                 || self.fields.values(KnownField::TransferEncoding).next().is_some()
         };
         self.length == Length::None
@@ -221,7 +231,11 @@ mod tests {
             (Method::Put, Length::Chunked, false),
             (Method::Post, Length::None, false),
         ] {
-            let head = RequestHead { method, length, ..RequestHead::default() };
+            let head = RequestHead {
+                method,
+                length,
+                ..RequestHead::default()
+            };
             assert_eq!(head.is_always_replayable(), expected, "{:?} {length:?}", head.method);
         }
     }
@@ -241,23 +255,43 @@ mod tests {
             (Method::Head, 200, None, None, true),
             (Method::Head, 200, Some(("Content-Length", "0")), Some(0), false),
         ] {
-            let request = RequestHead { method, ..RequestHead::default() };
-            let mut response = ResponseHead { status, declared_length, ..ResponseHead::default() };
-            field.iter().for_each(|(name, value)| response.fields.push(name.as_bytes(), value.as_bytes()));
-            assert_eq!(response.may_precede_stray_body(&request), expected, "{:?} {status} {field:?}", request.method);
+            let request = RequestHead {
+                method,
+                ..RequestHead::default()
+            };
+            let mut response = ResponseHead {
+                status,
+                declared_length,
+                ..ResponseHead::default()
+            };
+            field
+                .iter()
+                .for_each(|(name, value)| response.fields.push(name.as_bytes(), value.as_bytes()));
+            assert_eq!(
+                response.may_precede_stray_body(&request),
+                expected,
+                "{:?} {status} {field:?}",
+                request.method
+            );
         }
     }
 
     #[test]
     fn only_large_heads_free_their_memory() {
         let retained_bytes = |fields: usize, bytes: usize| {
-            let mut head =
-                RequestHead { target: vec![b'/'; bytes], authority: vec![b'a'; bytes], ..RequestHead::default() };
+            let mut head = RequestHead {
+                target: vec![b'/'; bytes],
+                authority: vec![b'a'; bytes],
+                ..RequestHead::default()
+            };
             (0..fields).for_each(|_| head.fields.push(b"Cookie", &vec![b'x'; bytes / fields]));
             head.clear_and_shrink();
             head.target.capacity() + head.authority.capacity() + head.fields.capacity_bytes()
         };
         assert_eq!(retained_bytes(100, 8_000), 0);
-        assert!(retained_bytes(10, 500) >= 1_500, "a typical head must keep its memory for the next request");
+        assert!(
+            retained_bytes(10, 500) >= 1_500,
+            "a typical head must keep its memory for the next request"
+        );
     }
 }

@@ -59,7 +59,12 @@ pub(super) fn send_copies(context: &ConnectionContext<'_>, exchange: &mut Exchan
         return;
     }
     let exchange = &*exchange;
-    for mirror in exchange.routed.decision.routes().filter_map(|route| route.then.mirror.as_ref()) {
+    for mirror in exchange
+        .routed
+        .decision
+        .routes()
+        .filter_map(|route| route.then.mirror.as_ref())
+    {
         if try_start_copy(context, exchange, mirror, &body).is_none() {
             increment(&context.listener.failures.mirrors_dropped);
         }
@@ -87,7 +92,15 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
         let worker = &permit.0;
         let ask = async |fresh_only| {
             let until = sys::now() + picked.pool().pool.response_timeout;
-            subrequest::send(worker, &picked, &message, fresh_only, None, (BodyHandling::Nothing, until)).await
+            subrequest::send(
+                worker,
+                &picked,
+                &message,
+                fresh_only,
+                None,
+                (BodyHandling::Nothing, until),
+            )
+            .await
         };
         let Err(failure) = ask(false).await else { return };
         let again = failure.permitted_retry(&message.request.method, true);

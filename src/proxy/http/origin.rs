@@ -24,7 +24,13 @@ pub(crate) struct RequestOrigin {
 impl RequestOrigin {
     pub(crate) fn new(client: SocketAddr, over_tls: bool, proxies: &[Cidr]) -> Self {
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-        Self { client, trusted: is_trusted_proxy(client.ip(), proxies), over_tls, has_server_name: over_tls, tls: None }
+        Self {
+            client,
+            trusted: is_trusted_proxy(client.ip(), proxies),
+            over_tls,
+            has_server_name: over_tls,
+            tls: None,
+        }
     }
 
     /// Returns the scheme of this connection.
@@ -42,11 +48,19 @@ impl RequestOrigin {
             return (client, self.scheme());
         }
         let has_common = fields.values(KnownField::XForwardedFor).next().is_some();
-        let chain = if has_common { KnownField::XForwardedFor } else { KnownField::Forwarded };
+        let chain = if has_common {
+            KnownField::XForwardedFor
+        } else {
+            KnownField::Forwarded
+        };
         let mut depth = 0;
         for link in links_from_end(fields, chain) {
             // The chain cannot be followed beyond a hidden address (`unknown`, `_hidden`).
-            let ip = parse_ip(if has_common { link } else { forwarded_parameter(link, b"for=").unwrap_or_default() });
+            let ip = parse_ip(if has_common {
+                link
+            } else {
+                forwarded_parameter(link, b"for=").unwrap_or_default()
+            });
             let Some(ip) = ip else { break };
             client = ip;
             depth += 1;
@@ -66,7 +80,10 @@ impl RequestOrigin {
 
 /// Returns the elements that proxies have added to a field, beginning with the last proxy.
 fn links_from_end(fields: &Fields, known: KnownField) -> impl Iterator<Item = &[u8]> {
-    let links = fields.values(known).rev().flat_map(|value| value.rsplit(|&byte| byte == b','));
+    let links = fields
+        .values(known)
+        .rev()
+        .flat_map(|value| value.rsplit(|&byte| byte == b','));
     links.map(<[u8]>::trim_ascii).filter(|link| !link.is_empty())
 }
 
@@ -86,15 +103,25 @@ fn forwarded_parameter<'a>(element: &'a [u8], parameter: &[u8]) -> Option<&'a [u
 
 /// Parses the scheme that a proxy reports. Traefik reports `ws` and `wss` for WebSockets.
 fn parse_scheme(text: &[u8]) -> Option<Scheme> {
-    const NAMES: [(&[u8], Scheme); 4] =
-        [(b"https", Scheme::Https), (b"http", Scheme::Http), (b"wss", Scheme::Https), (b"ws", Scheme::Http)];
-    NAMES.iter().find(|(name, _)| text.eq_ignore_ascii_case(name)).map(|(_, scheme)| *scheme)
+    const NAMES: [(&[u8], Scheme); 4] = [
+        (b"https", Scheme::Https),
+        (b"http", Scheme::Http),
+        (b"wss", Scheme::Https),
+        (b"ws", Scheme::Http),
+    ];
+    NAMES
+        .iter()
+        .find(|(name, _)| text.eq_ignore_ascii_case(name))
+        .map(|(_, scheme)| *scheme)
 }
 
 /// Parses an address with or without a port: `192.0.2.1`, `192.0.2.1:80`, `2001:db8::1`, `[2001:db8::1]:80`.
 fn parse_ip(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?;
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'))
+        .unwrap_or(text);
     let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
     bare.parse().ok().or_else(with_port).map(|ip: IpAddr| ip.to_canonical())
 }
@@ -110,7 +137,9 @@ mod tests {
     fn find_client(sender: &str, over_tls: bool, headers: &[(&str, &str)]) -> (IpAddr, &'static str) {
         let proxies = ["10.0.0.0/8".parse().unwrap(), "2001:db8::/32".parse().unwrap()];
         let mut fields = Fields::default();
-        headers.iter().for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
+        headers
+            .iter()
+            .for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
         let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), over_tls, &proxies);
         let (client, scheme) = origin.find_client(&fields, &proxies);
         (client, scheme.as_str())
@@ -123,22 +152,53 @@ mod tests {
             ("10.0.0.1", &[], "10.0.0.1"),
             ("10.0.0.1", &[("X-Forwarded-For", "")], "10.0.0.1"),
             ("10.0.0.1", &[("X-Forwarded-For", "198.51.100.7")], "198.51.100.7"),
-            ("::ffff:10.0.0.1", &[("X-Forwarded-For", "::ffff:198.51.100.7")], "198.51.100.7"),
-            ("10.0.0.1", &[("X-Forwarded-For", "9.9.9.9, 198.51.100.7, 10.0.0.2")], "198.51.100.7"),
-            ("10.0.0.1", &[("X-Forwarded-For", "198.51.100.7"), ("X-Forwarded-For", "10.0.0.2,,")], "198.51.100.7"),
+            (
+                "::ffff:10.0.0.1",
+                &[("X-Forwarded-For", "::ffff:198.51.100.7")],
+                "198.51.100.7",
+            ),
+            (
+                "10.0.0.1",
+                &[("X-Forwarded-For", "9.9.9.9, 198.51.100.7, 10.0.0.2")],
+                "198.51.100.7",
+            ),
+            (
+                "10.0.0.1",
+                &[("X-Forwarded-For", "198.51.100.7"), ("X-Forwarded-For", "10.0.0.2,,")],
+                "198.51.100.7",
+            ),
             ("10.0.0.1", &[("X-Forwarded-For", "10.0.0.3, 10.0.0.2")], "10.0.0.3"),
-            ("10.0.0.1", &[("X-Forwarded-For", "198.51.100.7, unknown, 10.0.0.2")], "10.0.0.2"),
+            (
+                "10.0.0.1",
+                &[("X-Forwarded-For", "198.51.100.7, unknown, 10.0.0.2")],
+                "10.0.0.2",
+            ),
             ("10.0.0.1", &[("X-Forwarded-For", "198.51.100.7:4711")], "198.51.100.7"),
             ("10.0.0.1", &[("X-Forwarded-For", "[2001:db9::1]:80")], "2001:db9::1"),
             ("10.0.0.1", &[("X-Forwarded-For", "[2001:db9::1]")], "2001:db9::1"),
-            ("10.0.0.1", &[("Forwarded", "for=9.9.9.9"), ("X-Forwarded-For", "198.51.100.7")], "198.51.100.7"),
             (
                 "10.0.0.1",
-                &[("Forwarded", "for=9.9.9.9, proto=http;For=\"198.51.100.7:1\";by=10.0.0.1")],
+                &[("Forwarded", "for=9.9.9.9"), ("X-Forwarded-For", "198.51.100.7")],
                 "198.51.100.7",
             ),
-            ("10.0.0.1", &[("Forwarded", "for=\"[2001:db9::1]:4711\", for=\"[2001:db8::1]\"")], "2001:db9::1"),
-            ("10.0.0.1", &[("Forwarded", "for=198.51.100.7, for=_hidden")], "10.0.0.1"),
+            (
+                "10.0.0.1",
+                &[(
+                    "Forwarded",
+                    "for=9.9.9.9, proto=http;For=\"198.51.100.7:1\";by=10.0.0.1",
+                )],
+                "198.51.100.7",
+            ),
+            (
+                "10.0.0.1",
+                &[("Forwarded", "for=\"[2001:db9::1]:4711\", for=\"[2001:db8::1]\"")],
+                "2001:db9::1",
+            ),
+            (
+                "10.0.0.1",
+                &[("Forwarded", "for=198.51.100.7, for=_hidden")],
+                "10.0.0.1",
+            ),
             ("10.0.0.1", &[("Forwarded", "by=198.51.100.7")], "10.0.0.1"),
         ];
         for (sender, headers, client) in rows {
@@ -151,25 +211,53 @@ mod tests {
     fn only_trusted_proxies_can_set_the_scheme() {
         const CHAIN: (&str, &str) = ("X-Forwarded-For", "9.9.9.9, 198.51.100.7, 10.0.0.2");
         let rows: &[Row] = &[
-            ("203.0.113.1", &[("X-Forwarded-Proto", "https"), ("Forwarded", "proto=https")], "http"),
+            (
+                "203.0.113.1",
+                &[("X-Forwarded-Proto", "https"), ("Forwarded", "proto=https")],
+                "http",
+            ),
             ("10.0.0.1", &[], "http"),
             ("10.0.0.1", &[("X-Forwarded-Proto", "https")], "https"),
             ("10.0.0.1", &[("X-Forwarded-Proto", "WSS")], "https"),
             ("10.0.0.1", &[("X-Forwarded-Proto", "")], "http"),
             ("10.0.0.1", &[CHAIN, ("X-Forwarded-Proto", "https")], "https"),
             ("10.0.0.1", &[CHAIN, ("X-Forwarded-Proto", "https, http")], "https"),
-            ("10.0.0.1", &[CHAIN, ("X-Forwarded-Proto", "https, http, https")], "http"),
-            ("10.0.0.1", &[("Forwarded", "for=198.51.100.7;Proto=\"https\", for=10.0.0.2;proto=http")], "https"),
-            ("10.0.0.1", &[("Forwarded", "for=9.9.9.9;proto=https, for=198.51.100.7;proto=http")], "http"),
+            (
+                "10.0.0.1",
+                &[CHAIN, ("X-Forwarded-Proto", "https, http, https")],
+                "http",
+            ),
+            (
+                "10.0.0.1",
+                &[("Forwarded", "for=198.51.100.7;Proto=\"https\", for=10.0.0.2;proto=http")],
+                "https",
+            ),
+            (
+                "10.0.0.1",
+                &[("Forwarded", "for=9.9.9.9;proto=https, for=198.51.100.7;proto=http")],
+                "http",
+            ),
             ("10.0.0.1", &[("Forwarded", "for=_hidden;proto=https")], "https"),
-            ("10.0.0.1", &[("Forwarded", "proto=https"), ("X-Forwarded-Proto", "http")], "http"),
-            ("10.0.0.1", &[("Forwarded", "proto=https"), ("X-Forwarded-For", "198.51.100.7")], "http"),
+            (
+                "10.0.0.1",
+                &[("Forwarded", "proto=https"), ("X-Forwarded-Proto", "http")],
+                "http",
+            ),
+            (
+                "10.0.0.1",
+                &[("Forwarded", "proto=https"), ("X-Forwarded-For", "198.51.100.7")],
+                "http",
+            ),
         ];
         for (sender, headers, scheme) in rows {
             assert_eq!(find_client(sender, false, headers).1, *scheme, "{sender} {headers:?}");
         }
         for (sender, scheme) in [("203.0.113.1", "https"), ("10.0.0.1", "http")] {
-            assert_eq!(find_client(sender, true, &[("X-Forwarded-Proto", "http")]).1, scheme, "{sender} over TLS");
+            assert_eq!(
+                find_client(sender, true, &[("X-Forwarded-Proto", "http")]).1,
+                scheme,
+                "{sender} over TLS"
+            );
         }
     }
 }

@@ -28,14 +28,31 @@ impl PickInputs {
         exchange: &Exchange,
         target: &UpstreamTarget<'_>,
     ) -> Self {
-        let ConnectionContext { worker, settings, origin, .. } = context;
-        let Exchange { request, routed, began, .. } = exchange;
+        let ConnectionContext {
+            worker,
+            settings,
+            origin,
+            ..
+        } = context;
+        let Exchange {
+            request, routed, began, ..
+        } = exchange;
         let client = routed.client;
-        let without_pool = || Self { ask: PickContext::of(client, *began), region: None, cookie: None };
+        let without_pool = || Self {
+            ask: PickContext::of(client, *began),
+            region: None,
+            cookie: None,
+        };
         worker.with_view(|view| {
-            let Some(pool) = view.pool(&target.pool) else { return without_pool() };
+            let Some(pool) = view.pool(&target.pool) else {
+                return without_pool();
+            };
             let of = (*settings, *origin, &worker.shared.geo);
-            let region = if pool.has_regions() { routed.region(view, of, request).cloned() } else { None };
+            let region = if pool.has_regions() {
+                routed.region(view, of, request).cloned()
+            } else {
+                None
+            };
             let hash = sticky::strategy_hash(request, &pool.pool);
             let (stick, cookie) = if pool.pool.sticky.is_some() {
                 let keys = worker.shared.cookie_keys.load();
@@ -44,7 +61,15 @@ impl PickInputs {
             } else {
                 (Affinity::Free, None)
             };
-            Self { ask: PickContext { hash, stick, ..PickContext::of(client, *began) }, region, cookie }
+            Self {
+                ask: PickContext {
+                    hash,
+                    stick,
+                    ..PickContext::of(client, *began)
+                },
+                region,
+                cookie,
+            }
         })
     }
 
@@ -56,7 +81,11 @@ impl PickInputs {
     pub(super) fn count_kept_or_moved_session(&self, picked: &PickedNode) {
         if let Affinity::Node(home) = self.ask.stick {
             let live = &picked.pool().live;
-            increment(if picked.node().key == home { &live.sessions_kept } else { &live.sessions_moved });
+            increment(if picked.node().key == home {
+                &live.sessions_kept
+            } else {
+                &live.sessions_moved
+            });
         }
     }
 

@@ -13,7 +13,13 @@ use crate::request_limits;
 /// Counts a request against the limits of its routes, and takes its concurrency permits. Returns the reply for the
 /// client if a limit is exceeded.
 pub(super) fn apply_limits(limiter: &Arc<Limiter>, exchange: &mut Exchange) -> Result<(), StatusReply> {
-    let Exchange { request, routed, began, timeline, .. } = exchange;
+    let Exchange {
+        request,
+        routed,
+        began,
+        timeline,
+        ..
+    } = exchange;
     let field = |name: &FieldName| single_value(&request.fields, name);
     let permits = request_limits::try_limits(limiter, &routed.decision, routed.client, field, *began);
     routed.permits = permits.map_err(|rejection| {
@@ -26,7 +32,9 @@ pub(super) fn apply_limits(limiter: &Arc<Limiter>, exchange: &mut Exchange) -> R
 /// Returns the value of a header field that occurs once and is not empty. If a field occurs twice, the node may use the
 /// other value, so no limit may count by it.
 pub(crate) fn single_value<'a>(fields: &'a Fields, name: &FieldName) -> Option<&'a [u8]> {
-    let mut values = fields.iter().filter(|field| field.name.eq_ignore_ascii_case(name.as_str().as_bytes()));
+    let mut values = fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case(name.as_str().as_bytes()));
     match (values.next(), values.next()) {
         (Some(only), None) => Some(only.value).filter(|value| !value.is_empty()),
         _ => None,
@@ -38,7 +46,11 @@ impl StatusReply {
     pub(crate) const fn for_limit(
         request_limits::LimitExceededError { status, retry_after_s }: request_limits::LimitExceededError,
     ) -> Self {
-        Self { status, reason: "too many requests", retry_after_s: Some(retry_after_s) }
+        Self {
+            status,
+            reason: "too many requests",
+            retry_after_s: Some(retry_after_s),
+        }
     }
 }
 
@@ -55,8 +67,14 @@ mod tests {
             (&[("X-Api", "gold")], None),
         ] {
             let mut all = Fields::default();
-            fields.iter().for_each(|(name, value)| all.push(name.as_bytes(), value.as_bytes()));
-            assert_eq!(single_value(&all, &"X-Api-Key".parse().unwrap()), value.map(str::as_bytes), "{fields:?}");
+            fields
+                .iter()
+                .for_each(|(name, value)| all.push(name.as_bytes(), value.as_bytes()));
+            assert_eq!(
+                single_value(&all, &"X-Api-Key".parse().unwrap()),
+                value.map(str::as_bytes),
+                "{fields:?}"
+            );
         }
     }
 }

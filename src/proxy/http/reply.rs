@@ -71,9 +71,17 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
         if let Some(LocalReply::Status(reply)) = &local {
             log_failure(&connection.context, *reply, exchange.timeline.failed.last());
         }
-        if let Some(local) = exchange.grpc.and_then(|call| call.reply_after_deadline(sys::now())).or(local) {
+        if let Some(local) = exchange
+            .grpc
+            .and_then(|call| call.reply_after_deadline(sys::now()))
+            .or(local)
+        {
             let id = failure_record::record_local_reply(&connection.context, exchange, &local);
-            let local = if exchange.grpc.is_some() { grpc::convert_reply(local) } else { local };
+            let local = if exchange.grpc.is_some() {
+                grpc::convert_reply(local)
+            } else {
+                local
+            };
             return Box::pin(send_local_reply(connection, &local, id)).await;
         }
         if exchange.download.progress() == 0 {
@@ -117,7 +125,12 @@ async fn send_local_reply(
     reply: &LocalReply,
     id: Option<String>,
 ) -> ConnectionAction {
-    let ClientConnection { context, client, exchange, .. } = connection;
+    let ClientConnection {
+        context,
+        client,
+        exchange,
+        ..
+    } = connection;
     let (worker, listener, settings) = (context.worker, context.listener, context.settings);
     let may_persist = exchange.request.persistent && context.keeps_connection();
     let unread = short_unread_body(exchange).filter(|_| may_persist);
@@ -127,7 +140,11 @@ async fn send_local_reply(
         if exchange.download.bytes_written() > 0 {
             exchange.record(|note| note.own = Some(reason));
             let is_sent = client.io.send_end(&grpc::status_fields(*status, reason)).is_ok();
-            return if is_sent { ConnectionAction::Close } else { ConnectionAction::Abort };
+            return if is_sent {
+                ConnectionAction::Close
+            } else {
+                ConnectionAction::Abort
+            };
         }
     }
     increment(&listener.counts.answers_own);
@@ -146,13 +163,24 @@ async fn send_local_reply(
         exchange.record(|note| note.end = ExchangeEnd::ClientGone);
         return ConnectionAction::Abort;
     }
-    let Some(decoder) = unread else { return ConnectionAction::Close };
-    if drain_body(client, &worker.buffers, decoder).await { ConnectionAction::Request } else { ConnectionAction::Close }
+    let Some(decoder) = unread else {
+        return ConnectionAction::Close;
+    };
+    if drain_body(client, &worker.buffers, decoder).await {
+        ConnectionAction::Request
+    } else {
+        ConnectionAction::Close
+    }
 }
 
 /// Returns the decoder for the unread rest of the request body, if that is short enough to be discarded.
 fn short_unread_body(exchange: &Exchange) -> Option<Decoder> {
-    let Exchange { request, upload, replay, .. } = exchange;
+    let Exchange {
+        request,
+        upload,
+        replay,
+        ..
+    } = exchange;
     let unread = match (request.length, replay) {
         (Length::None, _) => 0,
         (_, Replay::Kept(_, decoder)) => decoder.remaining().filter(|&bytes| bytes == 0)?,
@@ -165,7 +193,12 @@ fn short_unread_body(exchange: &Exchange) -> Option<Decoder> {
 
 /// Sends the response that changes the protocol to the client.
 async fn switch_protocols(connection: &mut ClientConnection<'_>, upstream: UpstreamRequest) -> ConnectionAction {
-    let Exchange { request, response, routed, .. } = &connection.exchange;
+    let Exchange {
+        request,
+        response,
+        routed,
+        ..
+    } = &connection.exchange;
     let edits = routed.response_edits(connection.context.listener, request);
     let head = |out: &mut Vec<u8>| forward::write_upgrade_head(request, response, edits.as_ref(), out);
     let message = EncodedMessage::new(head, &[], Encoder::Plain);
@@ -183,7 +216,13 @@ fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: O
         return;
     }
     let StatusReply { status, reason, .. } = reply;
-    let due = context.worker.requests_failed.borrow_mut().entry(reason).or_default().count_and_take_if_due(sys::now());
+    let due = context
+        .worker
+        .requests_failed
+        .borrow_mut()
+        .entry(reason)
+        .or_default()
+        .count_and_take_if_due(sys::now());
     if let Some(times) = due {
         tracing::warn!(
             listener = %context.listener.settings().name,

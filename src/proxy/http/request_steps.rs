@@ -31,7 +31,12 @@ pub(super) async fn run_steps(connection: &mut ClientConnection<'_>, is_new: boo
         Box::pin(login::route_with_claims(context, exchange)).await;
     }
     if is_new {
-        exchange.routed.decision.site().into_iter().for_each(|(_, counts)| increment(&counts.requests));
+        exchange
+            .routed
+            .decision
+            .site()
+            .into_iter()
+            .for_each(|(_, counts)| increment(&counts.requests));
         apply_limits(context, exchange)?;
     }
     reject_during_maintenance(context, exchange)?;
@@ -44,7 +49,10 @@ pub(super) async fn run_steps(connection: &mut ClientConnection<'_>, is_new: boo
     let (worker, listener) = (context.worker, context.listener);
     let entry = exchange.routed.decision.end.clone();
     let shows_dashboard = exchange.routed.requires_authorization && exchange.routed.decision.dashboard().is_some();
-    let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref()).filter(|_| !shows_dashboard);
+    let end = entry
+        .as_ref()
+        .and_then(|entry| entry.route.then.end.as_ref())
+        .filter(|_| !shows_dashboard);
     let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
     let action = action.filter(|_| !shows_dashboard);
     if matches!(end, Some(FinalAction::Refuse(_))) && entry.as_ref().is_some_and(|of| of.route.when.needs_claims()) {
@@ -84,8 +92,17 @@ fn answer_request_for_peer(context: &ConnectionContext<'_>, exchange: &mut Excha
         return Break(Reply::Local(LocalReply::Fixed(response)));
     }
     // Other tokens take the way of every request, because a node or certbot may answer them.
-    if let Some(answer) = context.worker.shared.shared_tls.answer_to_request(&exchange.request.target) {
-        let response = FixedResponse { status: 200, body: answer.into(), content_type: "text/plain".into() };
+    if let Some(answer) = context
+        .worker
+        .shared
+        .shared_tls
+        .answer_to_request(&exchange.request.target)
+    {
+        let response = FixedResponse {
+            status: 200,
+            body: answer.into(),
+            content_type: "text/plain".into(),
+        };
         return Break(Reply::Local(LocalReply::Fixed(response)));
     }
     Continue(())

@@ -18,7 +18,13 @@ pub(super) fn start_response(
     now: Instant,
 ) -> ResponsePlan {
     let codec = apply_response_settings(context, exchange);
-    let Exchange { request, response, routed, download, .. } = exchange;
+    let Exchange {
+        request,
+        response,
+        routed,
+        download,
+        ..
+    } = exchange;
     let plan = ResponsePlan::new(request, response, may_persist);
     let edits = routed.response_edits(context.listener, request);
     download.restart(decoder, plan.encoder, |out| {
@@ -33,8 +39,19 @@ pub(super) fn start_response(
 /// Adapts the head of a response to the settings of the listener: adds security headers and prepares compression.
 /// Returns the codec for the body if it is compressed.
 fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Option<Codec> {
-    let ConnectionContext { worker, listener, settings, .. } = *context;
-    let Exchange { request, response, routed, grpc, .. } = exchange;
+    let ConnectionContext {
+        worker,
+        listener,
+        settings,
+        ..
+    } = *context;
+    let Exchange {
+        request,
+        response,
+        routed,
+        grpc,
+        ..
+    } = exchange;
     let is_over_tls = routed.scheme(listener).is_secure();
     for (name, value) in routed.security_headers(settings).fields(is_over_tls) {
         if response.fields.first_value(name.as_bytes()).is_none() {
@@ -43,7 +60,11 @@ fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Excha
     }
     // gRPC has its own compression.
     let compression = settings.compression.as_ref().filter(|_| grpc.is_none())?;
-    let enabled = routed.decision.routes().filter_map(|route| route.then.compression).last();
+    let enabled = routed
+        .decision
+        .routes()
+        .filter_map(|route| route.then.compression)
+        .last();
     if enabled == Some(false) {
         None
     } else {

@@ -69,7 +69,11 @@ impl AttemptError {
 
     /// Returns the failure that a response with this status means.
     pub(crate) fn from_status(status: u16) -> Self {
-        if status == StatusReply::LOOP.status { Self::Loop } else { Self::Unavailable }
+        if status == StatusReply::LOOP.status {
+            Self::Loop
+        } else {
+            Self::Unavailable
+        }
     }
 
     /// Returns true if no node can have received any part of the request.
@@ -183,7 +187,10 @@ mod tests {
             (Drained, &post, true, Some(20), false),
         ] {
             let is_counted = failure.is_node_failure(method, is_replayable, idle_ms.map(Duration::from_millis));
-            assert_eq!(is_counted, expected, "{failure:?} {method:?} {is_replayable} after {idle_ms:?} ms");
+            assert_eq!(
+                is_counted, expected,
+                "{failure:?} {method:?} {is_replayable} after {idle_ms:?} ms"
+            );
         }
     }
 }

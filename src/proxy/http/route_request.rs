@@ -13,7 +13,13 @@ use crate::listen::OpenListener;
 impl RoutingResult {
     /// Matches a request against the current routes, without the identity headers that its client has sent.
     fn from_request(context: &ConnectionContext<'_>, request: &mut RequestHead, claims: Option<&Claims>) -> Self {
-        let ConnectionContext { worker, listener, settings, origin, .. } = *context;
+        let ConnectionContext {
+            worker,
+            listener,
+            settings,
+            origin,
+            ..
+        } = *context;
         worker.with_view(|view| {
             // A route without a login may lead to the same application, so this concerns all requests.
             for name in view.routes().identity_fields() {
@@ -42,7 +48,12 @@ pub(super) fn redirect_location(redirect: &Redirect, listener: &OpenListener, ex
     }
     let mut location = Vec::with_capacity(128);
     if let Some(entry) = &routed.decision.end {
-        render(&redirect.to, &routed.facts(listener, request), &entry.route.name, &mut location);
+        render(
+            &redirect.to,
+            &routed.facts(listener, request),
+            &entry.route.name,
+            &mut location,
+        );
     }
     Some(location)
 }

@@ -50,8 +50,16 @@ impl Subrequest {
             forward::write_head_for_node(context, request, picked, target, HeadWriter::new(is_http2, out));
         };
         let encoded = EncodedMessage::new(head, body, Encoder::new(request.length, is_http2));
-        let request = RequestHead { method: request.method.clone(), is_http2, ..RequestHead::default() };
-        Self { request, encoded, proxy_header: context.own_connections.proxy_header(picked, client) }
+        let request = RequestHead {
+            method: request.method.clone(),
+            is_http2,
+            ..RequestHead::default()
+        };
+        Self {
+            request,
+            encoded,
+            proxy_header: context.own_connections.proxy_header(picked, client),
+        }
     }
 }
 
@@ -106,16 +114,29 @@ pub(super) async fn send(
     };
     picked.count_request();
     let began = sys::now();
-    let answered = timeout_at(until.into(), exchange(worker, picked, &mut connection, message, body_handling)).await;
+    let answered = timeout_at(
+        until.into(),
+        exchange(worker, picked, &mut connection, message, body_handling),
+    )
+    .await;
     let now = sys::now();
-    let UpstreamConnection { has_received, idle_time, .. } = connection;
+    let UpstreamConnection {
+        has_received,
+        idle_time,
+        ..
+    } = connection;
     let failure = match answered {
         Ok(Ok((response, is_whole))) => {
             live.record_response_time(response.head.status, now.saturating_duration_since(began));
             live.note_response(began, now);
             count_response(response.head.status, picked);
             if is_whole && response.head.persistent {
-                connection.keep(worker, picked, now, response.head.may_precede_stray_body(&message.request));
+                connection.keep(
+                    worker,
+                    picked,
+                    now,
+                    response.head.may_precede_stray_body(&message.request),
+                );
             }
             return Ok(response);
         }

@@ -35,24 +35,37 @@ struct AttemptTimes {
 impl Timeline {
     /// Notes that an attempt at a node begins.
     pub(super) fn begin_attempt(&mut self) {
-        self.current = Some(AttemptTimes { began: sys::now(), later: None });
+        self.current = Some(AttemptTimes {
+            began: sys::now(),
+            later: None,
+        });
     }
 
     /// Notes the times at which the connection was ready, the request was sent, and the node responded or failed.
     pub(super) fn record_times(&mut self, times: [Instant; 3]) {
-        self.current.get_or_insert(AttemptTimes { began: times[0], later: None }).later = Some(times);
+        self.current
+            .get_or_insert(AttemptTimes {
+                began: times[0],
+                later: None,
+            })
+            .later = Some(times);
     }
 
     /// Returns the time from `began` until the node responded, without the upload, whose speed is that of the client.
     pub(super) fn response_time(&self, began: Instant) -> Duration {
-        let Some([connected, sent, ended]) = self.current.and_then(|times| times.later) else { return Duration::ZERO };
+        let Some([connected, sent, ended]) = self.current.and_then(|times| times.later) else {
+            return Duration::ZERO;
+        };
         connected.saturating_duration_since(began) + ended.saturating_duration_since(sent)
     }
 
     /// Describes the current attempt, which is at this node.
     pub(super) fn describe_attempt(&self, picked: &PickedNode, result: String) -> NodeAttempt {
         let now = sys::now();
-        let AttemptTimes { began, later } = self.current.unwrap_or(AttemptTimes { began: now, later: None });
+        let AttemptTimes { began, later } = self.current.unwrap_or(AttemptTimes {
+            began: now,
+            later: None,
+        });
         let [connected, sent, ended] = later.unwrap_or([now; 3]);
         NodeAttempt {
             pool: picked.pool().pool.name.clone(),
@@ -73,7 +86,14 @@ impl Timeline {
     /// Notes that a pool had no node for the request.
     pub(super) fn record_no_node(&mut self, pool: &PoolName, result: &str) {
         let (pool, result) = (pool.clone(), result.to_owned());
-        self.add_failed(NodeAttempt { pool, node: None, result, connect_ms: 0.0, send_ms: 0.0, wait_ms: 0.0 });
+        self.add_failed(NodeAttempt {
+            pool,
+            node: None,
+            result,
+            connect_ms: 0.0,
+            send_ms: 0.0,
+            wait_ms: 0.0,
+        });
     }
 
     fn add_failed(&mut self, attempt: NodeAttempt) {

@@ -35,17 +35,35 @@ pub(super) async fn relay_tunnel(
     mut picked: PickedNode,
 ) {
     picked.begin_relay();
-    let ConnectionContext { worker, listener, settings, .. } = connection.context;
+    let ConnectionContext {
+        worker,
+        listener,
+        settings,
+        ..
+    } = connection.context;
     increment(&listener.counts.upgrades_total);
     let _open = UpgradeGuard::new(&listener.counts.upgrades_open);
     let relayed = RelayedBytes::new(listener);
     let count_up = |bytes| relayed.count_from_client(&picked.node().live, bytes);
     let count_down = |bytes| relayed.count_to_client(&picked.node().live, bytes);
     let over = || worker.take_closing_reason(&picked.node().live, None);
-    let limits = RelayLimits { idle: settings.tunnel_idle_timeout, over: &over, withholds: None };
+    let limits = RelayLimits {
+        idle: settings.tunnel_idle_timeout,
+        over: &over,
+        withholds: None,
+    };
     let guard = AccessLogGuard::new(&mut connection);
     let ClientConnection { client, timer, .. } = &mut *guard.0;
-    let ended = relay(client, &mut node, timer, limits, &worker.buffers, &count_up, &count_down).await;
+    let ended = relay(
+        client,
+        &mut node,
+        timer,
+        limits,
+        &worker.buffers,
+        &count_up,
+        &count_down,
+    )
+    .await;
     match ended {
         RelayEnd::Idle => increment(&listener.failures.timeouts_tunnel_idle),
         RelayEnd::Drained => count_closed_by_drain(listener, &picked.node().live),

@@ -18,7 +18,13 @@ use crate::settings::HttpSettings;
 
 /// Prepares the upload of a request to a node: writes the head for this node and the part of the body that was kept.
 pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exchange, upstream: &UpstreamRequest) {
-    let Exchange { request, routed, upload, replay, .. } = exchange;
+    let Exchange {
+        request,
+        routed,
+        upload,
+        replay,
+        ..
+    } = exchange;
     let is_http2 = upstream.connection.stream.io.is_http2();
     let edits = routed.request_edits(context.listener, request);
     let target = (routed.target_for_node(request), edits.as_ref());
@@ -27,7 +33,13 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
         Replay::Kept(replay_copy, decoder) => (Some(replay_copy), decoder),
     };
     upload.restart(decoder, Encoder::new(request.length, is_http2), |out| {
-        forward::write_head_for_node(context, request, &upstream.picked, target, HeadWriter::new(is_http2, out));
+        forward::write_head_for_node(
+            context,
+            request,
+            &upstream.picked,
+            target,
+            HeadWriter::new(is_http2, out),
+        );
     });
     if edits.is_some() || routed.requires_authorization || routed.has_logins {
         upload.drop_trailers();
@@ -101,7 +113,10 @@ impl BodyDeadlines {
     /// Returns the time at which the client has to send the next byte of the body, by `body_rate_min`. `None` means
     /// that any rate is sufficient.
     pub(super) fn rate_deadline(&self, settings: &HttpSettings, upload: &Pump) -> Option<Instant> {
-        let earned_ms = upload.bytes_moved().saturating_mul(1_000).checked_div(settings.body_rate_min)?;
+        let earned_ms = upload
+            .bytes_moved()
+            .saturating_mul(1_000)
+            .checked_div(settings.body_rate_min)?;
         Some(self.rate_from + settings.body_rate_grace + Duration::from_millis(earned_ms))
     }
 
@@ -109,7 +124,10 @@ impl BodyDeadlines {
     /// while a slow client is tolerated.
     fn next_rate_check(&self, settings: &HttpSettings, upload: &Pump) -> Option<Instant> {
         let due = self.rate_deadline(settings, upload)?;
-        Some(self.tolerated.map_or(due, |tolerated| due.max(tolerated + LOOK_INTERVAL)))
+        Some(
+            self.tolerated
+                .map_or(due, |tolerated| due.max(tolerated + LOOK_INTERVAL)),
+        )
     }
 
     /// Updates the deadlines of the request body after bytes have moved, or after the upload has begun to wait for the
@@ -137,7 +155,9 @@ impl BodyDeadlines {
             (PumpSide::Source, Some(continue_by)) => {
                 silence.map_or(continue_by, |silence| silence.next_check().min(continue_by))
             }
-            (PumpSide::Source, None) => self.next_rate_check(settings, upload).map_or(idle, |rate| rate.min(idle)),
+            (PumpSide::Source, None) => self
+                .next_rate_check(settings, upload)
+                .map_or(idle, |rate| rate.min(idle)),
             (PumpSide::Sink, _) => idle.min(self.progressed.max(self.checked_at) + LOOK_INTERVAL),
         }
     }

@@ -34,8 +34,17 @@ impl UpstreamConnection {
     /// Begins to use this connection to the picked node.
     pub(super) fn new(picked: &PickedNode, connection: NodeConnection, idle_time: Option<Duration>) -> Self {
         let NodeConnection { stream, setup } = connection;
-        let (stream, heads) = (BufferedStream::new(stream), ResponseReader::for_pool(&picked.pool().pool));
-        Self { stream, setup, idle_time, has_received: false, heads }
+        let (stream, heads) = (
+            BufferedStream::new(stream),
+            ResponseReader::for_pool(&picked.pool().pool),
+        );
+        Self {
+            stream,
+            setup,
+            idle_time,
+            has_received: false,
+            heads,
+        }
     }
 
     /// Reads the head of the next response, interim or final, into `response`. If there is none, logs the reason.
@@ -90,7 +99,9 @@ impl UpstreamConnection {
 
     /// Returns the reason why the response cannot be read to its end.
     pub(super) fn read_error(&self) -> ProtocolError {
-        let Stream::Http2(stream) = &self.stream.io else { return ProtocolError::Incomplete };
+        let Stream::Http2(stream) = &self.stream.io else {
+            return ProtocolError::Incomplete;
+        };
         match stream.error() {
             Some(StreamError::Reset | StreamError::Unprocessed) => ProtocolError::Reset,
             Some(StreamError::Malformed(error)) => error,
@@ -100,7 +111,12 @@ impl UpstreamConnection {
 
     /// Returns the memory that this connection can fill with data of the node that nobody reads, in bytes.
     pub(super) fn input_capacity(&self) -> usize {
-        self.stream.input.capacity() + if self.stream.io.is_http2() { H2_STREAM_WINDOW_BYTES as usize } else { 0 }
+        self.stream.input.capacity()
+            + if self.stream.io.is_http2() {
+                H2_STREAM_WINDOW_BYTES as usize
+            } else {
+                0
+            }
     }
 
     /// Returns the first error that was tolerated in the heads of responses so far.
@@ -125,7 +141,10 @@ impl UpstreamConnection {
         // Bytes after a response belong to no request. No other client may get them.
         if stream.input.is_empty() {
             stream.input.release_if_empty(&worker.buffers);
-            let connection = NodeConnection { stream: stream.io, setup };
+            let connection = NodeConnection {
+                stream: stream.io,
+                setup,
+            };
             worker.keep_idle_connection(picked, connection, now, may_receive_more);
         }
     }

@@ -109,7 +109,11 @@ impl OpenListener {
             true => (Arc::default(), Arc::default()),
             false => (Arc::clone(&self.counts), Arc::clone(&self.failures)),
         };
-        let mut pools_before = if self.has_pool.load(Relaxed) { Vec::new() } else { self.pools_before.clone() };
+        let mut pools_before = if self.has_pool.load(Relaxed) {
+            Vec::new()
+        } else {
+            self.pools_before.clone()
+        };
         pools_before.insert(0, self.listener.pool.clone());
         pools_before.retain(|before| *before != listener.pool && !listener.pool.is_none());
         pools_before.truncate(POOLS_BEFORE_MAX);
@@ -147,7 +151,11 @@ impl OpenListener {
     pub(crate) fn current_pool_name(&self, view: &View) -> &PoolName {
         let newest = self.with_latest_settings();
         // With another name it is another listener, to which other routes apply.
-        let newest = if newest.listener.name == self.listener.name { newest } else { self };
+        let newest = if newest.listener.name == self.listener.name {
+            newest
+        } else {
+            self
+        };
         let pool = &newest.listener.pool;
         if newest.pools_before.is_empty() {
             return pool;
@@ -156,7 +164,11 @@ impl OpenListener {
             newest.has_pool.store(true, Relaxed);
             return pool;
         }
-        newest.pools_before.iter().find(|before| view.pool(before).is_some()).unwrap_or(pool)
+        newest
+            .pools_before
+            .iter()
+            .find(|before| view.pool(before).is_some())
+            .unwrap_or(pool)
     }
 
     fn lock_sockets(&self) -> MutexGuard<'_, ListenerSockets> {
@@ -166,8 +178,12 @@ impl OpenListener {
     /// Returns the sockets of one worker, and binds one if it has none. Once the listener is closed, there are none.
     pub(crate) fn get_or_bind_sockets(&self, worker: usize) -> io::Result<Vec<TcpListener>> {
         let mut sockets = self.lock_sockets();
-        let ListenerSockets::Open(sockets) = &mut *sockets else { return Ok(Vec::new()) };
-        let Some(sockets) = sockets.get_mut(worker) else { return Ok(Vec::new()) };
+        let ListenerSockets::Open(sockets) = &mut *sockets else {
+            return Ok(Vec::new());
+        };
+        let Some(sockets) = sockets.get_mut(worker) else {
+            return Ok(Vec::new());
+        };
         if sockets.is_empty() {
             sockets.push(open_listening_socket(self.address)?);
         }
@@ -186,8 +202,13 @@ impl OpenListener {
 
     /// Lets new connections to these addresses wait, and accepts all others.
     pub fn pause_connections(&self, addresses: &[IpAddr]) -> io::Result<()> {
-        let ListenerSockets::Open(sockets) = &*self.lock_sockets() else { return Ok(()) };
-        sockets.iter().flatten().try_for_each(|socket| sys::pause_connections(&SockRef::from(socket), addresses))
+        let ListenerSockets::Open(sockets) = &*self.lock_sockets() else {
+            return Ok(());
+        };
+        sockets
+            .iter()
+            .flatten()
+            .try_for_each(|socket| sys::pause_connections(&SockRef::from(socket), addresses))
     }
 
     /// Closes the sockets of a failed worker. Otherwise the kernel would go on giving them connections that are never
@@ -228,7 +249,9 @@ impl OpenListener {
     pub(crate) fn is_retired(&self) -> bool {
         let mut listener = self;
         while !listener.is_retired.load(Relaxed) {
-            let Some(next) = listener.successor.get() else { return false };
+            let Some(next) = listener.successor.get() else {
+                return false;
+            };
             listener = next;
         }
         true
@@ -284,7 +307,11 @@ fn bind_with_existing(
     inherited: &mut SharedSockets,
 ) -> Result<Listeners, ListenersError> {
     let ports = UsedPorts {
-        own: open_listeners.iter().map(|open| open.address.port()).chain(inherited.tcp_ports()).collect(),
+        own: open_listeners
+            .iter()
+            .map(|open| open.address.port())
+            .chain(inherited.tcp_ports())
+            .collect(),
         served: inherited.served_tcp_ports(),
     };
     let logs = access_log::open_logs(listeners, open_listeners);
@@ -311,7 +338,11 @@ fn bind_with_existing(
         Ok(bound) => all.push(bound),
         Err(error) => errors.push(error),
     });
-    if errors.is_empty() { Ok(all.into()) } else { Err(ListenersError(errors)) }
+    if errors.is_empty() {
+        Ok(all.into())
+    } else {
+        Err(ListenersError(errors))
+    }
 }
 
 /// Retires the listeners of `previous` that are not in `current`: closes them, or links them to their successor with
@@ -335,7 +366,10 @@ pub fn retire(previous: &[Arc<OpenListener>], current: &[Arc<OpenListener>]) {
             (Some(old), Some(new)) => old.server.accepts_same_clients(&new.server),
             (None, Some(_)) | (Some(_), None) => false,
         };
-        let beside_tls = |open: &OpenListener| ListenerSettings { tls: None, ..open.listener.clone() };
+        let beside_tls = |open: &OpenListener| ListenerSettings {
+            tls: None,
+            ..open.listener.clone()
+        };
         if !accepts_same_clients || beside_tls(old) != beside_tls(new) {
             old.is_retired.store(true, Relaxed);
         }
@@ -357,8 +391,16 @@ fn bind_listener(
     log: Option<Arc<AccessLog>>,
     inherited: Vec<TcpListener>,
 ) -> Result<OpenListener, BindError> {
-    let fail = |error| BindError::Socket { name: listener.name.to_string(), address: listener.address, error };
-    let inherited_address = inherited.first().map(TcpListener::local_addr).transpose().map_err(fail)?;
+    let fail = |error| BindError::Socket {
+        name: listener.name.to_string(),
+        address: listener.address,
+        error,
+    };
+    let inherited_address = inherited
+        .first()
+        .map(TcpListener::local_addr)
+        .transpose()
+        .map_err(fail)?;
     let (address, sockets) = match inherited_address {
         Some(address) => (address, distribute_sockets(inherited, workers).map_err(fail)?),
         None => bind_sockets(listener.address, workers, ports).map_err(fail)?,
@@ -391,7 +433,11 @@ fn distribute_sockets(inherited: Vec<TcpListener>, workers: usize) -> io::Result
         && !SockRef::from(only).reuse_port()?
     {
         let copies: io::Result<Vec<TcpListener>> = (1..workers).map(|_| only.try_clone()).collect();
-        by_worker.iter_mut().skip(1).zip(copies?).for_each(|(sockets, copy)| sockets.push(copy));
+        by_worker
+            .iter_mut()
+            .skip(1)
+            .zip(copies?)
+            .for_each(|(sockets, copy)| sockets.push(copy));
     }
     Ok(by_worker)
 }

@@ -36,7 +36,9 @@ fn workers_share_one_port_and_can_reopen_their_sockets() {
     let bound = bind_one("web", free_address()).unwrap();
     assert_ne!(bound[0].address.port(), 0);
     for worker in 0..2 {
-        let [socket] = &bound[0].get_or_bind_sockets(worker).unwrap()[..] else { panic!("one socket for each worker") };
+        let [socket] = &bound[0].get_or_bind_sockets(worker).unwrap()[..] else {
+            panic!("one socket for each worker")
+        };
         assert_eq!(socket.local_addr().unwrap(), bound[0].address);
     }
     assert!(bound[0].get_or_bind_sockets(2).unwrap().is_empty());
@@ -63,16 +65,31 @@ fn a_listener_keeps_its_sockets_and_counters_when_settings_change() {
     let before = bind_one("web", free_address()).unwrap();
     before[0].counts.requests_total.store(7, Relaxed);
     let same = bind(&[listener("web", free_address())], 2, &before).unwrap();
-    assert!(Arc::ptr_eq(&before[0], &same[0]), "an unchanged listener must be reused");
+    assert!(
+        Arc::ptr_eq(&before[0], &same[0]),
+        "an unchanged listener must be reused"
+    );
 
-    let fewer = ListenerSettings { connections_max: 5, ..listener("web", free_address()) };
+    let fewer = ListenerSettings {
+        connections_max: 5,
+        ..listener("web", free_address())
+    };
     let after = bind(&[fewer, listener("more", free_address())], 2, &before).unwrap();
     assert!(after[0].shares_sockets_with(&before[0]) && after[0].address == before[0].address);
-    assert_eq!((after[0].counts.requests_total.load(Relaxed), after[0].listener.connections_max), (7, 5));
+    assert_eq!(
+        (
+            after[0].counts.requests_total.load(Relaxed),
+            after[0].listener.connections_max
+        ),
+        (7, 5)
+    );
     assert_ne!(after[1].address, after[0].address);
     retire(&before, &after);
     assert!(before[0].is_retired() && !after[0].is_retired());
-    assert!(!after[0].get_or_bind_sockets(0).unwrap().is_empty(), "the sockets must stay open");
+    assert!(
+        !after[0].get_or_bind_sockets(0).unwrap().is_empty(),
+        "the sockets must stay open"
+    );
 
     let none = bind(&[], 2, &after).unwrap();
     retire(&after, &none);
@@ -84,15 +101,29 @@ fn tls(min_version: MinTlsVersion, required: Option<bool>) -> Option<ListenerTls
     let authorities = Authorities::from_pem(evenkeel_testing::CERTIFICATE_OF_VERSION_1.as_bytes()).unwrap();
     let clients = required.map(|required| ClientCertificates { authorities, required });
     let (certificates, default, protocols) = (Vec::new(), None, Vec::new());
-    let server =
-        TlsServerSettings { certificates, cluster_certificates: true, default, min_version, clients, protocols };
+    let server = TlsServerSettings {
+        certificates,
+        cluster_certificates: true,
+        default,
+        min_version,
+        clients,
+        protocols,
+    };
     let server = Arc::new(TlsServer::new(server).unwrap());
-    Some(ListenerTls { server, handshake_timeout: Duration::from_secs(10) })
+    Some(ListenerTls {
+        server,
+        handshake_timeout: Duration::from_secs(10),
+    })
 }
 
 #[test]
 fn connections_from_before_a_change_of_tls_close_when_the_listener_is_removed() {
-    let with_version = |version| [ListenerSettings { tls: tls(version, None), ..listener("web", free_address()) }];
+    let with_version = |version| {
+        [ListenerSettings {
+            tls: tls(version, None),
+            ..listener("web", free_address())
+        }]
+    };
     let first = bind(&with_version(MinTlsVersion::Tls12), 1, &[]).unwrap();
     let second = bind(&with_version(MinTlsVersion::Tls13), 1, &first).unwrap();
     retire(&first, &second);
@@ -111,7 +142,12 @@ fn connections_close_if_the_listener_accepts_other_clients() {
         (tls(old, Some(false)), tls(old, Some(true)), true),
         (None, tls(old, None), true),
     ] {
-        let with_tls = |tls| [ListenerSettings { tls, ..listener("web", free_address()) }];
+        let with_tls = |tls| {
+            [ListenerSettings {
+                tls,
+                ..listener("web", free_address())
+            }]
+        };
         let before = bind(&with_tls(before), 1, &[]).unwrap();
         let after = bind(&with_tls(after), 1, &before).unwrap();
         retire(&before, &after);
@@ -125,10 +161,16 @@ fn a_renamed_listener_keeps_the_sockets_of_its_address() {
     let address = bind_one("web", free_address()).unwrap()[0].address;
     let before = bind_one("web", address).unwrap();
     let after = bind(&[listener("front", address)], 2, &before).unwrap();
-    assert!(after[0].shares_sockets_with(&before[0]), "the sockets must stay open during the change");
+    assert!(
+        after[0].shares_sockets_with(&before[0]),
+        "the sockets must stay open during the change"
+    );
     let all_interfaces = SocketAddr::new([0, 0, 0, 0].into(), address.port());
     let wider = bind(&[listener("web", all_interfaces)], 2, &before).unwrap();
-    assert!(!wider[0].shares_sockets_with(&before[0]), "a wider address on the same port needs new sockets");
+    assert!(
+        !wider[0].shares_sockets_with(&before[0]),
+        "a wider address on the same port needs new sockets"
+    );
 }
 
 #[test]
@@ -136,13 +178,21 @@ fn a_failed_bind_leaves_existing_listeners_unchanged() {
     let others = ["one", "two"].map(|name| bind_one(name, free_address()).unwrap());
     let before = bind_one("web", free_address()).unwrap();
     let [first, second] = others.each_ref().map(|open| open[0].address);
-    let listeners = [listener("web", first), listener("new", free_address()), listener("far", second)];
+    let listeners = [
+        listener("web", first),
+        listener("new", free_address()),
+        listener("far", second),
+    ];
     let ListenersError(errors) = bind(&listeners, 2, &before).unwrap_err();
     let failed = errors.iter().map(|error| match error {
         BindError::Socket { address, .. } => *address,
         other => panic!("{other}"),
     });
-    assert_eq!(failed.collect::<Vec<_>>(), [first, second], "every failed address must be reported");
+    assert_eq!(
+        failed.collect::<Vec<_>>(),
+        [first, second],
+        "every failed address must be reported"
+    );
     assert!(!before[0].is_retired() && !before[0].get_or_bind_sockets(0).unwrap().is_empty());
 }
 
@@ -162,8 +212,14 @@ fn shared_sockets_are_all_used_whatever_the_number_of_workers() {
         let new = bind_inherited(&settings, after, &mut inherited).unwrap();
         assert_eq!((new[0].address, inherited.tcp_ports().len()), (old[0].address, 0));
         let sockets = new[0].lock_sockets();
-        let ListenerSockets::Open(sockets) = &*sockets else { panic!("the listener is open") };
-        assert_eq!(sockets.iter().map(Vec::len).collect::<Vec<_>>(), expected, "{before} workers, then {after}");
+        let ListenerSockets::Open(sockets) = &*sockets else {
+            panic!("the listener is open")
+        };
+        assert_eq!(
+            sockets.iter().map(Vec::len).collect::<Vec<_>>(),
+            expected,
+            "{before} workers, then {after}"
+        );
     }
 }
 
@@ -181,7 +237,9 @@ fn connect(address: SocketAddr, listeners: [&OpenListener; 2]) -> usize {
     let _client = TcpStream::connect(address).unwrap();
     let accepts = |listener: &&OpenListener| {
         let sockets = listener.lock_sockets();
-        let ListenerSockets::Open(sockets) = &*sockets else { panic!("the listener is open") };
+        let ListenerSockets::Open(sockets) = &*sockets else {
+            panic!("the listener is open")
+        };
         sockets.iter().flatten().any(|socket| socket.accept().is_ok())
     };
     let began = sys::now();
@@ -189,7 +247,10 @@ fn connect(address: SocketAddr, listeners: [&OpenListener; 2]) -> usize {
         if let Some(index) = listeners.iter().position(accepts) {
             return index;
         }
-        assert!(began.elapsed() < Duration::from_secs(30), "no listener gets the connection");
+        assert!(
+            began.elapsed() < Duration::from_secs(30),
+            "no listener gets the connection"
+        );
         std::thread::yield_now();
     }
 }
@@ -208,8 +269,10 @@ fn a_more_specific_address_leaves_connections_to_the_old_peer_until_the_new_one_
 
 #[test]
 fn connections_get_their_options_from_new_and_inherited_sockets() {
-    let inherited =
-        distribute_sockets(vec![TcpListener::bind(free_address()).unwrap()], 1).unwrap().remove(0).remove(0);
+    let inherited = distribute_sockets(vec![TcpListener::bind(free_address()).unwrap()], 1)
+        .unwrap()
+        .remove(0)
+        .remove(0);
     for socket in [open_listening_socket(free_address()).unwrap(), inherited] {
         let client = TcpStream::connect(socket.local_addr().unwrap()).unwrap();
         sys::tune_connection(&client);
@@ -217,6 +280,9 @@ fn connections_get_their_options_from_new_and_inherited_sockets() {
         let (accepted, _) = socket.accept().unwrap();
         let (accepted, tuned) = (SockRef::from(&accepted), SockRef::from(&client));
         assert!(accepted.tcp_nodelay().unwrap() && accepted.keepalive().unwrap());
-        assert_eq!(accepted.tcp_keepalive_time().unwrap(), tuned.tcp_keepalive_time().unwrap());
+        assert_eq!(
+            accepted.tcp_keepalive_time().unwrap(),
+            tuned.tcp_keepalive_time().unwrap()
+        );
     }
 }

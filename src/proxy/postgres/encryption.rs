@@ -34,14 +34,20 @@ pub(crate) async fn relay_encryption_requests(
     count_to_client: &dyn Fn(u64),
 ) -> Option<FirstMessage> {
     for _ in 0..REQUESTS_MAX {
-        forward_buffered(client, server, ENCRYPTION_REQUEST_BYTES, count_from_client).await.ok()?;
+        forward_buffered(client, server, ENCRYPTION_REQUEST_BYTES, count_from_client)
+            .await
+            .ok()?;
         let first_byte = |bytes: &[u8]| bytes.first().copied();
-        let response = read_ahead(server, timer, buffers, FIRST_MESSAGE_TIMEOUT, first_byte).await.ok()?;
+        let response = read_ahead(server, timer, buffers, FIRST_MESSAGE_TIMEOUT, first_byte)
+            .await
+            .ok()?;
         forward_buffered(server, client, 1, count_to_client).await.ok()?;
         if response != REFUSAL {
             return None;
         }
-        let next = read_ahead(client, timer, buffers, FIRST_MESSAGE_TIMEOUT, parse_first_message).await.ok()?;
+        let next = read_ahead(client, timer, buffers, FIRST_MESSAGE_TIMEOUT, parse_first_message)
+            .await
+            .ok()?;
         if next != FirstMessage::EncryptionRequest {
             return Some(next);
         }
@@ -58,7 +64,10 @@ pub(crate) async fn refuse_encryption_and_read_cancel_request(
 ) -> Option<usize> {
     let mut timeout = REJECTED_TIMEOUT;
     for _ in 0..=REQUESTS_MAX {
-        match read_ahead(client, timer, buffers, timeout, parse_first_message).await.ok()? {
+        match read_ahead(client, timer, buffers, timeout, parse_first_message)
+            .await
+            .ok()?
+        {
             FirstMessage::CancelRequest { length } => return Some(length),
             FirstMessage::EncryptionRequest => {
                 client.input.consume(ENCRYPTION_REQUEST_BYTES);

@@ -58,7 +58,10 @@ mod tests {
 
     /// Creates a cancel request for process 4711.
     fn cancel_request(key_bytes: usize) -> Vec<u8> {
-        message(CANCEL_REQUEST, &[&4_711_u32.to_be_bytes()[..], &vec![0xa5; key_bytes]].concat())
+        message(
+            CANCEL_REQUEST,
+            &[&4_711_u32.to_be_bytes()[..], &vec![0xa5; key_bytes]].concat(),
+        )
     }
 
     #[test]
@@ -83,7 +86,10 @@ mod tests {
     #[test]
     fn bytes_after_a_message_are_not_part_of_it() {
         let bytes = [cancel_request(4), b"more".to_vec()].concat();
-        assert_eq!(parse_first_message(&bytes), Some(FirstMessage::CancelRequest { length: 16 }));
+        assert_eq!(
+            parse_first_message(&bytes),
+            Some(FirstMessage::CancelRequest { length: 16 })
+        );
         let bytes = [message(TLS_REQUEST, b""), cancel_request(4)].concat();
         assert_eq!(parse_first_message(&bytes), Some(FirstMessage::EncryptionRequest));
     }

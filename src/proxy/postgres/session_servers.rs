@@ -45,8 +45,12 @@ impl Drop for ServerConnection {
 /// has connections.
 pub(super) fn find_session_servers(pool: &PoolView) -> Vec<Arc<NodeView>> {
     let is_current = |server: &SocketAddr| pool.instances.iter().any(|machine| machine.addresses.contains(server));
-    let mut found: Vec<Arc<NodeView>> =
-        pool.instances.iter().filter(|machine| !machine.addresses.is_empty()).map(Arc::clone).collect();
+    let mut found: Vec<Arc<NodeView>> = pool
+        .instances
+        .iter()
+        .filter(|machine| !machine.addresses.is_empty())
+        .map(Arc::clone)
+        .collect();
     for node in pool.instances.with_nodes() {
         let connected: Vec<SocketAddr> = node.live.connected_servers().keys().copied().collect();
         for server in connected.into_iter().filter(|server| !is_current(server)) {
@@ -78,10 +82,19 @@ mod tests {
     fn after_dns_change(view: &View, servers: &[u8]) -> View {
         let node = NodeKey::of(&"db".parse().unwrap(), &"db.internal:5432".parse().unwrap());
         let event = match *servers {
-            [single] => Event::Resolved { node, addresses: vec![server(single)] },
+            [single] => Event::Resolved {
+                node,
+                addresses: vec![server(single)],
+            },
             _ => {
-                let instance = |last: &u8| Instance { addresses: vec![server(*last)], rank: None };
-                Event::Instances { node, instances: servers.iter().map(instance).collect() }
+                let instance = |last: &u8| Instance {
+                    addresses: vec![server(*last)],
+                    rank: None,
+                };
+                Event::Instances {
+                    node,
+                    instances: servers.iter().map(instance).collect(),
+                }
             }
         };
         let mut changes = ViewChanges::default();
@@ -96,7 +109,10 @@ mod tests {
             IpAddr::V4(ip) => ip.octets()[3],
             IpAddr::V6(_) => 0,
         };
-        let mut found: Vec<u8> = servers.iter().flat_map(|server| server.addresses.iter().map(last)).collect();
+        let mut found: Vec<u8> = servers
+            .iter()
+            .flat_map(|server| server.addresses.iter().map(last))
+            .collect();
         found.sort_unstable();
         found
     }
@@ -105,13 +121,29 @@ mod tests {
     fn a_server_that_has_left_dns_is_found_while_it_has_connections() {
         let mut pool = Pool::new("db".parse().unwrap());
         pool.nodes = vec![Node::new("db".parse().unwrap(), "db.internal:5432".parse().unwrap())];
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
-        let start = first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), sys::now());
-        for (before, after) in [(&[1][..], &[2][..]), (&[1], &[2, 3]), (&[1, 2], &[2, 3]), (&[1, 2], &[2])] {
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let start = first_view(
+            &Catalog::new(vec![pool]).unwrap(),
+            Arc::new(Members::alone(own)),
+            sys::now(),
+        );
+        for (before, after) in [
+            (&[1][..], &[2][..]),
+            (&[1], &[2, 3]),
+            (&[1, 2], &[2, 3]),
+            (&[1, 2], &[2]),
+        ] {
             let view = after_dns_change(&start, before);
             assert_eq!(found(&view), before);
             let pool = view.pools().next().unwrap();
-            let node = pool.instances.iter().find(|machine| machine.addresses == [server(1)]).unwrap();
+            let node = pool
+                .instances
+                .iter()
+                .find(|machine| machine.addresses == [server(1)])
+                .unwrap();
             let connections = [(); 2].map(|()| ServerConnection::open(node, server(1)).unwrap());
             assert_eq!(found(&view), before, "the server is current");
 
@@ -129,8 +161,15 @@ mod tests {
     fn connections_to_literal_addresses_are_not_listed() {
         let mut pool = Pool::new("db".parse().unwrap());
         pool.nodes = vec![Node::new("db".parse().unwrap(), "192.0.2.1:5432".parse().unwrap())];
-        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
-        let view = first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), sys::now());
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let view = first_view(
+            &Catalog::new(vec![pool]).unwrap(),
+            Arc::new(Members::alone(own)),
+            sys::now(),
+        );
         assert!(ServerConnection::open(&view.pools().next().unwrap().nodes[0], server(1)).is_none());
         assert_eq!(found(&view), [1]);
     }

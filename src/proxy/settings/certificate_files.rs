@@ -22,7 +22,11 @@ pub fn read_certificates(
     let file = NamedFile::new("certificate_file", path);
     let key_file = key_path.map_or(file, |path| NamedFile::new("key_file", path));
     let chain = file.read_secret(s);
-    let key = if key_path.is_some() { key_file.read_secret(s) } else { chain.clone() };
+    let key = if key_path.is_some() {
+        key_file.read_secret(s)
+    } else {
+        chain.clone()
+    };
     let (chain, key) = (chain?, key?);
     key_file.warn_if_world_readable(s);
     let certificates = match parse(&chain, &key) {
@@ -34,13 +38,25 @@ pub fn read_certificates(
         Err(error) => return if error.is_of_key() { key_file } else { file }.reject(s, explain(&error)),
     };
     let now = sys::wall_now();
-    for problem in certificates.iter().filter_map(|certificate| certificate.out_of_time(now)) {
+    for problem in certificates
+        .iter()
+        .filter_map(|certificate| certificate.out_of_time(now))
+    {
         file.warn(s, &format!("{problem}, so clients reject it"));
     }
-    for name in certificates.first().map(Certificate::names_without_key).unwrap_or_default() {
-        file.warn(s, &format!("the certificate for {name} is not used: its private key is missing"));
+    for name in certificates
+        .first()
+        .map(Certificate::names_without_key)
+        .unwrap_or_default()
+    {
+        file.warn(
+            s,
+            &format!("the certificate for {name} is not used: its private key is missing"),
+        );
     }
-    let valid = certificates.iter().filter(|certificate| certificate.out_of_time(now).is_none());
+    let valid = certificates
+        .iter()
+        .filter(|certificate| certificate.out_of_time(now).is_none());
     warn_of_expiry(s, file, valid.map(Certificate::validity));
     Some(certificates)
 }
@@ -54,7 +70,10 @@ pub fn read_authorities(s: &mut SectionReader<'_>, path: &Path) -> Option<Author
     };
     for (error, name) in authorities.x509_version_errors() {
         let advice = new_certificate_advice(name.as_ref());
-        file.warn(s, &format!("{error}, except for authorities. If this is no authority, {advice}"));
+        file.warn(
+            s,
+            &format!("{error}, except for authorities. If this is no authority, {advice}"),
+        );
     }
     warn_of_expiry(s, file, authorities.validity());
     Some(authorities)
@@ -83,7 +102,10 @@ fn explain(error: &CertificateError) -> ValueError {
         ),
         _ => None,
     };
-    ValueError { why: error.to_string(), hint }
+    ValueError {
+        why: error.to_string(),
+        hint,
+    }
 }
 
 /// Returns the command that creates a certificate for this name, or for an example.

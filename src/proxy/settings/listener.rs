@@ -52,11 +52,19 @@ section! {
 impl ListenerSettings {
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.pool.is_none() && !matches!(self.protocol, Protocol::Http(_)) {
-            s.error("pool", "it is missing", "add it, such as pool = \"web\"; only HTTP listeners need none");
+            s.error(
+                "pool",
+                "it is missing",
+                "add it, such as pool = \"web\"; only HTTP listeners need none",
+            );
         }
         if self.proxy_protocol && self.trusted_proxies.is_empty() {
             let hint = "add trusted_proxies = [\"10.0.0.0/8\"], with the addresses of your load balancers";
-            s.error("proxy_protocol", "only trusted proxies may send a PROXY header, and there are none", hint);
+            s.error(
+                "proxy_protocol",
+                "only trusted proxies may send a PROXY header, and there are none",
+                hint,
+            );
         }
         if let Protocol::Proxy(proxy) = &self.protocol
             && proxy.users.is_empty()
@@ -75,7 +83,11 @@ impl ListenerSettings {
 
     /// Returns the scheme of the listener's URLs.
     pub fn scheme(&self) -> Scheme {
-        if self.tls.is_some() { Scheme::Https } else { Scheme::Http }
+        if self.tls.is_some() {
+            Scheme::Https
+        } else {
+            Scheme::Http
+        }
     }
 
     /// Returns true if clients of the listener can use this scheme. Trusted proxies can have clients with both.

@@ -42,7 +42,12 @@ section! {
 
 impl Protocol {
     pub(super) fn read(s: &mut SectionReader<'_>) -> Option<Self> {
-        let ProtocolKeys { protocol, http, tcp, proxy } = ProtocolKeys::read(s)?;
+        let ProtocolKeys {
+            protocol,
+            http,
+            tcp,
+            proxy,
+        } = ProtocolKeys::read(s)?;
         match protocol {
             "http" => Some(Self::Http(http)),
             "tcp" => Some(Self::Tcp(tcp)),
@@ -70,7 +75,11 @@ const HEALTH_PATH: Text<Arc<str>> = Text::new(
         let is_path = text.starts_with('/')
             && text.len() <= 1_024
             && text.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '?' | '#'));
-        if is_path { Ok(Arc::from(text)) } else { Err(ValueError::new("it is not a path, or it has a query")) }
+        if is_path {
+            Ok(Arc::from(text))
+        } else {
+            Err(ValueError::new("it is not a path, or it has a query"))
+        }
     },
     quote,
 );

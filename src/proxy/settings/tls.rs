@@ -16,8 +16,11 @@ use evenkeel_core::tls::{
 use super::certificate_files::{read_authorities, read_certificates};
 
 const MIN_VERSION: Choice<MinTlsVersion> = Choice::new(&[("1.2", MinTlsVersion::Tls12), ("1.3", MinTlsVersion::Tls13)]);
-const HOST: Text<String> =
-    Text::new("a name in one of the certificates", |text| Ok(check_length(text, 1, 255)?.to_owned()), quote);
+const HOST: Text<String> = Text::new(
+    "a name in one of the certificates",
+    |text| Ok(check_length(text, 1, 255)?.to_owned()),
+    quote,
+);
 
 /// TLS settings of a listener.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,8 +89,20 @@ impl ListenerTls {
     /// Reads the section like [`Self::read`], for a server with one owner: clients may request any name.
     pub fn read_with_default(s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
         let keys = TlsKeys::read(s)?;
-        let first_name = keys.certificates.iter().flat_map(Certificate::names).next().map(ToString::to_string);
-        Self::from_keys(TlsKeys { default: keys.default.or(first_name), ..keys }, s, protocols)
+        let first_name = keys
+            .certificates
+            .iter()
+            .flat_map(Certificate::names)
+            .next()
+            .map(ToString::to_string);
+        Self::from_keys(
+            TlsKeys {
+                default: keys.default.or(first_name),
+                ..keys
+            },
+            s,
+            protocols,
+        )
     }
 
     fn from_keys(keys: TlsKeys, s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
@@ -112,7 +127,10 @@ impl ListenerTls {
             protocols,
         };
         match TlsServer::new(settings) {
-            Ok(server) => Some(Self { server: Arc::new(server), handshake_timeout }),
+            Ok(server) => Some(Self {
+                server: Arc::new(server),
+                handshake_timeout,
+            }),
             Err(error) => s.reject("", error.to_string(), "check the files of the certificates"),
         }
     }
@@ -123,9 +141,15 @@ fn check_default(s: &mut SectionReader<'_>, certificates: &[Certificate], name: 
     /// Maximum number of host names in the error message.
     const NAMED_MAX: usize = 20;
     if !certificates.iter().any(|certificate| certificate.lists_name(name)) {
-        let names: Vec<String> = certificates.iter().flat_map(Certificate::names).take(NAMED_MAX).map(quote).collect();
-        let mut fault =
-            s.fault("default", "no certificate of this listener has this name").with_allowed(names.join(", "));
+        let names: Vec<String> = certificates
+            .iter()
+            .flat_map(Certificate::names)
+            .take(NAMED_MAX)
+            .map(quote)
+            .collect();
+        let mut fault = s
+            .fault("default", "no certificate of this listener has this name")
+            .with_allowed(names.join(", "));
         fault.hint = CertificateName::parse(name).as_ref().map(missing_name_advice);
         s.report(fault);
         return None;
@@ -134,11 +158,17 @@ fn check_default(s: &mut SectionReader<'_>, certificates: &[Certificate], name: 
 }
 
 fn read_certificate(s: &mut SectionReader<'_>) -> Option<Vec<Certificate>> {
-    let CertificateKeys { certificate_file, key_file } = CertificateKeys::read(s)?;
+    let CertificateKeys {
+        certificate_file,
+        key_file,
+    } = CertificateKeys::read(s)?;
     read_certificates(s, &certificate_file, key_file.as_deref(), Certificate::from_server_pem)
 }
 
 fn read_client_certificates(s: &mut SectionReader<'_>) -> Option<ClientCertificates> {
     let ClientCertificateKeys { ca_file, required } = ClientCertificateKeys::read(s)?;
-    Some(ClientCertificates { authorities: read_authorities(s, &ca_file)?, required })
+    Some(ClientCertificates {
+        authorities: read_authorities(s, &ca_file)?,
+        required,
+    })
 }

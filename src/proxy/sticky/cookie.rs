@@ -80,10 +80,25 @@ mod tests {
         let (key, web, node) = (new_key(), "web".parse().unwrap(), "web-1".parse().unwrap());
         let value = sign_cookie(&keys(&key), &web, &node, 1_000);
         let verified = VerifiedCookie { node, ends_s: 1_000 };
-        assert_eq!(verify_cookie(&keys(&key), &web, value.as_bytes(), 999), Some(verified.clone()));
-        assert_eq!(verify_cookie(&keys(&key), &web, value.as_bytes(), 1_000), None, "expired");
-        assert_eq!(verify_cookie(&keys(&key), &"shop".parse().unwrap(), value.as_bytes(), 1), None, "of another pool");
-        assert_eq!(verify_cookie(&keys(&new_key()), &web, value.as_bytes(), 1), None, "of another cluster");
+        assert_eq!(
+            verify_cookie(&keys(&key), &web, value.as_bytes(), 999),
+            Some(verified.clone())
+        );
+        assert_eq!(
+            verify_cookie(&keys(&key), &web, value.as_bytes(), 1_000),
+            None,
+            "expired"
+        );
+        assert_eq!(
+            verify_cookie(&keys(&key), &"shop".parse().unwrap(), value.as_bytes(), 1),
+            None,
+            "of another pool"
+        );
+        assert_eq!(
+            verify_cookie(&keys(&new_key()), &web, value.as_bytes(), 1),
+            None,
+            "of another cluster"
+        );
         let text = format!("{}\n{}\n", *new_key().to_text(), *key.to_text());
         let rotated = CookieKeys::from_key_ring(&KeyRing::parse(&text).unwrap());
         assert_eq!(

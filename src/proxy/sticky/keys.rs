@@ -20,7 +20,10 @@ impl CookieKeys {
     /// Derives the keys for session cookies from the cluster keys.
     pub fn from_key_ring(ring: &KeyRing) -> Self {
         Self {
-            keys: ring.trusted().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key.cookie_key().as_slice())).collect(),
+            keys: ring
+                .trusted()
+                .map(|key| hmac::Key::new(hmac::HMAC_SHA256, key.cookie_key().as_slice()))
+                .collect(),
             pseudonym: format!("evenkeel-{}", ring.issuing().fingerprint()),
         }
     }

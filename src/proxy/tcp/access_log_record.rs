@@ -37,8 +37,19 @@ impl<'a> ConnectionLogGuard<'a> {
         client: SocketAddr,
         began: Instant,
     ) -> Self {
-        let note = listener.log.as_ref().map(|_| Box::new(ExchangeNote::for_tcp_connection()));
-        Self { worker, listener, client, began, tls: tls_version(stream), note, destination: None }
+        let note = listener
+            .log
+            .as_ref()
+            .map(|_| Box::new(ExchangeNote::for_tcp_connection()));
+        Self {
+            worker,
+            listener,
+            client,
+            began,
+            tls: tls_version(stream),
+            note,
+            destination: None,
+        }
     }
 
     /// Records the node to which the client is connected, and the peer in between.
@@ -71,8 +82,18 @@ impl<'a> ConnectionLogGuard<'a> {
 
 impl Drop for ConnectionLogGuard<'_> {
     fn drop(&mut self) {
-        let Self { worker, listener, client, began, tls, note, destination } = self;
-        let (Some(log), Some(note)) = (&listener.log, note) else { return };
+        let Self {
+            worker,
+            listener,
+            client,
+            began,
+            tls,
+            note,
+            destination,
+        } = self;
+        let (Some(log), Some(note)) = (&listener.log, note) else {
+            return;
+        };
         let duration = sys::now().saturating_duration_since(*began);
         let wall = sys::wall_timestamp();
         let fields = &Fields::default();

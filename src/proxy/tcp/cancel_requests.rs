@@ -30,7 +30,15 @@ pub(super) async fn reject_unless_cancel_request(
         && let Some(length) = postgres::refuse_encryption_and_read_cancel_request(client, timer, &worker.buffers).await
     {
         refund_rate_limits(&worker.shared.limiter, decision, ip, rejection.as_ref());
-        return cancel_query(worker, listener, &pools, info, settings.role, &client.input.filled()[..length]).await;
+        return cancel_query(
+            worker,
+            listener,
+            &pools,
+            info,
+            settings.role,
+            &client.input.filled()[..length],
+        )
+        .await;
     }
     if let Some(rejection) = rejection {
         rejection.count();

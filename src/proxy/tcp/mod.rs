@@ -34,17 +34,33 @@ pub(crate) async fn serve(
     worker: &Worker,
     listener: &OpenListener,
     settings: &TcpSettings,
-    Arrival { mut client, info, forbidden }: Arrival,
+    Arrival {
+        mut client,
+        info,
+        forbidden,
+    }: Arrival,
 ) {
     let began = sys::now();
     let mut log_guard = ConnectionLogGuard::new(worker, listener, &client.io, info.client, began);
     let mut timer = DeadlineTimer::new(began + settings.idle_timeout);
     let relayed = RelayedBytes::new(listener);
     let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
-    let waiting = WaitingClient { stream: &mut client, timer: &mut timer, withholds: &withholds };
+    let waiting = WaitingClient {
+        stream: &mut client,
+        timer: &mut timer,
+        withholds: &withholds,
+    };
     // Boxed, so that the connection does not need this memory for the rest of its life.
     let found = Box::pin(route_and_connect(worker, listener, settings, &info, waiting, &relayed)).await;
-    let ConnectedNode { picked, stream: mut node_stream, carrier, has_begun, decision, permits, server } = match found {
+    let ConnectedNode {
+        picked,
+        stream: mut node_stream,
+        carrier,
+        has_begun,
+        decision,
+        permits,
+        server,
+    } = match found {
         Ok(found) => found,
         Err(end) => {
             log_guard.record_end(&relayed, end);
@@ -58,21 +74,45 @@ pub(crate) async fn serve(
     let count_up = |bytes| relayed.count_from_client(&node.live, bytes);
     let count_down = |bytes| relayed.count_to_client(&node.live, bytes);
     let over = || worker.take_closing_reason(&node.live, settings.role);
-    let limits = RelayLimits { idle: settings.idle_timeout, over: &over, withholds: None };
+    let limits = RelayLimits {
+        idle: settings.idle_timeout,
+        over: &over,
+        withholds: None,
+    };
     let buffers = &worker.buffers;
-    let first_limits = RelayLimits { withholds: (!has_begun).then_some(&withholds), ..limits };
-    let mut ended =
-        relay(&mut client, &mut node_stream, &mut timer, first_limits, buffers, &count_up, &count_down).await;
+    let first_limits = RelayLimits {
+        withholds: (!has_begun).then_some(&withholds),
+        ..limits
+    };
+    let mut ended = relay(
+        &mut client,
+        &mut node_stream,
+        &mut timer,
+        first_limits,
+        buffers,
+        &count_up,
+        &count_down,
+    )
+    .await;
     if matches!(ended, RelayEnd::Withheld) {
-        if forbidden.reject(worker, (listener, info.client), &mut client, &mut timer).await {
+        if forbidden
+            .reject(worker, (listener, info.client), &mut client, &mut timer)
+            .await
+        {
             log_guard.record_end(&relayed, ExchangeEnd::Refused);
             return close_unrelayed(&mut client, ExchangeEnd::Refused);
         }
         let mut first = parse_first_message(client.input.filled());
         if first == Some(FirstMessage::EncryptionRequest) {
-            first =
-                relay_encryption_requests(&mut client, &mut node_stream, &mut timer, buffers, &count_up, &count_down)
-                    .await;
+            first = relay_encryption_requests(
+                &mut client,
+                &mut node_stream,
+                &mut timer,
+                buffers,
+                &count_up,
+                &count_down,
+            )
+            .await;
         }
         if let Some(FirstMessage::CancelRequest { .. }) = first {
             drop((picked, node_stream, permits, server));
@@ -80,7 +120,16 @@ pub(crate) async fn serve(
             log_guard.record_end(&relayed, end);
             return close_unrelayed(&mut client, end);
         }
-        ended = relay(&mut client, &mut node_stream, &mut timer, limits, buffers, &count_up, &count_down).await;
+        ended = relay(
+            &mut client,
+            &mut node_stream,
+            &mut timer,
+            limits,
+            buffers,
+            &count_up,
+            &count_down,
+        )
+        .await;
     }
     log_guard.record_end(&relayed, ended.into());
     count_relay_end(listener, Some(&node.live), ended);
@@ -113,5 +162,8 @@ fn close_unrelayed(client: &mut BufferedStream<Stream>, end: ExchangeEnd) {
 /// precede such a message. Unless the nodes are known to be PostgreSQL servers, the peer does not wait for these bytes,
 /// because in another protocol the node may send first.
 fn concerns_every_server(bytes: &[u8]) -> bool {
-    matches!(parse_first_message(bytes), Some(FirstMessage::CancelRequest { .. } | FirstMessage::EncryptionRequest))
+    matches!(
+        parse_first_message(bytes),
+        Some(FirstMessage::CancelRequest { .. } | FirstMessage::EncryptionRequest)
+    )
 }

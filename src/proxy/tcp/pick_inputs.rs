@@ -41,29 +41,44 @@ impl TcpPickInputs {
         timer: &mut DeadlineTimer,
     ) -> Self {
         let wants_client_id = worker.with_view(|view| needs_mqtt_client_id(view, target));
-        let client_id =
-            if wants_client_id { read_mqtt_client_id_hash(stream, timer, &worker.buffers).await } else { None };
-        Self { client, client_id, role }
+        let client_id = if wants_client_id {
+            read_mqtt_client_id_hash(stream, timer, &worker.buffers).await
+        } else {
+            None
+        };
+        Self {
+            client,
+            client_id,
+            role,
+        }
     }
 
     /// Returns the properties that matter for the choice of a node in this pool.
     pub(crate) fn pick_context(self, pool: &PoolName, view: &View) -> PickContext {
         let Self { client, client_id, .. } = self;
-        let Some(pool) = view.pool(pool).map(|pool| &pool.pool) else { return PickContext::of(client, sys::now()) };
+        let Some(pool) = view.pool(pool).map(|pool| &pool.pool) else {
+            return PickContext::of(client, sys::now());
+        };
         let by = |key: &HashKey| if *key == HashKey::MqttClientId { client_id } else { None };
         let stick = match pool.sticky_by() {
             Some(Sticky::Key(key)) => Affinity::Key(by(key).unwrap_or_else(|| hash::hash_address(client))),
             // Cookies are not visible in a TCP connection.
             Some(Sticky::Cookie(_)) | None => Affinity::Free,
         };
-        PickContext { hash: by(&pool.hash), stick, ..PickContext::of(client, sys::now()) }
+        PickContext {
+            hash: by(&pool.hash),
+            stick,
+            ..PickContext::of(client, sys::now())
+        }
     }
 }
 
 /// Returns true if the choice of a node depends on the MQTT client id.
 fn needs_mqtt_client_id(view: &View, target: &UpstreamTarget<'_>) -> bool {
     let wants = |name: &PoolName| {
-        let Some(pool) = view.pool(name).map(|pool| &pool.pool) else { return false };
+        let Some(pool) = view.pool(name).map(|pool| &pool.pool) else {
+            return false;
+        };
         pool.sticky_by() == Some(&Sticky::Key(HashKey::MqttClientId))
             || (pool.strategy == Strategy::ConsistentHash && pool.hash == HashKey::MqttClientId)
     };
@@ -82,5 +97,8 @@ async fn read_mqtt_client_id_hash(
         FirstPacket::Other => Some(None),
         FirstPacket::More => None,
     };
-    read_ahead(client, timer, buffers, CLIENT_ID_TIMEOUT, client_id).await.ok().flatten()
+    read_ahead(client, timer, buffers, CLIENT_ID_TIMEOUT, client_id)
+        .await
+        .ok()
+        .flatten()
 }

@@ -38,7 +38,16 @@ pub(crate) fn match_routes(
     }
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
     let facts = ConnectionFacts::new(view, listener, client, Some(region));
-    view.routes().find(&ConnectionFacts { server_name, is_decrypted, ..facts }, rng).decision()
+    view.routes()
+        .find(
+            &ConnectionFacts {
+                server_name,
+                is_decrypted,
+                ..facts
+            },
+            rng,
+        )
+        .decision()
 }
 
 /// Returns the routes that apply to a client of a proxy listener with this destination.
@@ -51,7 +60,15 @@ pub(crate) fn match_proxy_routes(
 ) -> RouteDecision {
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
     let facts = ConnectionFacts::new(view, listener, client, Some(region));
-    view.routes().find(&ConnectionFacts { destination: Some(destination), ..facts }, rng).decision()
+    view.routes()
+        .find(
+            &ConnectionFacts {
+                destination: Some(destination),
+                ..facts
+            },
+            rng,
+        )
+        .decision()
 }
 
 /// Returns the routes that apply to a TLS connection, if they pass it through without decrypting it.
@@ -66,7 +83,11 @@ pub(crate) fn find_passthrough(
         return None;
     }
     let decision = match_routes(view, (listener, false), (client, server_name), geo, rng);
-    decision.end.as_ref().is_some_and(|entry| entry.route.then.is_passthrough()).then_some(decision)
+    decision
+        .end
+        .as_ref()
+        .is_some_and(|entry| entry.route.then.is_passthrough())
+        .then_some(decision)
 }
 
 /// Returns the pools to which earlier connections of this client may have gone, through this listener at any peer.
@@ -79,7 +100,10 @@ pub(super) fn find_possible_pools(
     // Each peer assigns clients without a region to its own.
     let region = client_region(view, geo, client);
     let mut pools = Vec::new();
-    for entry in view.routes().find_possible_final_routes(&ConnectionFacts::new(view, listener, client, region)) {
+    for entry in view
+        .routes()
+        .find_possible_final_routes(&ConnectionFacts::new(view, listener, client, region))
+    {
         let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
         if let Some(RouteAction::Forward(target)) =
             RouteAction::from_route_end(end, listener.current_pool_name(view), view)
@@ -109,7 +133,15 @@ pub(crate) fn find_address_region<'r>(regions: &'r Regions, geo: &GeoCell, clien
 impl<'a> ConnectionFacts<'a> {
     fn new(view: &'a View, listener: &'a OpenListener, client: IpAddr, region: Option<RegionName>) -> Self {
         let lists = view.client_lists();
-        Self { listener, lists, client, server_name: None, is_decrypted: true, region, destination: None }
+        Self {
+            listener,
+            lists,
+            client,
+            server_name: None,
+            is_decrypted: true,
+            region,
+            destination: None,
+        }
     }
 }
 
@@ -124,7 +156,11 @@ impl RequestFacts for ConnectionFacts<'_> {
 
     fn undecrypted(&self) -> Option<Undecrypted> {
         let settings = self.listener.settings();
-        let kind = if matches!(settings.protocol, Protocol::Http(_)) { Undecrypted::Https } else { Undecrypted::Tcp };
+        let kind = if matches!(settings.protocol, Protocol::Http(_)) {
+            Undecrypted::Https
+        } else {
+            Undecrypted::Tcp
+        };
         (settings.tls.is_some() && !self.is_decrypted).then_some(kind)
     }
 
@@ -145,7 +181,8 @@ impl RequestFacts for ConnectionFacts<'_> {
     }
 
     fn is_destination_listed(&self, list: &ListName) -> bool {
-        self.destination.is_some_and(|to| self.lists.contains_host(list, &to.address.host))
+        self.destination
+            .is_some_and(|to| self.lists.contains_host(list, &to.address.host))
     }
 
     fn region(&self) -> Option<&RegionName> {

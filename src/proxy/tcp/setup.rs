@@ -47,7 +47,11 @@ pub(super) async fn route_and_connect(
     listener: &OpenListener,
     settings: &TcpSettings,
     info: &ConnectionInfo,
-    WaitingClient { stream: client, timer, withholds }: WaitingClient<'_>,
+    WaitingClient {
+        stream: client,
+        timer,
+        withholds,
+    }: WaitingClient<'_>,
     relayed: &RelayedBytes<'_>,
 ) -> Result<ConnectedNode, ExchangeEnd> {
     let (ip, server_name) = (info.client.ip(), info.server_name.as_deref().map(str::as_bytes));
@@ -67,7 +71,7 @@ pub(super) async fn route_and_connect(
             Err(rejection) => {
                 let rejected = (&decision, Some(rejection));
                 return Err(
-                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await
+                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await,
                 );
             }
         };
@@ -84,19 +88,31 @@ pub(super) async fn route_and_connect(
             _ => {
                 let rejected = (&decision, None);
                 return Err(
-                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await
+                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await,
                 );
             }
         };
         let is_postgres = settings.role.is_some() || worker.with_view(|view| target.leads_to_postgres(view));
         let mut first = if is_postgres {
-            read_ahead(client, timer, &worker.buffers, postgres::FIRST_MESSAGE_TIMEOUT, parse_first_message).await.ok()
+            read_ahead(
+                client,
+                timer,
+                &worker.buffers,
+                postgres::FIRST_MESSAGE_TIMEOUT,
+                parse_first_message,
+            )
+            .await
+            .ok()
         } else {
             None
         };
         if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
             let inputs = TcpPickInputs::from_client(worker, &target, ip, settings.role, client, timer).await;
-            let waiting = WaitingClient { stream: client, timer, withholds };
+            let waiting = WaitingClient {
+                stream: client,
+                timer,
+                withholds,
+            };
             let reached = connect_with_fallback(worker, listener, &target, inputs, info, waiting).await;
             let (picked, connection, sent) = match reached {
                 Ok(reached) => reached,
@@ -116,8 +132,11 @@ pub(super) async fn route_and_connect(
                 client.input.consume(sent);
                 relayed.count_from_client(&picked.node().live, sent as u64);
             }
-            let server =
-                if is_postgres { ServerConnection::open(picked.node(), connection.setup.address) } else { None };
+            let server = if is_postgres {
+                ServerConnection::open(picked.node(), connection.setup.address)
+            } else {
+                None
+            };
             let mut stream = BufferedStream::new(connection.stream);
             if first == Some(FirstMessage::EncryptionRequest) {
                 let live = &picked.node().live;
@@ -128,7 +147,15 @@ pub(super) async fn route_and_connect(
             }
             if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
                 let (carrier, has_begun) = (connection.setup.carrier, sent > 0);
-                return Ok(ConnectedNode { picked, stream, carrier, has_begun, decision, permits, server });
+                return Ok(ConnectedNode {
+                    picked,
+                    stream,
+                    carrier,
+                    has_begun,
+                    decision,
+                    permits,
+                    server,
+                });
             }
         }
         drop(permits);

@@ -40,7 +40,9 @@ impl WaitingClient<'_> {
         worker: &Worker,
         work: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, ExchangeEnd> {
-        run_until_disconnect(self.stream, self.timer, &worker.buffers, work).await.ok_or(ExchangeEnd::ClientGone)
+        run_until_disconnect(self.stream, self.timer, &worker.buffers, work)
+            .await
+            .ok_or(ExchangeEnd::ClientGone)
     }
 }
 
@@ -71,8 +73,15 @@ pub(super) async fn connect_with_fallback(
     let region = worker.with_view(|view| client_region(view, &worker.shared.geo, inputs.client));
     let ask = |pool: &PoolName| worker.with_view(|view| inputs.pick_context(pool, view));
     let role = inputs.role;
-    let mode = if target.is_passthrough { ConnectMode::Passthrough } else { ConnectMode::Unconfirmed };
-    let pick_request = PickRequest { role, ..target.pick_request(ask(&target.pool), region.as_ref()) };
+    let mode = if target.is_passthrough {
+        ConnectMode::Passthrough
+    } else {
+        ConnectMode::Unconfirmed
+    };
+    let pick_request = PickRequest {
+        role,
+        ..target.pick_request(ask(&target.pool), region.as_ref())
+    };
     match connect_to_pool(worker, listener, &pick_request, (info, mode), &mut client).await {
         Err(ExchangeEnd::NoNode) if !worker.was_pool_replaced(listener, &target.pool) => {}
         reached => return reached,
@@ -98,7 +107,10 @@ async fn connect_to_pool(
     let (mut attempts, mut last_failure) = (Attempts::default(), None);
     loop {
         let picking = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false);
-        let mut picked = client.wait_for(worker, pin!(picking)).await?.map_err(|_| ExchangeEnd::NoNode)?;
+        let mut picked = client
+            .wait_for(worker, pin!(picking))
+            .await?
+            .map_err(|_| ExchangeEnd::NoNode)?;
         let mut decide = |failure| attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now());
         if last_failure.is_some_and(|failure| decide(failure) == RetryDecision::No) {
             return Err(ExchangeEnd::NoNode);
@@ -108,7 +120,9 @@ async fn connect_to_pool(
         let connected = client.wait_for(worker, pin!(connecting)).await?;
         let error = match connected {
             Ok(mut connection) => {
-                let Stream::Carried(stream) = &mut connection.stream else { return Ok((picked, connection, 0)) };
+                let Stream::Carried(stream) = &mut connection.stream else {
+                    return Ok((picked, connection, 0));
+                };
                 let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
                 let error = match sending.await.ok_or(ExchangeEnd::ClientGone)? {
                     (Ok(()), sent) => return Ok((picked, connection, sent)),
@@ -143,15 +157,22 @@ pub(crate) async fn connect_to_node(
     let (node, pool) = (picked.node(), &picked.pool().pool);
     increment(&node.live.counts.connections);
     let is_passthrough = mode == ConnectMode::Passthrough;
-    let tls =
-        if is_passthrough { Ok(None) } else { UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role) };
+    let tls = if is_passthrough {
+        Ok(None)
+    } else {
+        UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role)
+    };
     let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
     let connected = match tls {
         Ok(tls) => {
             let connecting = pin!(async {
                 let (limit, greeting) = (pool.connect_timeout, (tls.as_ref(), header.as_deref()));
                 let connection = begin_connection(node, limit, greeting, &worker.scratch).await?;
-                if mode == ConnectMode::Confirmed { confirm(connection, limit).await } else { Ok(connection) }
+                if mode == ConnectMode::Confirmed {
+                    confirm(connection, limit).await
+                } else {
+                    Ok(connection)
+                }
             });
             connect_or_fail_early(worker, picked, false, alternatives, connecting).await
         }

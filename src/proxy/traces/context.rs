@@ -24,11 +24,21 @@ impl TraceContext {
     /// Parses a `traceparent` field; `None`: it is malformed, and treated as missing.
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
         let (fields, more) = value.split_at_checked(BYTES)?;
-        let [version @ .., b'-'] = &fields[..3] else { return None };
-        let [trace @ .., b'-'] = &fields[3..36] else { return None };
-        let [span @ .., b'-'] = &fields[36..53] else { return None };
+        let [version @ .., b'-'] = &fields[..3] else {
+            return None;
+        };
+        let [trace @ .., b'-'] = &fields[3..36] else {
+            return None;
+        };
+        let [span @ .., b'-'] = &fields[36..53] else {
+            return None;
+        };
         let (version, flags) = (parse_hex(version)?, parse_hex(&fields[53..])?);
-        let is_long_enough = if version == 0 { more.is_empty() } else { more.first().is_none_or(|&byte| byte == b'-') };
+        let is_long_enough = if version == 0 {
+            more.is_empty()
+        } else {
+            more.first().is_none_or(|&byte| byte == b'-')
+        };
         if version == 0xff || !is_long_enough {
             return None;
         }
@@ -46,7 +56,11 @@ impl TraceContext {
     }
 
     fn to_field_value(self) -> Vec<u8> {
-        let Self { trace, span, is_recorded } = self;
+        let Self {
+            trace,
+            span,
+            is_recorded,
+        } = self;
         let mut value = Vec::with_capacity(BYTES);
         let written = write!(value, "00-{trace:032x}-{span:016x}-{:02x}", u8::from(is_recorded));
         debug_assert!(written.is_ok(), "a Vec takes everything");
@@ -61,7 +75,9 @@ fn parse_hex(digits: &[u8]) -> Option<u128> {
         b'a'..=b'f' => Some(digit - b'a' + 10),
         _ => None,
     };
-    digits.iter().try_fold(0, |number, &next| Some(number << 4 | u128::from(digit(next)?)))
+    digits
+        .iter()
+        .try_fold(0, |number, &next| Some(number << 4 | u128::from(digit(next)?)))
 }
 
 #[cfg(test)]
@@ -75,7 +91,11 @@ mod tests {
         assert_eq!((context.span.get(), context.is_recorded), (0x00f0_67aa_0ba9_02b7, true));
         assert_eq!(context.to_field_value(), text);
         let later = b"cc-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-03-what-the-future-will-be-like";
-        assert_eq!(TraceContext::parse(later), Some(context), "later versions only add fields");
+        assert_eq!(
+            TraceContext::parse(later),
+            Some(context),
+            "later versions only add fields"
+        );
         for malformed in [
             "",
             "00",

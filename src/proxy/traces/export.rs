@@ -91,7 +91,11 @@ fn build_client(to: &NodeAddress, own: &Member) -> io::Result<SpanExporter> {
         .with_tonic()
         .with_endpoint(format!("{scheme}://{}:{}", to.host, to.port))
         .with_timeout(EXPORT_TIMEOUT);
-    let builder = if to.tls { builder.with_tls_config(ClientTlsConfig::new().with_enabled_roots()) } else { builder };
+    let builder = if to.tls {
+        builder.with_tls_config(ClientTlsConfig::new().with_enabled_roots())
+    } else {
+        builder
+    };
     let mut client = builder.build().map_err(io::Error::other)?;
     client.set_resource(
         &Resource::builder_empty()
@@ -150,7 +154,13 @@ async fn export_spans(
 impl From<Span> for SpanData {
     fn from(span: Span) -> Self {
         let context = |id: u64| {
-            SpanContext::new(span.trace.get().into(), id.into(), TraceFlags::SAMPLED, false, TraceState::default())
+            SpanContext::new(
+                span.trace.get().into(),
+                id.into(),
+                TraceFlags::SAMPLED,
+                false,
+                TraceState::default(),
+            )
         };
         let attributes = span.attributes.into_iter().map(|(name, value)| match value {
             AttributeValue::Text(text) => KeyValue::new(name, text),

@@ -59,7 +59,10 @@ impl Tracer {
     /// which may start later.
     pub fn open(settings: TraceSettings, own: &Member) -> Result<Arc<Self>, TraceExportError> {
         let exporter = TraceExporter::start(&settings.to, own);
-        let exporter = exporter.map_err(|error| TraceExportError { to: settings.to.clone(), error })?;
+        let exporter = exporter.map_err(|error| TraceExportError {
+            to: settings.to.clone(),
+            error,
+        })?;
         Ok(Arc::new(Self { settings, exporter }))
     }
 

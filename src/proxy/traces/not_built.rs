@@ -13,7 +13,10 @@ pub(super) enum TraceExporter {}
 
 impl TraceExporter {
     pub(super) fn start(_to: &NodeAddress, _own: &Member) -> io::Result<Self> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "this evenkeel was built without the feature otlp"))
+        Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "this evenkeel was built without the feature otlp",
+        ))
     }
 
     pub(super) fn queue_spans(&self, _spans: Vec<Span>) {

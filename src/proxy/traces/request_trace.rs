@@ -54,7 +54,9 @@ impl RequestTrace {
     /// Starts the trace of a request with these fields. `is_sender_trusted`: a trusted proxy has sent it.
     pub(crate) fn begin(settings: &TraceSettings, fields: &mut Fields, is_sender_trusted: bool, rng: &mut Rng) -> Self {
         let parent = {
-            let mut parents = fields.iter().filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(PARENT));
+            let mut parents = fields
+                .iter()
+                .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(PARENT));
             match (parents.next(), parents.next()) {
                 (Some(field), None) => TraceContext::parse(field.value),
                 // The parent is ambiguous if the field occurs twice.
@@ -75,7 +77,14 @@ impl RequestTrace {
         let passes = parent.filter(|parent| !is_recorded && !parent.is_recorded);
         let shared = passes.map_or(span, |parent| parent.span);
         let parent = parent.map(|parent| parent.span);
-        let trace = Self { id, parent, span, shared, is_recorded, tries: Vec::new() };
+        let trace = Self {
+            id,
+            parent,
+            span,
+            shared,
+            is_recorded,
+            tries: Vec::new(),
+        };
         trace.set_request_traceparent(fields);
         trace
     }
@@ -109,17 +118,27 @@ impl RequestTrace {
     }
 
     fn context_for_span(&self, span: NonZeroU64) -> TraceContext {
-        TraceContext { trace: self.id, span, is_recorded: self.is_recorded }
+        TraceContext {
+            trace: self.id,
+            span,
+            is_recorded: self.is_recorded,
+        }
     }
 
     /// Records the peer through which the last attempt leads.
     pub(crate) fn record_carrier(&mut self, peer: &PeerId) {
-        self.tries.last_mut().into_iter().for_each(|last| last.through = Some(peer.clone()));
+        self.tries
+            .last_mut()
+            .into_iter()
+            .for_each(|last| last.through = Some(peer.clone()));
     }
 
     /// Records the status of the response to the last attempt.
     pub(crate) fn record_response(&mut self, status: u16) {
-        self.tries.last_mut().into_iter().for_each(|last| last.status = Some(status));
+        self.tries
+            .last_mut()
+            .into_iter()
+            .for_each(|last| last.status = Some(status));
     }
 
     /// Records that the request switches back to an earlier node, which responds after all. The response to the last
@@ -128,13 +147,19 @@ impl RequestTrace {
         self.end_attempt();
         if let Some(at) = self.tries.iter().rposition(|tried| tried.node == *node) {
             self.tries[at..].rotate_left(1);
-            self.tries.last_mut().into_iter().for_each(|last| (last.ended, last.failure) = (None, None));
+            self.tries
+                .last_mut()
+                .into_iter()
+                .for_each(|last| (last.ended, last.failure) = (None, None));
         }
     }
 
     /// Records that the last attempt got no response.
     pub(crate) fn record_failed_attempt(&mut self, failure: &'static str) {
-        self.tries.last_mut().into_iter().for_each(|last| last.failure = Some(failure));
+        self.tries
+            .last_mut()
+            .into_iter()
+            .for_each(|last| last.failure = Some(failure));
         self.end_attempt();
     }
 
@@ -149,7 +174,10 @@ impl RequestTrace {
 
     /// Ends the last attempt at a node.
     pub(crate) fn end_attempt(&mut self) {
-        self.tries.last_mut().into_iter().for_each(|last| _ = last.ended.get_or_insert_with(sys::now));
+        self.tries
+            .last_mut()
+            .into_iter()
+            .for_each(|last| _ = last.ended.get_or_insert_with(sys::now));
     }
 }
 
@@ -176,9 +204,15 @@ mod tests {
         headers: &[(&str, &str)],
     ) -> (RequestTrace, Fields) {
         let mut fields = Fields::default();
-        headers.iter().for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
+        headers
+            .iter()
+            .for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
         let to = "127.0.0.1:4317".parse().unwrap();
-        let settings = TraceSettings { to, sample: SamplingRate::new(sample).unwrap(), follow };
+        let settings = TraceSettings {
+            to,
+            sample: SamplingRate::new(sample).unwrap(),
+            follow,
+        };
         let trace = RequestTrace::begin(&settings, &mut fields, is_trusted, &mut Rng::from_seed(7));
         (trace, fields)
     }
@@ -196,7 +230,10 @@ mod tests {
         ] {
             let traceparent = format!("{TRACEPARENT_PREFIX}{flag}");
             let (trace, fields) = begin_trace(follow, sample, is_trusted, &[("TraceParent", &traceparent)]);
-            assert_eq!(trace.is_recorded, is_recorded, "{follow:?} {is_trusted} {sample} {flag}");
+            assert_eq!(
+                trace.is_recorded, is_recorded,
+                "{follow:?} {is_trusted} {sample} {flag}"
+            );
             assert_eq!(trace.id(), "4bf92f3577b34da6a3ce929d0e0e4736");
             assert_eq!(trace.parent.map(NonZeroU64::get), Some(0x00f0_67aa_0ba9_02b7));
             let forwarded = TraceContext::parse(fields.first_value(b"traceparent").unwrap()).unwrap();
@@ -223,7 +260,12 @@ mod tests {
             assert!(trace.parent.is_none() && trace.is_recorded && trace.id() != "4bf92f3577b34da6a3ce929d0e0e4736");
             assert_eq!(fields.first_value(b"tracestate"), None);
         }
-        let (_, fields) = begin_trace(SamplingAuthority::Everybody, 1.0, true, &[("traceparent", &traceparent), state]);
+        let (_, fields) = begin_trace(
+            SamplingAuthority::Everybody,
+            1.0,
+            true,
+            &[("traceparent", &traceparent), state],
+        );
         assert_eq!(fields.first_value(b"tracestate"), Some(&b"a=1"[..]));
     }
 }

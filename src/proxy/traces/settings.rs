@@ -5,11 +5,16 @@ use evenkeel_core::settings::{Choice, SettingType, Text, ValueError, parse_text,
 
 use crate::access_log::SamplingRate;
 
-const COLLECTOR: Text<NodeAddress> =
-    Text::new("\"http://host:port\" or \"https://host[:port]\"", parse_collector, quote);
+const COLLECTOR: Text<NodeAddress> = Text::new(
+    "\"http://host:port\" or \"https://host[:port]\"",
+    parse_collector,
+    quote,
+);
 
-const FOLLOW: Choice<SamplingAuthority> =
-    Choice::new(&[("proxies", SamplingAuthority::Proxies), ("everybody", SamplingAuthority::Everybody)]);
+const FOLLOW: Choice<SamplingAuthority> = Choice::new(&[
+    ("proxies", SamplingAuthority::Proxies),
+    ("everybody", SamplingAuthority::Everybody),
+]);
 
 fn parse_collector(text: &str) -> Result<NodeAddress, ValueError> {
     if !cfg!(feature = "otlp") {

@@ -51,7 +51,11 @@ struct WorkerListener {
 impl WorkerListeners {
     /// Creates the listeners of worker number `index`. None is open yet.
     pub(super) fn new(index: usize) -> Self {
-        Self { index, open: Vec::new(), closed: Vec::new() }
+        Self {
+            index,
+            open: Vec::new(),
+            closed: Vec::new(),
+        }
     }
 
     /// Opens and closes listeners so that they match `listeners`. Connections that wait at a remaining listener are
@@ -59,7 +63,9 @@ impl WorkerListeners {
     pub(super) fn update(&mut self, worker: &Rc<Worker>, listeners: &Listeners) -> io::Result<()> {
         self.closed.retain(|task| !task.is_finished());
         for (acceptor, task) in std::mem::take(&mut self.open) {
-            let stays = listeners.iter().find(|listener| listener.shares_sockets_with(&acceptor.listener.borrow()));
+            let stays = listeners
+                .iter()
+                .find(|listener| listener.shares_sockets_with(&acceptor.listener.borrow()));
             if let Some(listener) = stays {
                 acceptor.listener.replace(Arc::clone(listener));
                 self.open.push((acceptor, task));
@@ -69,13 +75,19 @@ impl WorkerListeners {
             }
         }
         for listener in listeners.iter() {
-            if self.open.iter().any(|(acceptor, _)| acceptor.listener.borrow().shares_sockets_with(listener)) {
+            if self
+                .open
+                .iter()
+                .any(|(acceptor, _)| acceptor.listener.borrow().shares_sockets_with(listener))
+            {
                 continue;
             }
             for socket in listener.get_or_bind_sockets(self.index)? {
                 let socket = TcpListener::from_std(socket)?;
-                let acceptor =
-                    Rc::new(WorkerListener { listener: RefCell::new(Arc::clone(listener)), closed: Notify::new() });
+                let acceptor = Rc::new(WorkerListener {
+                    listener: RefCell::new(Arc::clone(listener)),
+                    closed: Notify::new(),
+                });
                 let task = spawn_local(accept_connections(Rc::clone(worker), Rc::clone(&acceptor), socket));
                 self.open.push((acceptor, task));
             }
@@ -179,8 +191,11 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     increment(&listener.counts.connections_total);
     let open = listener.counts.connections_open.fetch_add(1, Relaxed);
     worker.connections.set(worker.connections.get() + 1);
-    let mut guard =
-        ConnectionGuard { worker: Rc::clone(worker), listener: Arc::clone(listener), permits: (None, None) };
+    let mut guard = ConnectionGuard {
+        worker: Rc::clone(worker),
+        listener: Arc::clone(listener),
+        permits: (None, None),
+    };
     let acquire_permits = || {
         let of_client = acquire_client_permit(&worker.shared.limiter, listener.settings(), client.ip())?;
         Ok::<_, ConcurrencyLimitError>((worker.shared.cap.try_acquire()?, of_client))
@@ -193,20 +208,33 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     let local = needs_local.then(|| stream.local_addr().ok()).flatten();
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));
     let client = BufferedStream::new(Stream::Plain(stream));
-    let mut arrival = Arrival { client, info, forbidden: ForbiddenBytes::default() };
+    let mut arrival = Arrival {
+        client,
+        info,
+        forbidden: ForbiddenBytes::default(),
+    };
     // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
     let task = spawn_local(Box::pin(async move {
-        let ConnectionGuard { worker, listener, permits: (_, client_permit) } = &mut guard;
+        let ConnectionGuard {
+            worker,
+            listener,
+            permits: (_, client_permit),
+        } = &mut guard;
         let _registration = worker.register_task().await;
         if needs_first_bytes(worker, listener.settings()) {
             // Boxed, so that the state of the handshake does not enlarge the task for the rest of the connection.
-            let Some(read) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await else { return };
+            let Some(read) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await else {
+                return;
+            };
             arrival = read;
         }
         let is_passed_through = listener.settings().tls.is_some() && matches!(arrival.client.io, Stream::Plain(_));
         match &listener.settings().protocol {
             Protocol::Http(settings) if is_passed_through => {
-                let settings = TcpSettings { idle_timeout: settings.tunnel_idle_timeout, role: None };
+                let settings = TcpSettings {
+                    idle_timeout: settings.tunnel_idle_timeout,
+                    role: None,
+                };
                 tcp::serve(worker, listener, &settings, arrival).await;
             }
             Protocol::Http(settings) => {

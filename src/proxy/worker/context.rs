@@ -110,6 +110,9 @@ impl TrafficPhase {
 
     /// Returns true if clients should use another peer, because this one shuts down and no process replaces it.
     pub(crate) fn is_going_out_of_service(self) -> bool {
-        matches!(self, Self::Announcing | Self::Finishing(_) | Self::Draining | Self::Ending)
+        matches!(
+            self,
+            Self::Announcing | Self::Finishing(_) | Self::Draining | Self::Ending
+        )
     }
 }

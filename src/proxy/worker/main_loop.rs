@@ -29,11 +29,16 @@ const RELIEF_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// drops the sender of `is_alive`. Later it finishes its requests without the actor, because another process takes its
 /// place. It needs a thread of its own.
 pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiver<()>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build_local(LocalOptions::default())?;
     let phase = shared.phase.clone();
     let abandoned = async {
         let _ = is_alive.await;
-        if !matches!(*phase.borrow(), TrafficPhase::Starting | TrafficPhase::Serving | TrafficPhase::Vacating) {
+        if !matches!(
+            *phase.borrow(),
+            TrafficPhase::Starting | TrafficPhase::Serving | TrafficPhase::Vacating
+        ) {
             std::future::pending::<()>().await;
         }
     };
@@ -110,7 +115,13 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
 /// Reports when all connections of a worker have ended that are open now.
 async fn report_when_connections_end(worker: Rc<Worker>) {
     let next = worker.next_task.get();
-    while worker.wakers.borrow().keys().next().is_some_and(|oldest| *oldest < next) {
+    while worker
+        .wakers
+        .borrow()
+        .keys()
+        .next()
+        .is_some_and(|oldest| *oldest < next)
+    {
         sleep(RELIEF_CHECK_INTERVAL).await;
     }
     worker.shared.relieved.send_modify(|count| *count += 1);
@@ -128,7 +139,10 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
         let now = sys::now();
         let view = worker.shared.view.load();
         let idle_max = |pool: &_, node: &_| worker.idle_connections_max(pool, node);
-        worker.idle.borrow_mut().close_unusable(now, &worker.shared.settings.idle, &view, idle_max);
+        worker
+            .idle
+            .borrow_mut()
+            .close_unusable(now, &worker.shared.settings.idle, &view, idle_max);
         drains.update(&view);
         worker.set_expired_drains(drains.expired_nodes(now));
         let endings = view.pools().flat_map(|pool| pool.connection_closures());
@@ -137,7 +151,11 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
         drop(view);
         // A worker without requests would keep the memory of an old view.
         worker.with_view(|_| ());
-        let next = coming.iter().filter_map(|ending| ending.at).chain(drains.next_deadline(now)).min();
+        let next = coming
+            .iter()
+            .filter_map(|ending| ending.at)
+            .chain(drains.next_deadline(now))
+            .min();
         let sweep_at = now + SWEEP_INTERVAL;
         let until = next.map_or(sweep_at, |next| next.min(sweep_at));
         tokio::select! {
@@ -158,9 +176,13 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
 
 /// Ends the connections to each address that moves, for as long as the worker runs.
 pub(super) async fn end_moved_connections(worker: Rc<Worker>) {
-    let Some(mut moves) = worker.shared.moved_addresses.clone() else { return };
+    let Some(mut moves) = worker.shared.moved_addresses.clone() else {
+        return;
+    };
     while moves.changed().await.is_ok() {
         let (moved, mut tasks) = (moves.borrow_and_update(), worker.connection_tasks.0.borrow_mut());
-        tasks.extract_if(|_, (address, _)| moved.contains(address)).for_each(|(_, (_, task))| task.abort());
+        tasks
+            .extract_if(|_, (address, _)| moved.contains(address))
+            .for_each(|(_, (_, task))| task.abort());
     }
 }

@@ -128,7 +128,10 @@ impl Worker {
             mirrors: Cell::new(0),
             cancels: Arc::new(Semaphore::new(CANCELS_MAX)),
             connection_ended: Notify::new(),
-            date: RefCell::new(DateCache { text: String::new(), valid_until: now }),
+            date: RefCell::new(DateCache {
+                text: String::new(),
+                valid_until: now,
+            }),
             shared,
         }
     }
@@ -192,7 +195,11 @@ impl Worker {
             return Some(RelayEnd::Moved);
         }
         let role = role?;
-        let is_ended = self.ended.borrow().iter().any(|ending| ending.of == role && Arc::ptr_eq(&ending.live, live));
+        let is_ended = self
+            .ended
+            .borrow()
+            .iter()
+            .any(|ending| ending.of == role && Arc::ptr_eq(&ending.live, live));
         // The node may have its role back since then, and this connection may have waited for that.
         let ends = is_ended && self.with_view(|view| view.must_close_connections(live, role, sys::now()));
         ends.then_some(match role {
@@ -275,7 +282,9 @@ impl Worker {
         if date.text.is_empty() || now >= date.valid_until {
             let wall = sys::wall_now();
             date.text = httpdate::fmt_http_date(wall);
-            let into_second = wall.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |time| time.subsec_nanos());
+            let into_second = wall
+                .duration_since(SystemTime::UNIX_EPOCH)
+                .map_or(0, |time| time.subsec_nanos());
             date.valid_until = now + Duration::from_secs(1) - Duration::from_nanos(u64::from(into_second));
         }
         use_date(&date.text)
@@ -293,20 +302,30 @@ impl Worker {
         // The idle connections to a silent node were closed when it became silent, and nothing would close this one.
         if !self.is_draining() && !node.live.is_silent() && !node.live.take_close() {
             let count_max = self.idle_connections_max(picked.pool(), node);
-            self.idle.borrow_mut().keep(&node.live, connection, (now, may_receive_more), count_max);
+            self.idle
+                .borrow_mut()
+                .keep(&node.live, connection, (now, may_receive_more), count_max);
         }
     }
 
     /// Returns the number of idle connections that this worker may keep to a node.
     fn idle_connections_max(&self, pool: &PoolView, node: &NodeView) -> usize {
         let settings = &self.shared.settings;
-        let count_max = pool.pool.idle_connections.map_or(settings.idle.connections_max, |count| count as usize);
+        let count_max = pool
+            .pool
+            .idle_connections
+            .map_or(settings.idle.connections_max, |count| count as usize);
         if node.node.max_connections_total.is_none() {
             // Responses and new requests alternate in waves, and each wave would close and open most connections. A
             // lower limit than the default may protect a server that serves few connections at a time.
             let in_demand = (node.live.in_flight() as usize + pool.live.queue.len()).min(node.slots_max() as usize)
                 / settings.workers;
-            return count_max + if count_max < IDLE_CONNECTIONS_DEFAULT { 0 } else { in_demand };
+            return count_max
+                + if count_max < IDLE_CONNECTIONS_DEFAULT {
+                    0
+                } else {
+                    in_demand
+                };
         }
         // Idle connections occupy a server too. One place stays free for other workers and for health checks.
         count_max.min((node.slots_max() as usize - 1) / settings.workers)

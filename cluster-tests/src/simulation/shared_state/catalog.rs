@@ -21,7 +21,10 @@ impl Subject for Leaders {
 
     fn act(&mut self, world: &mut World<'_>) -> Result<(), String> {
         for peer in 0..world.peers.count() {
-            let term = world.peers.process(peer).and_then(|of| of.parts.context.state.load().election.leads());
+            let term = world
+                .peers
+                .process(peer)
+                .and_then(|of| of.parts.context.state.load().election.leads());
             match term.map(|term| (term, self.0.insert(term, peer))) {
                 Some((term, None)) => world.note(&format_args!("p{peer:02}: leads in term {term}")),
                 Some((term, Some(other))) if other != peer => {
@@ -38,7 +41,10 @@ impl Subject for Leaders {
             return Ok(());
         }
         let leader = world.agreed(|process| process.parts.context.state.load().leader().cloned())?;
-        leader.flatten().map(drop).ok_or_else(|| "there is no leader".to_owned())
+        leader
+            .flatten()
+            .map(drop)
+            .ok_or_else(|| "there is no leader".to_owned())
     }
 }
 
@@ -62,8 +68,10 @@ impl Subject for Writes {
             world.note(&format_args!("p{peer:02}: add route {name}"));
             let when = json!({ "host": format!("{name}.test") });
             let route = json!({ "priority": 1 + self.count, "when": when, "then": { "pool": "web" } });
-            let response =
-                world.peers.process(peer).map(|of| of.call("PUT", &format!("/api/v1/routes/{name}"), &route));
+            let response = world
+                .peers
+                .process(peer)
+                .map(|of| of.call("PUT", &format!("/api/v1/routes/{name}"), &route));
             self.pending.extend(response.map(|response| (name, response)));
         }
         let mut result = Ok(());
@@ -85,7 +93,14 @@ impl Subject for Writes {
     fn check(&self, world: &World<'_>) -> Result<(), String> {
         for (peer, process) in world.connected().filter(|_| world.phase == Phase::Healed) {
             let state = process.parts.context.state.load();
-            let has = |name: &&String| state.applied.catalog.routes().iter().any(|route| route.name.as_str() == *name);
+            let has = |name: &&String| {
+                state
+                    .applied
+                    .catalog
+                    .routes()
+                    .iter()
+                    .any(|route| route.name.as_str() == *name)
+            };
             if let Some(name) = self.confirmed.iter().find(|name| !has(name)) {
                 return Err(format!("p{peer:02} lacks the confirmed route {name}"));
             }
@@ -110,7 +125,10 @@ impl Subject for Plans {
         if let Some(peer) = world.is_due(6_000).then(|| world.pick_peer()).flatten() {
             world.note(&format_args!("p{peer:02}: move the node"));
             let body = json!({ "ignore_limits": true });
-            world.peers.process(peer).map(|process| process.call("POST", "/api/v1/nodes/moving/move", &body));
+            world
+                .peers
+                .process(peer)
+                .map(|process| process.call("POST", "/api/v1/nodes/moving/move", &body));
         }
         let journal = std::sync::Arc::clone(&world.peers.journal);
         let journal = lock(&journal);
@@ -123,7 +141,9 @@ impl Subject for Plans {
             });
             self.seen_at.push(world.peers.elapsed());
             if is_repeated && !again {
-                return Err(format!("p{peer:02} runs {action} of plan {plan} as if it were the first time"));
+                return Err(format!(
+                    "p{peer:02} runs {action} of plan {plan} as if it were the first time"
+                ));
             }
         }
         Ok(())

@@ -16,7 +16,9 @@ pub(super) struct Certificates {
 /// Returns the end of the certificate whose key a peer has, as the time at which it forgets the key.
 fn read_certificate(process: &Process) -> Option<u64> {
     let table = process.parts.certificates.secrets.table();
-    let (_, ordered) = table.with_prefix("certificate-").find(|(name, _)| !name.contains("import"))?;
+    let (_, ordered) = table
+        .with_prefix("certificate-")
+        .find(|(name, _)| !name.contains("import"))?;
     Some(ordered.expires_ms)
 }
 
@@ -61,11 +63,18 @@ impl Subject for Certificates {
         certificate.flatten().ok_or("there is no certificate")?;
         let now_ms = right_time_ms(world.peers.elapsed());
         for (peer, process) in world.connected() {
-            let certificate = process.parts.certificates.list().pop().ok_or("the catalog has no certificate")?;
+            let certificate = process
+                .parts
+                .certificates
+                .list()
+                .pop()
+                .ok_or("the catalog has no certificate")?;
             let expires_ms = certificate.status.issued.as_ref().map_or(0, |issued| issued.expires_ms);
             if certificate.next_order().1.max(now_ms) >= expires_ms {
                 let status = json!(certificate.status);
-                return Err(format!("at {now_ms}, p{peer:02} expects no order before the expiry: {status}"));
+                return Err(format!(
+                    "at {now_ms}, p{peer:02} expects no order before the expiry: {status}"
+                ));
             }
         }
         Ok(())

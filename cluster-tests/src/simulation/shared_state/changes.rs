@@ -63,15 +63,28 @@ impl Changes {
 
     fn must_lose(&self, position: usize, rules: &Rules<'_>) -> bool {
         let change = &self.0[position];
-        let known = || self.0.iter().enumerate().filter(|(at, other)| *at != position && rules.is_known(other));
-        if self.successors(position, rules).iter().any(|successor| rules.is_known(successor)) {
+        let known = || {
+            self.0
+                .iter()
+                .enumerate()
+                .filter(|(at, other)| *at != position && rules.is_known(other))
+        };
+        if self
+            .successors(position, rules)
+            .iter()
+            .any(|successor| rules.is_known(successor))
+        {
             return true;
         }
         if rules.removal_wins && change.value.is_none() {
             return false;
         }
         // Only a peer that shows no user can have seen the removal.
-        let stands = |at: usize| !self.0[at + 1..].iter().any(|later| later.value.is_some() && later.shown.is_none());
+        let stands = |at: usize| {
+            !self.0[at + 1..]
+                .iter()
+                .any(|later| later.value.is_some() && later.shown.is_none())
+        };
         if rules.removal_wins && known().any(|(at, other)| other.value.is_none() && stands(at)) {
             return true;
         }

@@ -66,7 +66,9 @@ impl Subject for Imports {
         let listed = world.agreed(listed_end_ms)?;
 
         if served != listed {
-            return Err(format!("the peers serve the certificate that ends at {served:?}, but list {listed:?}"));
+            return Err(format!(
+                "the peers serve the certificate that ends at {served:?}, but list {listed:?}"
+            ));
         }
         Ok(())
     }

@@ -36,12 +36,19 @@ struct Departure {
 }
 
 fn register(process: &Process, port: u16, ttl: &str) {
-    process.call("PUT", PATH, &json!({ "address": nodes::address(INSTANCE_NODE).ip(), "port": port, "ttl": ttl }));
+    process.call(
+        "PUT",
+        PATH,
+        &json!({ "address": nodes::address(INSTANCE_NODE).ip(), "port": port, "ttl": ttl }),
+    );
 }
 
 fn listed_ports(process: &Process) -> BTreeSet<u16> {
     let instances = process.enter(|parts| parts.discovery.instances());
-    instances.into_iter().filter_map(|instance| Some(instance.address?.port)).collect()
+    instances
+        .into_iter()
+        .filter_map(|instance| Some(instance.address?.port))
+        .collect()
 }
 
 impl Subject for Instances {
@@ -58,8 +65,13 @@ impl Subject for Instances {
         if let Some(peer) = world.is_due(2_000).then(|| world.pick_peer()).flatten() {
             self.last_port = self.last_port.max(LIVING) + 1;
             world.note(&format_args!("p{peer:02}: register {}", self.last_port));
-            world.peers.process(peer).iter().for_each(|process| register(process, self.last_port, "1h"));
-            self.staying.push((self.last_port, now + random_time(&mut world.rng, STAY_MS)));
+            world
+                .peers
+                .process(peer)
+                .iter()
+                .for_each(|process| register(process, self.last_port, "1h"));
+            self.staying
+                .push((self.last_port, now + random_time(&mut world.rng, STAY_MS)));
         }
         if let Some(index) = self.staying.iter().position(|(_, at)| *at <= now)
             && let Some(peer) = world.pick_peer()
@@ -70,17 +82,21 @@ impl Subject for Instances {
             let process = world.peers.process(peer);
             // If the peer has not seen the registration, the clocks decide.
             let must_win = !world.faults.has_set_clock || process.is_some_and(|of| listed_ports(of).contains(&port));
-            let response = process.map(|process| process.call("DELETE", &path, &Value::Null)).filter(|_| must_win);
-            self.leaving.extend(response.map(|response| (Departure { port, peer, at: now }, response)));
+            let response = process
+                .map(|process| process.call("DELETE", &path, &Value::Null))
+                .filter(|_| must_win);
+            self.leaving
+                .extend(response.map(|response| (Departure { port, peer, at: now }, response)));
         }
-        self.leaving.retain_mut(|(departure, response)| match response.try_recv() {
-            Ok((status, body)) => {
-                world.note(&format_args!("{departure:?}: {status}, removed: {}", body["removed"]));
-                self.left.extend((body["removed"] == true).then_some(*departure));
-                false
-            }
-            Err(error) => error == TryRecvError::Empty,
-        });
+        self.leaving
+            .retain_mut(|(departure, response)| match response.try_recv() {
+                Ok((status, body)) => {
+                    world.note(&format_args!("{departure:?}: {status}, removed: {}", body["removed"]));
+                    self.left.extend((body["removed"] == true).then_some(*departure));
+                    false
+                }
+                Err(error) => error == TryRecvError::Empty,
+            });
         Ok(())
     }
 

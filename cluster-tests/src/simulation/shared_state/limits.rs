@@ -31,12 +31,21 @@ impl Subject for RateLimit {
             parts.context.view.load().routes().entries().iter().any(|entry| {
                 let scope = CounterScope::Route(entry.name_hash());
                 let limit = entry.route.then.rate_limit.as_ref();
-                limit.is_some_and(|limit| parts.limits.limiter.pass(scope, limit, LimitKey::All, sys::now()).is_err())
+                limit.is_some_and(|limit| {
+                    parts
+                        .limits
+                        .limiter
+                        .pass(scope, limit, LimitKey::All, sys::now())
+                        .is_err()
+                })
             })
         });
         self.rejected += u32::from(is_rejected);
         match self.rejected > REJECTED_MAX {
-            true => Err(format!("{} requests below the limit were rejected, the last by p{holder:02}", self.rejected)),
+            true => Err(format!(
+                "{} requests below the limit were rejected, the last by p{holder:02}",
+                self.rejected
+            )),
             false => Ok(()),
         }
     }
@@ -57,7 +66,9 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn new(world: &World<'_>) -> Self {
-        let list = Self { client: Ipv4Addr::new(198, 18, 0, 1) };
+        let list = Self {
+            client: Ipv4Addr::new(198, 18, 0, 1),
+        };
         list.write(world);
         list
     }
@@ -85,7 +96,10 @@ impl Subject for List {
 
     fn check(&self, world: &World<'_>) -> Result<(), String> {
         let (name, client) = ("blocked".parse().expect("the name is valid"), IpAddr::from(self.client));
-        match world.serving().find(|(_, of)| !of.parts.context.view.load().client_lists().contains(&name, client)) {
+        match world
+            .serving()
+            .find(|(_, of)| !of.parts.context.view.load().client_lists().contains(&name, client))
+        {
             Some((peer, _)) => Err(format!("p{peer:02} lacks {client}")),
             None => Ok(()),
         }

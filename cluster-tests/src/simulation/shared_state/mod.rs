@@ -136,11 +136,21 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
     let witness = Some(plan.peers - 1).filter(|_| plan.peers > 2 && rng.below(2) == 0);
     let peers = Peers::new(setup(plan.peers, witness), NODES, &mut rng);
     let faults = FaultInjector::new(Rng::from_seed(rng.bits()), true);
-    let mut world = World { peers, faults, phase: Phase::Healed, rng, trace };
-    witness.iter().for_each(|witness| world.note(&format_args!("-- p{witness:02} is a witness")));
+    let mut world = World {
+        peers,
+        faults,
+        phase: Phase::Healed,
+        rng,
+        trace,
+    };
+    witness
+        .iter()
+        .for_each(|witness| world.note(&format_args!("-- p{witness:02} is a witness")));
     let subjects: Vec<Box<dyn Subject>> = vec![
         Box::new(registers::Registers::new(registers::Kind::Users)),
-        Box::new(registers::Registers::new(registers::Kind::Bans { are_short: world.rng.below(2) == 0 })),
+        Box::new(registers::Registers::new(registers::Kind::Bans {
+            are_short: world.rng.below(2) == 0,
+        })),
         Box::new(registers::Registers::new(registers::Kind::Maintenance)),
         Box::<instances::Instances>::default(),
         Box::<limits::RateLimit>::default(),
@@ -154,14 +164,22 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::<catalog::Plans>::default(),
     ];
     (0..plan.peers).for_each(|peer| world.peers.start(peer));
-    let mut run = Run { world, subjects, violations: BTreeMap::new() };
+    let mut run = Run {
+        world,
+        subjects,
+        violations: BTreeMap::new(),
+    };
     run.settle();
     let (end, mut agreed_max) = (run.world.peers.elapsed() + plan.duration, Duration::ZERO);
     while run.violations.is_empty() && run.world.peers.elapsed() < end {
         agreed_max = agreed_max.max(run.round());
     }
     if !run.violations.is_empty() {
-        let lines: Vec<String> = run.violations.iter().map(|(subject, why)| format!("\n{subject}: {why}")).collect();
+        let lines: Vec<String> = run
+            .violations
+            .iter()
+            .map(|(subject, why)| format!("\n{subject}: {why}"))
+            .collect();
         return Err(Violation(lines.concat()));
     }
     let World { peers, trace, .. } = run.world;
@@ -173,15 +191,29 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
 impl Run<'_> {
     /// Runs a round, and returns the time that the peers needed to agree after its faults.
     fn round(&mut self) -> Duration {
-        self.subjects.iter_mut().for_each(|subject| subject.begin_round(&mut self.world));
+        self.subjects
+            .iter_mut()
+            .for_each(|subject| subject.begin_round(&mut self.world));
         self.world.phase = Phase::Faults;
         let time = random_time(&mut self.world.rng, FAULTS_MS);
         self.run_for(time);
-        let World { peers, faults, trace, phase, .. } = &mut self.world;
+        let World {
+            peers,
+            faults,
+            trace,
+            phase,
+            ..
+        } = &mut self.world;
         faults.clear(peers, trace);
         *phase = Phase::LastingFaults;
         self.wait_for_agreement();
-        let World { peers, faults, trace, phase, .. } = &mut self.world;
+        let World {
+            peers,
+            faults,
+            trace,
+            phase,
+            ..
+        } = &mut self.world;
         faults.clear_all(peers, trace);
         *phase = Phase::Healed;
         let agreed = self.settle();
@@ -202,7 +234,8 @@ impl Run<'_> {
         self.run_for(SAVED_WITHIN);
         // A change that a peer has kept from the others may have turned up meanwhile.
         self.wait_for_agreement();
-        self.violations.extend(self.world.peers.restarted_part().map(|restarted| ("parts", restarted)));
+        self.violations
+            .extend(self.world.peers.restarted_part().map(|restarted| ("parts", restarted)));
         agreed
     }
 
@@ -211,12 +244,20 @@ impl Run<'_> {
         loop {
             (0..STEPS_PER_CHECK / STEPS_PER_TURN).for_each(|_| self.turn());
             let took = self.world.peers.elapsed() - began;
-            let open = self.subjects.iter().filter(|subject| !self.violations.contains_key(subject.name()));
-            let wrong: Vec<_> = open.filter_map(|of| Some((of.name(), of.check(&self.world).err()?))).collect();
+            let open = self
+                .subjects
+                .iter()
+                .filter(|subject| !self.violations.contains_key(subject.name()));
+            let wrong: Vec<_> = open
+                .filter_map(|of| Some((of.name(), of.check(&self.world).err()?)))
+                .collect();
             if wrong.is_empty() || took > AGREED_WITHIN {
                 let (phase, at) = (self.world.phase, self.world.peers.elapsed().as_millis());
-                self.violations
-                    .extend(wrong.into_iter().map(|(name, why)| (name, format!("{phase:?} at {at}: {why}"))));
+                self.violations.extend(
+                    wrong
+                        .into_iter()
+                        .map(|(name, why)| (name, format!("{phase:?} at {at}: {why}"))),
+                );
                 return took;
             }
         }
@@ -224,8 +265,10 @@ impl Run<'_> {
 
     fn find_problem(&self) -> Option<String> {
         self.world.connected().find_map(|(peer, process)| {
-            let (_, problems) =
-                process.call("GET", "/api/v1/problems", &Value::Null).try_recv().expect("it is at hand");
+            let (_, problems) = process
+                .call("GET", "/api/v1/problems", &Value::Null)
+                .try_recv()
+                .expect("it is at hand");
             let problems = problems["items"].as_array().expect("the response is a list");
             let problem = problems.iter().find(|problem| problem["severity"] != "notice")?;
             Some(format!("p{peer:02} reports: {}", problem["message"]))
@@ -235,11 +278,14 @@ impl Run<'_> {
     /// Pauses all peers at once, as a busy host does. That must change no role.
     fn pause_all(&mut self) {
         let roles = |World { peers, .. }: &World<'_>| {
-            let term = peers.process(0).map(|process| process.parts.context.state.load().election.term);
+            let term = peers
+                .process(0)
+                .map(|process| process.parts.context.state.load().election.term);
             (term, peers.segment.holders(peers.now()))
         };
         let (before, time) = (roles(&self.world), random_time(&mut self.world.rng, PAUSE_MS));
-        self.world.note(&format_args!("-- all peers starved for {} ms", time.as_millis()));
+        self.world
+            .note(&format_args!("-- all peers starved for {} ms", time.as_millis()));
         (0..self.world.peers.count()).for_each(|peer| self.world.peers.starve(peer));
         self.run_for(time);
         for peer in 0..self.world.peers.count() {
@@ -249,7 +295,10 @@ impl Run<'_> {
         self.run_for(Duration::from_secs(2));
         let after = roles(&self.world);
         if after != before {
-            self.violations.insert("pause", format!("the term and the holders changed from {before:?} to {after:?}"));
+            self.violations.insert(
+                "pause",
+                format!("the term and the holders changed from {before:?} to {after:?}"),
+            );
         }
     }
 
@@ -262,7 +311,13 @@ impl Run<'_> {
 
     fn turn(&mut self) {
         for _ in 0..STEPS_PER_TURN {
-            let World { peers, faults, trace, phase, .. } = &mut self.world;
+            let World {
+                peers,
+                faults,
+                trace,
+                phase,
+                ..
+            } = &mut self.world;
             if *phase == Phase::Faults {
                 faults.tick(peers, trace);
             }
@@ -271,7 +326,9 @@ impl Run<'_> {
         for subject in &mut self.subjects {
             if let Err(why) = subject.act(&mut self.world) {
                 let at = self.world.peers.elapsed().as_millis();
-                self.violations.entry(subject.name()).or_insert_with(|| format!("at {at}: {why}"));
+                self.violations
+                    .entry(subject.name())
+                    .or_insert_with(|| format!("at {at}: {why}"));
             }
         }
     }
@@ -280,11 +337,17 @@ impl Run<'_> {
 fn setup(peers: usize, witness: Option<usize>) -> Setup {
     let electors: Vec<String> = (0..peers).map(|peer| peer_id(peer).to_string()).collect();
     let server = |number| {
-        format!("[[server]]\nid = \"s{number}\"\nregion = \"default\"\naddress = \"{}\"\n", nodes::address(number))
+        format!(
+            "[[server]]\nid = \"s{number}\"\nregion = \"default\"\naddress = \"{}\"\n",
+            nodes::address(number)
+        )
     };
     let servers: String = (FIRST_SERVER..NODES).map(server).collect();
-    let (web, first_server, authority) =
-        (pool_with_nodes("web", 0..INSTANCE_NODE), nodes::address(FIRST_SERVER), authority::URL);
+    let (web, first_server, authority) = (
+        pool_with_nodes("web", 0..INSTANCE_NODE),
+        nodes::address(FIRST_SERVER),
+        authority::URL,
+    );
     let common = format!(
         r#"{web}{servers}
         [[pool]]
@@ -330,5 +393,12 @@ fn setup(peers: usize, witness: Option<usize>) -> Setup {
         address = "10.2.0.1/24"
         "#;
     let (cluster, serving) = (format!("electors = {electors:?}"), serving.to_owned());
-    Setup { peers, cluster, common, serving, witness, ..Setup::default() }
+    Setup {
+        peers,
+        cluster,
+        common,
+        serving,
+        witness,
+        ..Setup::default()
+    }
 }

@@ -51,8 +51,16 @@ impl Kind {
             }
             Self::Maintenance => {
                 let (request, routes) = ((key.as_bytes(), [192, 0, 2, 1].into()), RouteDecision::default());
-                process.enter(|parts| parts.context.maintenance.time_left_ms(request, &routes, sys::wall_now_ms))?;
-                let (_, list) = process.call("GET", "/api/v1/maintenance", &Value::Null).try_recv().ok()?;
+                process.enter(|parts| {
+                    parts
+                        .context
+                        .maintenance
+                        .time_left_ms(request, &routes, sys::wall_now_ms)
+                })?;
+                let (_, list) = process
+                    .call("GET", "/api/v1/maintenance", &Value::Null)
+                    .try_recv()
+                    .ok()?;
                 let listed = list["items"].as_array()?.iter().find(|period| period["host"] == key);
                 let allowed = listed.and_then(|period| period["allow"][0].as_str()?.parse::<Ipv6Addr>().ok());
                 // No change has the number 0, so a refusal without a listed period is a wrong result.
@@ -95,12 +103,19 @@ pub(super) struct Registers {
 
 impl Registers {
     pub(super) fn new(kind: Kind) -> Self {
-        Self { kind, last_value: 0, changes: Default::default(), pending: Vec::new() }
+        Self {
+            kind,
+            last_value: 0,
+            changes: Default::default(),
+            pending: Vec::new(),
+        }
     }
 
     fn begin_change(&mut self, world: &mut World<'_>, peer: usize) {
         let (number, choice) = (world.rng.below(KEYS), world.rng.below(10));
-        let (Some(process), key) = (world.peers.process(peer), self.kind.key(number)) else { return };
+        let (Some(process), key) = (world.peers.process(peer), self.kind.key(number)) else {
+            return;
+        };
         let shown = self.kind.read(process, &key);
         self.last_value += 1;
         let value = match choice {
@@ -109,13 +124,30 @@ impl Registers {
             4 => shown.or(Some(self.last_value)),
             _ => Some(self.last_value),
         };
-        let members = process.parts.context.state.load().members.iter().filter_map(|of| peer_number(&of.id)).collect();
+        let members = process
+            .parts
+            .context
+            .state
+            .load()
+            .members
+            .iter()
+            .filter_map(|of| peer_number(&of.id))
+            .collect();
         let (began, changes) = (world.peers.elapsed(), &mut self.changes[number].0);
-        self.pending.push((number, changes.len(), self.kind.write(process, &key, value)));
+        self.pending
+            .push((number, changes.len(), self.kind.write(process, &key, value)));
         let clock_ms = world.peers.machine(peer).clock_ms(began);
         // The response to a ban names no other peer.
         let holders = if self.kind.is_ban() { vec![peer] } else { members };
-        changes.push(Change { value, peer, shown, began, ended: None, clock_ms, holders });
+        changes.push(Change {
+            value,
+            peer,
+            shown,
+            began,
+            ended: None,
+            clock_ms,
+            holders,
+        });
         world.note(&format_args!("p{peer:02}: change {key} from {shown:?} to {value:?}"));
     }
 }
@@ -133,18 +165,28 @@ impl Subject for Registers {
         if let Some(peer) = world.is_due(1_000).then(|| world.pick_peer()).flatten() {
             self.begin_change(world, peer);
         }
-        self.pending.retain_mut(|(number, position, response)| match response.try_recv() {
-            Ok((status, body)) => {
-                let change = &mut self.changes[*number].0[*position];
-                let unreached = body[if self.kind == Kind::Maintenance { "warnings" } else { "unreached" }].to_string();
-                let (key, peer, value) = (self.kind.key(*number), change.peer, change.value);
-                world.note(&format_args!("p{peer:02}: {key} to {value:?}: {status}, unreached: {unreached}"));
-                change.holders.retain(|peer| !unreached.contains(peer_id(*peer).as_str()));
-                change.ended = (status == 200).then(|| world.peers.elapsed());
-                false
-            }
-            Err(error) => error == TryRecvError::Empty,
-        });
+        self.pending
+            .retain_mut(|(number, position, response)| match response.try_recv() {
+                Ok((status, body)) => {
+                    let change = &mut self.changes[*number].0[*position];
+                    let unreached = body[if self.kind == Kind::Maintenance {
+                        "warnings"
+                    } else {
+                        "unreached"
+                    }]
+                    .to_string();
+                    let (key, peer, value) = (self.kind.key(*number), change.peer, change.value);
+                    world.note(&format_args!(
+                        "p{peer:02}: {key} to {value:?}: {status}, unreached: {unreached}"
+                    ));
+                    change
+                        .holders
+                        .retain(|peer| !unreached.contains(peer_id(*peer).as_str()));
+                    change.ended = (status == 200).then(|| world.peers.elapsed());
+                    false
+                }
+                Err(error) => error == TryRecvError::Empty,
+            });
         Ok(())
     }
 
@@ -167,7 +209,9 @@ impl Subject for Registers {
         }
         for (number, changes) in self.changes.iter().enumerate() {
             let key = self.kind.key(number);
-            let value = world.agreed(|process| self.kind.read(process, &key)).map_err(|why| format!("{key}: {why}"))?;
+            let value = world
+                .agreed(|process| self.kind.read(process, &key))
+                .map_err(|why| format!("{key}: {why}"))?;
             if let Some(value) = value.filter(|value| !changes.allow(*value, &rules)) {
                 return Err(format!("{key} is {value:?} after these changes:{changes}"));
             }
@@ -177,12 +221,22 @@ impl Subject for Registers {
 
     fn begin_round(&mut self, world: &mut World<'_>) {
         for (number, changes) in self.changes.iter_mut().enumerate() {
-            let value = world.serving().next().and_then(|(_, process)| self.kind.read(process, &self.kind.key(number)));
+            let value = world
+                .serving()
+                .next()
+                .and_then(|(_, process)| self.kind.read(process, &self.kind.key(number)));
             let (ended, holders) = (world.peers.elapsed(), (0..world.peers.count()).collect());
             let began = ended.saturating_sub(Duration::from_millis(1));
             // No rule about clocks applies to it.
-            changes.0 =
-                vec![Change { value, peer: 0, shown: value, began, ended: Some(ended), clock_ms: u64::MAX, holders }];
+            changes.0 = vec![Change {
+                value,
+                peer: 0,
+                shown: value,
+                began,
+                ended: Some(ended),
+                clock_ms: u64::MAX,
+                holders,
+            }];
         }
     }
 }

@@ -20,13 +20,16 @@ impl Subject for Sessions {
         if world.phase != Phase::Healed {
             return Ok(());
         }
-        let new: Vec<Vec<u8>> =
-            world.serving().map(|(_, of)| of.parts.cookie_keys.load().sign(COOKIE).as_ref().to_vec()).collect();
+        let new: Vec<Vec<u8>> = world
+            .serving()
+            .map(|(_, of)| of.parts.cookie_keys.load().sign(COOKIE).as_ref().to_vec())
+            .collect();
         for (peer, process) in world.serving() {
             let keys = process.parts.cookie_keys.load();
-            for (signatures, which) in
-                [(&self.signatures, "an earlier session"), (&new, "new sessions of another peer")]
-            {
+            for (signatures, which) in [
+                (&self.signatures, "an earlier session"),
+                (&new, "new sessions of another peer"),
+            ] {
                 if !signatures.iter().all(|signature| keys.verify(COOKIE, signature)) {
                     return Err(format!("p{peer:02} refuses {which}"));
                 }
@@ -37,6 +40,7 @@ impl Subject for Sessions {
 
     fn begin_round(&mut self, world: &mut World<'_>) {
         let process = world.pick_peer().and_then(|peer| world.peers.process(peer));
-        self.signatures.extend(process.map(|of| of.parts.cookie_keys.load().sign(COOKIE).as_ref().to_vec()));
+        self.signatures
+            .extend(process.map(|of| of.parts.cookie_keys.load().sign(COOKIE).as_ref().to_vec()));
     }
 }

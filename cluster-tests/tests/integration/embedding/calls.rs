@@ -33,16 +33,26 @@ async fn with_backup(first: SocketAddr, backup: SocketAddr, lines: &str) -> Peer
     let pool = format!(
         "[[pool]]\nname = 'web'\nhealth = {{ type = 'none' }}\navoid_failing_nodes = false\nnode = {nodes}\n{lines}"
     );
-    Peer::builder("client").settings(pool).start().await.expect("the settings are valid")
+    Peer::builder("client")
+        .settings(pool)
+        .start()
+        .await
+        .expect("the settings are valid")
 }
 
 fn request(method: &str, path: &str, body: Body) -> Request<Body> {
-    Request::builder().method(method).uri(path).body(body).expect("the request is valid")
+    Request::builder()
+        .method(method)
+        .uri(path)
+        .body(body)
+        .expect("the request is valid")
 }
 
 /// Returns a body of this many parts with 1,000 bytes each, whose length is not known in advance.
 fn parts(count: usize) -> Body {
-    Body::from_stream(tokio_stream::iter((0..count).map(|_| Ok::<_, Infallible>(vec![b'a'; 1_000]))))
+    Body::from_stream(tokio_stream::iter(
+        (0..count).map(|_| Ok::<_, Infallible>(vec![b'a'; 1_000])),
+    ))
 }
 
 fn counting() -> Router {
@@ -63,11 +73,19 @@ async fn a_request_is_repeated_only_if_it_may_be_and_its_body_is_unread_or_kept(
             ("POST", Body::from("small"), (503, "")),
         ];
         for (method, body, (status, text)) in cases {
-            let response = send(&peer.pool("web").http(), request(method, "/", body)).await.unwrap();
+            let response = send(&peer.pool("web").http(), request(method, "/", body))
+                .await
+                .unwrap();
             assert_eq!(response, (status, text.to_owned()), "{method} {version}");
         }
         let peer = with_backup(ports::free(), counting, version).await;
-        assert_eq!(send(&peer.pool("web").http(), request("POST", "/", parts(500))).await.unwrap().1, "500000");
+        assert_eq!(
+            send(&peer.pool("web").http(), request("POST", "/", parts(500)))
+                .await
+                .unwrap()
+                .1,
+            "500000"
+        );
     }
 }
 
@@ -76,10 +94,21 @@ async fn a_request_whose_connection_breaks_reaches_another_node_only_if_it_is_id
     let closing = cluster_tests::tcp_server::start(|mut stream| io::Read::read(&mut stream, &mut [0; 1_024]).map(drop));
     let peer = with_backup(closing, serve(counting()).await, "").await;
     let service = peer.pool("web").http();
-    assert_eq!(send(&service, request("PUT", "/", Body::from("small"))).await.unwrap().1, "5");
+    assert_eq!(
+        send(&service, request("PUT", "/", Body::from("small")))
+            .await
+            .unwrap()
+            .1,
+        "5"
+    );
     let peer = with_backup(closing, serve(counting()).await, "").await;
-    let error = send(&peer.pool("web").http(), request("POST", "/", Body::empty())).await.unwrap_err();
-    assert!(matches!(&error, CallError::Response { node, .. } if node.as_str() == "first"), "{error}");
+    let error = send(&peer.pool("web").http(), request("POST", "/", Body::empty()))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(&error, CallError::Response { node, .. } if node.as_str() == "first"),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,22 +133,48 @@ async fn the_response_timeout_begins_after_the_upload_and_a_failed_body_is_no_fa
         sleep(Duration::from_millis(1_200)).await;
         Ok::<_, Infallible>("part")
     });
-    assert_eq!(send(&service, request("POST", "/", Body::from_stream(slow))).await.unwrap().1, "8");
+    assert_eq!(
+        send(&service, request("POST", "/", Body::from_stream(slow)))
+            .await
+            .unwrap()
+            .1,
+        "8"
+    );
     let broken = Body::from_stream(tokio_stream::iter([Ok("part"), Err(io::Error::other("no more"))]));
     let error = send(&service, request("PUT", "/", broken)).await.unwrap_err();
     assert!(matches!(error, CallError::RequestBody(_)), "{error}");
-    let first = Arc::clone(&peer.handles().view.load().node(&"first".parse().unwrap()).unwrap().1.live);
+    let first = Arc::clone(
+        &peer
+            .handles()
+            .view
+            .load()
+            .node(&"first".parse().unwrap())
+            .unwrap()
+            .1
+            .live,
+    );
     assert_eq!(first.counts.finished_and_failed_requests(), (1, 0));
 
-    assert!(matches!(send(&service, request("POST", "/hang", Body::empty())).await, Err(CallError::Timeout(_))));
+    assert!(matches!(
+        send(&service, request("POST", "/hang", Body::empty())).await,
+        Err(CallError::Timeout(_))
+    ));
     assert_eq!(get(&service, "/hang").await, "0");
-    assert_eq!((first.counts.finished_and_failed_requests(), first.in_flight()), ((3, 2), 0));
+    assert_eq!(
+        (first.counts.finished_and_failed_requests(), first.in_flight()),
+        ((3, 2), 0)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_share_connections_and_have_the_host_of_the_program_or_of_the_node() {
     let app = Router::new().fallback(async |request: Request<Body>| {
-        format!("{:?} {} {:?}", request.version(), request.uri(), request.headers().get("host"))
+        format!(
+            "{:?} {} {:?}",
+            request.version(),
+            request.uri(),
+            request.headers().get("host")
+        )
     });
     let address = serve(app).await;
     let peer = with_backup(address, ports::free(), "").await;
@@ -149,10 +204,22 @@ async fn a_client_of_tonic_balances_each_call_and_receives_streams() {
     wait_for_nodes(&peer.pool("health"), 2, 0).await;
     let (mut client, mut seen) = (HealthClient::new(peer.pool("health").grpc()), BTreeSet::new());
     for _ in 0..1_000 {
-        seen.insert(client.check(HealthCheckRequest::default()).await.unwrap().get_ref().status);
+        seen.insert(
+            client
+                .check(HealthCheckRequest::default())
+                .await
+                .unwrap()
+                .get_ref()
+                .status,
+        );
     }
     assert_eq!(seen.len(), 2);
-    let unknown = client.check(HealthCheckRequest { service: "other".to_owned() }).await.unwrap_err();
+    let unknown = client
+        .check(HealthCheckRequest {
+            service: "other".to_owned(),
+        })
+        .await
+        .unwrap_err();
     assert_eq!(unknown.code(), tonic::Code::NotFound);
     let mut changes = client.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
     changes.next().await.unwrap().unwrap();
@@ -166,8 +233,11 @@ async fn a_client_of_tonic_balances_each_call_and_receives_streams() {
 async fn a_session_stays_at_its_node_and_only_those_of_a_removed_node_move() {
     let peer = Peer::builder("alone").start().await.unwrap();
     let pool = peer.pool("stock");
-    let mut kept =
-        vec![offer(&peer, "stock", "a").await, offer(&peer, "stock", "b").await, offer(&peer, "stock", "c").await];
+    let mut kept = vec![
+        offer(&peer, "stock", "a").await,
+        offer(&peer, "stock", "b").await,
+        offer(&peer, "stock", "c").await,
+    ];
     wait_for_nodes(&pool, 3, 0).await;
     let homes = async || {
         let mut homes = Vec::new();
@@ -180,15 +250,28 @@ async fn a_session_stays_at_its_node_and_only_those_of_a_removed_node_move() {
     assert_eq!((BTreeSet::from_iter(&before).len(), &homes().await), (3, &before));
     kept.pop();
     wait_for_nodes(&pool, 2, 0).await;
-    assert!(homes().await.iter().zip(&before).all(|(now, before)| (now == before) == (before != "c")));
+    assert!(
+        homes()
+            .await
+            .iter()
+            .zip(&before)
+            .all(|(now, before)| (now == before) == (before != "c"))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_fails_its_calls_is_excluded() {
-    let (peer, failed) = (Peer::builder("alone").start().await.unwrap(), Arc::new(AtomicUsize::new(0)));
+    let (peer, failed) = (
+        Peer::builder("alone").start().await.unwrap(),
+        Arc::new(AtomicUsize::new(0)),
+    );
     let counter = Arc::clone(&failed);
-    let failing = Router::new()
-        .fallback(async move || (StatusCode::INTERNAL_SERVER_ERROR, counter.fetch_add(1, SeqCst).to_string()));
+    let failing = Router::new().fallback(async move || {
+        (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            counter.fetch_add(1, SeqCst).to_string(),
+        )
+    });
     let bad = peer.register("stock", serve(failing).await.port()).await.unwrap();
     let _good = [offer(&peer, "stock", "a").await, offer(&peer, "stock", "b").await];
     let pool = peer.pool("stock");
@@ -200,7 +283,10 @@ async fn a_node_that_fails_its_calls_is_excluded() {
         }
     });
     let view = &peer.handles().view;
-    wait_until("the exclusion", || view.load().node(bad.id()).unwrap().1.live.is_excluded()).await;
+    wait_until("the exclusion", || {
+        view.load().node(bad.id()).unwrap().1.live.is_excluded()
+    })
+    .await;
     assert!(failed.load(SeqCst) > 0);
 }
 
@@ -208,7 +294,10 @@ async fn a_node_that_fails_its_calls_is_excluded() {
 async fn a_picked_node_counts_until_its_stream_ends_and_a_loop_over_failed_nodes_needs_no_pause() {
     let peer = with_backup(ports::free(), serve(counting()).await, "").await;
     let pool = peer.pool("web");
-    assert!(matches!(pool.pick().await.unwrap().connect().await, Err(CallError::Connect { .. })));
+    assert!(matches!(
+        pool.pick().await.unwrap().connect().await,
+        Err(CallError::Connect { .. })
+    ));
     let node = pool.pick().await.unwrap();
     let live = Arc::clone(&peer.handles().view.load().node(node.id()).unwrap().1.live);
     let (mut stream, mut response) = (node.connect().await.unwrap(), String::new());
@@ -218,7 +307,10 @@ async fn a_picked_node_counts_until_its_stream_ends_and_a_loop_over_failed_nodes
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
     stream.read_to_string(&mut response).await.unwrap();
     assert!(response.starts_with("HTTP/1.0 200"), "{response}");
-    assert_eq!((live.in_flight(), live.counts.finished_and_failed_requests()), (1, (1, 0)));
+    assert_eq!(
+        (live.in_flight(), live.counts.finished_and_failed_requests()),
+        (1, (1, 0))
+    );
     drop(stream);
     assert_eq!(live.in_flight(), 0);
 
@@ -253,7 +345,10 @@ async fn calls_avoid_a_frozen_service_and_those_that_may_be_repeated_leave_it() 
         }
         wait_until("the suspicion", || live.is_silent()).await;
         for _ in 0..20 {
-            assert_eq!(send(&service, request(method, "/", Body::empty())).await.unwrap().1, "working");
+            assert_eq!(
+                send(&service, request(method, "/", Body::empty())).await.unwrap().1,
+                "working"
+            );
         }
         if method == "POST" {
             assert!(waiting.iter().any(|call| !call.is_finished()));

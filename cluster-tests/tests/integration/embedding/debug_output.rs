@@ -23,7 +23,10 @@ async fn debug_output_is_short_and_has_no_secrets() {
     let settings = format!(
         "[[pool]]\nname = 'mqtt'\nnodes = ['{broker}']\nhealth = {{ type = 'mqtt', user = 'a', password = '{SECRET}' }}"
     );
-    let sources = SettingsSources { environment: [("TOKEN", SECRET)].into_iter().collect(), ..Default::default() };
+    let sources = SettingsSources {
+        environment: [("TOKEN", SECRET)].into_iter().collect(),
+        ..Default::default()
+    };
     assert_short_and_without_secret(&sources);
 
     let folder = tempfile::tempdir().unwrap();

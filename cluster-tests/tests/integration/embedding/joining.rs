@@ -18,7 +18,10 @@ use super::{address_of, builder, get, offer, serve, wait_for_nodes, wait_until};
 const WAN: &str = "cluster.preset = \"wan\"\n";
 
 pub(super) fn call_api(peer: &Peer, request: &Request<'_>) -> ApiResponse {
-    let api = Api { address: peer.api_address().expect("the peer has an API"), namespace: None };
+    let api = Api {
+        address: peer.api_address().expect("the peer has an API"),
+        namespace: None,
+    };
     block_in_place(|| api.request(request, WAIT_TIMEOUT)).expect("the API responds")
 }
 
@@ -32,8 +35,14 @@ async fn peers_without_data_folders_call_each_other_and_say_that_they_have_no_le
     let second = builder("second", &[&first]).start().await.unwrap();
     for peer in [&first, &second] {
         let warnings: Vec<String> = peer.warnings().iter().map(ToString::to_string).collect();
-        assert!(matches!(&warnings[..], [only] if only.contains("no leader and no catalog")), "{warnings:?}");
-        assert_eq!((peer.api_address(), peer.api_router().err()), (None, Some(NoUsersError)));
+        assert!(
+            matches!(&warnings[..], [only] if only.contains("no leader and no catalog")),
+            "{warnings:?}"
+        );
+        assert_eq!(
+            (peer.api_address(), peer.api_router().err()),
+            (None, Some(NoUsersError))
+        );
     }
     let _registration = offer(&first, "stock", "first").await;
     assert_eq!(get(&second.pool("stock").http(), "/").await, "first");
@@ -45,19 +54,38 @@ async fn a_transient_peer_does_not_count_for_expect_never_votes_and_takes_the_pr
     let folder = tempfile::tempdir().unwrap();
     let ordinary = |id: &str, seeds: &[&Peer]| {
         let settings = format!("{WAN}cluster.expect = 2\npeer.announce = \"0s\"");
-        builder(id, seeds).data_dir(folder.path().join(id)).api("127.0.0.1:0").settings(settings).start()
+        builder(id, seeds)
+            .data_dir(folder.path().join(id))
+            .api("127.0.0.1:0")
+            .settings(settings)
+            .start()
     };
     let first = ordinary("first", &[]).await.unwrap();
     let replica = builder("a-replica", &[&first]).start().await.unwrap();
-    assert_eq!((replica.handles().cluster.as_ref().unwrap().preset, replica.warnings()), (Preset::Wan, &[][..]));
+    assert_eq!(
+        (replica.handles().cluster.as_ref().unwrap().preset, replica.warnings()),
+        (Preset::Wan, &[][..])
+    );
     let _second = ordinary("second", &[&first]).await.unwrap();
     wait_for_catalog(&replica).await;
-    assert_eq!(replica.handles().election_status().electors.as_ref().unwrap().to_string(), "first,second");
+    assert_eq!(
+        replica
+            .handles()
+            .election_status()
+            .electors
+            .as_ref()
+            .unwrap()
+            .to_string(),
+        "first,second"
+    );
 
     wait_for_catalog(&first).await;
     let api = first.api_address().unwrap().to_string();
     let added = block_in_place(|| evenkeel(&["electors", "add", "a-replica", "--api", &api], &[]));
-    assert!(!added.status.success() && added.err.contains("has no data folder"), "{added:?}");
+    assert!(
+        !added.status.success() && added.err.contains("has no data folder"),
+        "{added:?}"
+    );
     let shown = call_api(&first, &Request::get("/api/v1/peers/a-replica")).json;
     assert_eq!((&shown["transient"], &shown["api"]), (&json!(true), &json!(null)));
 
@@ -68,7 +96,10 @@ async fn a_transient_peer_does_not_count_for_expect_never_votes_and_takes_the_pr
     assert_eq!(view.node(registration.id()).unwrap().1.observation.checks_total, 0);
 
     assert!(replica.stop().await);
-    wait_until("the goodbye", || call_api(&first, &Request::get("/api/v1/peers/a-replica")).status == 404).await;
+    wait_until("the goodbye", || {
+        call_api(&first, &Request::get("/api/v1/peers/a-replica")).status == 404
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,23 +109,36 @@ async fn errors_of_the_start_say_what_to_do() {
     std::fs::write(&key_file, ClusterKey::generate().unwrap().to_text().as_bytes()).unwrap();
     let seed = builder("seed", &[]).start().await.unwrap();
     let cases = [
-        (builder("other", &[&seed]).key_file(&key_file), "give both the same key file"),
+        (
+            builder("other", &[&seed]).key_file(&key_file),
+            "give both the same key file",
+        ),
         (builder("seed", &[&seed]), "give each its own `peer.id`"),
         (Peer::builder("other").listen("0.0.0.0:0"), "need a cluster key"),
         (Peer::builder("other").seeds([address_of(&seed)]), "cluster.listen"),
         (builder("other", &[]).seeds(["10.0.0.1"]), "has no port"),
         (Peer::builder("Not an id"), "Peer::builder: peer.id"),
-        (Peer::builder("other").settings("[peer]\nregoin = \"eu\""), "settings line 2"),
+        (
+            Peer::builder("other").settings("[peer]\nregoin = \"eu\""),
+            "settings line 2",
+        ),
         (Peer::builder("other").api("0.0.0.0:0"), "no API user"),
     ];
     for (at, (builder, advice)) in cases.into_iter().enumerate() {
         let error = builder.start().await.unwrap_err();
-        let has_type =
-            if at < 2 { matches!(error, JoinError::Refused { .. }) } else { matches!(error, JoinError::Settings(_)) };
+        let has_type = if at < 2 {
+            matches!(error, JoinError::Refused { .. })
+        } else {
+            matches!(error, JoinError::Settings(_))
+        };
         assert!(has_type && error.to_string().contains(advice), "{error}");
     }
     let alone = builder("other", &[]).seeds([ports::free()]).start().await.unwrap();
-    assert!(alone.warnings()[0].message.starts_with("no seed has responded"), "{:?}", alone.warnings());
+    assert!(
+        alone.warnings()[0].message.starts_with("no seed has responded"),
+        "{:?}",
+        alone.warnings()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,7 +158,13 @@ async fn streams_and_calls_end_with_the_peer() {
     let rest: Vec<_> = timeout(WAIT_TIMEOUT, unread.collect()).await.unwrap();
     assert_eq!((rest.len(), rest.last()), (16, Some(&Ok(Vec::new()))));
     let events: Vec<_> = timeout(WAIT_TIMEOUT, events.collect()).await.unwrap();
-    assert!(matches!(events.last().unwrap().as_ref().unwrap().happened, EventKind::PeerStopped(_)), "{events:?}");
+    assert!(
+        matches!(
+            events.last().unwrap().as_ref().unwrap().happened,
+            EventKind::PeerStopped(_)
+        ),
+        "{events:?}"
+    );
     assert!(pool.nodes().next().await.is_none());
     assert!(matches!(pool.pick().await, Err(CallError::Stopped)));
 }
@@ -125,12 +175,17 @@ async fn a_program_serves_the_api_below_a_path_and_only_to_its_users() {
     let file = folder.path().join("token");
     let section = block_in_place(|| evenkeel(&["token", "ada", file.to_str().unwrap()], &[])).out;
     let peer = Peer::builder("alone").settings(section).start().await.unwrap();
-    let api =
-        Api { address: serve(Router::new().nest_service("/lb", peer.api_router().unwrap())).await, namespace: None };
+    let api = Api {
+        address: serve(Router::new().nest_service("/lb", peer.api_router().unwrap())).await,
+        namespace: None,
+    };
     let send = |request: &Request<'_>| block_in_place(|| api.request(request, WAIT_TIMEOUT)).unwrap();
     assert_eq!(send(&Request::get("/lb/api/v1/peers")).status, 401);
     let token = format!("Bearer {}", std::fs::read_to_string(file).unwrap().trim());
-    assert_eq!(send(&Request::get("/lb/api/v1/peers").field("Authorization", token)).json["items"][0]["id"], "alone");
+    assert_eq!(
+        send(&Request::get("/lb/api/v1/peers").field("Authorization", token)).json["items"][0]["id"],
+        "alone"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,24 +200,46 @@ async fn a_peer_without_listeners_is_sent_no_secrets() {
             .start()
     };
     let first = start("first", &[], listener).await.unwrap();
-    let _peers = [start("serving", &[&first], listener).await.unwrap(), start("calling", &[&first], "").await.unwrap()];
+    let _peers = [
+        start("serving", &[&first], listener).await.unwrap(),
+        start("calling", &[&first], "").await.unwrap(),
+    ];
     let line = "ada:$apr1$r31.....$HqJZimcKQFAMYayBlzkrA/";
-    let added = call_api(&first, &Request::write("POST", "/api/v1/site-users", json!({ "users": [line] })));
+    let added = call_api(
+        &first,
+        &Request::write("POST", "/api/v1/site-users", json!({ "users": [line] })),
+    );
     assert!(added.status < 300, "{added:?}");
     // Both peers save the entries that they get, and learn that the user has changed.
     let saved = |id: &str| {
-        let files = std::fs::read_dir(folder.path().join(id).join("secrets")).into_iter().flatten().flatten();
+        let files = std::fs::read_dir(folder.path().join(id).join("secrets"))
+            .into_iter()
+            .flatten()
+            .flatten();
         let of_user = files.filter(|file| file.file_name().to_string_lossy().starts_with("user"));
-        of_user.filter_map(|file| std::fs::read_to_string(file.path()).ok()).collect::<String>()
+        of_user
+            .filter_map(|file| std::fs::read_to_string(file.path()).ok())
+            .collect::<String>()
     };
-    wait_until("the entries", || !saved("serving").is_empty() && !saved("calling").is_empty()).await;
-    assert_eq!(["serving", "calling"].map(|id| saved(id).contains("$apr1$")), [true, false]);
+    wait_until("the entries", || {
+        !saved("serving").is_empty() && !saved("calling").is_empty()
+    })
+    .await;
+    assert_eq!(
+        ["serving", "calling"].map(|id| saved(id).contains("$apr1$")),
+        [true, false]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transient_peer_that_is_dropped_is_not_missed() {
     let folder = tempfile::tempdir().unwrap();
-    let seed = builder("seed", &[]).data_dir(folder.path()).api("127.0.0.1:0").start().await.unwrap();
+    let seed = builder("seed", &[])
+        .data_dir(folder.path())
+        .api("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
     let replica = builder("replica", &[&seed]).start().await.unwrap();
     let shown = || call_api(&seed, &Request::get("/api/v1/peers/replica")).json;
     wait_until("the replica", || shown()["transient"] == true).await;
@@ -174,5 +251,8 @@ async fn a_transient_peer_that_is_dropped_is_not_missed() {
 #[tokio::test]
 async fn an_error_that_ends_main_is_printed_as_its_text() {
     let error = Peer::builder("Upper").start().await.unwrap_err();
-    assert!(format!("{error:?}").contains("peer.id") && format!("{error:?}") == error.to_string(), "{error:?}");
+    assert!(
+        format!("{error:?}").contains("peer.id") && format!("{error:?}") == error.to_string(),
+        "{error:?}"
+    );
 }

@@ -23,11 +23,17 @@ use tokio_stream::StreamExt;
 
 /// Returns the builder of a peer on loopback, with these seeds.
 pub(crate) fn builder(id: &str, seeds: &[&Peer]) -> PeerBuilder {
-    Peer::builder(id).listen("127.0.0.1:0").seeds(seeds.iter().map(|seed| address_of(seed)))
+    Peer::builder(id)
+        .listen("127.0.0.1:0")
+        .seeds(seeds.iter().map(|seed| address_of(seed)))
 }
 
 pub(crate) fn address_of(peer: &Peer) -> SocketAddr {
-    peer.handles().cluster.as_ref().expect("the peer is in a cluster").advertise
+    peer.handles()
+        .cluster
+        .as_ref()
+        .expect("the peer is in a cluster")
+        .advertise
 }
 
 /// Serves HTTP/1.1 and HTTP/2 on a free port, until the test ends.
@@ -36,7 +42,10 @@ pub(crate) async fn serve(app: Router) -> SocketAddr {
     let address = listener.local_addr().expect("its address");
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (server, service) = (auto::Builder::new(TokioExecutor::new()), TowerToHyperService::new(app.clone()));
+            let (server, service) = (
+                auto::Builder::new(TokioExecutor::new()),
+                TowerToHyperService::new(app.clone()),
+            );
             tokio::spawn(async move { server.serve_connection(TokioIo::new(stream), service).await });
         }
     });
@@ -68,7 +77,9 @@ async fn wait_for_nodes(pool: &Pool, usable: usize, others: usize) -> Vec<PoolNo
         .filter_map(Result::ok)
         .filter(|nodes| (nodes.iter().filter(|node| node.is_usable).count(), nodes.len()) == (usable, usable + others));
     let found = timeout(WAIT_TIMEOUT, lists.next()).await;
-    found.unwrap_or_else(|_| panic!("no {usable} + {others} nodes")).expect("the peer runs")
+    found
+        .unwrap_or_else(|_| panic!("no {usable} + {others} nodes"))
+        .expect("the peer runs")
 }
 
 async fn wait_until(what: &str, holds: impl Fn() -> bool) {
@@ -77,5 +88,7 @@ async fn wait_until(what: &str, holds: impl Fn() -> bool) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(WAIT_TIMEOUT, polling).await.unwrap_or_else(|_| panic!("timeout while waiting for {what}"));
+    timeout(WAIT_TIMEOUT, polling)
+        .await
+        .unwrap_or_else(|_| panic!("timeout while waiting for {what}"));
 }

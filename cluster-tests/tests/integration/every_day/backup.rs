@@ -38,17 +38,35 @@ impl Machine {
 #[test]
 fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_back() {
     let node = TestNode::start("wiki");
-    let site =
-        format!("[[site]]\nhost = 'wiki.test'\nnodes = ['{}']\nhttps = true\nlogin.users = '*'\n", node.address());
-    let (old, new) =
-        (Machine::start(&format!("{PORTS}{site}")), Machine::start(&format!("catalog.follow_file = false\n{PORTS}")));
+    let site = format!(
+        "[[site]]\nhost = 'wiki.test'\nnodes = ['{}']\nhttps = true\nlogin.users = '*'\n",
+        node.address()
+    );
+    let (old, new) = (
+        Machine::start(&format!("{PORTS}{site}")),
+        Machine::start(&format!("catalog.follow_file = false\n{PORTS}")),
+    );
     assert!(old.0.users(&["set", "ada"], "correct horse").status.success());
     output(&old.0, "bans add 203.0.113.0/24");
     let file = old.1.path().join("backup").display().to_string();
-    assert!(run(&old.0, &format!("backup {file}")).err.contains("only at the command socket"));
+    assert!(
+        run(&old.0, &format!("backup {file}"))
+            .err
+            .contains("only at the command socket")
+    );
     let piped = old.sudo("backup - --json");
-    assert!(piped.out.starts_with("evenkeel-backup-") && piped.out.lines().count() == 2, "{}", piped.err);
-    assert!(piped.err.starts_with(r#"{"file":"-","users":1,"certificates":0,"bans":1,"#), "{}", piped.err);
+    assert!(
+        piped.out.starts_with("evenkeel-backup-") && piped.out.lines().count() == 2,
+        "{}",
+        piped.err
+    );
+    assert!(
+        piped
+            .err
+            .starts_with(r#"{"file":"-","users":1,"certificates":0,"bans":1,"#),
+        "{}",
+        piped.err
+    );
     let saved = old.sudo(&format!("backup {file}")).out;
     for expected in ["1 user, 0 certificates and 1 ban", "private keys", "/evenkeel.toml\n"] {
         assert!(saved.contains(expected), "{saved}");
@@ -57,30 +75,61 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
     assert!(old.sudo(&format!("backup {file} --force")).status.success());
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
 
-    assert!(new.sudo(&format!("backup {file} --force")).err.contains("The catalog is empty"));
+    assert!(
+        new.sudo(&format!("backup {file} --force"))
+            .err
+            .contains("The catalog is empty")
+    );
     assert!(new.sudo("backup -").err.contains("The catalog is empty"));
-    assert!(Machine::start(PORTS).sudo(&format!("restore {file}")).err.contains("follows its settings file"));
+    assert!(
+        Machine::start(PORTS)
+            .sudo(&format!("restore {file}"))
+            .err
+            .contains("follows its settings file")
+    );
 
     let text = fs::read_to_string(&file).unwrap();
     for damaged in [&text[..text.len() - 9], &text.replace("wiki.test", "wika.test"), ""] {
         fs::write(format!("{file}.bad"), damaged).unwrap();
-        assert!(new.sudo(&format!("restore {file}.bad --yes")).err.contains("Nothing was changed"));
+        assert!(
+            new.sudo(&format!("restore {file}.bad --yes"))
+                .err
+                .contains("Nothing was changed")
+        );
     }
-    assert_eq!((new.status(ADA), new.0.json("/api/v1/site-users")["items"].to_string()), (404, "[]".to_owned()));
+    assert_eq!(
+        (new.status(ADA), new.0.json("/api/v1/site-users")["items"].to_string()),
+        (404, "[]".to_owned())
+    );
     let restored = new.sudo(&format!("restore {file}"));
-    assert!(restored.out.contains("+ users: ada\n+ bans: 1\n"), "{}{}", restored.out, restored.err);
-    assert_eq!([ADA, "", "X-Forwarded-For: 203.0.113.7\r\n"].map(|fields| new.status(fields)), [200, 401, 403]);
+    assert!(
+        restored.out.contains("+ users: ada\n+ bans: 1\n"),
+        "{}{}",
+        restored.out,
+        restored.err
+    );
+    assert_eq!(
+        [ADA, "", "X-Forwarded-For: 203.0.113.7\r\n"].map(|fields| new.status(fields)),
+        [200, 401, 403]
+    );
     assert!(new.sudo(&format!("restore {file}")).out.contains("No changes"));
 
     output(&new.0, "users remove ada");
     let asked = new.sudo(&format!("restore {file}"));
-    assert!(asked.out.contains("removed, and can log in again: ada") && asked.err.contains("--yes"), "{}", asked.out);
+    assert!(
+        asked.out.contains("removed, and can log in again: ada") && asked.err.contains("--yes"),
+        "{}",
+        asked.out
+    );
     assert_eq!(new.status(ADA), 401);
     assert!(new.sudo(&format!("restore {file} --yes")).status.success());
     assert_eq!(new.status(ADA), 200);
 
     let witness = Machine::start("catalog.follow_file = false\n[api]\nlisten = '127.0.0.1:0'\n");
     for line in [format!("backup {file}.new"), format!("restore {file}")] {
-        assert!(witness.sudo(&line).err.contains("keeps no users and certificates"), "{line}");
+        assert!(
+            witness.sudo(&line).err.contains("keeps no users and certificates"),
+            "{line}"
+        );
     }
 }

@@ -26,7 +26,10 @@ struct Seller {
 
 impl Seller {
     fn new() -> Self {
-        Self { authority: Authority::new(), folder: tempfile::tempdir().expect("a temporary folder") }
+        Self {
+            authority: Authority::new(),
+            folder: tempfile::tempdir().expect("a temporary folder"),
+        }
     }
 
     /// Writes a file, and returns its path.
@@ -73,20 +76,37 @@ fn an_imported_certificate_reaches_all_peers_and_can_be_replaced_and_removed() {
     let mut peers = loopback.start(&[program.as_path(); 2], &sections);
 
     output(&peers[0], &format!("certificates import {}", first.issue(&["a.test"])));
-    wait_until("the import", || peers.iter().all(|peer| first.is_served(peer, "https", "a.test")));
+    wait_until("the import", || {
+        peers.iter().all(|peer| first.is_served(peer, "https", "a.test"))
+    });
 
-    output(&peers[1], &format!("certificates import {}", second.issue(&["a.test", "*.a.test"])));
-    wait_until("the replacement", || peers.iter().all(|peer| second.is_served(peer, "https", "a.test")));
+    output(
+        &peers[1],
+        &format!("certificates import {}", second.issue(&["a.test", "*.a.test"])),
+    );
+    wait_until("the replacement", || {
+        peers.iter().all(|peer| second.is_served(peer, "https", "a.test"))
+    });
     let list = output(&peers[0], "certificates");
-    assert!(list.contains("a.test, *.a.test") && list.matches("it is imported").count() == 1, "{list}");
+    assert!(
+        list.contains("a.test, *.a.test") && list.matches("it is imported").count() == 1,
+        "{list}"
+    );
 
     for peer in &mut peers {
         peer.process().kill();
     }
     let peers = loopback.start(&[program.as_path(); 2], &sections);
-    assert!(second.is_served(&peers[1], "https", "www.a.test"), "the first client after a restart");
+    assert!(
+        second.is_served(&peers[1], "https", "www.a.test"),
+        "the first client after a restart"
+    );
 
-    assert!(run(&peers[0], "certificates remove www.a.test").err.contains("remove-import"));
+    assert!(
+        run(&peers[0], "certificates remove www.a.test")
+            .err
+            .contains("remove-import")
+    );
     output(&peers[0], "certificates remove-import A.test");
     wait_until("the removal", || !second.is_served(&peers[1], "https", "a.test"));
     assert!(!first.is_served(&peers[1], "https", "a.test"));
@@ -107,14 +127,27 @@ fn a_wrong_key_an_expired_certificate_or_another_file_is_refused_and_changes_not
     for (files, reason) in [
         (format!("{chain} {other_key}"), "does not belong to the certificate"),
         (chain, "there is no private key"),
-        (bad.write("foreign", foreign_chain), r#"of its issuer "an authority of a test""#),
-        (bad.write("expired", bad.authority.issue_for_days(&["a.test"], 0)), "has expired"),
-        (bad.write("early", expiring_certificate("a.test", 400 * DAY)), "not valid yet"),
+        (
+            bad.write("foreign", foreign_chain),
+            r#"of its issuer "an authority of a test""#,
+        ),
+        (
+            bad.write("expired", bad.authority.issue_for_days(&["a.test"], 0)),
+            "has expired",
+        ),
+        (
+            bad.write("early", expiring_certificate("a.test", 400 * DAY)),
+            "not valid yet",
+        ),
         (bad.write("text", "Thank you for your order"), "there is no certificate"),
         (bad.write("der", [0x30, 0x82, 0x01, 0xff]), "PEM file"),
     ] {
         let refused = run(&peer, &format!("certificates import {files}"));
-        assert!(refused.status.code() == Some(1) && refused.err.contains(reason), "{files}: {}", refused.err);
+        assert!(
+            refused.status.code() == Some(1) && refused.err.contains(reason),
+            "{files}: {}",
+            refused.err
+        );
         assert_eq!(output(&peer, "certificates"), before);
         assert!(good.is_served(&peer, "https", "a.test"));
     }
@@ -127,7 +160,13 @@ fn names_that_no_file_covers_get_the_certificates_of_the_cluster_unless_a_key_fo
     let only_files = listener("files", &format!("{file}, cluster_certificates = false"));
     let peer = start_peer(&(listener("mixed", &file) + &only_files));
 
-    output(&peer, &format!("certificates import {}", of_cluster.issue(&["other.test", "www.file.test"])));
+    output(
+        &peer,
+        &format!(
+            "certificates import {}",
+            of_cluster.issue(&["other.test", "www.file.test"])
+        ),
+    );
     wait_until("the import", || of_cluster.is_served(&peer, "mixed", "other.test"));
 
     assert!(of_file.is_served(&peer, "mixed", "www.file.test"));
@@ -144,7 +183,10 @@ fn an_import_ends_the_warning_about_a_site_without_a_certificate() {
     let peer = Peer::start_file(&format!("{PORTS}{plain}{}{site}", listener("https", &file)), &[]);
 
     let warns = || {
-        let problems = peer.get("/api/v1/problems").text().contains("no certificate for www.a.test");
+        let problems = peer
+            .get("/api/v1/problems")
+            .text()
+            .contains("no certificate for www.a.test");
         let explained = output(&peer, "explain https://www.a.test/ --listener https").contains("no certificate");
         [problems, explained]
     };
@@ -162,15 +204,30 @@ fn an_import_alerts_before_it_expires_and_an_expired_file_in_use_is_critical() {
     let peer = start_peer(&format!("{with_file}[alerts]\ndown_for = '1s'\n"));
     let severity = || -> Option<Value> {
         let problems = peer.json("/api/v1/problems");
-        let problem = problems["items"].as_array()?.iter().find(|problem| problem["code"] == "certificate_expired")?;
+        let problem = problems["items"]
+            .as_array()?
+            .iter()
+            .find(|problem| problem["code"] == "certificate_expired")?;
         Some(problem["severity"].clone())
     };
     wait_until("the problem", || severity() == Some("critical".into()));
 
-    output(&peer, &format!("certificates import {}", seller.write("new", expiring_certificate("a.test", 9 * DAY))));
+    output(
+        &peer,
+        &format!(
+            "certificates import {}",
+            seller.write("new", expiring_certificate("a.test", 9 * DAY))
+        ),
+    );
     wait_until("the end of the problem", || severity().is_none());
-    wait_until("the alert", || peer.get("/api/v1/alerts").text().contains("imported for a.test"));
-    assert!(peer.get("/metrics").text().contains("certificate_expiry_time_seconds{certificate=\"a.test\"}"));
+    wait_until("the alert", || {
+        peer.get("/api/v1/alerts").text().contains("imported for a.test")
+    });
+    assert!(
+        peer.get("/metrics")
+            .text()
+            .contains("certificate_expiry_time_seconds{certificate=\"a.test\"}")
+    );
 }
 
 #[test]
@@ -196,7 +253,12 @@ fn a_backup_restores_imported_certificates_but_not_removed_ones() {
     let saved = sudo(&folders[0], &["backup", &file]);
     assert!(saved.out.contains("1 certificate "), "{}{}", saved.out, saved.err);
     let restored = sudo(&folders[1], &["restore", &file, "--yes"]);
-    assert!(restored.out.contains("+ certificates: 1\n"), "{}{}", restored.out, restored.err);
+    assert!(
+        restored.out.contains("+ certificates: 1\n"),
+        "{}{}",
+        restored.out,
+        restored.err
+    );
 
     wait_until("the certificate", || seller.is_served(&new, "https", "kept.test"));
     assert!(!seller.is_served(&new, "https", "removed.test"));

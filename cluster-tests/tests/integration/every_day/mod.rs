@@ -26,7 +26,10 @@ fn start_three_peers(catalog: &str) -> (Loopback, Vec<Peer>) {
 
 /// Runs a command, whose words have no spaces, at a peer.
 fn run(peer: &Peer, line: &str) -> CommandOutput {
-    evenkeel(&Vec::from_iter(line.split(' ')), &[("EVENKEEL_API", &peer.api().to_string())])
+    evenkeel(
+        &Vec::from_iter(line.split(' ')),
+        &[("EVENKEEL_API", &peer.api().to_string())],
+    )
 }
 
 /// Returns the output of a command that has to succeed.

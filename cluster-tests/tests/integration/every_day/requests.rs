@@ -15,7 +15,10 @@ fn any_peer_names_the_cause_of_a_crash_a_slow_node_a_limit_and_a_login() {
     let nodes = TestNode::start_many(2);
     for node in &nodes {
         node.set_behavior("/crash?token=secret", Behavior::raw("", Then::Reset));
-        node.set_behavior("/cut", Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", Then::Close));
+        node.set_behavior(
+            "/cut",
+            Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", Then::Close),
+        );
         node.set_behavior("/slow", Behavior::delayed(2_300));
         node.set_behavior("/error", Behavior::status(500));
     }
@@ -30,9 +33,16 @@ fn any_peer_names_the_cause_of_a_crash_a_slow_node_a_limit_and_a_login() {
         nodes[1].address()
     ));
     let [first, second] = [0, 1].map(|peer| peers[peer].listener("web"));
-    let crash = get(first, "shop.test/crash?token=secret", "X-Forwarded-For: 203.0.113.7\r\n");
+    let crash = get(
+        first,
+        "shop.test/crash?token=secret",
+        "X-Forwarded-For: 203.0.113.7\r\n",
+    );
     let id = crash.field("evenkeel-request-id").unwrap();
-    assert_eq!((crash.status, crash.text().lines().last()), (502, Some(&*format!("Request id: {id}"))));
+    assert_eq!(
+        (crash.status, crash.text().lines().last()),
+        (502, Some(&*format!("Request id: {id}")))
+    );
     assert_eq!(get(second, "shop.test/slow", "").status, 200);
     assert_eq!(get(second, "shop.test/error", "").status, 500);
     assert!(
@@ -40,7 +50,10 @@ fn any_peer_names_the_cause_of_a_crash_a_slow_node_a_limit_and_a_login() {
             .request("GET /cut HTTP/1.1\r\nHost: shop.test\r\nX-Forwarded-Proto: https\r\n\r\n")
             .is_err()
     );
-    assert_eq!(get(first, "shop.test/admin", "Authorization: Basic YWRhOndyb25n\r\n").status, 401);
+    assert_eq!(
+        get(first, "shop.test/admin", "Authorization: Basic YWRhOndyb25n\r\n").status,
+        401
+    );
     assert_eq!(get(first, "shop.test/good", "").status, 200);
     let mut flood = RawClient::connect(first);
     for number in 0..2_500 {
@@ -65,20 +78,34 @@ fn any_peer_names_the_cause_of_a_crash_a_slow_node_a_limit_and_a_login() {
     let list = |filter: &str| -> Value {
         serde_json::from_str(&output(&peers[2], &format!("requests --json {filter}"))).unwrap()
     };
-    let paths =
-        |filter: &str| Value::from_iter(list(filter)["items"].as_array().unwrap().iter().map(|of| of["path"].clone()));
+    let paths = |filter: &str| {
+        Value::from_iter(
+            list(filter)["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|of| of["path"].clone()),
+        )
+    };
     assert_eq!(paths(id), json!(["/crash"]));
     assert_eq!(paths("--client 203.0.113.0/24"), json!(["/crash"]));
     assert_eq!(paths("--site SHOP.test --status 5xx"), json!(["/error", "/crash"]));
     assert_eq!(paths("--site wiki.test"), json!([]));
     assert!(output(&peers[2], "requests --site shop.tset").contains("Check the filter"));
     let slow = &list("--status 200")["items"][1];
-    assert!(slow["peer"] == "p2" && slow["attempts"][0]["wait_ms"].as_f64() >= Some(2_250.0), "{slow}");
+    assert!(
+        slow["peer"] == "p2" && slow["attempts"][0]["wait_ms"].as_f64() >= Some(2_250.0),
+        "{slow}"
+    );
     assert!(run(&peers[2], "requests --status 50x").err.contains("5xx"));
 
     let counters = peers[2].json("/api/v1/requests/counters")["items"].clone();
-    let of_site =
-        |peer: usize| json!([counters[peer]["sites"]["shop.test"], counters[peer]["site_errors"]["shop.test"]]);
+    let of_site = |peer: usize| {
+        json!([
+            counters[peer]["sites"]["shop.test"],
+            counters[peer]["site_errors"]["shop.test"]
+        ])
+    };
     assert_eq!([of_site(0), of_site(1)], [json!([2_504, 2]), json!([2, 1])]);
 }
 
@@ -88,8 +115,9 @@ fn each_new_request_is_followed_once_and_stays_text() {
     let spawn = Spawn::new("requests", &binary::evenkeel(), Signal::KILL);
     let to = peers[0].listener("web");
     assert_eq!(get(to, "shop.test/earlier", "").status, 404);
-    let mut follower =
-        spawn.args(["requests", "--follow", "--api", &peers[1].api().to_string()]).start(tempfile::tempdir().unwrap());
+    let mut follower = spawn
+        .args(["requests", "--follow", "--api", &peers[1].api().to_string()])
+        .start(tempfile::tempdir().unwrap());
     let mut wait_for =
         |text: &str| follower.wait_log(text, WAIT_TIMEOUT, |log| log.contains(text).then(|| log.to_owned()));
     wait_for("/earlier");
@@ -100,8 +128,14 @@ fn each_new_request_is_followed_once_and_stays_text() {
     wait_for("(unreadable)");
     get(to, "shop.test/last", "");
     let log = wait_for("/last");
-    assert!(log.matches("  id ").count() == 5 && !log.contains(['\u{1b}', '\u{9b}']), "{log}");
+    assert!(
+        log.matches("  id ").count() == 5 && !log.contains(['\u{1b}', '\u{9b}']),
+        "{log}"
+    );
     wait_until("the page", || peers[2].get("/ui/requests").text().contains("/last"));
     let page = peers[2].get("/ui/requests").text();
-    assert!(page.contains("/&lt;script&gt;alert(1)") && !page.contains("<script>"), "{page}");
+    assert!(
+        page.contains("/&lt;script&gt;alert(1)") && !page.contains("<script>"),
+        "{page}"
+    );
 }

@@ -45,10 +45,18 @@ fn describe(response: &Response, target: &str) -> BTreeMap<String, String> {
     }
     if target.ends_with("/fields") {
         let fields: BTreeMap<String, String> = serde_json::from_slice(&response.body).expect("the node sends JSON");
-        described.extend(fields.into_iter().map(|(name, value)| (format!("forwarded {name}"), value)));
+        described.extend(
+            fields
+                .into_iter()
+                .map(|(name, value)| (format!("forwarded {name}"), value)),
+        );
     } else if response.field("content-encoding").is_none() && !response.body.is_empty() {
         let (text, length) = (response.text(), response.body.len());
-        let body = if length > 100 { format!("{:?} of {length} bytes", &text[..20]) } else { format!("{text:?}") };
+        let body = if length > 100 {
+            format!("{:?} of {length} bytes", &text[..20])
+        } else {
+            format!("{text:?}")
+        };
         described.insert("body".into(), body);
     }
     described
@@ -81,15 +89,20 @@ fn start(name: &str, apps: &[WebApp; 3]) -> Running {
         example = example.node(&address, apps[kind].address());
     }
     if name == "nginx-app-with-api.toml" {
-        example = example.put("burst = 11", "burst = 11000").put("burst = 21", "burst = 21000");
+        example = example
+            .put("burst = 11", "burst = 11000")
+            .put("burst = 21", "burst = 21000");
     } else if name == "haproxy-app-with-api.toml" {
         example = example.put("burst = 20", "burst = 20000");
     }
     let Running { peer, machine } = example.start();
     for folder in ["/var/www/portal/static", "/var/www/shop/static", "/var/www/shop/media"] {
         if machine.path(folder).exists() {
-            fs::write(machine.path(folder).join("a.txt"), "a file that is long enough for gzip\n")
-                .expect("can write to the temporary folder");
+            fs::write(
+                machine.path(folder).join("a.txt"),
+                "a file that is long enough for gzip\n",
+            )
+            .expect("can write to the temporary folder");
         }
     }
     Running { peer, machine }
@@ -98,23 +111,34 @@ fn start(name: &str, apps: &[WebApp; 3]) -> Running {
 /// Sends the requests of a table to the peer with its example, and compares the responses and the access log.
 fn compare(name: &str, table: &str, apps: &[WebApp; 3]) {
     let Running { peer, machine } = start(name, apps);
-    let tls =
-        machine.authority.client(if name.contains("app-with-api") { "portal.example.com" } else { "shop.example.com" });
+    let tls = machine.authority.client(if name.contains("app-with-api") {
+        "portal.example.com"
+    } else {
+        "shop.example.com"
+    });
     let mut logged = Vec::new();
     for paragraph in table.split("\n\n") {
         let (requests, lines): (Vec<&str>, Vec<&str>) = paragraph.lines().partition(|line| line.starts_with("> "));
-        let pairs = lines.iter().map(|line| line.split_once(": ").expect("a name and a value"));
-        let (any, mut expected): (BTreeMap<String, String>, BTreeMap<String, String>) =
-            pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).partition(|(_, value)| value == "*");
+        let pairs = lines
+            .iter()
+            .map(|line| line.split_once(": ").expect("a name and a value"));
+        let (any, mut expected): (BTreeMap<String, String>, BTreeMap<String, String>) = pairs
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .partition(|(_, value)| value == "*");
         let is_logged = expected.remove("logged").is_some();
         for request in requests {
             let words: Vec<&str> = request.splitn(5, ' ').collect();
             let (listener, line) = (words[1], format!("{} {} HTTP/1.1", words[2], words[3]));
             let address = peer.listener(listener);
-            let mut client =
-                if listener == "https" { RawClient::connect_tls(address, &tls) } else { RawClient::connect(address) };
+            let mut client = if listener == "https" {
+                RawClient::connect_tls(address, &tls)
+            } else {
+                RawClient::connect(address)
+            };
             let field = words.get(4).map(|field| format!("{field}\r\n")).unwrap_or_default();
-            let response = client.request(format!("{line}\r\nHost: test\r\n{field}\r\n")).expect(request);
+            let response = client
+                .request(format!("{line}\r\nHost: test\r\n{field}\r\n"))
+                .expect(request);
             let mut found = describe(&response, words[3]);
             // A peer adds more headers for nodes than the other programs.
             found.retain(|name, _| {

@@ -31,12 +31,22 @@ const CONTINUING: [(&str, &str); 9] = [
 
 /// The pages whose examples need nothing but the files of the package. The others also need the pool `web`, which the
 /// first example of `routes.md` has.
-const WITH_SITES_ONLY: [&str; 6] = ["start.md", "cluster.md", "cluster-changes.md", "sites.md", "https.md", "login.md"];
+const WITH_SITES_ONLY: [&str; 6] = [
+    "start.md",
+    "cluster.md",
+    "cluster-changes.md",
+    "sites.md",
+    "https.md",
+    "login.md",
+];
 
 /// The beginnings of commands that are not run, each with the reason.
 const NOT_RUN: [(&str, &str); 8] = [
     ("evenkeel deploy", "it needs machines with an app; `every_day/` has it"),
-    ("evenkeel restore", "it needs the backup of another cluster; `packages/three_machines.rs` has it"),
+    (
+        "evenkeel restore",
+        "it needs the backup of another cluster; `packages/three_machines.rs` has it",
+    ),
     ("evenkeel leave", "it restarts the peer; `membership/` has it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
     ("evenkeel electors forget", "it needs machines that are lost"),
@@ -61,18 +71,36 @@ enum Step {
 fn steps(section: &str) -> Vec<Step> {
     let steps_of_block = |block: &str| match block.split_once('\n') {
         Some(("toml", example)) if !example.starts_with("# Cargo.toml") => vec![Step::Add(example.to_owned())],
-        Some(("console", lines)) => lines.replace("\\\n", "").lines().filter_map(command).map(Step::Run).collect(),
+        Some(("console", lines)) => lines
+            .replace("\\\n", "")
+            .lines()
+            .filter_map(command)
+            .map(Step::Run)
+            .collect(),
         _ => Vec::new(),
     };
-    section.split("```").skip(1).step_by(2).flat_map(steps_of_block).collect()
+    section
+        .split("```")
+        .skip(1)
+        .step_by(2)
+        .flat_map(steps_of_block)
+        .collect()
 }
 
 /// Returns the `evenkeel` command in a line of a terminal, without a comment or a pipe after it.
 fn command(line: &str) -> Option<String> {
-    let line = line.trim_start().strip_prefix("$ ")?.trim_start_matches("sudo ").trim_start_matches("-u evenkeel ");
+    let line = line
+        .trim_start()
+        .strip_prefix("$ ")?
+        .trim_start_matches("sudo ")
+        .trim_start_matches("-u evenkeel ");
     let line = line.split(" #").next()?.split('|').next()?.trim_end();
     let is_run = line.starts_with("evenkeel ") && !NOT_RUN.iter().any(|(start, _)| line.starts_with(start));
-    let consent = if ASKING.iter().any(|start| line.starts_with(start)) { " --yes" } else { "" };
+    let consent = if ASKING.iter().any(|start| line.starts_with(start)) {
+        " --yes"
+    } else {
+        ""
+    };
     is_run.then(|| format!("{line}{consent}"))
 }
 
@@ -114,7 +142,11 @@ fn follow_page(network: &Network, page: &str, text: &str) -> (usize, Vec<String>
             installation = install();
         }
         count += steps.len();
-        faults.extend(follow(&mut installation, &steps).err().map(|error| format!("{page}, \"{title}\": {error}")));
+        faults.extend(
+            follow(&mut installation, &steps)
+                .err()
+                .map(|error| format!("{page}, \"{title}\": {error}")),
+        );
     }
     (count, faults)
 }
@@ -147,9 +179,19 @@ fn each_example_starts_with_the_files_of_the_package_and_its_commands_succeed() 
         results.collect::<Vec<_>>()
     };
     let (counts, faults): (Vec<usize>, Vec<Vec<String>>) = thread::scope(|scope| {
-        let threads: Vec<_> = networks.iter().map(|network| scope.spawn(|| follow_pages(network))).collect();
-        threads.into_iter().flat_map(|thread| thread.join().expect("each peer starts")).unzip()
+        let threads: Vec<_> = networks
+            .iter()
+            .map(|network| scope.spawn(|| follow_pages(network)))
+            .collect();
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().expect("each peer starts"))
+            .unzip()
     });
     let (count, faults) = (counts.iter().sum::<usize>(), faults.concat());
-    assert!(count > 120 && faults.is_empty(), "{count} steps:\n{}", faults.join("\n"));
+    assert!(
+        count > 120 && faults.is_empty(),
+        "{count} steps:\n{}",
+        faults.join("\n")
+    );
 }

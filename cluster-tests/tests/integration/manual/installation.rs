@@ -52,7 +52,14 @@ impl<'n> Installation<'n> {
         // The certificate that the reader of https.md has bought.
         create_file(&root.path().join("blog.pem"));
 
-        Self { network, peers: Vec::new(), settings, catalog, is_applied: false, root }
+        Self {
+            network,
+            peers: Vec::new(),
+            settings,
+            catalog,
+            is_applied: false,
+            root,
+        }
     }
 
     /// Adds an example to the file that its first line names.
@@ -82,13 +89,20 @@ impl<'n> Installation<'n> {
     pub(super) fn wait_for_checks(&mut self) {
         wait_until("the first checks", || {
             let [nodes, problems] = ["nodes", "problems"].map(|list| {
-                let text = self.run(&format!("evenkeel api /api/v1/{list}")).expect("the API responds");
-                serde_json::from_str::<Value>(&text).expect("JSON")["items"].as_array().expect("a list").clone()
+                let text = self
+                    .run(&format!("evenkeel api /api/v1/{list}"))
+                    .expect("the API responds");
+                serde_json::from_str::<Value>(&text).expect("JSON")["items"]
+                    .as_array()
+                    .expect("a list")
+                    .clone()
             });
             // No peer checks the nodes of a private region that has none.
             let missing = problems.iter().filter(|problem| problem["code"] == "path_missing");
             let unreached: Vec<&Value> = missing.flat_map(|problem| problem["of"].as_array()).flatten().collect();
-            nodes.iter().all(|node| node["state"]["verdict"] != "unknown" || unreached.contains(&&node["id"]))
+            nodes
+                .iter()
+                .all(|node| node["state"]["verdict"] != "unknown" || unreached.contains(&&node["id"]))
         });
     }
 
@@ -102,7 +116,10 @@ impl<'n> Installation<'n> {
         let seed = |machine: usize| format!("10.0.0.{}:7940", machine + 1);
         let machines = (0..3).filter(|machine| text.contains(&seed(*machine))).count().max(1);
         for machine in 0..machines {
-            text = text.replace(&seed(machine), &format!("{}:7940", self.network.host(machine).address()));
+            text = text.replace(
+                &seed(machine),
+                &format!("{}:7940", self.network.host(machine).address()),
+            );
         }
         fs::write(self.path(SETTINGS), text).expect("can write the settings");
         self.run(&format!("evenkeel check {SETTINGS}"))?;
@@ -116,9 +133,14 @@ impl<'n> Installation<'n> {
     }
 
     fn spawn(&self, machine: usize) -> Process {
-        let (id, folder) = (format!("lb-{}", machine + 1), tempfile::tempdir().expect("a temporary folder"));
+        let (id, folder) = (
+            format!("lb-{}", machine + 1),
+            tempfile::tempdir().expect("a temporary folder"),
+        );
         let spawn = self.network.host(machine).spawn(&id, &binary::evenkeel(), Signal::KILL);
-        let spawn = spawn.env("EVENKEEL_PEER_ID", &id).env("RUNTIME_DIRECTORY", folder.path());
+        let spawn = spawn
+            .env("EVENKEEL_PEER_ID", &id)
+            .env("RUNTIME_DIRECTORY", folder.path());
         spawn.arg("run").arg("--config").arg(self.path(SETTINGS)).start(folder)
     }
 
@@ -126,16 +148,33 @@ impl<'n> Installation<'n> {
     /// Standard input is a password.
     pub(super) fn run(&mut self, line: &str) -> Result<String, String> {
         let mut input = tempfile::tempfile().expect("a temporary file");
-        input.write_all(b"correct horse battery\n").and_then(|()| input.rewind()).expect("can write the password");
+        input
+            .write_all(b"correct horse battery\n")
+            .and_then(|()| input.rewind())
+            .expect("can write the password");
         let mut shell = Command::new("/bin/sh");
-        shell.arg("-c").arg(self.localize(line)).current_dir(self.root.path()).stdin(input).env_clear();
-        shell.env("PATH", binary::evenkeel().parent().expect("a folder")).env("HOME", self.root.path());
+        shell
+            .arg("-c")
+            .arg(self.localize(line))
+            .current_dir(self.root.path())
+            .stdin(input)
+            .env_clear();
+        shell
+            .env("PATH", binary::evenkeel().parent().expect("a folder"))
+            .env("HOME", self.root.path());
         if let Some(peer) = self.peers.first_mut() {
-            shell.env("EVENKEEL_API", format!("unix:{}", peer.process().folder().join("commands.sock").display()));
+            shell.env(
+                "EVENKEEL_API",
+                format!("unix:{}", peer.process().folder().join("commands.sock").display()),
+            );
         }
         let output = self.network.host(0).within(|| shell.output()).expect("the shell runs");
         let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-        if output.status.success() { Ok(out) } else { Err(format!("`{line}`: {}\n{out}{err}", output.status)) }
+        if output.status.success() {
+            Ok(out)
+        } else {
+            Err(format!("`{line}`: {}\n{out}{err}", output.status))
+        }
     }
 
     fn path(&self, path: &str) -> PathBuf {
@@ -174,7 +213,10 @@ fn create_file(path: &Path) {
             write(&path.with_extension("key"), key.as_bytes());
         }
         Some((_, "mmdb")) => {
-            write(path, &fs::read(Path::new(SOURCE).join("src/core/geo/fixture.mmdb")).expect("a GeoIP file"));
+            write(
+                path,
+                &fs::read(Path::new(SOURCE).join("src/core/geo/fixture.mmdb")).expect("a GeoIP file"),
+            );
         }
         Some((_, "htpasswd")) => write(path, b"bob:$apr1$Xk3/a.9z$R2qgTpOjAvKnyOknwjnrf1\n"),
         Some((_, "url")) => write(path, b"http://127.0.0.1:8000/hook\n"),

@@ -17,18 +17,34 @@ use serde_json::Value;
 use crate::links::documents_below;
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-const CATALOG_SECTIONS: [&str; 9] =
-    ["site", "pool", "region", "server", "route", "failover", "alerts", "acme", "certificate"];
+const CATALOG_SECTIONS: [&str; 9] = [
+    "site",
+    "pool",
+    "region",
+    "server",
+    "route",
+    "failover",
+    "alerts",
+    "acme",
+    "certificate",
+];
 
 /// Errors of settings that are correct, but refer to a file on the reader's machine or to another part of the page.
-const EXPECTED_ERRORS: [&str; 4] =
-    ["there is no such file", "there is no such pool", "there is no such folder", "neither a listener nor a pool"];
+const EXPECTED_ERRORS: [&str; 4] = [
+    "there is no such file",
+    "there is no such pool",
+    "there is no such folder",
+    "neither a listener nor a pool",
+];
 
 /// Returns each page of the manual with its text.
 fn pages() -> Vec<(PathBuf, String)> {
     let mut files = Vec::new();
     documents_below(&Path::new(SOURCE).join("docs/manual"), &mut files);
-    files.into_iter().map(|file| (file.clone(), fs::read_to_string(file).expect("a page is text"))).collect()
+    files
+        .into_iter()
+        .map(|file| (file.clone(), fs::read_to_string(file).expect("a page is text")))
+        .collect()
 }
 
 fn toml_blocks(page: &str) -> impl Iterator<Item = &str> {
@@ -50,33 +66,57 @@ fn each_block_of_settings_is_valid_and_names_its_file() {
                 .lines()
                 .filter_map(|line| line.strip_prefix('[')?.trim_start_matches('[').split([']', '.']).next());
             for section in sections {
-                let name = if CATALOG_SECTIONS.contains(&section) { "# catalog.toml" } else { "# evenkeel.toml" };
+                let name = if CATALOG_SECTIONS.contains(&section) {
+                    "# catalog.toml"
+                } else {
+                    "# evenkeel.toml"
+                };
                 if !block.starts_with(name) {
-                    faults.push(format!("{}: [{section}] belongs in a block that begins with {name}", page.display()));
+                    faults.push(format!(
+                        "{}: [{section}] belongs in a block that begins with {name}",
+                        page.display()
+                    ));
                 }
             }
             fs::write(&file, block).unwrap();
             let result: Value =
                 serde_json::from_str(&evenkeel(&["check", "--json", file.to_str().unwrap()], &[]).out).unwrap();
-            let is_expected =
-                |fault: &&Value| EXPECTED_ERRORS.iter().any(|text| fault["wrong"].to_string().contains(text));
-            let unexpected = result["faults"].as_array().unwrap().iter().filter(|fault| !is_expected(fault));
+            let is_expected = |fault: &&Value| {
+                EXPECTED_ERRORS
+                    .iter()
+                    .any(|text| fault["wrong"].to_string().contains(text))
+            };
+            let unexpected = result["faults"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter(|fault| !is_expected(fault));
             faults.extend(unexpected.map(|fault| format!("{}: {fault}", page.display())));
         }
     }
-    assert!(blocks > 50 && faults.is_empty(), "{blocks} blocks:\n{}", faults.join("\n"));
+    assert!(
+        blocks > 50 && faults.is_empty(),
+        "{blocks} blocks:\n{}",
+        faults.join("\n")
+    );
 }
 
 #[test]
 fn the_manual_links_to_every_page_and_example() {
     let pages = pages();
     let index = fs::read_to_string(Path::new(SOURCE).join("docs/manual/README.md")).unwrap();
-    for name in pages.iter().filter_map(|(file, _)| file.file_name()?.to_str()).filter(|name| *name != "README.md") {
+    for name in pages
+        .iter()
+        .filter_map(|(file, _)| file.file_name()?.to_str())
+        .filter(|name| *name != "README.md")
+    {
         assert!(index.contains(&format!("]({name})")), "{name} is not in the index");
     }
     for name in Example::names() {
         assert!(
-            pages.iter().any(|(_, text)| text.contains(&format!("deploy/examples/{name})"))),
+            pages
+                .iter()
+                .any(|(_, text)| text.contains(&format!("deploy/examples/{name})"))),
             "no page links to {name}"
         );
     }
@@ -85,7 +125,11 @@ fn the_manual_links_to_every_page_and_example() {
 #[test]
 fn the_two_files_of_the_first_page_serve_two_sites() {
     let page = fs::read_to_string(Path::new(SOURCE).join("docs/manual/start.md")).unwrap();
-    let text_of = |name: &str| toml_blocks(&page).filter(|block| block.starts_with(name)).collect::<String>();
+    let text_of = |name: &str| {
+        toml_blocks(&page)
+            .filter(|block| block.starts_with(name))
+            .collect::<String>()
+    };
     let [shop, wiki] = ["shop", "wiki"].map(NodeProcess::start);
     let catalog = text_of("# catalog.toml").replace("\"10.0.1.10:8000\", ", "");
     let catalog = catalog
@@ -96,11 +140,19 @@ fn the_two_files_of_the_first_page_serve_two_sites() {
     fs::write(&file, catalog).unwrap();
     let file = file.to_str().unwrap();
     let checked = evenkeel(&["check", file], &[]).out;
-    assert!(checked.starts_with(&format!("{file} is a valid catalog: pools 2, nodes 2, routes 2\n")), "{checked}");
+    assert!(
+        checked.starts_with(&format!("{file} is a valid catalog: pools 2, nodes 2, routes 2\n")),
+        "{checked}"
+    );
 
     let peer = Peer::start_file(
-        &text_of("# evenkeel.toml").replace("0.0.0.0:80", "127.0.0.1:0").replace("0.0.0.0:443", "127.0.0.1:0"),
-        &[("EVENKEEL_API_LISTEN", "127.0.0.1:0"), ("RUNTIME_DIRECTORY", folder.path().to_str().unwrap())],
+        &text_of("# evenkeel.toml")
+            .replace("0.0.0.0:80", "127.0.0.1:0")
+            .replace("0.0.0.0:443", "127.0.0.1:0"),
+        &[
+            ("EVENKEEL_API_LISTEN", "127.0.0.1:0"),
+            ("RUNTIME_DIRECTORY", folder.path().to_str().unwrap()),
+        ],
     );
     let node_for = |host: &str| {
         let response =
@@ -111,7 +163,10 @@ fn the_two_files_of_the_first_page_serve_two_sites() {
     // As with sudo.
     let socket = format!("unix:{}/commands.sock", folder.path().display());
     let applied = evenkeel(&["apply", "--yes", file], &[("EVENKEEL_API", &socket)]);
-    assert!(applied.status.success() && !applied.out.contains("warning"), "{applied:?}");
+    assert!(
+        applied.status.success() && !applied.out.contains("warning"),
+        "{applied:?}"
+    );
     for (host, node) in [("shop.example.com", "shop"), ("wiki.example.com", "wiki")] {
         wait_until("a response of the site", || node_for(host).as_deref() == Some(node));
     }

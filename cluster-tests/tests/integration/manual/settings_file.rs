@@ -8,12 +8,19 @@ impl SettingsFile {
     /// Adds the sections of an example. One with the header and the name of an existing section replaces it.
     pub(super) fn add(&mut self, example: &str) {
         let mut sections: Vec<String> = Vec::new();
-        for line in example.lines().map(str::trim_start).filter(|line| !line.starts_with('#')) {
+        for line in example
+            .lines()
+            .map(str::trim_start)
+            .filter(|line| !line.starts_with('#'))
+        {
             let is_inner = line.split(']').next().is_some_and(|header| header.contains('.'));
             if line.starts_with('[') && (!is_inner || sections.is_empty()) {
                 sections.push(String::new());
             }
-            sections.last_mut().into_iter().for_each(|section| *section += &format!("{line}\n"));
+            sections
+                .last_mut()
+                .into_iter()
+                .for_each(|section| *section += &format!("{line}\n"));
         }
         for section in sections {
             match self.0.iter_mut().find(|old| identity(old) == identity(&section)) {
@@ -30,6 +37,8 @@ impl SettingsFile {
 
 /// Returns the header of a section. In a list, the first key belongs to it, which is the name.
 fn identity(section: &str) -> Vec<&str> {
-    let lines = section.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+    let lines = section
+        .lines()
+        .map(|line| line.split('#').next().unwrap_or_default().trim());
     lines.take(if section.starts_with("[[") { 2 } else { 1 }).collect()
 }

@@ -15,7 +15,10 @@ const VIEWER: &str = "[api.without_users]\nrole = 'viewer'\n";
 /// Sends a request without a login to the TCP address of the API, and returns its status.
 fn status(machine: &Machine, method: &str, path: &str) -> u16 {
     let request = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n");
-    RawClient::connect(machine.api).request(request).expect("a response").status
+    RawClient::connect(machine.api)
+        .request(request)
+        .expect("a response")
+        .status
 }
 
 #[test]
@@ -37,7 +40,10 @@ fn with_the_role_viewer_only_the_command_socket_takes_changes() {
     }
 
     let refused = evenkeel(&["bans", "add", "192.0.2.9", "--api", &machine.api.to_string()], &[]);
-    assert!(refused.err.contains("the role viewer") && refused.err.contains("with sudo"), "{refused:?}");
+    assert!(
+        refused.err.contains("the role viewer") && refused.err.contains("with sudo"),
+        "{refused:?}"
+    );
 }
 
 #[test]

@@ -26,8 +26,19 @@ pub(super) struct Machine {
 impl Machine {
     /// Starts the peer `lb-<number>`. Its settings end with `more`.
     pub(super) fn install(number: usize, more: &str) -> Self {
-        let (id, web, folder) = (format!("lb-{number}"), ports::free(), tempfile::tempdir().expect("a folder"));
-        let mut machine = Self { id, web, api: ports::free(), address: ports::free(), process: None, folder };
+        let (id, web, folder) = (
+            format!("lb-{number}"),
+            ports::free(),
+            tempfile::tempdir().expect("a folder"),
+        );
+        let mut machine = Self {
+            id,
+            web,
+            api: ports::free(),
+            address: ports::free(),
+            process: None,
+            folder,
+        };
         let (id, data) = (&machine.id, machine.path("data"));
         let settings = format!(
             "# My peer\n[peer]\nid = \"{id}\"\nworkers = 1\nannounce = \"0s\"\ndata_dir = {data:?}\n\
@@ -36,7 +47,9 @@ impl Machine {
         );
         fs::write(machine.path("evenkeel.toml"), settings).expect("can write the settings");
         machine.start();
-        wait_until("the first catalog", || machine.leader()["committed_revision"].is_number());
+        wait_until("the first catalog", || {
+            machine.leader()["committed_revision"].is_number()
+        });
         machine
     }
 
@@ -71,22 +84,35 @@ impl Machine {
     /// Kills the process that has replaced the first one too.
     pub(super) fn kill(&mut self) {
         let Some(first) = self.process.take() else { return };
-        let current = self.get("/api/v1/restart")["process"].as_i64().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        let current = self.get("/api/v1/restart")["process"]
+            .as_i64()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?));
         current.into_iter().for_each(|id| _ = kill_process(id, Signal::KILL));
         drop(first);
         if !std::thread::panicking() {
             let lock = || fs::File::open(self.path("data/lock")).expect("the lock file");
             let is_free = || rustix::fs::flock(lock(), rustix::fs::FlockOperation::NonBlockingLockExclusive).is_ok();
-            wait_until("the end of the peer", || is_free() && std::net::TcpStream::connect(self.web).is_err());
+            wait_until("the end of the peer", || {
+                is_free() && std::net::TcpStream::connect(self.web).is_err()
+            });
         }
     }
 
     /// Starts a command that uses this socket, and gives it its input.
     pub(super) fn spawn(&self, socket: &Path, arguments: &[&str], input: &str) -> Child {
         let mut command = Command::new(binary::evenkeel());
-        command.args(arguments).env_clear().env("EVENKEEL_API", format!("unix:{}", socket.display()));
-        command.env("EVENKEEL_CONFIG", self.path("evenkeel.toml")).current_dir(self.folder.path());
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        command
+            .args(arguments)
+            .env_clear()
+            .env("EVENKEEL_API", format!("unix:{}", socket.display()));
+        command
+            .env("EVENKEEL_CONFIG", self.path("evenkeel.toml"))
+            .current_dir(self.folder.path());
+        let child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
         let mut child = child.expect("evenkeel runs");
         // The command may have ended without reading.
         let _: io::Result<()> = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
@@ -103,7 +129,10 @@ impl Machine {
 
     /// Returns a response of the API; `null` if there is none.
     pub(super) fn get(&self, path: &str) -> Value {
-        self.run(&["api", path], "").ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+        self.run(&["api", path], "")
+            .ok()
+            .and_then(|text| serde_json::from_str(&text).ok())
+            .unwrap_or_default()
     }
 
     pub(super) fn leader(&self) -> Value {
@@ -113,25 +142,36 @@ impl Machine {
     /// Returns the electors, if the peer knows a leader.
     pub(super) fn electors(&self) -> Vec<String> {
         let leader = self.leader();
-        let electors = leader["electors"].as_array().filter(|_| leader["leader"].is_object()).into_iter().flatten();
-        electors.filter_map(|elector| Some(elector["id"].as_str()?.to_owned())).collect()
+        let electors = leader["electors"]
+            .as_array()
+            .filter(|_| leader["leader"].is_object())
+            .into_iter()
+            .flatten();
+        electors
+            .filter_map(|elector| Some(elector["id"].as_str()?.to_owned()))
+            .collect()
     }
 
     /// Makes the peer a cluster, and returns the output of `evenkeel invite`.
     #[track_caller]
     pub(super) fn invite(&self) -> String {
-        self.run(&["invite", "--listen", &self.address.to_string()], "").expect("the command succeeds")
+        self.run(&["invite", "--listen", &self.address.to_string()], "")
+            .expect("the command succeeds")
     }
 
     pub(super) fn join(&self, invitation: &str, options: &[&str]) -> Result<String, String> {
-        self.run(&[&["join", "--listen", &self.address.to_string()], options].concat(), invitation)
+        self.run(
+            &[&["join", "--listen", &self.address.to_string()], options].concat(),
+            invitation,
+        )
     }
 
     #[track_caller]
     pub(super) fn apply(&self, catalog: &str) -> String {
         let file = self.path("catalog.toml");
         fs::write(&file, catalog).expect("can write the catalog");
-        self.run(&["apply", "--yes", file.to_str().expect("the path is UTF-8")], "").expect("the command succeeds")
+        self.run(&["apply", "--yes", file.to_str().expect("the path is UTF-8")], "")
+            .expect("the command succeeds")
     }
 }
 

@@ -32,8 +32,9 @@ fn site(path: &str) -> String {
 
 /// Returns the path to which the site redirects at a machine.
 fn served(machine: &Machine) -> Option<String> {
-    let response =
-        RawClient::connect(machine.web).request("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").expect("a response");
+    let response = RawClient::connect(machine.web)
+        .request("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n")
+        .expect("a response");
     response.field("location").map(str::to_owned)
 }
 
@@ -43,29 +44,48 @@ fn wait_served(machine: &Machine, path: &str) {
 }
 
 fn uses(machine: &Machine) -> usize {
-    machine.get("/api/v1/events").to_string().matches("\"invitation_used\"").count()
+    machine
+        .get("/api/v1/events")
+        .to_string()
+        .matches("\"invitation_used\"")
+        .count()
 }
 
 #[test]
 fn a_machine_that_serves_invites_two_others_and_no_request_fails() {
     let node = TestNode::start("web-1");
-    let own =
-        format!("pool = \"web\"\n[[pool]]\nname = \"web\"\nsticky.by = \"cookie\"\nnodes = [\"{}\"]\n", node.address());
+    let own = format!(
+        "pool = \"web\"\n[[pool]]\nname = \"web\"\nsticky.by = \"cookie\"\nnodes = [\"{}\"]\n",
+        node.address()
+    );
     let first = Machine::install(1, &own);
     let before = first.settings();
     let load = Load::start(&Plan::get(first.web, 100));
     let invitation = first.invite();
     assert!(invitation.contains("long connections end after 30 s"), "{invitation}");
-    let added = first.settings().strip_prefix(&before).expect("the old text stays").to_owned();
-    assert!(added.contains("follow_file = true") && added.contains("existing = true"), "{added}");
+    let added = first
+        .settings()
+        .strip_prefix(&before)
+        .expect("the old text stays")
+        .to_owned();
+    assert!(
+        added.contains("follow_file = true") && added.contains("existing = true"),
+        "{added}"
+    );
 
     let [second, third] = [2, 3].map(|number| Machine::install(number, ""));
     let joined = second.join(&invitation, &["--region", "eu"]).unwrap();
     let expected = "Joined as lb-2. 2 peers; the leader is lb-1. With a third one, any machine may fail.";
-    assert!(joined.contains(expected) && joined.contains("only lb-1 has the listener \"web\" (http"), "{joined}");
+    assert!(
+        joined.contains(expected) && joined.contains("only lb-1 has the listener \"web\" (http"),
+        "{joined}"
+    );
     assert!(second.settings().contains("region = \"eu\"") && second.settings().contains("follow_file = false"));
     let joined = third.join(&invitation, &[]).unwrap();
-    assert!(joined.contains("3 peers; the leader is lb-1. The electors are lb-1, lb-2, lb-3"), "{joined}");
+    assert!(
+        joined.contains("3 peers; the leader is lb-1. The electors are lb-1, lb-2, lb-3"),
+        "{joined}"
+    );
 
     let outcomes = load.stop();
     assert!(outcomes.len() > 100, "{}", outcomes.len());
@@ -78,7 +98,9 @@ fn a_machine_that_serves_invites_two_others_and_no_request_fails() {
 fn joined_peers_outlive_the_inviter_which_returns_with_an_empty_disk_and_leaves() {
     let [mut first, mut second, mut third] = [1, 2, 3].map(|number| Machine::install(number, APPLIED));
     let invitation = first.invite();
-    [&second, &third].into_iter().for_each(|machine| drop(machine.join(&invitation, &[]).unwrap()));
+    [&second, &third]
+        .into_iter()
+        .for_each(|machine| drop(machine.join(&invitation, &[]).unwrap()));
     assert_eq!(third.run(&["users", "set", "ada"], "correct horse\n").map(drop), Ok(()));
     let cluster = first.leader()["cluster_id"].clone();
     wait_until("the saved addresses", || {
@@ -87,7 +109,9 @@ fn joined_peers_outlive_the_inviter_which_returns_with_an_empty_disk_and_leaves(
     });
 
     // The only seed of the other two is dead.
-    [&mut first, &mut second, &mut third].into_iter().for_each(Machine::kill);
+    [&mut first, &mut second, &mut third]
+        .into_iter()
+        .for_each(Machine::kill);
     fs::remove_dir_all(first.path("data")).unwrap();
     [&mut second, &mut third].into_iter().for_each(Machine::start);
     wait_until("a leader", || second.electors() == THREE);
@@ -96,7 +120,9 @@ fn joined_peers_outlive_the_inviter_which_returns_with_an_empty_disk_and_leaves(
     // Alone, the inviter creates no second cluster.
     [&mut second, &mut third].into_iter().for_each(Machine::kill);
     first.start();
-    wait_until("the reason", || first.leader()["waits_for"].to_string().contains("cluster.existing"));
+    wait_until("the reason", || {
+        first.leader()["waits_for"].to_string().contains("cluster.existing")
+    });
     [&mut second, &mut third].into_iter().for_each(Machine::start);
     wait_served(&first, "/both");
     assert_eq!(first.leader()["cluster_id"], cluster);
@@ -108,7 +134,13 @@ fn joined_peers_outlive_the_inviter_which_returns_with_an_empty_disk_and_leaves(
     wait_until("two electors", || second.electors() == ["lb-2", "lb-3"]);
     assert!(!first.path("cluster.key").exists() && !has_secrets());
     assert!(first.settings().contains("# [cluster]"), "{}", first.settings());
-    assert_eq!((served(&first), second.get("/api/v1/site-users")["items"][0]["name"].as_str()), (None, Some("ada")));
+    assert_eq!(
+        (
+            served(&first),
+            second.get("/api/v1/site-users")["items"][0]["name"].as_str()
+        ),
+        (None, Some("ada"))
+    );
 }
 
 #[test]
@@ -120,14 +152,20 @@ fn invitations_that_are_not_valid_give_no_key_and_block_no_valid_one() {
         assert!(error.contains(reason), "{error}");
         assert!(!new.path("cluster.key").exists() && new.settings() == settings);
     };
-    let decode =
-        |text: &str| URL_SAFE_NO_PAD.decode(text.split_once(PREFIX).unwrap().1.lines().next().unwrap()).unwrap();
+    let decode = |text: &str| {
+        URL_SAFE_NO_PAD
+            .decode(text.split_once(PREFIX).unwrap().1.lines().next().unwrap())
+            .unwrap()
+    };
     let encode = |parts: &[&[u8]]| format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(parts.concat()));
     let unknown = "does not know this invitation";
 
     let revoked = first.invite();
     let report = first.run(&["invite", "--revoke"], "").unwrap();
-    assert!(report.starts_with("Revoked 1 invitation of lb-1.\nInvitations of other peers stay valid."), "{report}");
+    assert!(
+        report.starts_with("Revoked 1 invitation of lb-1.\nInvitations of other peers stay valid."),
+        "{report}"
+    );
     assert_refused(&revoked, unknown);
     let valid = first.run(&["invite"], "").unwrap();
     assert_refused(&revoked, unknown);
@@ -147,7 +185,10 @@ fn invitations_that_are_not_valid_give_no_key_and_block_no_valid_one() {
     // The impostor would admit whoever sends this secret, so it shows whether the secret was sent.
     let other = decode(&impostor.invite());
     let (address, rest) = other.split_at(other.len() - 64);
-    assert_refused(&encode(&[address, hash, &rest[32..]]), "is not in the cluster that has made this invitation");
+    assert_refused(
+        &encode(&[address, hash, &rest[32..]]),
+        "is not in the cluster that has made this invitation",
+    );
     assert_eq!((uses(&impostor), uses(&first)), (0, 0));
 
     let remote = evenkeel(&["invite", "--api", &first.api.to_string()], &[]);
@@ -165,7 +206,9 @@ fn only_the_owner_reads_a_written_key_and_the_copy_of_a_replaced_one() {
 
     let files = fs::read_dir(machine.path("")).unwrap().flatten();
     let keys = files.filter(|file| file.file_name().to_string_lossy().starts_with("cluster."));
-    let modes: Vec<u32> = keys.map(|file| file.metadata().unwrap().permissions().mode() & 0o777).collect();
+    let modes: Vec<u32> = keys
+        .map(|file| file.metadata().unwrap().permissions().mode() & 0o777)
+        .collect();
     assert_eq!(modes, [0o600, 0o600]);
 }
 
@@ -173,8 +216,11 @@ fn only_the_owner_reads_a_written_key_and_the_copy_of_a_replaced_one() {
 fn kill_join_at(machine: &Machine, invitation: &str, number: usize) {
     let socket = machine.path(&format!("relay-{number}.sock"));
     let relay = UnixListener::bind(&socket).expect("the relay and the command work");
-    let mut command =
-        machine.spawn(&socket, &["join", "--discard", "--listen", &machine.address.to_string()], invitation);
+    let mut command = machine.spawn(
+        &socket,
+        &["join", "--discard", "--listen", &machine.address.to_string()],
+        invitation,
+    );
     for _ in 1..number {
         let (client, peer) = (
             relay.accept().expect("the relay and the command work").0,
@@ -213,23 +259,38 @@ fn a_join_that_is_killed_at_each_step_can_be_run_again_and_has_lost_nothing() {
         wait_served(&machine, if step <= 2 { "/own" } else { "/cluster" });
 
         let joined = machine.join(&invitation, &["--discard"]).unwrap();
-        assert!(joined.contains(&format!("Joined as {}", machine.id)), "step {step}: {joined}");
+        assert!(
+            joined.contains(&format!("Joined as {}", machine.id)),
+            "step {step}: {joined}"
+        );
         wait_served(&machine, "/cluster");
         let copies = fs::read_dir(machine.path("data")).unwrap().flatten();
-        let files = copies.filter_map(|copy| fs::read_dir(copy.path().join("catalog")).ok()).flatten().flatten();
-        assert!(files.into_iter().any(|file| fs::read_to_string(file.path()).unwrap().contains("/own")), "step {step}");
+        let files = copies
+            .filter_map(|copy| fs::read_dir(copy.path().join("catalog")).ok())
+            .flatten()
+            .flatten();
+        assert!(
+            files
+                .into_iter()
+                .any(|file| fs::read_to_string(file.path()).unwrap().contains("/own")),
+            "step {step}"
+        );
         machine.run(&["leave", "--yes"], "").unwrap();
     }
 }
 
 /// Gives machines the same key and seeds, as a script would. They use them after their next start.
 fn write_seeds(machines: &[Machine]) {
-    let (key, seeds) =
-        (evenkeel(&["keygen"], &[]).out, Vec::from_iter(machines.iter().map(|of| of.address.to_string())));
+    let (key, seeds) = (
+        evenkeel(&["keygen"], &[]).out,
+        Vec::from_iter(machines.iter().map(|of| of.address.to_string())),
+    );
     for machine in machines {
         fs::write(machine.path("cluster.key"), &key).expect("can write a file");
-        let cluster =
-            format!("[cluster]\nlisten = \"{}\"\nseeds = {seeds:?}\nkey_file = \"cluster.key\"\n", machine.address);
+        let cluster = format!(
+            "[cluster]\nlisten = \"{}\"\nseeds = {seeds:?}\nkey_file = \"cluster.key\"\n",
+            machine.address
+        );
         fs::write(machine.path("evenkeel.toml"), machine.settings() + &cluster).expect("can write a file");
     }
 }
@@ -248,7 +309,9 @@ fn a_seed_list_gives_three_electors_in_every_order_of_restarts() {
         match order {
             Some(order) => order.into_iter().for_each(|at| machines[at].start()),
             None => thread::scope(|scope| {
-                machines.iter().for_each(|of| _ = scope.spawn(|| of.run(&["restart", "--force"], "").unwrap()));
+                machines
+                    .iter()
+                    .for_each(|of| _ = scope.spawn(|| of.run(&["restart", "--force"], "").unwrap()));
             }),
         }
         for machine in &machines {
@@ -261,12 +324,21 @@ fn a_seed_list_gives_three_electors_in_every_order_of_restarts() {
 #[test]
 fn two_peers_with_catalogs_keep_them_and_name_the_way_out() {
     let mut machines = [1, 2].map(|number| Machine::install(number, APPLIED));
-    machines.iter().for_each(|machine| drop(machine.apply(&site(&format!("/{}", machine.id)))));
+    machines
+        .iter()
+        .for_each(|machine| drop(machine.apply(&site(&format!("/{}", machine.id)))));
     write_seeds(&machines);
     machines.iter_mut().for_each(Machine::start);
     let [first, second] = &machines;
-    wait_until("the advice", || second.run(&["peers"], "").is_ok_and(|text| text.contains("evenkeel join --discard")));
-    assert_eq!([first, second].map(served), ["/lb-1", "/lb-2"].map(|path| Some(path.to_owned())));
+    wait_until("the advice", || {
+        second
+            .run(&["peers"], "")
+            .is_ok_and(|text| text.contains("evenkeel join --discard"))
+    });
+    assert_eq!(
+        [first, second].map(served),
+        ["/lb-1", "/lb-2"].map(|path| Some(path.to_owned()))
+    );
 
     let invitation = first.run(&["invite"], "").unwrap();
     second.run(&["join", "--discard"], &invitation).unwrap();
@@ -286,19 +358,37 @@ fn an_inviter_with_its_own_cluster_section_founds_no_second_one_and_the_last_cop
     assert!(first.settings().contains("existing = true"));
 
     first.kill();
-    wait_until("the death", || second.get("/api/v1/peers").to_string().contains("\"dead\""));
-    assert!(second.run(&["leave", "--yes"], "").unwrap_err().contains("No other peer of the cluster is running"));
-    assert!(second.run(&["leave", "--yes", "--force"], "").unwrap().contains("keeps its catalog"));
+    wait_until("the death", || {
+        second.get("/api/v1/peers").to_string().contains("\"dead\"")
+    });
+    assert!(
+        second
+            .run(&["leave", "--yes"], "")
+            .unwrap_err()
+            .contains("No other peer of the cluster is running")
+    );
+    assert!(
+        second
+            .run(&["leave", "--yes", "--force"], "")
+            .unwrap()
+            .contains("keeps its catalog")
+    );
     assert_eq!(served(&second).as_deref(), Some("/last"));
 }
 
 #[test]
 fn a_written_route_does_not_lift_the_body_limit_of_a_site() {
     let (machine, node) = (Machine::install(1, APPLIED), TestNode::start("web-1"));
-    let site = format!("[[site]]\nhost = 'a.test'\nnodes = ['{}']\nmax_body = 3\n", node.address());
+    let site = format!(
+        "[[site]]\nhost = 'a.test'\nnodes = ['{}']\nmax_body = 3\n",
+        node.address()
+    );
     machine.apply(&format!("{site}[[route]]\nname = 'all'\nthen.max_body = '1GB'\n"));
     let status = |body: &str| {
-        let request = format!("POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let request = format!(
+            "POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
         RawClient::connect(machine.web).request(request).unwrap().status
     };
     wait_until("the site", || status("abc") == 200);
@@ -322,5 +412,8 @@ fn a_listener_without_a_pool_is_healthy_and_knows_only_the_sites() {
     wait_served(&machine, "http://b.test/");
     assert_eq!(get("/").status, 404);
     let shown = machine.apply("[[pool]]\nname = \"web\"\n");
-    assert!(shown.contains("site \"a.test\" (removed):\n  - route \"a.test\""), "{shown}");
+    assert!(
+        shown.contains("site \"a.test\" (removed):\n  - route \"a.test\""),
+        "{shown}"
+    );
 }

@@ -19,9 +19,18 @@ struct Recipe {
 
 impl Recipe {
     fn new(title: &str) -> Self {
-        let section = PAGE.split("\n## ").find(|section| section.starts_with(title)).expect("the page has the section");
-        let blocks: Vec<&str> = section.split("```").filter_map(|part| part.strip_prefix("console\n")).collect();
-        Self { blocks: blocks.into_iter(), invitation: String::new() }
+        let section = PAGE
+            .split("\n## ")
+            .find(|section| section.starts_with(title))
+            .expect("the page has the section");
+        let blocks: Vec<&str> = section
+            .split("```")
+            .filter_map(|part| part.strip_prefix("console\n"))
+            .collect();
+        Self {
+            blocks: blocks.into_iter(),
+            invitation: String::new(),
+        }
     }
 
     /// Runs the next block of commands, each at the machine that its prompt names.
@@ -29,7 +38,10 @@ impl Recipe {
     fn run_block(&mut self, machines: &[Machine]) {
         for line in self.blocks.next().expect("another block of commands").lines() {
             let (id, command) = line.split_once("$ sudo evenkeel ").expect("a prompt and a command");
-            let machine = machines.iter().find(|machine| machine.id == id).expect("the machine of the prompt");
+            let machine = machines
+                .iter()
+                .find(|machine| machine.id == id)
+                .expect("the machine of the prompt");
             let address = machine.address.to_string();
             let mut arguments: Vec<&str> = command.split(' ').collect();
 
@@ -38,7 +50,9 @@ impl Recipe {
                 arguments.extend(["--listen", &address]);
             }
 
-            let printed = machine.run(&arguments, &self.invitation).unwrap_or_else(|error| panic!("{line}: {error}"));
+            let printed = machine
+                .run(&arguments, &self.invitation)
+                .unwrap_or_else(|error| panic!("{line}: {error}"));
             if arguments[0] == "invite" {
                 self.invitation = printed;
             }
@@ -50,7 +64,9 @@ impl Recipe {
 fn cluster_of(count: usize) -> Vec<Machine> {
     let machines: Vec<Machine> = (1..=count).map(|number| Machine::install(number, APPLIED)).collect();
     machines[0].apply(&site("/saved"));
-    machines[0].run(&["users", "set", "grace"], "correct horse\n").expect("the command succeeds");
+    machines[0]
+        .run(&["users", "set", "grace"], "correct horse\n")
+        .expect("the command succeeds");
 
     if count > 1 {
         let invitation = machines[0].invite();
@@ -68,7 +84,9 @@ fn prepare_new_machine(machine: &mut Machine) {
     fs::remove_dir_all(machine.path("data")).expect("can delete the data folder");
 
     let old_address = std::mem::replace(&mut machine.address, ports::free());
-    let settings = machine.settings().replace(&format!("\"{old_address}\""), &format!("\"{}\"", machine.address));
+    let settings = machine
+        .settings()
+        .replace(&format!("\"{old_address}\""), &format!("\"{}\"", machine.address));
     fs::write(machine.path("evenkeel.toml"), settings).expect("can write the settings");
     machine.start();
 }
@@ -77,7 +95,9 @@ fn prepare_new_machine(machine: &mut Machine) {
 fn wait_for_saved_data(machines: &[Machine]) {
     for machine in machines {
         wait_served(machine, "/saved");
-        wait_until("the user", || machine.get("/api/v1/site-users")["items"][0]["name"] == "grace");
+        wait_until("the user", || {
+            machine.get("/api/v1/site-users")["items"][0]["name"] == "grace"
+        });
     }
 }
 
@@ -85,7 +105,9 @@ fn wait_for_saved_data(machines: &[Machine]) {
 #[track_caller]
 fn assert_recovered(machines: &[Machine], electors: &[&str]) {
     wait_for_saved_data(machines);
-    wait_until("the electors", || machines.iter().all(|machine| machine.electors() == electors));
+    wait_until("the electors", || {
+        machines.iter().all(|machine| machine.electors() == electors)
+    });
 
     machines[0].apply(&site("/changed"));
     for machine in machines {
@@ -100,7 +122,11 @@ fn the_inviter_is_replaced_at_a_new_address() {
     assert!(refused.contains("this peer has a cluster"), "{refused}");
 
     prepare_new_machine(&mut machines[0]);
-    wait_until("the advice", || machines[0].leader()["waits_for"].to_string().contains("`sudo evenkeel join` here"));
+    wait_until("the advice", || {
+        machines[0].leader()["waits_for"]
+            .to_string()
+            .contains("`sudo evenkeel join` here")
+    });
     Recipe::new("Replace a machine").run_block(&machines);
 
     assert_recovered(&machines, &THREE);
@@ -110,7 +136,11 @@ fn the_inviter_is_replaced_at_a_new_address() {
 fn two_of_three_electors_are_replaced() {
     let mut machines = cluster_of(3);
     machines[1..].iter_mut().for_each(Machine::kill);
-    wait_until("the loss", || machines[0].leader()["waits_for"].to_string().contains("2 of 3 electors"));
+    wait_until("the loss", || {
+        machines[0].leader()["waits_for"]
+            .to_string()
+            .contains("2 of 3 electors")
+    });
 
     let mut recipe = Recipe::new("Recover from the loss of a majority");
     recipe.run_block(&machines);
@@ -142,7 +172,11 @@ fn all_machines_are_replaced_with_their_saved_settings() {
     machines.iter_mut().for_each(Machine::kill);
 
     prepare_new_machine(&mut machines[0]);
-    wait_until("the reason", || machines[0].leader()["waits_for"].to_string().contains("cluster.existing"));
+    wait_until("the reason", || {
+        machines[0].leader()["waits_for"]
+            .to_string()
+            .contains("cluster.existing")
+    });
     let refused = machines[0].run(&["restore", BACKUP], "").unwrap_err();
     assert!(refused.contains("`sudo evenkeel invite --new-cluster`"), "{refused}");
 
@@ -159,13 +193,19 @@ fn all_machines_are_replaced_with_their_saved_settings() {
 fn a_single_machine_is_restored_through_pipes() {
     let mut machines = cluster_of(1);
     let machine = &mut machines[0];
-    let piped = machine.spawn(&machine.path("commands.sock"), &["backup", "-"], "").wait_with_output().unwrap();
+    let piped = machine
+        .spawn(&machine.path("commands.sock"), &["backup", "-"], "")
+        .wait_with_output()
+        .unwrap();
     let backup = String::from_utf8(piped.stdout).unwrap();
 
     prepare_new_machine(machine);
     wait_until("a leader", || machine.electors() == ["lb-1"]);
     let refused = machine.run(&["restore", "-"], &backup[..backup.len() / 2]).unwrap_err();
-    assert!(refused.contains("the standard input: it is damaged or incomplete"), "{refused}");
+    assert!(
+        refused.contains("the standard input: it is damaged or incomplete"),
+        "{refused}"
+    );
     machine.run(&["restore", "--yes", "-"], &backup).unwrap();
 
     assert_recovered(&machines, &["lb-1"]);

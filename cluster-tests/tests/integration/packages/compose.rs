@@ -35,17 +35,29 @@ struct Compose {
 impl Compose {
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command.current_dir(Path::new(SOURCE).join("deploy/container")).env("EVENKEEL_IMAGE", &self.image);
-        command.envs((1..).zip(self.ports).map(|(peer, port)| (format!("EVENKEEL_PORT_{peer}"), port.to_string())));
+        command
+            .current_dir(Path::new(SOURCE).join("deploy/container"))
+            .env("EVENKEEL_IMAGE", &self.image);
+        command.envs(
+            (1..)
+                .zip(self.ports)
+                .map(|(peer, port)| (format!("EVENKEEL_PORT_{peer}"), port.to_string())),
+        );
         command.env("EVENKEEL_DASHBOARD_PORT", self.dashboard_port.to_string());
-        command.args(["--file", "compose.yaml", "--project-name", &self.project]).args(arguments);
+        command
+            .args(["--file", "compose.yaml", "--project-name", &self.project])
+            .args(arguments);
         command
     }
 
     #[track_caller]
     fn run(&self, arguments: &[&str]) -> String {
         let output = self.command(arguments).output().expect("docker-compose runs");
-        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{arguments:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -58,7 +70,10 @@ impl Compose {
             if !output.status.success() {
                 report::line(&String::from_utf8_lossy(&output.stderr));
             }
-            output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+            output
+                .status
+                .success()
+                .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
         });
         output
     }
@@ -67,7 +82,9 @@ impl Compose {
 impl Drop for Compose {
     fn drop(&mut self) {
         if thread::panicking()
-            && let Ok(logs) = self.command(&["logs", "--no-color", "peer-1", "peer-2", "peer-3"]).output()
+            && let Ok(logs) = self
+                .command(&["logs", "--no-color", "peer-1", "peer-2", "peer-3"])
+                .output()
         {
             report::line(&String::from_utf8_lossy(&logs.stdout));
         }
@@ -116,14 +133,20 @@ impl Clients {
             })
         };
         let threads = (0..ports.len()).map(client).collect();
-        Self { requests, is_stopped, threads }
+        Self {
+            requests,
+            is_stopped,
+            threads,
+        }
     }
 
     /// Waits until the clients of the first and the last peer, which are never killed, have sent 50 more requests each.
     fn wait_for_requests(&self) {
         let answered = || [0, 2].map(|client: usize| self.requests[client].answered.load(Relaxed));
         let before = answered();
-        wait_until("more responses", || answered().iter().zip(before).all(|(now, before)| *now >= before + 50));
+        wait_until("more responses", || {
+            answered().iter().zip(before).all(|(now, before)| *now >= before + 50)
+        });
     }
 
     /// Ends the clients, and returns how many requests of each were repeated, and how many failed.
@@ -161,11 +184,20 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
     cleanup.images.push(image.clone());
     package(&["--tag", &image, "image"]);
     let ports = [(); 3].map(|()| ports::free().port());
-    let compose = Compose { program, ports, dashboard_port: ports::free().port(), project: own_name("project"), image };
+    let compose = Compose {
+        program,
+        ports,
+        dashboard_port: ports::free().port(),
+        project: own_name("project"),
+        image,
+    };
     compose.run(&["up", "--detach"]);
     let peers_at = |peer: &str| peer_states(&compose.evenkeel(peer, &["peers", "--json"]));
     let states = |states: [&str; 3]| -> Vec<(String, String)> {
-        (1..).zip(states).map(|(number, state)| (format!("peer-{number}"), state.to_owned())).collect()
+        (1..)
+            .zip(states)
+            .map(|(number, state)| (format!("peer-{number}"), state.to_owned()))
+            .collect()
     };
     for peer in ["peer-1", "peer-2", "peer-3"] {
         wait_for("three peers that see each other alive", WAIT_TIMEOUT, || {
@@ -193,13 +225,19 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
     compose.run(&["kill", "node-1"]);
     clients.wait_for_requests();
     let [first, killed, last] = clients.stop();
-    assert_eq!([first, last], [(0, 0); 2], "requests that were repeated or failed at peers that were not killed");
+    assert_eq!(
+        [first, last],
+        [(0, 0); 2],
+        "requests that were repeated or failed at peers that were not killed"
+    );
     assert!(killed.0 > 0, "requests were sent to the peer that was killed");
     assert_eq!(killed.1, 0, "requests that failed at every peer");
 
     // The second start reuses the existing cluster key.
     compose.run(&["up", "--detach"]);
-    wait_for("the killed peer to be back", WAIT_TIMEOUT, || (peers_at("peer-1") == states(["alive"; 3])).then_some(()));
+    wait_for("the killed peer to be back", WAIT_TIMEOUT, || {
+        (peers_at("peer-1") == states(["alive"; 3])).then_some(())
+    });
     // The peers share a volume, but each has its own socket for commands.
     for peer in ["peer-1", "peer-2", "peer-3"] {
         let cluster = compose.evenkeel(peer, &["api", "/api/v1/cluster"]);
@@ -220,14 +258,36 @@ fn the_dashboard_of_a_container_can_be_opened() {
     // The volume of this container holds the files, and is removed with it.
     let setup = format!("{name}-setup");
     cleanup.containers.extend([name.clone(), setup.clone()]);
-    let lines = engine.run(["run", "--name", &setup, &name, "dashboard-setup", "/var/lib/evenkeel/api"]);
+    let lines = engine.run([
+        "run",
+        "--name",
+        &setup,
+        &name,
+        "dashboard-setup",
+        "/var/lib/evenkeel/api",
+    ]);
     let folder = tempfile::tempdir().unwrap();
-    let (file, defaults) =
-        (folder.path().join("evenkeel.toml"), Path::new(SOURCE).join("deploy/container/evenkeel.toml"));
+    let (file, defaults) = (
+        folder.path().join("evenkeel.toml"),
+        Path::new(SOURCE).join("deploy/container/evenkeel.toml"),
+    );
     fs::write(&file, fs::read_to_string(defaults).unwrap() + &lines).unwrap();
-    let (publish, volume) =
-        (format!("127.0.0.1:{port}:8080"), format!("{}:/etc/evenkeel/evenkeel.toml:ro", file.display()));
-    cleanup.start(&name, &["--publish", &publish, "--volumes-from", &setup, "--volume", &volume, &name]);
+    let (publish, volume) = (
+        format!("127.0.0.1:{port}:8080"),
+        format!("{}:/etc/evenkeel/evenkeel.toml:ro", file.display()),
+    );
+    cleanup.start(
+        &name,
+        &[
+            "--publish",
+            &publish,
+            "--volumes-from",
+            &setup,
+            "--volume",
+            &volume,
+            &name,
+        ],
+    );
     expect_dashboard(&engine, &format!("{name}:/var/lib/evenkeel/api"), port);
 }
 
@@ -236,13 +296,22 @@ fn expect_dashboard(engine: &Engine, files: &str, port: u16) {
     let curl = need::program("curl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     for name in ["admin.password", "api.pem"] {
-        engine.run(["cp", &format!("{files}/{name}"), folder.path().to_str().expect("a temporary folder")]);
+        engine.run([
+            "cp",
+            &format!("{files}/{name}"),
+            folder.path().to_str().expect("a temporary folder"),
+        ]);
     }
     let password = fs::read_to_string(folder.path().join("admin.password")).expect("the password was copied");
     let page = |login: &[&str]| {
         let mut command = Command::new(&curl);
-        command.args(["--silent", "--location", "--max-time", "10", "--cacert", "api.pem"]).args(login);
-        let output = command.arg(format!("https://localhost:{port}/ui/")).current_dir(folder.path()).output();
+        command
+            .args(["--silent", "--location", "--max-time", "10", "--cacert", "api.pem"])
+            .args(login);
+        let output = command
+            .arg(format!("https://localhost:{port}/ui/"))
+            .current_dir(folder.path())
+            .output();
         String::from_utf8_lossy(&output.expect("curl runs").stdout).into_owned()
     };
     wait_until("the login page", || page(&[]).contains("Log in to Evenkeel"));
@@ -253,9 +322,14 @@ fn expect_dashboard(engine: &Engine, files: &str, port: u16) {
 /// Asserts that Docker starts the containers again with the machine, and that new containers keep a change.
 fn replace_containers(engine: &Engine, compose: &Compose) {
     let peer = compose.run(&["ps", "--quiet", "peer-1"]);
-    assert_eq!(engine.inspect(peer.trim())["HostConfig"]["RestartPolicy"]["Name"], "unless-stopped");
+    assert_eq!(
+        engine.inspect(peer.trim())["HostConfig"]["RestartPolicy"]["Name"],
+        "unless-stopped"
+    );
     compose.evenkeel("peer-1", &["drain", "node-3"]);
     compose.run(&["down"]);
     compose.run(&["up", "--detach"]);
-    wait_until("the restored drain", || compose.evenkeel("peer-1", &["nodes"]).contains("draining"));
+    wait_until("the restored drain", || {
+        compose.evenkeel("peer-1", &["nodes"]).contains("draining")
+    });
 }

@@ -124,10 +124,28 @@ impl<'e> Machine<'e> {
         let (image, name) = (own_name(&format!("{name}-image")), own_name(name));
         cleanup.images.push(image.clone());
         engine.run(["import", "--change", r#"CMD ["/sbin/init"]"#, DEBIAN, &image]);
-        let systemd = ["--cap-add", "SYS_ADMIN", "--security-opt", "seccomp=unconfined", "--cgroupns", "host"];
-        let folders = ["--volume", "/sys/fs/cgroup:/sys/fs/cgroup", "--tmpfs", "/run", "--tmpfs", "/tmp"];
+        let systemd = [
+            "--cap-add",
+            "SYS_ADMIN",
+            "--security-opt",
+            "seccomp=unconfined",
+            "--cgroupns",
+            "host",
+        ];
+        let folders = [
+            "--volume",
+            "/sys/fs/cgroup:/sys/fs/cgroup",
+            "--tmpfs",
+            "/run",
+            "--tmpfs",
+            "/tmp",
+        ];
         cleanup.start(&name, &[&systemd[..], &folders, options, &[&image]].concat());
-        wait_until("systemd", || engine.try_run(["exec", &name, "systemctl", "is-system-running"]).contains("running"));
+        wait_until("systemd", || {
+            engine
+                .try_run(["exec", &name, "systemctl", "is-system-running"])
+                .contains("running")
+        });
         engine.run(["cp", debian_package(), &format!("{name}:/root/evenkeel.deb")]);
         Self { engine, name }
     }
@@ -140,7 +158,13 @@ impl<'e> Machine<'e> {
 
     /// Returns the body of a response of the listener on port 80.
     fn page(&self, path: &str) -> String {
-        self.engine.try_run(["exec", &self.name, "curl", "--silent", &format!("http://127.0.0.1{path}")])
+        self.engine.try_run([
+            "exec",
+            &self.name,
+            "curl",
+            "--silent",
+            &format!("http://127.0.0.1{path}"),
+        ])
     }
 
     /// Returns a response of the API at its socket.
@@ -153,7 +177,9 @@ impl<'e> Machine<'e> {
     /// Waits until a page has this text.
     #[track_caller]
     fn wait_page(&self, path: &str, text: &str) {
-        wait_for(&format!("{text:?} at {path}"), WAIT_TIMEOUT, || self.page(path).contains(text).then_some(()));
+        wait_for(&format!("{text:?} at {path}"), WAIT_TIMEOUT, || {
+            self.page(path).contains(text).then_some(())
+        });
     }
 
     /// Waits until the peer has started. `systemctl restart` returns earlier, and a starting peer rejects a restart.
@@ -175,7 +201,9 @@ impl<'e> Machine<'e> {
     /// Starts another server with these options of `systemd-socket-activate`, and waits until it has its port.
     #[track_caller]
     fn start_other_server(&self, options: &str, port: u16) {
-        self.sh(&format!("systemd-run --quiet --unit=other systemd-socket-activate {options} /bin/true"));
+        self.sh(&format!(
+            "systemd-run --quiet --unit=other systemd-socket-activate {options} /bin/true"
+        ));
         let find_socket = format!("ss --no-header --tcp --udp --listening --numeric 'sport = :{port}'");
         wait_until("the port of the other server", || !self.sh(&find_socket).is_empty());
     }
@@ -188,7 +216,12 @@ impl<'e> Machine<'e> {
             ": >/root/errors; : >/root/requests; systemd-run --quiet --collect --unit=clients \
                 sh -c 'while :; do {client}; echo >>/root/requests; done'"
         ));
-        let requests = || self.sh("wc -l </root/requests").trim().parse::<usize>().expect("a number");
+        let requests = || {
+            self.sh("wc -l </root/requests")
+                .trim()
+                .parse::<usize>()
+                .expect("a number")
+        };
         wait_until("a request before the script", || requests() > 0);
         self.sh(script);
         let until_now = requests();
@@ -241,7 +274,9 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     widen_an_address(&machine);
 
     // An upgrade keeps data, changed settings and active connections, asks no question, and restarts the service.
-    wait_until("a leader", || machine.api("/api/v1/leader").to_string().contains("\"id\""));
+    wait_until("a leader", || {
+        machine.api("/api/v1/leader").to_string().contains("\"id\"")
+    });
     let admin_state = || machine.api("/api/v1/nodes/web-1")["state"]["admin"].clone();
     sh("evenkeel drain web-1");
     let draining = admin_state();
@@ -271,7 +306,10 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     let list_files =
         "ls -d /usr/bin/evenkeel /etc/evenkeel /var/lib/evenkeel/election /var/log/evenkeel 2>/dev/null || true";
     sh("dpkg --remove evenkeel");
-    assert_eq!(sh(list_files), "/etc/evenkeel\n/var/lib/evenkeel/election\n/var/log/evenkeel\n");
+    assert_eq!(
+        sh(list_files),
+        "/etc/evenkeel\n/var/lib/evenkeel/election\n/var/log/evenkeel\n"
+    );
     assert_eq!(sh("cat /etc/evenkeel/evenkeel.toml"), settings);
     sh("dpkg --install /root/new.deb");
     machine.wait_page("/site/page.txt", "hello");
@@ -280,12 +318,18 @@ fn the_package_can_be_installed_upgraded_and_removed() {
 
     // An upgrade keeps settings that were never edited, and does not restore deleted ones.
     let output = sh("dpkg --install /root/evenkeel.deb");
-    assert!(output.contains("sudo evenkeel apply") && !output.contains("Notice"), "{output}");
+    assert!(
+        output.contains("sudo evenkeel apply") && !output.contains("Notice"),
+        "{output}"
+    );
     machine.wait_page("/", NO_SITE);
     let defaults = sh("cat /usr/share/evenkeel/evenkeel.toml");
     sh("dpkg --install /root/new.deb; grep -q 'The new default' /usr/share/evenkeel/evenkeel.toml");
     assert_eq!(sh("cat /etc/evenkeel/evenkeel.toml"), defaults);
-    assert_eq!(sh("stat --format '%a %U %G' /etc/evenkeel/evenkeel.toml"), "640 root evenkeel\n");
+    assert_eq!(
+        sh("stat --format '%a %U %G' /etc/evenkeel/evenkeel.toml"),
+        "640 root evenkeel\n"
+    );
     upgrade_with_wider_access(&machine);
     sh("rm /etc/evenkeel/evenkeel.toml; dpkg --install /root/new.deb; test ! -e /etc/evenkeel/evenkeel.toml");
 
@@ -301,7 +345,11 @@ fn the_smoke_test_of_a_release_passes_on_a_new_machine_and_spares_a_used_one() {
     let engine = Engine::here();
     let mut cleanup = Cleanup::new(&engine);
     let machine = Machine::start(&mut cleanup, "smoke", &[]);
-    engine.run(["cp", &format!("{SOURCE}/deploy/check-installation"), &format!("{}:/root/", machine.name)]);
+    engine.run([
+        "cp",
+        &format!("{SOURCE}/deploy/check-installation"),
+        &format!("{}:/root/", machine.name),
+    ]);
 
     machine.sh("/root/check-installation /root/evenkeel.deb");
 
@@ -319,7 +367,10 @@ fn use_another_account(machine: &Machine<'_>) {
         ("backup /tmp/backup", "needs root"),
     ] {
         let error = machine.sh(&format!("! runuser --user nobody -- evenkeel {command} 2>&1"));
-        assert!(error.contains(reason) && error.contains("with sudo"), "{command}: {error}");
+        assert!(
+            error.contains(reason) && error.contains("with sudo"),
+            "{command}: {error}"
+        );
     }
 }
 
@@ -330,7 +381,10 @@ fn upgrade_with_wider_access(machine: &Machine<'_>) {
 
     let output = machine.sh("dpkg --install /root/new.deb");
 
-    assert!(output.contains("[api.without_users]") && output.contains("chmod 600"), "{output}");
+    assert!(
+        output.contains("[api.without_users]") && output.contains("chmod 600"),
+        "{output}"
+    );
     assert!(!output.contains("To serve a site"), "{output}");
     machine.sh("runuser --user nobody evenkeel bans add 192.0.2.10");
 }
@@ -365,12 +419,20 @@ fn use_documented_features(machine: &Machine<'_>) {
     machine.sh("printf '#!/bin/sh\\nexit 0\\n' > /usr/local/bin/look; chmod 755 /usr/local/bin/look");
     machine.sh("evenkeel check /etc/evenkeel/evenkeel.toml; systemctl restart evenkeel");
     machine.wait_page("/site/page.txt", "hello");
-    wait_until("a check by a command", || machine.api("/api/v1/nodes/web-1")["state"]["verdict"] == "up");
+    wait_until("a check by a command", || {
+        machine.api("/api/v1/nodes/web-1")["state"]["verdict"] == "up"
+    });
     let files = "/var/log/evenkeel/access.log /run/evenkeel/api.sock /etc/evenkeel/evenkeel.toml";
     let modes = machine.sh(&format!("stat --format '%a %U %G' {files}"));
-    assert_eq!(modes, "640 evenkeel evenkeel\n660 evenkeel evenkeel\n640 root evenkeel\n");
+    assert_eq!(
+        modes,
+        "640 evenkeel evenkeel\n660 evenkeel evenkeel\n640 root evenkeel\n"
+    );
     // A command that runs out of memory must not stop the peer.
-    assert_eq!(machine.sh("systemctl show --property OOMPolicy --value evenkeel"), "continue\n");
+    assert_eq!(
+        machine.sh("systemctl show --property OOMPolicy --value evenkeel"),
+        "continue\n"
+    );
 }
 
 /// Asserts that systemd supervises a process that has replaced another one: it lets both finish their connections when
@@ -391,7 +453,9 @@ fn restart_after_a_restart_in_place(machine: &Machine<'_>) {
     );
 
     machine.wait_started();
-    machine.sh(&format!("{restart}; systemctl kill --kill-who=main --signal=KILL evenkeel"));
+    machine.sh(&format!(
+        "{restart}; systemctl kill --kill-who=main --signal=KILL evenkeel"
+    ));
     machine.wait_page("/site/page.txt", "hello");
     machine.sh("systemctl is-active evenkeel");
 }
@@ -414,7 +478,9 @@ fn fail_to_restart(machine: &Machine<'_>) {
 /// Asserts that clients notice nothing if the service restarts with a wider address on the same port. systemd has the
 /// socket at the old address, which is in the way.
 fn widen_an_address(machine: &Machine<'_>) {
-    machine.sh(&format!("cat >> /etc/evenkeel/evenkeel.toml <<'END'{DNS_SETTINGS}END\nsystemctl restart evenkeel"));
+    machine.sh(&format!(
+        "cat >> /etc/evenkeel/evenkeel.toml <<'END'{DNS_SETTINGS}END\nsystemctl restart evenkeel"
+    ));
     machine.wait_page("/site/page.txt", "hello");
     machine.sh("sed -i 's/127.0.0.1:5353/0.0.0.0:5353/' /etc/evenkeel/evenkeel.toml");
     machine.sh_under_requests("systemctl restart evenkeel; sleep 2; systemctl is-active evenkeel");
@@ -432,7 +498,9 @@ fn each_drop_in_gives_the_permission_that_it_is_for() {
     let sh = |script: &str| machine.sh(script);
     sh("dpkg --install /root/evenkeel.deb");
     machine.use_one_file();
-    sh(&format!("cat >> /etc/evenkeel/evenkeel.toml <<'END'{DRIVER_SETTINGS}END"));
+    sh(&format!(
+        "cat >> /etc/evenkeel/evenkeel.toml <<'END'{DRIVER_SETTINGS}END"
+    ));
     // Outside of containers, udev lets every user open the device.
     sh(&format!("chmod 666 {TUN}; mkdir /srv/vpn; chown evenkeel /srv/vpn"));
     // A socket with the owner and mode of Docker's.
@@ -440,18 +508,28 @@ fn each_drop_in_gives_the_permission_that_it_is_for() {
     sh("until test -S /run/docker.sock; do sleep 0.1; done; chgrp docker /run/docker.sock; chmod 660 /run/docker.sock");
     sh("echo 'evenkeel ALL=(root) NOPASSWD: /usr/local/sbin/as-root' > /etc/sudoers.d/evenkeel");
     let program = |path: &str, commands: &str| {
-        sh(&format!("printf '%s\\n' '#!/bin/sh' 'set -e' '{commands}' > {path}; chmod 755 {path}"));
+        sh(&format!(
+            "printf '%s\\n' '#!/bin/sh' 'set -e' '{commands}' > {path}; chmod 755 {path}"
+        ));
     };
-    program("/usr/local/sbin/as-root", "ip tuntap add dev tun8 mode tun; echo moved > /srv/vpn/as-root");
+    program(
+        "/usr/local/sbin/as-root",
+        "ip tuntap add dev tun8 mode tun; echo moved > /srv/vpn/as-root",
+    );
 
     for (drop_in, commands) in DROP_INS {
         // The driver also gets requests to undo a failed move. They need no permissions.
-        program("/usr/local/bin/vpn-node", &format!("grep -q action.:.switch || exit 0; {commands}"));
+        program(
+            "/usr/local/bin/vpn-node",
+            &format!("grep -q action.:.switch || exit 0; {commands}"),
+        );
         sh("rm -rf /etc/systemd/system/evenkeel.service.d; systemctl daemon-reload; systemctl restart evenkeel");
         let attempt = move_node(&machine);
         assert_ne!(attempt["outcome"], "done", "without {drop_in}: {attempt}");
         let installed = format!("/etc/systemd/system/evenkeel.service.d/{drop_in}");
-        sh(&format!("install -D -m 644 /usr/share/doc/evenkeel/examples/{drop_in} {installed}"));
+        sh(&format!(
+            "install -D -m 644 /usr/share/doc/evenkeel/examples/{drop_in} {installed}"
+        ));
         sh("systemctl daemon-reload; systemctl restart evenkeel");
         let attempt = move_node(&machine);
         assert_eq!(attempt["outcome"], "done", "with {drop_in}: {attempt}");
@@ -467,10 +545,17 @@ fn use_a_floating_address(machine: &Machine<'_>) {
     let restart = "systemctl daemon-reload; systemctl restart evenkeel";
     machine.sh(restart);
     let drop_in = "/usr/share/doc/evenkeel/examples/addresses.conf";
-    wait_until("the hint", || machine.sh("journalctl --quiet --unit evenkeel").contains(drop_in));
-    let (page, lines) =
-        (include_str!("../../../../docs/manual/floating-address.md"), format!("grep -v '^#' {drop_in}"));
-    assert!(page.contains(&machine.sh(&lines)), "the manual has the lines of the drop-in");
+    wait_until("the hint", || {
+        machine.sh("journalctl --quiet --unit evenkeel").contains(drop_in)
+    });
+    let (page, lines) = (
+        include_str!("../../../../docs/manual/floating-address.md"),
+        format!("grep -v '^#' {drop_in}"),
+    );
+    assert!(
+        page.contains(&machine.sh(&lines)),
+        "the manual has the lines of the drop-in"
+    );
     let edit =
         format!("SYSTEMD_EDITOR='cp {drop_in}' script --quiet --return --command 'systemctl edit evenkeel' /dev/null");
     machine.sh(&format!("{edit}; systemctl restart evenkeel"));
@@ -486,7 +571,9 @@ fn use_a_floating_address(machine: &Machine<'_>) {
 #[track_caller]
 fn move_node(machine: &Machine<'_>) -> Value {
     let status = || {
-        let output = machine.engine.try_run(["exec", &machine.name, "evenkeel", "api", "/api/v1/failover"]);
+        let output = machine
+            .engine
+            .try_run(["exec", &machine.name, "evenkeel", "api", "/api/v1/failover"]);
         serde_json::from_str::<Value>(&output).unwrap_or_default()
     };
     let attempts = |status: &Value| status["attempts"].as_array().map(Vec::len);

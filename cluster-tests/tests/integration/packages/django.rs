@@ -30,9 +30,18 @@ fn start_django(engine: &Engine, container: &str) -> (Process, String) {
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .args(["--net", "--target", pid.trim()])
         .arg(need::program("gunicorn"))
-        .args(["--pythonpath", apps, "--bind", &format!("{address}:8000"), "--preload", "django_shop"])
+        .args([
+            "--pythonpath",
+            apps,
+            "--bind",
+            &format!("{address}:8000"),
+            "--preload",
+            "django_shop",
+        ])
         .start(tempfile::tempdir().expect("a temporary folder"));
-    django.wait_log("a worker", WAIT_TIMEOUT, |log| log.contains("Booting worker").then_some(()));
+    django.wait_log("a worker", WAIT_TIMEOUT, |log| {
+        log.contains("Booting worker").then_some(())
+    });
 
     (django, address)
 }
@@ -47,7 +56,12 @@ fn quote_manual(page: &str, start: &str, end: &str) -> String {
 
 fn count_healthy_nodes(machine: &Machine<'_>) -> usize {
     let nodes: Value = serde_json::from_str(&machine.sh("evenkeel nodes --json")).expect("JSON");
-    nodes["items"].as_array().into_iter().flatten().filter(|node| node["state"]["verdict"] == "up").count()
+    nodes["items"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|node| node["state"]["verdict"] == "up")
+        .count()
 }
 
 /// Serves Django from two containers, and deploys a broken version. `catalog` begins with the `[acme]` of the cluster.
@@ -60,19 +74,26 @@ pub(super) fn serve_and_deploy_broken_version(engine: &Engine, machine: &Machine
 
     // A wildcard would need a provider of DNS.
     let site = quote_manual("sites.md", "[[site]]\n", "\n\n").replace(", \"*.shop.example.com\"", "");
-    let site = site.replace("10.0.1.10", &first_address).replace("10.0.1.11", &second_address);
+    let site = site
+        .replace("10.0.1.10", &first_address)
+        .replace("10.0.1.11", &second_address);
     let (acme, _) = catalog.split_once("[[site]]").expect("the catalog has sites");
     machine.sh(&format!("evenkeel apply --yes - <<'END'\n{acme}{site}\nEND"));
 
     wait_until("the shop", || get_shop() == "the shop of Django");
     wait_until("both nodes", || count_healthy_nodes(machine) == 2);
 
-    machine.sh(&format!("cat >/usr/local/bin/ssh <<'END'\n{SSH}END\nchmod 755 /usr/local/bin/ssh; useradd deployer"));
+    machine.sh(&format!(
+        "cat >/usr/local/bin/ssh <<'END'\n{SSH}END\nchmod 755 /usr/local/bin/ssh; useradd deployer"
+    ));
     let command = quote_manual("every-day.md", "sudo evenkeel deploy", "\n");
     let command = command.replacen(" -- ", " --check-timeout 3s -- ", 1);
     let said = machine.sh(&format!("USER=deployer; {command} 2>&1 || echo failed"));
 
-    assert!(said.contains("is not healthy after 3 s") && said.trim_end().ends_with("failed"), "{said}");
+    assert!(
+        said.contains("is not healthy after 3 s") && said.trim_end().ends_with("failed"),
+        "{said}"
+    );
     assert!(!said.contains("warning"), "{said}");
 
     let calls = machine.sh("cat /tmp/ssh.log");

@@ -42,8 +42,10 @@ fn python(program: &str) -> Command {
 #[track_caller]
 fn yaml(file: &Path) -> Vec<Value> {
     const READ: &str = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(open(sys.argv[1])))))";
-    let output =
-        python("python").args([OsStr::new("-c"), OsStr::new(READ), file.as_os_str()]).output().expect("Python runs");
+    let output = python("python")
+        .args([OsStr::new("-c"), OsStr::new(READ), file.as_os_str()])
+        .output()
+        .expect("Python runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
@@ -51,7 +53,9 @@ fn yaml(file: &Path) -> Vec<Value> {
 /// Returns the first item of a list with this value of a key.
 #[track_caller]
 fn item<'v>(list: &'v Value, key: &str, value: &Value) -> &'v Value {
-    let found = list.as_array().and_then(|items| items.iter().find(|item| item[key] == *value));
+    let found = list
+        .as_array()
+        .and_then(|items| items.iter().find(|item| item[key] == *value));
     found.unwrap_or_else(|| panic!("no item has the {key} {value}"))
 }
 
@@ -60,7 +64,11 @@ fn item<'v>(list: &'v Value, key: &str, value: &Value) -> &'v Value {
 fn make_secrets(folder: &Path) -> PathBuf {
     need::program("openssl");
     let mut script = Command::new(deployed("kubernetes/secrets"));
-    let output = script.env("EVENKEEL", binary::evenkeel()).stdin(Stdio::null()).output().expect("the script runs");
+    let output = script
+        .env("EVENKEEL", binary::evenkeel())
+        .stdin(Stdio::null())
+        .output()
+        .expect("the script runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let file = folder.join("secrets.yaml");
     fs::write(&file, output.stdout).expect("a temporary folder takes a file");
@@ -76,7 +84,9 @@ fn mount(secret: &Value, folder: &Path) {
         |path: &Path, mode| fs::set_permissions(path, PermissionsExt::from_mode(mode)).expect("the test owns the file");
     allow(folder, 0o755);
     for (name, content) in secret["data"].as_object().expect("a Secret has data") {
-        let content = STANDARD.decode(content.as_str().expect("data is text")).expect("data is Base64");
+        let content = STANDARD
+            .decode(content.as_str().expect("data is text"))
+            .expect("data is Base64");
         let file = folder.join(name);
         fs::write(&file, content).expect("a temporary folder takes a file");
         allow(&file, 0o444);
@@ -93,7 +103,11 @@ fn the_manifests_match_their_schemas() {
     let manifests = files.filter(|file| file.extension().is_some_and(|extension| extension == "yaml"));
     for file in manifests.chain([secrets]) {
         let mut validate = python("kubernetes-validate");
-        let output = validate.args(["--strict"]).arg(&file).output().expect("kubernetes-validate runs");
+        let output = validate
+            .args(["--strict"])
+            .arg(&file)
+            .output()
+            .expect("kubernetes-validate runs");
         let messages = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}: {messages}", file.display());
     }
@@ -106,33 +120,62 @@ fn names_are_consistent_across_the_files() {
     let documents = Value::from(read("kubernetes/evenkeel.yaml"));
     let first = |file: &str| read(file).swap_remove(0);
     let (scaler, adapter) = (first("kubernetes/hpa.yaml"), first("prometheus/adapter.yaml"));
-    let (rules, prometheus) = (first("prometheus/evenkeel.rules.yml"), first("prometheus/prometheus.yml"));
+    let (rules, prometheus) = (
+        first("prometheus/evenkeel.rules.yml"),
+        first("prometheus/prometheus.yml"),
+    );
 
     // Prometheus finds the pods by the port `api` of the headless Service.
     let set = &item(&documents, "kind", &"StatefulSet".into())["spec"];
-    let mut services = documents.as_array().expect("documents").iter().filter(|document| document["kind"] == "Service");
+    let mut services = documents
+        .as_array()
+        .expect("documents")
+        .iter()
+        .filter(|document| document["kind"] == "Service");
     let service = services.find(|service| service["metadata"]["name"] == set["serviceName"]);
     let service = service.expect("the StatefulSet has a headless Service");
     assert_eq!(service["spec"]["clusterIP"], "None");
     let container = &set["template"]["spec"]["containers"][0];
     let port = item(&service["spec"]["ports"], "name", &"api".into());
-    assert_eq!(port["port"], item(&container["ports"], "name", &"api".into())["containerPort"]);
+    assert_eq!(
+        port["port"],
+        item(&container["ports"], "name", &"api".into())["containerPort"]
+    );
     let name = service["metadata"]["name"].as_str().expect("a name");
     let job = &prometheus["scrape_configs"][0];
     let record = format!("_api._tcp.{name}.default.svc.cluster.local");
     assert_eq!(job["dns_sd_configs"][0]["names"][0], record.as_str());
-    assert_eq!(job["tls_config"]["server_name"], name, "the certificate of the pods has this name");
+    assert_eq!(
+        job["tls_config"]["server_name"], name,
+        "the certificate of the pods has this name"
+    );
 
     // The autoscaler asks the adapter for the metric that the adapter reads from a recorded series.
     let rule = &adapter["externalRules"][0];
     let metric = &scaler["spec"]["metrics"][0]["external"]["metric"];
     assert_eq!(metric["name"], rule["name"]["as"]);
-    let recorded = rules["groups"].as_array().expect("groups").iter().flat_map(|group| group["rules"].as_array());
-    let recorded =
-        recorded.flatten().find(|known| known["record"] == rule["seriesQuery"]).expect("a rule records the series");
+    let recorded = rules["groups"]
+        .as_array()
+        .expect("groups")
+        .iter()
+        .flat_map(|group| group["rules"].as_array());
+    let recorded = recorded
+        .flatten()
+        .find(|known| known["record"] == rule["seriesQuery"])
+        .expect("a rule records the series");
     // The series has one label, by which the autoscaler chooses, and the adapter must not ask for another.
-    assert!(recorded["expr"].as_str().is_some_and(|expression| expression.starts_with("sum by (pool) (")));
-    assert!(metric["selector"]["matchLabels"].as_object().expect("labels").keys().eq(["pool"]));
+    assert!(
+        recorded["expr"]
+            .as_str()
+            .is_some_and(|expression| expression.starts_with("sum by (pool) ("))
+    );
+    assert!(
+        metric["selector"]["matchLabels"]
+            .as_object()
+            .expect("labels")
+            .keys()
+            .eq(["pool"])
+    );
     assert_eq!(rule["resources"]["namespaced"], false);
 }
 
@@ -145,7 +188,10 @@ fn pods_accept_connections_until_kubernetes_notices_their_shutdown() {
     let pod = &item(&documents, "kind", &"StatefulSet".into())["spec"]["template"]["spec"];
     let container = &pod["containers"][0];
     let announce = &item(&container["env"], "name", &"EVENKEEL_PEER_ANNOUNCE".into())["value"];
-    let announce_s: u64 = announce.as_str().and_then(|time| time.strip_suffix('s')?.parse().ok()).expect("seconds");
+    let announce_s: u64 = announce
+        .as_str()
+        .and_then(|time| time.strip_suffix('s')?.parse().ok())
+        .expect("seconds");
     let seconds = |value: &Value| value.as_u64().expect("a number");
     let probe = &container["readinessProbe"];
     assert!(announce_s > seconds(&probe["periodSeconds"]) * seconds(&probe["failureThreshold"]));
@@ -183,31 +229,55 @@ impl Pods {
         engine.run(["network", "create", &network]);
         cleanup.networks.push(network.clone());
         let alias = ["--network", &network, "--network-alias", APPLICATION];
-        cleanup.start(&application, &[&alias[..], &[engine.image(), "--listen", "0.0.0.0:80"]].concat());
+        cleanup.start(
+            &application,
+            &[&alias[..], &[engine.image(), "--listen", "0.0.0.0:80"]].concat(),
+        );
 
         let set = &item(documents, "kind", &"StatefulSet".into())["spec"];
         let pod = &set["template"]["spec"];
         let settings = folder.join("evenkeel.toml");
-        let text = item(documents, "kind", &"ConfigMap".into())["data"]["evenkeel.toml"].as_str().expect("settings");
+        let text = item(documents, "kind", &"ConfigMap".into())["data"]["evenkeel.toml"]
+            .as_str()
+            .expect("settings");
         fs::write(&settings, text).expect("a temporary folder takes a file");
         fs::set_permissions(&settings, PermissionsExt::from_mode(0o444)).expect("the test owns the file");
         let keys = folder.join("keys");
-        for source in item(&pod["volumes"], "name", &"keys".into())["projected"]["sources"].as_array().expect("a list")
+        for source in item(&pod["volumes"], "name", &"keys".into())["projected"]["sources"]
+            .as_array()
+            .expect("a list")
         {
             let of_name = |secret: &&Value| secret["metadata"]["name"] == source["secret"]["name"];
             let mut secrets = secrets.as_array().expect("documents").iter();
-            mount(secrets.find(of_name).unwrap_or_else(|| panic!("the script makes no {source}")), &keys);
+            mount(
+                secrets
+                    .find(of_name)
+                    .unwrap_or_else(|| panic!("the script makes no {source}")),
+                &keys,
+            );
         }
 
         let container = &pod["containers"][0];
-        let mut options = vec!["--read-only".to_owned(), "--tmpfs=/tmp".to_owned(), "--cap-drop=ALL".to_owned()];
+        let mut options = vec![
+            "--read-only".to_owned(),
+            "--tmpfs=/tmp".to_owned(),
+            "--cap-drop=ALL".to_owned(),
+        ];
         options.push(format!("--network={network}"));
-        options.push(format!("--network-alias={}", set["serviceName"].as_str().expect("a name")));
-        options.push(format!("--volume={}:/etc/evenkeel/evenkeel.toml:ro", settings.display()));
+        options.push(format!(
+            "--network-alias={}",
+            set["serviceName"].as_str().expect("a name")
+        ));
+        options.push(format!(
+            "--volume={}:/etc/evenkeel/evenkeel.toml:ro",
+            settings.display()
+        ));
         options.push(format!("--volume={}:/keys:ro", keys.display()));
         for variable in container["env"].as_array().expect("variables") {
-            let (name, value) =
-                (variable["name"].as_str().expect("a name"), variable["value"].as_str().unwrap_or_default());
+            let (name, value) = (
+                variable["name"].as_str().expect("a name"),
+                variable["value"].as_str().unwrap_or_default(),
+            );
             // Only Kubernetes knows the address of a pod before it starts. Without it a peer finds its own.
             if !value.is_empty() && !value.contains("$(") {
                 options.push(format!("--env={name}={value}"));
@@ -222,17 +292,27 @@ impl Pods {
         }
         let address = |name: &String| {
             let address = &engine.inspect(name)["NetworkSettings"]["Networks"][&network]["IPAddress"];
-            address.as_str().and_then(|address| address.parse().ok()).expect("a container has an address")
+            address
+                .as_str()
+                .and_then(|address| address.parse().ok())
+                .expect("a container has an address")
         };
         let addresses = names.iter().map(address).collect();
-        Self { names, addresses, container: container.clone() }
+        Self {
+            names,
+            addresses,
+            container: container.clone(),
+        }
     }
 
     /// Returns the addresses of a port of the pods, by its name in the manifest.
     fn port(&self, name: &str) -> Vec<SocketAddr> {
         let port = item(&self.container["ports"], "name", &name.into())["containerPort"].as_u64();
         let port = port.and_then(|port| u16::try_from(port).ok()).expect("a port");
-        self.addresses.iter().map(|&address| SocketAddr::new(address, port)).collect()
+        self.addresses
+            .iter()
+            .map(|&address| SocketAddr::new(address, port))
+            .collect()
     }
 
     /// Sends the request of a probe to every pod. Like Kubernetes, it connects to the IP address and does not verify
@@ -269,23 +349,40 @@ impl Prometheus {
         mount(secret, &folder.path().join("evenkeel"));
         write("evenkeel.rules.yml", &read("evenkeel.rules.yml"));
         let settings = read("prometheus.yml");
-        let (before, _) = settings.split_once("    dns_sd_configs:").expect("it finds the pods by DNS");
+        let (before, _) = settings
+            .split_once("    dns_sd_configs:")
+            .expect("it finds the pods by DNS");
         let targets: Vec<String> = pods.iter().map(|pod| format!("\"{pod}\"")).collect();
-        write("prometheus.yml", &format!("{before}    static_configs: [{{ targets: [{}] }}]\n", targets.join(", ")));
+        write(
+            "prometheus.yml",
+            &format!(
+                "{before}    static_configs: [{{ targets: [{}] }}]\n",
+                targets.join(", ")
+            ),
+        );
 
         let listen = ports::free();
         let process = Spawn::new("prometheus", program, Signal::TERM)
-            .arg(format!("--config.file={}", folder.path().join("prometheus.yml").display()))
+            .arg(format!(
+                "--config.file={}",
+                folder.path().join("prometheus.yml").display()
+            ))
             .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
             .arg(format!("--web.listen-address={listen}"))
             .start(folder);
-        Self { promtool, listen, _process: process }
+        Self {
+            promtool,
+            listen,
+            _process: process,
+        }
     }
 
     /// Whether an expression has a result now.
     fn has(&self, expression: &str) -> bool {
         let mut promtool = Command::new(&self.promtool);
-        let output = promtool.args(["query", "instant", &format!("http://{}", self.listen), expression]).output();
+        let output = promtool
+            .args(["query", "instant", &format!("http://{}", self.listen), expression])
+            .output();
         let output = output.expect("promtool runs");
         output.status.success() && !output.stdout.trim_ascii().is_empty()
     }
@@ -303,23 +400,34 @@ fn pods_form_a_cluster_and_provide_the_metric_for_the_autoscaler() {
     let mut cleanup = Cleanup::new(&engine);
     let pods = Pods::start(&mut cleanup, &read("kubernetes/evenkeel.yaml"), &secrets, folder.path());
 
-    let expected: Vec<_> = (0..3).map(|number| (format!("evenkeel-{number}"), "alive".to_owned())).collect();
+    let expected: Vec<_> = (0..3)
+        .map(|number| (format!("evenkeel-{number}"), "alive".to_owned()))
+        .collect();
     for pod in &pods.names {
         wait_for("three pods that see each other alive", WAIT_TIMEOUT, || {
             (peer_states(&engine.try_run(["exec", pod, "evenkeel", "peers", "--json"])) == expected).then_some(())
         });
     }
     wait_until("a leader", || {
-        engine.try_run(["exec", &pods.names[0], "evenkeel", "api", "/api/v1/leader"]).contains("\"id\"")
+        engine
+            .try_run(["exec", &pods.names[0], "evenkeel", "api", "/api/v1/leader"])
+            .contains("\"id\"")
     });
     for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
         wait_until(probe, || pods.succeeds(probe));
     }
 
     let of_metadata = |secret: &&Value| secret["metadata"]["name"] == "evenkeel-prometheus";
-    let secret = secrets.as_array().expect("documents").iter().find(of_metadata).expect("a Secret for Prometheus");
+    let secret = secrets
+        .as_array()
+        .expect("documents")
+        .iter()
+        .find(of_metadata)
+        .expect("a Secret for Prometheus");
     let prometheus = Prometheus::start(&program, promtool, secret, &pods.port("api"));
-    wait_until("every pod to be scraped", || prometheus.has("sum(up{job=\"evenkeel\"}) == 3"));
+    wait_until("every pod to be scraped", || {
+        prometheus.has("sum(up{job=\"evenkeel\"}) == 3")
+    });
     // The query that the adapter sends to Prometheus for the autoscaler.
     let rule = &read("prometheus/adapter.yaml")[0]["externalRules"][0];
     let labels = &read("kubernetes/hpa.yaml")[0]["spec"]["metrics"][0]["external"]["metric"]["selector"]["matchLabels"];
@@ -327,9 +435,14 @@ fn pods_form_a_cluster_and_provide_the_metric_for_the_autoscaler() {
     let query = text(&rule["metricsQuery"])
         .replace("<<.Series>>", &text(&rule["seriesQuery"]))
         .replace("<<.LabelMatchers>>", &format!("pool=\"{}\"", text(&labels["pool"])));
-    wait_until("a series without connections", || prometheus.has(&format!("{query} == 0")));
+    wait_until("a series without connections", || {
+        prometheus.has(&format!("{query} == 0"))
+    });
     let request = "GET /delay/1000 HTTP/1.1\r\nHost: test\r\n\r\n".to_owned();
-    let load = Load::start(&Plan { request, ..Plan::busy(pods.port("http")[0], 3) });
+    let load = Load::start(&Plan {
+        request,
+        ..Plan::busy(pods.port("http")[0], 3)
+    });
     wait_until("connections in the series", || prometheus.has(&format!("{query} > 0")));
     load.stop();
 }

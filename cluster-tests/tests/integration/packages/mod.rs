@@ -22,7 +22,9 @@ fn package(arguments: &[&str]) -> String {
     let mut command = Command::new(Path::new(SOURCE).join("deploy/package"));
     command.arg("--binary").arg(binary::evenkeel()).args(arguments);
     // The program is large without optimization, and the package is soon deleted.
-    command.env("DPKG_DEB_COMPRESSOR_TYPE", "gzip").env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    command
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
+        .env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
     let output = command.stdin(Stdio::null()).output().expect("the script runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -38,14 +40,20 @@ struct Cleanup<'e> {
 
 impl<'e> Cleanup<'e> {
     fn new(engine: &'e Engine) -> Self {
-        Self { engine, containers: Vec::new(), images: Vec::new(), networks: Vec::new() }
+        Self {
+            engine,
+            containers: Vec::new(),
+            images: Vec::new(),
+            networks: Vec::new(),
+        }
     }
 
     /// Starts a container with these arguments of `docker run --detach`.
     #[track_caller]
     fn start(&mut self, name: &str, arguments: &[&str]) {
         self.containers.push(name.to_owned());
-        self.engine.run([&["run", "--detach", "--name", name], arguments].concat());
+        self.engine
+            .run([&["run", "--detach", "--name", name], arguments].concat());
     }
 }
 
@@ -73,7 +81,10 @@ fn peer_states(output: &str) -> Vec<(String, String)> {
     let output: Value = serde_json::from_str(output).unwrap_or_default();
     let peers = output["items"].as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let mut peers: Vec<_> = peers.iter().map(|peer| (text(&peer["id"]), text(&peer["state"]))).collect();
+    let mut peers: Vec<_> = peers
+        .iter()
+        .map(|peer| (text(&peer["id"]), text(&peer["state"])))
+        .collect();
     peers.sort();
     peers
 }

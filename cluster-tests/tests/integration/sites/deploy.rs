@@ -12,8 +12,13 @@ use super::{output, run, start_one_peer};
 
 fn start_site(node: &TestNode) -> Peer {
     let health = "health = { type = 'http', path = '/ready' }";
-    let peer = start_one_peer(&format!("[[site]]\nhost = 'a.test'\nnodes = ['{}']\n{health}", node.address()));
-    wait_until("the node", || peer.json("/api/v1/nodes")["items"][0]["state"]["verdict"] == "up");
+    let peer = start_one_peer(&format!(
+        "[[site]]\nhost = 'a.test'\nnodes = ['{}']\n{health}",
+        node.address()
+    ));
+    wait_until("the node", || {
+        peer.json("/api/v1/nodes")["items"][0]["state"]["verdict"] == "up"
+    });
     peer
 }
 
@@ -21,7 +26,17 @@ fn start_site(node: &TestNode) -> Peer {
 fn deploy_with_script(peer: &Peer, hangup: &str, script: &str) -> String {
     let mut command = Command::new("env");
     command.arg(hangup).arg(binary::evenkeel());
-    command.args(["deploy", "a.test", "--force", "--api", &peer.api().to_string(), "--", "sh", "-c", script]);
+    command.args([
+        "deploy",
+        "a.test",
+        "--force",
+        "--api",
+        &peer.api().to_string(),
+        "--",
+        "sh",
+        "-c",
+        script,
+    ]);
 
     String::from_utf8_lossy(&command.output().expect("the command runs").stderr).into_owned()
 }
@@ -32,7 +47,12 @@ fn an_address_that_is_no_plain_word_stops_a_deployment_before_its_first_node() {
 
     let refused = run(&peer, "deploy a.test --force -- /bin/echo started");
 
-    assert!(refused.err.contains("EVENKEEL_HOST would be \"unix:/nowhere/my app.sock\""), "{refused:?}");
+    assert!(
+        refused
+            .err
+            .contains("EVENKEEL_HOST would be \"unix:/nowhere/my app.sock\""),
+        "{refused:?}"
+    );
     assert_eq!((refused.status.code(), refused.out.as_str()), (Some(1), ""));
     assert!(!output(&peer, "nodes").contains("draining"));
 }
@@ -44,7 +64,10 @@ fn a_check_that_gets_a_redirect_causes_a_warning_before_the_first_node() {
 
     let said = run(&start_site(&node), "deploy a.test -- /bin/true").err;
 
-    assert!(said.starts_with("warning: ") && said.contains("gets a redirect (307)"), "{said}");
+    assert!(
+        said.starts_with("warning: ") && said.contains("gets a redirect (307)"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -54,13 +77,20 @@ fn a_signal_ends_the_command_with_its_children_and_does_not_block_the_next_deplo
     let file = tempfile::NamedTempFile::new().unwrap();
 
     for signal in ["HUP", "TERM"] {
-        let script = format!("exec >{} 2>&-; sleep 600 & echo $!; kill -{signal} $PPID; wait", file.path().display());
+        let script = format!(
+            "exec >{} 2>&-; sleep 600 & echo $!; kill -{signal} $PPID; wait",
+            file.path().display()
+        );
         let said = deploy_with_script(&peer, "--default-signal=HUP", &script);
         assert!(said.contains("The deployment was interrupted"), "{signal}: {said}");
 
         // A process that has ended has no command line, even while nobody has read its status.
         let child = fs::read_to_string(&file).unwrap();
-        assert_eq!(fs::read_to_string(format!("/proc/{}/cmdline", child.trim())).unwrap_or_default(), "", "{signal}");
+        assert_eq!(
+            fs::read_to_string(format!("/proc/{}/cmdline", child.trim())).unwrap_or_default(),
+            "",
+            "{signal}"
+        );
     }
 
     let under_nohup = deploy_with_script(&peer, "--ignore-signal=HUP", "kill -HUP $PPID");

@@ -9,7 +9,10 @@ use super::{apply, output, start_one_peer};
 /// Returns the first request for a target that has reached a node.
 fn wait_for_request(node: &TestNode, target: &str) -> SeenRequest {
     let line = format!("GET {target} HTTP/1.1");
-    wait_for(target, WAIT_TIMEOUT, || node.seen().requests.into_iter().find(|request| request.line == line)).0
+    wait_for(target, WAIT_TIMEOUT, || {
+        node.seen().requests.into_iter().find(|request| request.line == line)
+    })
+    .0
 }
 
 #[test]
@@ -18,12 +21,32 @@ fn the_check_of_a_site_looks_like_its_requests_unless_keys_are_written() {
     let address = node.address().to_string();
     let written = ", host = 'inner.test', request_headers.X-Forwarded-Proto = 'wss'";
     let cases = [
-        ("host = ['*.a.test', 'a.test', 'b.test']\nhttps = true", "", "a.test", Some("https")),
+        (
+            "host = ['*.a.test', 'a.test', 'b.test']\nhttps = true",
+            "",
+            "a.test",
+            Some("https"),
+        ),
         ("host = '*.c.test'", "", address.as_str(), Some("http")),
         ("host = 'd.test'\nhttps = true", written, "inner.test", Some("wss")),
-        ("host = 'e.test'\nrequest_headers.set.X-Forwarded-Proto = 'https'", "", "e.test", Some("https")),
-        ("host = 'f.test'\nhttps = true\n[[site.path]]\npath = '/v2'", "", "f.test", Some("https")),
-        ("host = 'g.test'\nhttps = true\nhealth_like_requests = false", "", address.as_str(), None),
+        (
+            "host = 'e.test'\nrequest_headers.set.X-Forwarded-Proto = 'https'",
+            "",
+            "e.test",
+            Some("https"),
+        ),
+        (
+            "host = 'f.test'\nhttps = true\n[[site.path]]\npath = '/v2'",
+            "",
+            "f.test",
+            Some("https"),
+        ),
+        (
+            "host = 'g.test'\nhttps = true\nhealth_like_requests = false",
+            "",
+            address.as_str(),
+            None,
+        ),
     ];
 
     let mut catalog = String::new();
@@ -35,25 +58,46 @@ fn the_check_of_a_site_looks_like_its_requests_unless_keys_are_written() {
 
     for (number, (site, _, host, scheme)) in cases.into_iter().enumerate() {
         let check = wait_for_request(&node, &format!("/ready-{number}"));
-        assert_eq!((check.field("host"), check.field("x-forwarded-proto")), (Some(host), scheme), "{site}");
+        assert_eq!(
+            (check.field("host"), check.field("x-forwarded-proto")),
+            (Some(host), scheme),
+            "{site}"
+        );
     }
 }
 
 #[test]
 fn apply_announces_changed_checks_and_never_shows_their_headers() {
     let node = TestNode::start("app");
-    let site = format!("[[site]]\nhost = 'a.test'\nnodes = ['{}']\nhealth.type = 'http'\n", node.address());
+    let site = format!(
+        "[[site]]\nhost = 'a.test'\nnodes = ['{}']\nhealth.type = 'http'\n",
+        node.address()
+    );
     let peer = start_one_peer(&format!("{site}health_like_requests = false"));
 
     let changed = apply(&peer, &site);
-    assert!(changed.contains("write health_like_requests = false") && changed.contains("Saved as"), "{changed}");
+    assert!(
+        changed.contains("write health_like_requests = false") && changed.contains("Saved as"),
+        "{changed}"
+    );
     assert_eq!(apply(&peer, &site), "No changes: the catalog matches the file\n");
 
-    let added = apply(&peer, &format!("{site}health.path = '/deep'\nhealth.request_headers.X-Key = 'sesame'"));
-    assert!(added.contains("request_headers.X-Key") && !added.contains("sesame"), "{added}");
+    let added = apply(
+        &peer,
+        &format!("{site}health.path = '/deep'\nhealth.request_headers.X-Key = 'sesame'"),
+    );
+    assert!(
+        added.contains("request_headers.X-Key") && !added.contains("sesame"),
+        "{added}"
+    );
     assert_eq!(wait_for_request(&node, "/deep").field("x-key"), Some("sesame"));
 
-    for headers in ["'sesame'", "{ Host = 'sesame' }", "{ TE = 'sesame' }", r#"{ A = "sesame\r\nB: c" }"#] {
+    for headers in [
+        "'sesame'",
+        "{ Host = 'sesame' }",
+        "{ TE = 'sesame' }",
+        r#"{ A = "sesame\r\nB: c" }"#,
+    ] {
         let refused = apply(&peer, &format!("{site}health.request_headers = {headers}"));
         assert!(refused.contains("wrong:") && !refused.contains("sesame"), "{refused}");
     }
@@ -103,7 +147,10 @@ fn a_path_without_its_last_slash_is_rewritten_unless_that_avoids_a_route() {
         RawClient::connect(peer.listener("web"))
             .request(format!("GET {sent} HTTP/1.1\r\nHost: a.test\r\n\r\n"))
             .unwrap();
-        assert_eq!(node.seen().requests.back().unwrap().line, format!("GET {received} HTTP/1.1"));
+        assert_eq!(
+            node.seen().requests.back().unwrap().line,
+            format!("GET {received} HTTP/1.1")
+        );
     }
 }
 
@@ -114,10 +161,19 @@ fn apply_says_what_a_new_first_host_ends() {
     output(&peer, "drain 127.0.0.2:9 --no-wait");
 
     let same_name = apply(&peer, &site("'a.test', 'c.test', 'b.test'"));
-    assert!(same_name.contains("Saved as") && !same_name.contains("warning"), "{same_name}");
+    assert!(
+        same_name.contains("Saved as") && !same_name.contains("warning"),
+        "{same_name}"
+    );
 
     let renamed = apply(&peer, &site("'c.test', 'a.test'"));
-    assert!(renamed.contains("warning: site \"a.test\" becomes \"c.test\""), "{renamed}");
-    assert!(renamed.contains("warning: the drain of node \"a.test-127.0.0.2-9\" ends"), "{renamed}");
+    assert!(
+        renamed.contains("warning: site \"a.test\" becomes \"c.test\""),
+        "{renamed}"
+    );
+    assert!(
+        renamed.contains("warning: the drain of node \"a.test-127.0.0.2-9\" ends"),
+        "{renamed}"
+    );
     assert_eq!(renamed.matches("warning").count(), 2, "{renamed}");
 }

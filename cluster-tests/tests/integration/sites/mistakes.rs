@@ -28,17 +28,30 @@ fn hosts_with_one_meaning_are_taken() {
     let peer = start_one_peer(&hosts.map(|host| site(host, NODES)).concat());
 
     let sites = peer.json("/api/v1/sites");
-    let names: Vec<_> = sites["items"].as_array().unwrap().iter().map(|site| site["name"].clone()).collect();
+    let names: Vec<_> = sites["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|site| site["name"].clone())
+        .collect();
 
-    assert_eq!(names, ["*.xn--strae-oqa.test", "[::1]", "blog.test", "xn--mnchen-3ya.test"]);
+    assert_eq!(
+        names,
+        ["*.xn--strae-oqa.test", "[::1]", "blog.test", "xn--mnchen-3ya.test"]
+    );
 }
 
 #[test]
 fn rejected_sites_get_advice() {
-    let many: String = (0..1_001).map(|number| site(&format!("s{number}.test"), NODES)).collect();
+    let many: String = (0..1_001)
+        .map(|number| site(&format!("s{number}.test"), NODES))
+        .collect();
 
     for (settings, advice) in [
-        (site("http://Blog.test", NODES), "write \"blog.test\"; for a site without HTTPS, add https = false"),
+        (
+            site("http://Blog.test", NODES),
+            "write \"blog.test\"; for a site without HTTPS, add https = false",
+        ),
         (site("blog.test:9443", NODES), "https_port = 9443"),
         (site("https://blog.test/news", NODES), "[[site.path]]"),
         (site("a.test, b.test", NODES), "as a list"),
@@ -46,7 +59,10 @@ fn rejected_sites_get_advice() {
         (site("blog.test", "files = '/srv/blog'"), "[[files]]"),
         (site("blog.test", "nodes = ['http://127.0.0.1:9/blog']"), "rewrite = "),
         (site("blog.test", &format!("{NODES}\ntls = true")), "[[pool]]"),
-        (format!("[acme]\n{many}"), "1001 sites need 1001 certificates, but the catalog has room for 1000"),
+        (
+            format!("[acme]\n{many}"),
+            "1001 sites need 1001 certificates, but the catalog has room for 1000",
+        ),
     ] {
         let (is_valid, said) = check(&settings);
         assert!(!is_valid && said.contains(advice), "{advice}: {said}");
@@ -65,11 +81,17 @@ fn valid_sites_that_cannot_work_get_a_warning() {
         (redirect("/start") + "[[site.path]]\npath = '/start'\n" + NODES, None),
         (redirect("https://blog.test.example{target}"), None),
         (redirect("https://blog.test:9443{target}"), None),
-        (format!("[acme]\n{private}"), Some("no certificate for the private name printer.lan")),
+        (
+            format!("[acme]\n{private}"),
+            Some("no certificate for the private name printer.lan"),
+        ),
         (format!("[acme]\ndirectory = 'https://ca.lan/acme'\n{private}"), None),
     ] {
         let (is_valid, said) = check(&settings);
-        assert!(is_valid && said.contains(warning.unwrap_or_default()), "{settings}: {said}");
+        assert!(
+            is_valid && said.contains(warning.unwrap_or_default()),
+            "{settings}: {said}"
+        );
         assert_eq!(said.contains("warning"), warning.is_some(), "{settings}: {said}");
     }
 }

@@ -23,10 +23,16 @@ fn start_one_peer(catalog: &str) -> Peer {
 /// Applies a catalog from the standard input. Returns all output, also that of a failure.
 fn apply(peer: &Peer, catalog: &str) -> String {
     let mut input = tempfile::tempfile().expect("a temporary file");
-    input.write_all(catalog.as_bytes()).and_then(|()| input.rewind()).expect("the file is writable");
+    input
+        .write_all(catalog.as_bytes())
+        .and_then(|()| input.rewind())
+        .expect("the file is writable");
 
     let mut command = Command::new(binary::evenkeel());
-    command.args(["apply", "--yes", "-", "--api", &peer.api().to_string()]).env_clear().stdin(input);
+    command
+        .args(["apply", "--yes", "-", "--api", &peer.api().to_string()])
+        .env_clear()
+        .stdin(input);
     let output = command.output().expect("the command runs");
 
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
@@ -34,7 +40,10 @@ fn apply(peer: &Peer, catalog: &str) -> String {
 
 /// Runs a command, whose words have no spaces, at a peer.
 fn run(peer: &Peer, line: &str) -> CommandOutput {
-    evenkeel(&Vec::from_iter(line.split(' ')), &[("EVENKEEL_API", &peer.api().to_string())])
+    evenkeel(
+        &Vec::from_iter(line.split(' ')),
+        &[("EVENKEEL_API", &peer.api().to_string())],
+    )
 }
 
 /// Returns the output of a command that has to succeed.

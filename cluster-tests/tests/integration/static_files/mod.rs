@@ -61,53 +61,136 @@ fn files_support_range_and_conditional_requests() {
     let script = client.get("/static/app.js");
     assert_eq!((script.status, script.text().as_str()), (200, "let a = 1;\n"));
     assert_eq!(script.field("content-type"), Some("text/javascript; charset=utf-8"));
-    assert_eq!(script.field("cache-control"), Some("public, max-age=31536000, immutable"));
+    assert_eq!(
+        script.field("cache-control"),
+        Some("public, max-age=31536000, immutable")
+    );
     assert_eq!(script.field("content-length"), Some("11"));
-    let (tag, modified) = (script.field("etag").unwrap().to_owned(), script.field("last-modified").unwrap().to_owned());
+    let (tag, modified) = (
+        script.field("etag").unwrap().to_owned(),
+        script.field("last-modified").unwrap().to_owned(),
+    );
     let request = |path: &str, fields: &str| format!("GET {path} HTTP/1.1\r\nHost: a\r\n{fields}\r\n");
-    for condition in [format!("If-None-Match: {tag}\r\n"), format!("If-Modified-Since: {modified}\r\n")] {
+    for condition in [
+        format!("If-None-Match: {tag}\r\n"),
+        format!("If-Modified-Since: {modified}\r\n"),
+    ] {
         let unchanged = client.request(request("/static/app.js", &condition)).unwrap();
         assert_eq!(
             (unchanged.status, unchanged.body.len(), unchanged.field("etag")),
             (304, 0, Some(tag.as_str())),
             "{condition}"
         );
-        assert_eq!(unchanged.field("cache-control"), Some("public, max-age=31536000, immutable"));
+        assert_eq!(
+            unchanged.field("cache-control"),
+            Some("public, max-age=31536000, immutable")
+        );
     }
-    assert_eq!(client.request(request("/static/app.js", "If-None-Match: \"other\"\r\n")).unwrap().status, 200);
-    assert_eq!(client.request(request("/static/app.js", "If-Match: \"other\"\r\n")).unwrap().status, 412);
+    assert_eq!(
+        client
+            .request(request("/static/app.js", "If-None-Match: \"other\"\r\n"))
+            .unwrap()
+            .status,
+        200
+    );
+    assert_eq!(
+        client
+            .request(request("/static/app.js", "If-Match: \"other\"\r\n"))
+            .unwrap()
+            .status,
+        412
+    );
 
     let large = client.get("/static/large.bin");
-    assert_eq!((large.body.len(), Pattern::shared().difference(0, &large.body)), (3_000_000, None));
-    let part = client.request(request("/static/large.bin", "Range: bytes=1000000-1999999\r\n")).unwrap();
-    assert_eq!((part.status, part.field("content-range")), (206, Some("bytes 1000000-1999999/3000000")));
-    assert_eq!((part.body.len(), Pattern::shared().difference(1_000_000, &part.body)), (1_000_000, None));
-    let end = client.request(request("/static/large.bin", "Range: bytes=-5\r\n")).unwrap();
+    assert_eq!(
+        (large.body.len(), Pattern::shared().difference(0, &large.body)),
+        (3_000_000, None)
+    );
+    let part = client
+        .request(request("/static/large.bin", "Range: bytes=1000000-1999999\r\n"))
+        .unwrap();
+    assert_eq!(
+        (part.status, part.field("content-range")),
+        (206, Some("bytes 1000000-1999999/3000000"))
+    );
+    assert_eq!(
+        (part.body.len(), Pattern::shared().difference(1_000_000, &part.body)),
+        (1_000_000, None)
+    );
+    let end = client
+        .request(request("/static/large.bin", "Range: bytes=-5\r\n"))
+        .unwrap();
     assert_eq!((end.status, end.body.len()), (206, 5));
     for (file, range, bytes) in [("empty.txt", "0-", 0), ("empty.txt", "-5", 0)] {
-        let all = client.request(request(&format!("/static/{file}"), &format!("Range: bytes={range}\r\n"))).unwrap();
+        let all = client
+            .request(request(
+                &format!("/static/{file}"),
+                &format!("Range: bytes={range}\r\n"),
+            ))
+            .unwrap();
         let result = (all.status, all.body.len(), all.field("content-range"));
-        assert_eq!(result, (200, bytes, None), "{file} {range}: no range describes an empty file");
+        assert_eq!(
+            result,
+            (200, bytes, None),
+            "{file} {range}: no range describes an empty file"
+        );
     }
-    assert_eq!(client.request(request("/static/empty.txt", "Range: bytes=5-\r\n")).unwrap().status, 416);
-    assert_eq!(client.request(request("/static/large.bin", "Range: bytes=-0\r\n")).unwrap().status, 416);
-    let beyond = client.request(request("/static/large.bin", "Range: bytes=5000000-\r\n")).unwrap();
-    assert_eq!((beyond.status, beyond.field("content-range")), (416, Some("bytes */3000000")));
-    let tag = large.field("etag").unwrap();
-    let (unchanged, changed) =
-        (format!("If-Range: {tag}\r\nRange: bytes=0-9\r\n"), "If-Range: \"other\"\r\nRange: bytes=0-9\r\n");
-    assert_eq!(client.request(request("/static/large.bin", &unchanged)).unwrap().status, 206);
     assert_eq!(
-        client.request(request("/static/large.bin", changed)).unwrap().body.len(),
+        client
+            .request(request("/static/empty.txt", "Range: bytes=5-\r\n"))
+            .unwrap()
+            .status,
+        416
+    );
+    assert_eq!(
+        client
+            .request(request("/static/large.bin", "Range: bytes=-0\r\n"))
+            .unwrap()
+            .status,
+        416
+    );
+    let beyond = client
+        .request(request("/static/large.bin", "Range: bytes=5000000-\r\n"))
+        .unwrap();
+    assert_eq!(
+        (beyond.status, beyond.field("content-range")),
+        (416, Some("bytes */3000000"))
+    );
+    let tag = large.field("etag").unwrap();
+    let (unchanged, changed) = (
+        format!("If-Range: {tag}\r\nRange: bytes=0-9\r\n"),
+        "If-Range: \"other\"\r\nRange: bytes=0-9\r\n",
+    );
+    assert_eq!(
+        client.request(request("/static/large.bin", &unchanged)).unwrap().status,
+        206
+    );
+    assert_eq!(
+        client
+            .request(request("/static/large.bin", changed))
+            .unwrap()
+            .body
+            .len(),
         3_000_000,
         "the file has changed"
     );
 
-    let head = client.request(request("/static/large.bin", "").replace("GET", "HEAD")).unwrap();
-    assert_eq!((head.status, head.field("content-length"), head.body.len()), (200, Some("3000000"), 0));
-    let post = client.request("POST /static/app.js HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+    let head = client
+        .request(request("/static/large.bin", "").replace("GET", "HEAD"))
+        .unwrap();
+    assert_eq!(
+        (head.status, head.field("content-length"), head.body.len()),
+        (200, Some("3000000"), 0)
+    );
+    let post = client
+        .request("POST /static/app.js HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
+        .unwrap();
     assert_eq!((post.status, post.field("allow")), (405, Some("GET, HEAD")));
-    assert_eq!(client.get("/static/with%20space.txt").text(), "space", "one connection serves all requests");
+    assert_eq!(
+        client.get("/static/with%20space.txt").text(),
+        "space",
+        "one connection serves all requests"
+    );
     assert_eq!(client.get("/").text(), "a\n", "other paths go to the node");
 }
 
@@ -154,7 +237,9 @@ fn hidden_files_and_files_outside_the_folder_are_not_served() {
         "let a = 1;\n",
         "symbolic links inside the folder work"
     );
-    wait_until("the name of the unknown folder in the log", || peer.log().contains("folder=other"));
+    wait_until("the name of the unknown folder in the log", || {
+        peer.log().contains("folder=other")
+    });
 }
 
 #[test]
@@ -165,10 +250,19 @@ fn folders_have_an_index_and_applications_a_fallback_page() {
     assert_eq!(client.get("/static/").text(), "<p>index");
     assert_eq!(client.get("/static/sub/").text(), "<p>sub");
     let redirect = client.get("/static/sub?a=b");
-    assert_eq!((redirect.status, redirect.field("location")), (307, Some("/static/sub/?a=b")));
+    assert_eq!(
+        (redirect.status, redirect.field("location")),
+        (307, Some("/static/sub/?a=b"))
+    );
     let page = client.get("/app/orders/17");
-    assert_eq!((page.status, page.text().as_str(), page.field("cache-control")), (200, "<p>index", Some("no-cache")));
-    assert_eq!(client.get("/app/app.js").field("cache-control"), Some("public, max-age=3600"));
+    assert_eq!(
+        (page.status, page.text().as_str(), page.field("cache-control")),
+        (200, "<p>index", Some("no-cache"))
+    );
+    assert_eq!(
+        client.get("/app/app.js").field("cache-control"),
+        Some("public, max-age=3600")
+    );
 }
 
 #[test]
@@ -177,15 +271,30 @@ fn precompressed_files_are_served() {
     let curl = need::program("curl");
     let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
     let site = create_site(folder.path());
-    let gzip = Command::new("gzip").args(["-k", "-9"]).arg(site.join("app.js")).status().unwrap();
+    let gzip = Command::new("gzip")
+        .args(["-k", "-9"])
+        .arg(site.join("app.js"))
+        .status()
+        .unwrap();
     assert!(gzip.success());
     let peer = start(&node, &site);
     let url = format!("http://{}/static/app.js", peer.listener("web"));
-    let output = Command::new(curl).args(["-s", "--compressed", "-i", &url]).output().unwrap();
+    let output = Command::new(curl)
+        .args(["-s", "--compressed", "-i", &url])
+        .output()
+        .unwrap();
     let response = String::from_utf8_lossy(&output.stdout).to_ascii_lowercase();
-    assert!(response.contains("content-encoding: gzip") && response.contains("vary: accept-encoding"), "{response}");
+    assert!(
+        response.contains("content-encoding: gzip") && response.contains("vary: accept-encoding"),
+        "{response}"
+    );
     assert!(response.ends_with("let a = 1;\n"), "{response}");
-    assert_eq!(RawClient::connect(peer.listener("web")).get("/static/app.js").field("content-encoding"), None);
+    assert_eq!(
+        RawClient::connect(peer.listener("web"))
+            .get("/static/app.js")
+            .field("content-encoding"),
+        None
+    );
 }
 
 #[test]
@@ -206,7 +315,11 @@ fn clients_that_do_not_read_a_large_file_use_little_memory() {
         })
         .collect();
     let growth = memory().saturating_sub(before);
-    assert!(growth < 64 << 20, "{growth} bytes for {} clients that do not read", clients.len());
+    assert!(
+        growth < 64 << 20,
+        "{growth} bytes for {} clients that do not read",
+        clients.len()
+    );
 }
 
 #[test]
@@ -229,7 +342,11 @@ fn changes_of_files_are_served_within_a_second() {
     assert_eq!(names.map(&mut get), [Some(1), Some(100_000), None, Some(0)]);
     for length in [200_000, 70_000] {
         fs::write(site.join("large.bin"), vec![b'y'; length]).unwrap();
-        assert_eq!(get("large.bin"), Some(length), "new bytes must never be sent with the old length");
+        assert_eq!(
+            get("large.bin"),
+            Some(length),
+            "new bytes must never be sent with the old length"
+        );
     }
     let holds_file = || {
         let mut open = fs::read_dir(format!("/proc/{}/fd", peer.pid())).unwrap().flatten();
@@ -247,7 +364,10 @@ fn a_file_that_is_not_in_memory_is_read_from_the_disk() {
     file.sync_all().unwrap();
     fadvise(&file, 500_000, None, Advice::DontNeed).unwrap();
     let large = RawClient::connect(peer.listener("web")).get("/static/large.bin");
-    assert_eq!((large.body.len(), Pattern::shared().difference(0, &large.body)), (3_000_000, None));
+    assert_eq!(
+        (large.body.len(), Pattern::shared().difference(0, &large.body)),
+        (3_000_000, None)
+    );
 }
 
 #[test]
@@ -280,7 +400,11 @@ fn the_best_compressed_neighbor_that_the_client_accepts_is_served() {
 #[ignore = "system: needs root"]
 fn a_disk_that_hangs_delays_no_other_request() {
     need::root();
-    let (node, folder, own) = (TestNode::start("a"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (node, folder, own) = (
+        TestNode::start("a"),
+        tempfile::tempdir().unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
     let (site, hanging) = (create_site(folder.path()), folder.path().join("hanging"));
     fs::create_dir(&hanging).unwrap();
     let settings = Settings::one("web", "http", [node.address()]).peer_line("workers = 1");
@@ -290,9 +414,15 @@ fn a_disk_that_hangs_delays_no_other_request() {
             "[[files]]\nname = {name:?}\nroot = {root:?}\n[[route]]\nname = {name:?}\nwhen.host = {name:?}\nthen.files.folder = {name:?}\n"
         );
     }
-    let spawn = Spawn::new("evenkeel", &need::program("unshare"), Signal::KILL).arg("--mount").arg(binary::evenkeel());
-    let peer =
-        Peer::await_ready_of(spawn.args(["run", "--config"]).arg(write_settings(own.path(), &settings)).start(own));
+    let spawn = Spawn::new("evenkeel", &need::program("unshare"), Signal::KILL)
+        .arg("--mount")
+        .arg(binary::evenkeel());
+    let peer = Peer::await_ready_of(
+        spawn
+            .args(["run", "--config"])
+            .arg(write_settings(own.path(), &settings))
+            .start(own),
+    );
     // A file system whose server never responds, which only the peer sees.
     let server = fs::File::options().read(true).write(true).open("/dev/fuse").unwrap();
     let mut mount = Command::new(need::program("nsenter"));
@@ -306,19 +436,31 @@ fn a_disk_that_hangs_delays_no_other_request() {
         "fuse",
         "hanging",
     ]);
-    mount.arg(&hanging).arg("--options=fd=0,rootmode=40000,user_id=0,group_id=0").stdin(server.try_clone().unwrap());
+    mount
+        .arg(&hanging)
+        .arg("--options=fd=0,rootmode=40000,user_id=0,group_id=0")
+        .stdin(server.try_clone().unwrap());
     assert!(mount.status().unwrap().success());
 
     let send = |host: &str, path: &str| {
         let mut client = RawClient::connect(peer.listener("web"));
-        client.send(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n")).unwrap();
+        client
+            .send(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"))
+            .unwrap();
         client
     };
     // These are more than the 512 blocking threads of a worker.
     let mut waiting: Vec<RawClient> = (0..600).map(|number| send("hanging", &format!("/{number}"))).collect();
-    assert_eq!(send("site", "/app.js").read_response("GET").unwrap().text(), "let a = 1;\n");
+    assert_eq!(
+        send("site", "/app.js").read_response("GET").unwrap().text(),
+        "let a = 1;\n"
+    );
     assert_eq!(send("node", "/").read_response("GET").unwrap().text(), "a\n");
-    assert_eq!(waiting[599].state(), End::Open, "the others were answered while the disk hangs");
+    assert_eq!(
+        waiting[599].state(),
+        End::Open,
+        "the others were answered while the disk hangs"
+    );
     assert_eq!(waiting[0].read_response("GET").unwrap().status, 500);
 }
 
@@ -329,7 +471,9 @@ fn a_late_byte_of_a_client_does_not_cut_off_its_last_response() {
     fs::write(site.join("medium.bin"), Pattern::shared().body(500_000)).unwrap();
     let peer = start(&node, &site);
     let mut client = RawClient::connect(peer.listener("web"));
-    client.send("GET /static/medium.bin HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
+    client
+        .send("GET /static/medium.bin HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+        .unwrap();
     // Meanwhile the kernel takes the whole response, and can send only its beginning.
     pause(Duration::from_millis(300));
     client.send("\r\n").unwrap();
@@ -351,9 +495,14 @@ fn many_large_files_take_few_descriptors_and_threads() {
         }
     };
     request_all();
-    wait_until("the files to be closed", || cluster_tests::procfs::open_files(peer.pid()) < 80);
+    wait_until("the files to be closed", || {
+        cluster_tests::procfs::open_files(peer.pid()) < 80
+    });
     assert!(threads() < before + 50, "{} threads after {before}", threads());
-    let limit = Rlimit { current: Some(150), maximum: Some(150) };
+    let limit = Rlimit {
+        current: Some(150),
+        maximum: Some(150),
+    };
     prlimit(Pid::from_raw(peer.pid().cast_signed()), Resource::Nofile, limit).unwrap();
     request_all();
 }
@@ -369,7 +518,9 @@ fn long_suffixes_and_several_ranges_get_206() {
     let mut client = RawClient::connect(peer.listener("web"));
     let mut get = |name: &str, ranges: &str| {
         let fields = format!("Host: a\r\nAccept-Encoding: gzip\r\nRange: bytes={ranges}\r\n");
-        let response = client.request(format!("GET /static/{name} HTTP/1.1\r\n{fields}\r\n")).unwrap();
+        let response = client
+            .request(format!("GET /static/{name} HTTP/1.1\r\n{fields}\r\n"))
+            .unwrap();
         assert_eq!(response.status, 206, "{ranges}");
         response
     };
@@ -379,11 +530,20 @@ fn long_suffixes_and_several_ranges_get_206() {
 
     for (name, media_type, ranges, parts) in [
         ("app.js", "text/javascript; charset=utf-8", "0-2, -3", [(0, 2), (8, 10)]),
-        ("large.bin", "application/octet-stream", "2800000-,7-99999", [(2_800_000, 2_999_999), (7, 99_999)]),
+        (
+            "large.bin",
+            "application/octet-stream",
+            "2800000-,7-99999",
+            [(2_800_000, 2_999_999), (7, 99_999)],
+        ),
     ] {
         let content = fs::read(site.join(name)).unwrap();
         let response = get(name, ranges);
-        let boundary = response.field("content-type").unwrap().strip_prefix("multipart/byteranges; boundary=").unwrap();
+        let boundary = response
+            .field("content-type")
+            .unwrap()
+            .strip_prefix("multipart/byteranges; boundary=")
+            .unwrap();
 
         let mut expected = Vec::new();
         for (first, last) in parts {
@@ -416,19 +576,33 @@ fn only_operators_learn_why_a_file_gets_404() {
     for (name, cause) in causes {
         let response = RawClient::connect(peer.listener("web")).get(&format!("/static/{name}"));
         assert_eq!(response.status, 404);
-        assert!(!response.text().contains(cause) && !response.text().contains(name), "{}", response.text());
+        assert!(
+            !response.text().contains(cause) && !response.text().contains(name),
+            "{}",
+            response.text()
+        );
 
         let explanation = peer.explain(&format!("http://a/static/{name}"));
-        assert!(explanation.contains(&format!("{}: {cause}", on_disk(name))), "{explanation}");
+        assert!(
+            explanation.contains(&format!("{}: {cause}", on_disk(name))),
+            "{explanation}"
+        );
         assert!(explanation.contains("responds with 404"), "{explanation}");
     }
 
     // The log leaves out further messages of each level for some seconds.
     for (name, cause) in &causes[..2] {
-        wait_until(cause, || peer.log().lines().any(|line| line.contains(cause) && line.contains(&on_disk(name))));
+        wait_until(cause, || {
+            peer.log()
+                .lines()
+                .any(|line| line.contains(cause) && line.contains(&on_disk(name)))
+        });
     }
 
     let fallback = peer.json("/api/v1/explain?url=http://a/app/orders");
     assert_eq!(fallback["end"]["file"], on_disk("index.html"));
-    assert!(peer.explain("http://a/elsewhere/a").contains("do not define the folder"));
+    assert!(
+        peer.explain("http://a/elsewhere/a")
+            .contains("do not define the folder")
+    );
 }

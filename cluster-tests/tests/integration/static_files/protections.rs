@@ -13,7 +13,14 @@ use tempfile::TempDir;
 
 const PASSWORD: &str = "correct horse battery";
 /// Each file and its compressed copies have its path as their content.
-const FILES: [&str; 6] = ["/index.html", "/pay.txt", "/a/index.html", "/a/pay.txt", "/a/b/index.html", "/ab/pay.txt"];
+const FILES: [&str; 6] = [
+    "/index.html",
+    "/pay.txt",
+    "/a/index.html",
+    "/a/pay.txt",
+    "/a/b/index.html",
+    "/ab/pay.txt",
+];
 const FOLDERS: [&str; 3] = ["/a", "/a/b", "/ab"];
 const ENDINGS: [&str; 4] = ["", ".gz", ".br", ".zst"];
 
@@ -45,7 +52,11 @@ impl FileServer {
         assert!(peer.users(&["set", "ada"], PASSWORD).status.success());
 
         let client = RawClient::connect(peer.listener("web"));
-        Self { peer, client, _root: root }
+        Self {
+            peer,
+            client,
+            _root: root,
+        }
     }
 
     fn get(&mut self, host: &str, path: &str, fields: &str) -> Response {
@@ -85,7 +96,12 @@ impl RandomSite {
 
         let prefix = if rng.bool() { "/v2" } else { "" };
         let fallback = if rng.u8(..4) == 0 { None } else { rng.choice(FILES) };
-        Self { host: format!("s{number}.test"), prefix, fallback, logins }
+        Self {
+            host: format!("s{number}.test"),
+            prefix,
+            fallback,
+            logins,
+        }
     }
 
     fn toml(&self) -> String {
@@ -102,14 +118,23 @@ impl RandomSite {
             if !path.is_empty() {
                 toml += &format!("[[site.path]]\npath = '{prefix}{path}'\n");
             }
-            toml += if has_login { "login.users = 'ada'\n" } else { "login = false\n" };
+            toml += if has_login {
+                "login.users = 'ada'\n"
+            } else {
+                "login = false\n"
+            };
         }
         toml
     }
 
     fn protects(&self, path: &str) -> bool {
-        let matching = self.logins.iter().filter(|(part, _)| format!("{path}/").starts_with(&format!("{part}/")));
-        matching.max_by_key(|(part, _)| part.len()).is_some_and(|(_, has_login)| *has_login)
+        let matching = self
+            .logins
+            .iter()
+            .filter(|(part, _)| format!("{path}/").starts_with(&format!("{part}/")));
+        matching
+            .max_by_key(|(part, _)| part.len())
+            .is_some_and(|(_, has_login)| *has_login)
     }
 }
 
@@ -141,16 +166,26 @@ fn no_protected_file_of_a_random_site_is_served_without_its_login() {
                     404 => site.fallback.is_none(),
                     _ => false,
                 };
-                assert!(is_expected && of_guest.status != 200, "{} for {path} of {site:?}", of_user.status);
+                assert!(
+                    is_expected && of_guest.status != 200,
+                    "{} for {path} of {site:?}",
+                    of_user.status
+                );
                 continue;
             }
 
             let protects_path = site.protects(&path.replace("%2f", "/"));
             // The name of a copy needs the login even if there is no such file, so that guests cannot probe for it.
-            let original = [".gz", ".%67z", ".br", ".zst"].iter().find_map(|ending| path.strip_suffix(ending));
+            let original = [".gz", ".%67z", ".br", ".zst"]
+                .iter()
+                .find_map(|ending| path.strip_suffix(ending));
             let protects_original = original.is_some_and(|original| site.protects(original));
             let is_protected = protects_path || protects_original || site.protects(&of_user.text());
-            assert_eq!(of_guest.status, if is_protected { 401 } else { 200 }, "{path} of {site:?}");
+            assert_eq!(
+                of_guest.status,
+                if is_protected { 401 } else { 200 },
+                "{path} of {site:?}"
+            );
 
             let is_private = of_user.field("cache-control").unwrap().starts_with("private");
             assert_eq!(is_private, is_protected, "{path} of {site:?}");
@@ -159,11 +194,17 @@ fn no_protected_file_of_a_random_site_is_served_without_its_login() {
             // A path without the prefix passes the rewrite unchanged, and leads to the same file.
             if !site.prefix.is_empty() && site.protects(&of_user.text()) {
                 let status = server.get(&site.host, path, "").status;
-                assert!(matches!(status, 400 | 401), "{status} for {path} without the prefix of {site:?}");
+                assert!(
+                    matches!(status, 400 | 401),
+                    "{status} for {path} without the prefix of {site:?}"
+                );
             }
         }
     }
-    assert!(protected_only_by_file > 100, "only {protected_only_by_file} requests have tested the rule");
+    assert!(
+        protected_only_by_file > 100,
+        "only {protected_only_by_file} requests have tested the rule"
+    );
 }
 
 #[test]
@@ -191,7 +232,12 @@ fn a_file_keeps_its_refusal_but_gets_no_protection_of_other_content() {
     ] {
         assert_eq!(server.get(host, path, "").status, status, "{host}{path}");
     }
-    assert!(server.peer.explain("http://refused.test/none").contains("Route closed protects the fallback file"));
+    assert!(
+        server
+            .peer
+            .explain("http://refused.test/none")
+            .contains("Route closed protects the fallback file")
+    );
 }
 
 #[test]
@@ -296,10 +342,16 @@ fn files_are_private_behind_a_login_a_check_or_client_certificates() {
         ("staff.test", "/pay.txt", "private"),
         ("staff.test", "/", "private, no-cache"),
     ] {
-        assert_eq!(server.get_as_user(host, path).field("cache-control"), Some(expected), "{host}{path}");
+        assert_eq!(
+            server.get_as_user(host, path).field("cache-control"),
+            Some(expected),
+            "{host}{path}"
+        );
     }
 
     let mut client = RawClient::connect_tls(server.peer.listener("mutual"), &authority.client("open.test"));
-    let response = client.request("GET /pay.txt HTTP/1.1\r\nHost: open.test\r\n\r\n").unwrap();
+    let response = client
+        .request("GET /pay.txt HTTP/1.1\r\nHost: open.test\r\n\r\n")
+        .unwrap();
     assert_eq!(response.field("cache-control"), Some("private, max-age=120, immutable"));
 }

@@ -16,7 +16,9 @@ fn write_at(file: &Path, content: &str, modified_ms: u64) {
     fs::write(&next, content).expect("the folder takes a file");
 
     let modified = UNIX_EPOCH + Duration::from_millis(modified_ms);
-    File::open(&next).and_then(|file| file.set_modified(modified)).expect("the time can be set");
+    File::open(&next)
+        .and_then(|file| file.set_modified(modified))
+        .expect("the time can be set");
     fs::rename(next, file).expect("the file can be renamed");
 }
 
@@ -27,10 +29,20 @@ fn the_start_page_is_revalidated_at_every_path() {
     let peer = start(&node, &create_site(folder.path()));
     let mut client = RawClient::connect(peer.listener("web"));
 
-    for path in ["/app/", "/app/?from=mail", "/app/index.html", "/app//%69ndex.html", "/app/sub/..", "/app/cart"] {
+    for path in [
+        "/app/",
+        "/app/?from=mail",
+        "/app/index.html",
+        "/app//%69ndex.html",
+        "/app/sub/..",
+        "/app/cart",
+    ] {
         assert_eq!(client.get(path).field("cache-control"), Some("no-cache"), "{path}");
     }
-    assert_eq!(client.get("/app/sub/").field("cache-control"), Some("public, max-age=3600"));
+    assert_eq!(
+        client.get("/app/sub/").field("cache-control"),
+        Some("public, max-age=3600")
+    );
 }
 
 #[test]
@@ -40,8 +52,13 @@ fn an_outdated_compressed_copy_is_ignored() {
     let peer = start(&node, folder.path());
     let mut client = RawClient::connect(peer.listener("web"));
 
-    for (copied_ms, expected) in [(4_000, "plain"), (5_400, "plain"), (5_000, "copy"), (5_500, "copy"), (9_100, "copy")]
-    {
+    for (copied_ms, expected) in [
+        (4_000, "plain"),
+        (5_400, "plain"),
+        (5_000, "copy"),
+        (5_500, "copy"),
+        (9_100, "copy"),
+    ] {
         write_at(&folder.path().join(format!("{copied_ms}.css")), "plain", 5_500);
         write_at(&folder.path().join(format!("{copied_ms}.css.br")), "copy", copied_ms);
 
@@ -70,5 +87,7 @@ fn new_content_with_the_same_time_and_length_has_another_etag() {
     assert_eq!(client.request(&request).unwrap().status, 304);
 
     write_at(&page, &"2".repeat(65_536), 1_000);
-    wait_until("the new content", || client.request(&request).unwrap().body.starts_with(b"2"));
+    wait_until("the new content", || {
+        client.request(&request).unwrap().body.starts_with(b"2")
+    });
 }

@@ -21,11 +21,17 @@ fn source(peer: usize, key: &str) -> String {
     let list = write_file("list", "#!/bin/sh\necho '[]'\n");
     let command = format!("[[command]]\nname = \"list\"\ncommand = [{list:?}]\ntimeout = \"1s\"\n");
     let source = format!("[[discover]]\nfrom = \"exec\"\ncommand = \"list\"\ninterval = \"1s\"\n{key}\n");
-    if peer == 0 && !file("without-source").exists() { command + &source } else { String::new() }
+    if peer == 0 && !file("without-source").exists() {
+        command + &source
+    } else {
+        String::new()
+    }
 }
 
 fn has_alert(cluster: &Cluster) -> bool {
-    items(cluster, 1, "/api/v1/alerts").iter().any(|alert| alert["condition"] == "discovery_failing")
+    items(cluster, 1, "/api/v1/alerts")
+        .iter()
+        .any(|alert| alert["condition"] == "discovery_failing")
 }
 
 #[test]
@@ -33,23 +39,40 @@ fn has_alert(cluster: &Cluster) -> bool {
 fn the_last_list_stays_while_a_command_fails() {
     run_beside_others(|| {
         let sections = Some((|peer| source(peer, "pool = \"web\"")) as fn(usize) -> String);
-        let options = ClusterOptions { sections, spares: 2, ..ClusterOptions::default() };
+        let options = ClusterOptions {
+            sections,
+            spares: 2,
+            ..ClusterOptions::default()
+        };
         let mut cluster = start_cluster(2, options);
-        set_command(&format!("echo '[\"{SPARES}:9100\", {{\"id\": \"b\", \"address\": \"{SPARES}:9101\"}}]'"));
+        set_command(&format!(
+            "echo '[\"{SPARES}:9100\", {{\"id\": \"b\", \"address\": \"{SPARES}:9101\"}}]'"
+        ));
         wait_for_nodes(&cluster, &[0, 1], 2);
         let load = start_load(&cluster, 1, "test");
         for (script, expected) in [
             ("echo '[]'; echo 'no login' >&2; exit 3", "no login"),
             ("exec sleep 60", "did not finish within 1 s"),
             ("true", "EOF while parsing a value"),
-            (&format!("printf '[\"{SPARES}:9100\", {{\"id\": \"b'"), "EOF while parsing a string"),
+            (
+                &format!("printf '[\"{SPARES}:9100\", {{\"id\": \"b'"),
+                "EOF while parsing a string",
+            ),
             ("echo '[]'", "an empty list"),
         ] {
             set_command(script);
             wait_until(expected, || {
-                cluster.send(0, &Request::get("/api/v1/problems")).json.to_string().contains(expected)
+                cluster
+                    .send(0, &Request::get("/api/v1/problems"))
+                    .json
+                    .to_string()
+                    .contains(expected)
             });
-            assert_eq!([0, 1].map(|peer| items(&cluster, peer, "/api/v1/nodes").len()), [2, 2], "{script}");
+            assert_eq!(
+                [0, 1].map(|peer| items(&cluster, peer, "/api/v1/nodes").len()),
+                [2, 2],
+                "{script}"
+            );
         }
         wait_until("the alert", || has_alert(&cluster));
         set_command(&format!("echo '[\"{SPARES}:9100\"]'"));
@@ -73,17 +96,32 @@ fn nodes_move_only_to_servers_of_the_current_list() {
         let catalog = "[[pool]]\nname = \"exits\"\nfailover = { driver = \"static\", cooldown = \"0s\" }\n\
             health = { type = \"tcp\", interval = \"250ms\", rise = 1 }\n\
             [[pool.node]]\nid = \"exit\"\naddress = \"10.77.0.3:9100\"\n";
-        let options = ClusterOptions { sections, catalog, spares: 3, ..ClusterOptions::default() };
+        let options = ClusterOptions {
+            sections,
+            catalog,
+            spares: 3,
+            ..ClusterOptions::default()
+        };
         let mut cluster = start_cluster(2, options);
         let list = |cluster: &Cluster, spare: u16| {
             let (id, address) = (format!("s-{spare}"), format!("{SPARES}:910{spare}"));
-            set_command(&format!("echo '{}'", json!([{ "id": id, "region": "default", "address": address }])));
-            let has_it = |peer| items(cluster, peer, "/api/v1/servers").iter().map(|of| &of["id"]).eq([&json!(id)]);
+            set_command(&format!(
+                "echo '{}'",
+                json!([{ "id": id, "region": "default", "address": address }])
+            ));
+            let has_it = |peer| {
+                items(cluster, peer, "/api/v1/servers")
+                    .iter()
+                    .map(|of| &of["id"])
+                    .eq([&json!(id)])
+            };
             wait_until("the server", || has_it(0) && has_it(1));
         };
         let wait_for_move = |cluster: &Cluster, server: &str| {
             wait_until(server, || cluster.json(1, "/api/v1/nodes/exit")["server"] == server);
-            wait_until("the end of the plan", || cluster.json(1, "/api/v1/failover")["plans"] == json!([]));
+            wait_until("the end of the plan", || {
+                cluster.json(1, "/api/v1/failover")["plans"] == json!([])
+            });
             wait_for_nodes(cluster, &[0, 1], 1);
         };
         list(&cluster, 1);
@@ -101,7 +139,11 @@ fn nodes_move_only_to_servers_of_the_current_list() {
         list(&cluster, 0);
         blacklist("POST", "s-0");
         list(&cluster, 2);
-        assert_eq!(blacklist("GET", "s-2")["blacklisted"], true, "although the server was missing at a write");
+        assert_eq!(
+            blacklist("GET", "s-2")["blacklisted"],
+            true,
+            "although the server was missing at a write"
+        );
         blacklist("DELETE", "s-2");
         let to_vanished = Request::write("POST", "/api/v1/nodes/exit/move", json!({ "to": "s-1" }));
         assert!((400..500).contains(&cluster.send(1, &to_vanished).status));

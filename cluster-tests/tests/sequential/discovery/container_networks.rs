@@ -19,7 +19,12 @@ fn run(engine: &HostEngine, name: &str, port: u16, options: &[&str]) {
 
 /// Starts a container that claims the host with its name.
 fn run_app(engine: &HostEngine, name: &str, options: &[&str]) {
-    run(engine, name, 8_000, &[&[&*format!("--label=evenkeel.host={name}.example.net")], options].concat());
+    run(
+        engine,
+        name,
+        8_000,
+        &[&[&*format!("--label=evenkeel.host={name}.example.net")], options].concat(),
+    );
 }
 
 /// Starts a peer in the network namespace of this thread.
@@ -37,7 +42,9 @@ fn addresses(peer: &Peer, name: &str) -> Vec<String> {
     let list = peer.json("/api/v1/instances");
     let instances = list["items"].as_array().into_iter().flatten();
     let named = instances.filter(|of| of["id"].as_str().is_some_and(|id| id.starts_with(name)));
-    named.map(|of| of["address"].as_str().unwrap_or_default().to_owned()).collect()
+    named
+        .map(|of| of["address"].as_str().unwrap_or_default().to_owned())
+        .collect()
 }
 
 /// Waits until the only container with this name responds through the peer, at an address with this beginning.
@@ -46,7 +53,9 @@ fn wait_for_app(peer: &Peer, name: &str, address: &str) {
     let request = format!("GET / HTTP/1.1\r\nHost: {name}.example.net\r\n\r\n");
     wait_until(&format!("{name} at {address}"), || {
         matches!(&addresses(peer, name)[..], [only] if only.starts_with(address))
-            && RawClient::connect(peer.listener("web")).request(&request).is_ok_and(|response| response.status == 200)
+            && RawClient::connect(peer.listener("web"))
+                .request(&request)
+                .is_ok_and(|response| response.status == 200)
     });
 }
 
@@ -62,7 +71,11 @@ fn find_addresses(kind: EngineKind) {
     // The port is the one that the image exposes.
     run_app(&engine, "forum", &["--network=front"]);
     engine.run(&["network", "connect", "database", "forum"]);
-    let job = ["--label=evenkeel.host=forum.example.net", "--label=com.docker.compose.oneoff=True", "--network=front"];
+    let job = [
+        "--label=evenkeel.host=forum.example.net",
+        "--label=com.docker.compose.oneoff=True",
+        "--network=front",
+    ];
     run(&engine, "forum-migration", 8_000, &job);
 
     // A peer in a container.
@@ -77,15 +90,25 @@ fn find_addresses(kind: EngineKind) {
     // A peer that reaches no network of the engine, as with a rootless one.
     let published = format!("{}:8123", hosts.host(0).address());
     run_app(&engine, "photos", &[&format!("--publish={published}:8000")]);
-    hosts.host(1).within(|| wait_for_app(&start_peer(folder), "photos", &published));
+    hosts
+        .host(1)
+        .within(|| wait_for_app(&start_peer(folder), "photos", &published));
 
     // A peer on the machine.
-    run_app(&engine, "mail", &["--network=front", "--health-cmd=test -e /ready", "--health-interval=1s"]);
+    run_app(
+        &engine,
+        "mail",
+        &["--network=front", "--health-cmd=test -e /ready", "--health-interval=1s"],
+    );
     run_app(&engine, "printer", &["--network=host", PORT_LABEL]);
     hosts.host(0).within(|| {
         let peer = start_peer(folder);
         wait_for_app(&peer, "printer", "127.0.0.1:8000");
-        assert_eq!(addresses(&peer, "mail"), [""; 0], "its own health check has not succeeded");
+        assert_eq!(
+            addresses(&peer, "mail"),
+            [""; 0],
+            "its own health check has not succeeded"
+        );
         engine.run(&["exec", "mail", "/bin/sh", "-c", ": > /ready"]);
         if kind == EngineKind::Podman {
             // It leaves the timers of health checks to systemd.

@@ -28,7 +28,13 @@ thread_local! {
 
 /// Returns the path of a file in the folder of this test.
 fn file(name: &str) -> PathBuf {
-    FOLDER.with_borrow(|folder| folder.as_ref().expect("the test has started its cluster").path().join(name))
+    FOLDER.with_borrow(|folder| {
+        folder
+            .as_ref()
+            .expect("the test has started its cluster")
+            .path()
+            .join(name)
+    })
 }
 
 /// Replaces a file in the folder of this test by an executable one, and returns its path.
@@ -43,13 +49,24 @@ fn write_file(name: &str, text: &str) -> PathBuf {
 /// Starts peers whose pool `web` has no nodes.
 fn start_cluster(peers: u8, options: ClusterOptions) -> Cluster {
     FOLDER.set(Some(tempfile::tempdir().expect("can create a temporary folder")));
-    let cluster = Cluster::start_with_options(Shape { peers, nodes: 0, preset: "lan", health: Some(HEALTH) }, options);
+    let cluster = Cluster::start_with_options(
+        Shape {
+            peers,
+            nodes: 0,
+            preset: "lan",
+            health: Some(HEALTH),
+        },
+        options,
+    );
     cluster.wait_for_leader(&cluster.running());
     cluster
 }
 
 fn items(cluster: &Cluster, peer: usize, path: &str) -> Vec<Value> {
-    cluster.json(peer, path)["items"].as_array().cloned().unwrap_or_default()
+    cluster.json(peer, path)["items"]
+        .as_array()
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// Waits until each of these peers has `count` nodes, all of which are up.
@@ -57,24 +74,41 @@ fn items(cluster: &Cluster, peer: usize, path: &str) -> Vec<Value> {
 fn wait_for_nodes(cluster: &Cluster, peers: &[usize], count: usize) -> std::time::Duration {
     wait_until(&format!("{count} nodes that are up"), || {
         let lists = peers.iter().map(|peer| items(cluster, *peer, "/api/v1/nodes"));
-        lists.into_iter().all(|nodes| nodes.len() == count && nodes.iter().all(|of| of["state"]["verdict"] == "up"))
+        lists
+            .into_iter()
+            .all(|nodes| nodes.len() == count && nodes.iter().all(|of| of["state"]["verdict"] == "up"))
     })
 }
 
 /// Sends requests that take a while, and that no peer may repeat.
 fn start_load(cluster: &Cluster, peer: usize, host: &str) -> Load {
     let request = format!("POST /delay/20 HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\n\r\n");
-    cluster.client().within(|| Load::start(&Plan { request, ..Plan::get(cluster.traffic(peer), 50) }))
+    cluster.client().within(|| {
+        Load::start(&Plan {
+            request,
+            ..Plan::get(cluster.traffic(peer), 50)
+        })
+    })
 }
 
 /// Sends `GET` with this target and these header lines.
 fn get(cluster: &Cluster, peer: usize, target: &str, fields: &str) -> Response {
-    let (to, request) = (cluster.traffic(peer), format!("GET {target} HTTP/1.1\r\n{fields}\r\n\r\n"));
-    cluster.client().within(|| RawClient::connect(to).request(request)).expect("the peer responds")
+    let (to, request) = (
+        cluster.traffic(peer),
+        format!("GET {target} HTTP/1.1\r\n{fields}\r\n\r\n"),
+    );
+    cluster
+        .client()
+        .within(|| RawClient::connect(to).request(request))
+        .expect("the peer responds")
 }
 
 /// Returns the output of `evenkeel nodes` at a peer.
 fn nodes_text(cluster: &Cluster, peer: usize) -> String {
     let api = cluster.api(peer).address.to_string();
-    cluster.network().host(peer).within(|| evenkeel(&["nodes", "--api", &api], &[])).out
+    cluster
+        .network()
+        .host(peer)
+        .within(|| evenkeel(&["nodes", "--api", &api], &[]))
+        .out
 }

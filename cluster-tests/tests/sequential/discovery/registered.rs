@@ -43,7 +43,10 @@ fn renew(cluster: &Cluster, peer: usize, ports: Range<u16>) {
 fn instances_count_while_they_renew_their_leases() {
     run_alone(|| {
         let mut cluster = start_cluster(3, ClusterOptions::default());
-        let (_nodes, revision) = (start_nodes(&cluster, 50), cluster.json(0, "/api/v1/catalog")["revision"].clone());
+        let (_nodes, revision) = (
+            start_nodes(&cluster, 50),
+            cluster.json(0, "/api/v1/catalog")["revision"].clone(),
+        );
         let has_nodes = |cluster: &Cluster, count| (0..3).all(|at| items(cluster, at, "/api/v1/nodes").len() == count);
         wait_until("50 nodes", || {
             renew(&cluster, 0, 9_000..9_050);
@@ -60,18 +63,26 @@ fn instances_count_while_they_renew_their_leases() {
             has_nodes(&cluster, 40)
         });
         let took = sys::now() - last_renewal;
-        report::figure("from the last renewal until no peer has an instance, with a ttl of 3 s", format!("{took:.2?}"));
+        report::figure(
+            "from the last renewal until no peer has an instance, with a ttl of 3 s",
+            format!("{took:.2?}"),
+        );
         assert!(took > TTL.mul_f32(0.9), "{took:?}");
         assert_in_time!(took < TTL * 2, "{took:?}");
         let saved = |peer| std::fs::read_to_string(cluster.memory(peer).join("discovered.json")).unwrap_or_default();
         wait_until("the files", || {
             renew(&cluster, 0, 9_000..9_040);
-            (0..3).map(saved).all(|text| text.contains(":9039") && !text.contains(":904"))
+            (0..3)
+                .map(saved)
+                .all(|text| text.contains(":9039") && !text.contains(":904"))
         });
         assert_eq!(cluster.json(0, "/api/v1/catalog")["revision"], revision);
 
         let path = format!("{SELF}?port=9039&address={}", cluster.client().address());
-        assert_eq!(cluster.send(1, &Request::write("DELETE", &path, json!({}))).json["removed"], true);
+        assert_eq!(
+            cluster.send(1, &Request::write("DELETE", &path, json!({}))).json["removed"],
+            true
+        );
         wait_until("39 nodes", || {
             renew(&cluster, 0, 9_000..9_039);
             has_nodes(&cluster, 39)
@@ -102,9 +113,16 @@ fn the_command_drains_its_app_before_it_ends_it() {
         let cluster = start_cluster(2, ClusterOptions::default());
         let (host, api, app) = (cluster.network().host(0), cluster.api(0).address, binary::test_node());
         let register = |port: u16| {
-            let options = format!("register --pool web --port {port} --api {api} --address {} --", host.address());
-            let spawn = host.spawn("register", &binary::evenkeel(), Signal::TERM).args(options.split(' '));
-            let spawn = spawn.arg(&app).args(["--name", &port.to_string(), "--listen", &format!("0.0.0.0:{port}")]);
+            let options = format!(
+                "register --pool web --port {port} --api {api} --address {} --",
+                host.address()
+            );
+            let spawn = host
+                .spawn("register", &binary::evenkeel(), Signal::TERM)
+                .args(options.split(' '));
+            let spawn = spawn
+                .arg(&app)
+                .args(["--name", &port.to_string(), "--listen", &format!("0.0.0.0:{port}")]);
             spawn.start(tempfile::tempdir().unwrap())
         };
         let (mut first, _second) = (register(9_000), register(9_001));
@@ -113,13 +131,22 @@ fn the_command_drains_its_app_before_it_ends_it() {
         let to = cluster.traffic(1);
         let slow = cluster.client().within(|| {
             let request = "POST /delay/700 HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n".to_owned();
-            Load::start(&Plan { request, ..Plan::busy(to, 8) })
+            Load::start(&Plan {
+                request,
+                ..Plan::busy(to, 8)
+            })
         });
-        wait_until("traffic", || slow.inspect(|all| all.iter().any(|outcome| outcome.node() == Some("9000"))));
+        wait_until("traffic", || {
+            slow.inspect(|all| all.iter().any(|outcome| outcome.node() == Some("9000")))
+        });
         assert!(first.terminate().success(), "{}", first.log());
         wait_for_nodes(&cluster, &[0, 1], 1);
         assert_eq!(failures(&[load.stop(), slow.stop()].concat(), 5), [""; 0]);
-        assert!(host.within(|| std::net::TcpStream::connect((host.address(), 9_000))).is_err(), "the app has ended");
+        assert!(
+            host.within(|| std::net::TcpStream::connect((host.address(), 9_000)))
+                .is_err(),
+            "the app has ended"
+        );
     });
 }
 
@@ -129,8 +156,17 @@ fn a_token_registers_only_its_own_address_in_its_own_pool() {
     let file = folder.path().join("token").display().to_string();
     let user = evenkeel(&["token", "web", &file, "--role", "register", "--pool", "web"], &[]).out;
     let settings = "[api]\nlisten = \"127.0.0.1:0\"\n[[pool]]\nname = \"web\"\n[[pool]]\nname = \"db\"\n";
-    let peer = Peer::start_file(&format!("{settings}{user}addresses = [\"127.0.1.0/24\", \"169.254.0.0/16\"]\n"), &[]);
-    let (api, token) = (Api { address: peer.api(), namespace: None }, std::fs::read_to_string(&file).unwrap());
+    let peer = Peer::start_file(
+        &format!("{settings}{user}addresses = [\"127.0.1.0/24\", \"169.254.0.0/16\"]\n"),
+        &[],
+    );
+    let (api, token) = (
+        Api {
+            address: peer.api(),
+            namespace: None,
+        },
+        std::fs::read_to_string(&file).unwrap(),
+    );
     for (method, path, body, status) in [
         ("PUT", SELF, json!({ "port": 1 }), 200),
         ("PUT", SELF, json!({ "port": 1, "address": "127.0.1.7" }), 200),
@@ -141,7 +177,12 @@ fn a_token_registers_only_its_own_address_in_its_own_pool() {
         ("PUT", "/api/v1/pools/none/nodes/self", json!({ "port": 1 }), 403),
         // The end of a lease has the same rules as its beginning, and no address is contacted if they fail.
         ("DELETE", &format!("{SELF}?port=1&address=169.254.0.1"), json!({}), 403),
-        ("DELETE", &format!("{SELF}?port=1&address=::ffff:169.254.0.1"), json!({}), 403),
+        (
+            "DELETE",
+            &format!("{SELF}?port=1&address=::ffff:169.254.0.1"),
+            json!({}),
+            403,
+        ),
         ("DELETE", &format!("{SELF}?port=1&address=127.0.2.7"), json!({}), 403),
         ("DELETE", &format!("{SELF}?port=1"), json!({}), 200),
         ("GET", "/api/v1/nodes", json!({}), 403),

@@ -34,13 +34,22 @@ then = { check = { pool = "auth", path = "/status/401" } }
 
 /// Returns the settings of a driver that takes a second for a start, and records each one.
 fn driver(_: usize) -> String {
-    let start = format!("echo start >> {:?}; sleep 1; echo '{{\"address\": \"10.77.0.4:9100\"}}'", file("starts"));
-    let script = write_file("driver", &format!("#!/bin/sh\nif grep -q '\"action\": *\"start\"'; then {start}; fi\n"));
+    let start = format!(
+        "echo start >> {:?}; sleep 1; echo '{{\"address\": \"10.77.0.4:9100\"}}'",
+        file("starts")
+    );
+    let script = write_file(
+        "driver",
+        &format!("#!/bin/sh\nif grep -q '\"action\": *\"start\"'; then {start}; fi\n"),
+    );
     format!("[[driver]]\nname = \"apps\"\ntype = \"exec\"\ncommand = [{script:?}]\n")
 }
 
 fn count_starts() -> usize {
-    std::fs::read_to_string(file("starts")).unwrap_or_default().lines().count()
+    std::fs::read_to_string(file("starts"))
+        .unwrap_or_default()
+        .lines()
+        .count()
 }
 
 #[test]
@@ -48,21 +57,42 @@ fn count_starts() -> usize {
 fn requests_at_all_peers_start_one_node() {
     run_beside_others(|| {
         let (sections, pool_lines) = (Some(driver as fn(usize) -> String), vec![SCALING]);
-        let options = ClusterOptions { sections, pool_lines, catalog: ROUTES, spares: 2, ..ClusterOptions::default() };
+        let options = ClusterOptions {
+            sections,
+            pool_lines,
+            catalog: ROUTES,
+            spares: 2,
+            ..ClusterOptions::default()
+        };
         let cluster = start_cluster(3, options);
         for (target, host, status) in [("/free", "limited", 200), ("/", "limited", 429), ("/", "private", 401)] {
             assert_eq!(get(&cluster, 0, target, &format!("Host: {host}")).status, status);
         }
         pause(Duration::from_secs(1));
-        assert_eq!((count_starts(), &cluster.json(0, "/api/health")["status"]), (0, &"healthy".into()));
+        assert_eq!(
+            (count_starts(), &cluster.json(0, "/api/health")["status"]),
+            (0, &"healthy".into())
+        );
 
         let (peers, began) = ([0, 1, 2].map(|peer| cluster.traffic(peer)), sys::now());
         cluster.client().within(|| {
-            let mut clients: Vec<_> = peers.iter().cycle().take(200).map(|peer| RawClient::connect(*peer)).collect();
-            clients.iter_mut().for_each(|client| client.send("GET / HTTP/1.1\r\nHost: test\r\n\r\n").unwrap());
-            clients.iter_mut().for_each(|client| assert_eq!(client.read_response("GET").unwrap().status, 200));
+            let mut clients: Vec<_> = peers
+                .iter()
+                .cycle()
+                .take(200)
+                .map(|peer| RawClient::connect(*peer))
+                .collect();
+            clients
+                .iter_mut()
+                .for_each(|client| client.send("GET / HTTP/1.1\r\nHost: test\r\n\r\n").unwrap());
+            clients
+                .iter_mut()
+                .for_each(|client| assert_eq!(client.read_response("GET").unwrap().status, 200));
         });
-        report::figure("until 200 requests are answered, if a start takes 1 s", format!("{:.2?}", sys::now() - began));
+        report::figure(
+            "until 200 requests are answered, if a start takes 1 s",
+            format!("{:.2?}", sys::now() - began),
+        );
         // A few requests keep the node, however low the load is.
         for _ in 0..12 {
             assert_eq!(get(&cluster, 1, "/", "Host: test").status, 200);
@@ -70,7 +100,9 @@ fn requests_at_all_peers_start_one_node() {
         }
         assert_eq!(count_starts(), 1);
 
-        wait_until("no node", || (0..3).all(|peer| items(&cluster, peer, "/api/v1/pools/web/nodes").is_empty()));
+        wait_until("no node", || {
+            (0..3).all(|peer| items(&cluster, peer, "/api/v1/pools/web/nodes").is_empty())
+        });
         let load_page = || get(&cluster, 2, "/", "Host: test\r\nAccept: text/html,*/*");
         let page = load_page();
         assert_eq!((page.status, page.field("refresh")), (503, Some("2")));

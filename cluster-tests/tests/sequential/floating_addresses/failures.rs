@@ -33,7 +33,9 @@ impl Fault {
     /// Lets a peer fail while clients send requests, and returns the time until the address answers again. The function
     /// `signal_others` gets the signal for other programs on its machine.
     fn measure(self, site: &mut Site, peer: usize, address: IpAddr, signal_others: impl Fn(Signal)) -> Duration {
-        let load = site.client().within(|| Load::start(&Plan::get(listener_at(address), 100)));
+        let load = site
+            .client()
+            .within(|| Load::start(&Plan::get(listener_at(address), 100)));
         wait_until("responses", || load.count() >= 20);
         match self {
             Self::Killed => {
@@ -62,7 +64,10 @@ impl Fault {
 fn report_times(name: &str, mut times: Vec<Duration>) -> (Duration, Duration) {
     times.sort_unstable();
     let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
-    report::figure(name, format_args!("median {median:.2?}, worst {worst:.2?}, {} rounds", times.len()));
+    report::figure(
+        name,
+        format_args!("median {median:.2?}, worst {worst:.2?}, {} rounds", times.len()),
+    );
     (median, worst)
 }
 
@@ -80,11 +85,21 @@ fn measure_failures(peers: u8, address: IpAddr) {
             let failed = site.wait_for_holder(address);
             times.push(fault.measure(&mut site, failed, address, |_| ()));
             fault.repair(&mut site, failed);
-            assert_ne!(site.wait_for_holder(address), failed, "the address does not return after {fault:?}");
-            assert_in_time!(site.wait_for_response(address) < CONFLICT_MAX, "clients reach the holder after {fault:?}");
+            assert_ne!(
+                site.wait_for_holder(address),
+                failed,
+                "the address does not return after {fault:?}"
+            );
+            assert_in_time!(
+                site.wait_for_response(address) < CONFLICT_MAX,
+                "clients reach the holder after {fault:?}"
+            );
         }
         let (median, worst) = report_times(&format!("{address} at {peers} peers, {fault:?}"), times);
-        assert_in_time!(median <= median_max && worst <= FAULTS[2].1, "{fault:?}: {median:?}, {worst:?}");
+        assert_in_time!(
+            median <= median_max && worst <= FAULTS[2].1,
+            "{fault:?}: {median:?}, {worst:?}"
+        );
     }
     site.end(address);
 }
@@ -124,11 +139,16 @@ fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
             site.network().set_plugged(1 - first, true);
             assert_eq!(site.wait_for_holder(address), first);
 
-            let load = site.client().within(|| Load::start(&Plan::get(listener_at(address), 100)));
+            let load = site
+                .client()
+                .within(|| Load::start(&Plan::get(listener_at(address), 100)));
             site.network().cut(0, 1);
             pause(Duration::from_secs(3));
             let (holders, failed) = (site.hosts_with(address), failures(&load.stop(), 5));
-            assert_in_time!(holders == [first], "an announcement was late, and the address is at {holders:?}");
+            assert_in_time!(
+                holders == [first],
+                "an announcement was late, and the address is at {holders:?}"
+            );
             if holders != [first] {
                 // The rest needs the first holder.
                 continue;
@@ -143,7 +163,10 @@ fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
             site.network().set_plugged(first, true);
             let conflict = wait_until("one holder", || site.hosts_with(address) == [1 - first]);
             let conflict = conflict + site.wait_for_response(address);
-            report::figure(&format!("two holders of {address} after a partition"), format_args!("{conflict:.2?}"));
+            report::figure(
+                &format!("two holders of {address} after a partition"),
+                format_args!("{conflict:.2?}"),
+            );
             assert_in_time!(conflict <= CONFLICT_MAX, "{conflict:?}");
             site.end(address);
         }
@@ -152,15 +175,25 @@ fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
 
 /// Starts keepalived with its default timers on the machine of a peer.
 fn start_keepalived(site: &Site, peer: usize) -> Process {
-    let (program, folder) = (need::program("keepalived"), tempfile::tempdir().expect("a temporary folder"));
+    let (program, folder) = (
+        need::program("keepalived"),
+        tempfile::tempdir().expect("a temporary folder"),
+    );
     let file = |name: &str| folder.path().join(name);
     let settings = format!(
         "vrrp_instance web {{\ninterface wire\nvirtual_router_id 51\npriority {}\nvirtual_ipaddress {{\n{IPV4}\n}}\n}}\n",
         101 - peer
     );
     std::fs::write(file("keepalived.conf"), settings).expect("the file is written");
-    let spawn = site.host(peer).spawn("keepalived", &program, Signal::TERM).args(["--dont-fork", "--dont-respawn"]);
-    let spawn = spawn.arg("--use-file").arg(file("keepalived.conf")).arg("--pid").arg(file("pid"));
+    let spawn = site
+        .host(peer)
+        .spawn("keepalived", &program, Signal::TERM)
+        .args(["--dont-fork", "--dont-respawn"]);
+    let spawn = spawn
+        .arg("--use-file")
+        .arg(file("keepalived.conf"))
+        .arg("--pid")
+        .arg(file("pid"));
     spawn.arg("--vrrp_pid").arg(file("vrrp.pid")).start(folder)
 }
 
@@ -180,7 +213,9 @@ fn soak_keepalived_is_measured_in_the_same_way() {
                 pause(Duration::from_millis(143) * u32::try_from(times.len()).expect("there are few rounds"));
                 let processes = [procfs::children(first.pid()), vec![first.pid()]].concat();
                 let signal_all = |signal: Signal| {
-                    let ids = processes.iter().filter_map(|id| Pid::from_raw(i32::try_from(*id).ok()?));
+                    let ids = processes
+                        .iter()
+                        .filter_map(|id| Pid::from_raw(i32::try_from(*id).ok()?));
                     // A process may have ended.
                     ids.for_each(|id| _ = kill_process(id, signal));
                 };
@@ -188,7 +223,10 @@ fn soak_keepalived_is_measured_in_the_same_way() {
                 signal_all(Signal::KILL);
             }
             let (median, _) = report_times(&format!("keepalived at 2 peers, {fault:?}"), times);
-            assert!(median > Duration::from_secs(2), "keepalived waits for three advertisements");
+            assert!(
+                median > Duration::from_secs(2),
+                "keepalived waits for three advertisements"
+            );
         }
     });
 }

@@ -23,15 +23,23 @@ fn assert_no_request_fails(site: &mut Site, address: IpAddr, change: impl FnOnce
         request: format!("{head}\r\nHost: test\r\n\r\n"),
         ..Plan::get(listener_at(address), rate)
     };
-    let plans =
-        [plan(20, "GET /slow HTTP/1.1"), plan(50, "GET / HTTP/1.1"), plan(30, "GET / HTTP/1.1\r\nConnection: close")];
+    let plans = [
+        plan(20, "GET /slow HTTP/1.1"),
+        plan(50, "GET / HTTP/1.1"),
+        plan(30, "GET / HTTP/1.1\r\nConnection: close"),
+    ];
     let loads = site.client().within(|| plans.each_ref().map(Load::start));
     wait_until("responses", || loads[0].count() > 0);
     change(site);
     pause(Duration::from_millis(1_200));
     let outcomes = loads.map(Load::stop);
     assert_eq!(failures(&outcomes.concat(), 10), [""; 0]);
-    outcomes[1..].iter().flatten().map(Outcome::took).max().unwrap_or_default()
+    outcomes[1..]
+        .iter()
+        .flatten()
+        .map(Outcome::took)
+        .max()
+        .unwrap_or_default()
 }
 
 /// The process that has replaced the first one of a peer. It is killed when this is dropped.
@@ -57,30 +65,59 @@ fn hand_over_under_load(peers: u8, address: IpAddr) {
 
     let slowest = assert_no_request_fails(&mut site, address, |site| {
         let output = site.command(second, &["addresses", "move", &address.to_string(), &site.id(second)]);
-        assert_eq!(output.out, format!("{} holds {address}\n", site.id(second)), "{output:?}");
+        assert_eq!(
+            output.out,
+            format!("{} holds {address}\n", site.id(second)),
+            "{output:?}"
+        );
     });
-    report::figure(&format!("slowest request while {address} is moved"), format_args!("{slowest:.2?}"));
-    assert_eq!((site.wait_for_holder(address), &site.describe(first, address)["cause"]), (second, &"operator".into()));
-    assert!(matches!(tunnel.state(), End::Reset), "a client that only listens learns that its connection has ended");
+    report::figure(
+        &format!("slowest request while {address} is moved"),
+        format_args!("{slowest:.2?}"),
+    );
+    assert_eq!(
+        (site.wait_for_holder(address), &site.describe(first, address)["cause"]),
+        (second, &"operator".into())
+    );
+    assert!(
+        matches!(tunnel.state(), End::Reset),
+        "a client that only listens learns that its connection has ended"
+    );
 
     let mut new_process = None;
     assert_no_request_fails(&mut site, address, |site| {
         let output = site.command(second, &["restart", "--json"]);
         let begun: Value = serde_json::from_str(&output.out).unwrap_or_else(|_| panic!("{output:?}"));
-        new_process = begun["new_process"].as_i64().and_then(|id| Pid::from_raw(id.try_into().ok()?)).map(NewProcess);
+        new_process = begun["new_process"]
+            .as_i64()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+            .map(NewProcess);
         // The address would have expired by then.
         pause(Duration::from_secs(2));
     });
-    assert_eq!((site.wait_for_holder(address), &site.describe(first, address)["cause"]), (second, &"restart".into()));
-    assert_eq!(site.log(first).matches("Took a floating address").count(), 1, "a restart moves nothing");
+    assert_eq!(
+        (site.wait_for_holder(address), &site.describe(first, address)["cause"]),
+        (second, &"restart".into())
+    );
+    assert_eq!(
+        site.log(first).matches("Took a floating address").count(),
+        1,
+        "a restart moves nothing"
+    );
     // Each holder has recorded its own move, and any peer lists both.
     let expected = [(first, "start"), (second, "operator")].map(|(peer, cause)| json!([address, site.id(peer), cause]));
     wait_until("the events of the moves", || {
         let events = site.json(first, "/api/v1/events?kind=address_moved");
         // Peers that get their interfaces at the same moment may both take the address, until they hear of each other.
         let has_yielded = |of: &&Value| of["cause"] == "start" && of["holder"] != site.id(first);
-        let events = events["items"].as_array().into_iter().flatten().filter(|of| !has_yielded(of));
-        events.map(|of| json!([of["address"], of["holder"], of["cause"]])).eq(expected.clone())
+        let events = events["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|of| !has_yielded(of));
+        events
+            .map(|of| json!([of["address"], of["holder"], of["cause"]]))
+            .eq(expected.clone())
     });
 
     let new_process = new_process.expect("the id of the new process");
@@ -90,12 +127,17 @@ fn hand_over_under_load(peers: u8, address: IpAddr) {
             site.log(second).matches("Peer stopped").count() == 2 || test_kill_process(new_process.0).is_err()
         });
     });
-    report::figure(&format!("slowest request while the holder of {address} shuts down"), format_args!("{slowest:.2?}"));
+    report::figure(
+        &format!("slowest request while the holder of {address} shuts down"),
+        format_args!("{slowest:.2?}"),
+    );
     site.kill_peer(second);
     site.wait_for_holder(address);
     assert_eq!(site.describe(first, address)["cause"], "shutdown");
 
-    site.running().into_iter().for_each(|peer| site.peer(peer).process().signal(Signal::TERM));
+    site.running()
+        .into_iter()
+        .for_each(|peer| site.peer(peer).process().signal(Signal::TERM));
     site.running()
         .into_iter()
         .for_each(|peer| assert!(site.peer(peer).process().wait(Duration::from_secs(20)).success()));
@@ -136,13 +178,17 @@ fn addresses_spread_leave_a_peer_without_nodes_and_return_only_if_preferred() {
         let listed = site.command(0, &["addresses"]).out;
         assert!(listed.contains("p1 (standby), p2 (holding, preferred)"), "{listed}");
         let metrics = site.command(1, &["api", "/metrics"]).out;
-        for line in
-            ["evenkeel_address_held{address=\"10.77.0.250\"} 1", "evenkeel_address_held{address=\"fd77::250\"} 0"]
-        {
+        for line in [
+            "evenkeel_address_held{address=\"10.77.0.250\"} 1",
+            "evenkeel_address_held{address=\"fd77::250\"} 0",
+        ] {
             assert!(metrics.contains(line), "{line}");
         }
         let rejected = site.command(0, &["addresses", "move", "10.77.0.250/24"]);
-        assert!(!rejected.status.success() && rejected.err.contains("it would return to p2"), "{rejected:?}");
+        assert!(
+            !rejected.status.success() && rejected.err.contains("it would return to p2"),
+            "{rejected:?}"
+        );
 
         site.network().cut(1, site.node_host(0));
         wait_for_holders([0, 0]);
@@ -150,8 +196,14 @@ fn addresses_spread_leave_a_peer_without_nodes_and_return_only_if_preferred() {
         site.network().heal();
         wait_for_holders([1, 0]);
         // The machine uses its own addresses for its connections.
-        let sources = [site.host(1).ip("route get 10.77.0.1"), site.host(0).ip("route get fd77::251")];
-        assert!(sources[0].contains("src 10.77.0.2 ") && sources[1].contains("src fd77::1 "), "{sources:?}");
+        let sources = [
+            site.host(1).ip("route get 10.77.0.1"),
+            site.host(0).ip("route get fd77::251"),
+        ];
+        assert!(
+            sources[0].contains("src 10.77.0.2 ") && sources[1].contains("src fd77::1 "),
+            "{sources:?}"
+        );
         site.end(IPV4);
     });
 }
@@ -172,7 +224,11 @@ fn a_command_moves_the_address_where_arp_does_not() {
         let routes = tempfile::TempPath::try_from_path(routes_file()).unwrap();
         let (address, mut site) = (IpAddr::from([198, 51, 100, 7]), Site::start(2, sections));
         let first = site.wait_for_holder(address);
-        assert!(site.command(first, &["addresses", "move", "198.51.100.7"]).status.success());
+        assert!(
+            site.command(first, &["addresses", "move", "198.51.100.7"])
+                .status
+                .success()
+        );
         assert_eq!(site.wait_for_holder(address), 1 - first);
         site.kill_peer(1 - first);
         assert_eq!(site.wait_for_holder(address), first);

@@ -32,9 +32,24 @@ struct Site {
 impl Site {
     /// Starts peers that have these further sections in their settings.
     fn start(peers: u8, sections: fn(usize) -> String) -> Self {
-        let options = ClusterOptions { has_ipv6: true, sections: Some(sections), ..ClusterOptions::default() };
-        let cluster = Cluster::start_with_options(Shape { peers, nodes: 1, preset: "lan", health: None }, options);
-        let site = Self { cluster, peers: peers.into() };
+        let options = ClusterOptions {
+            has_ipv6: true,
+            sections: Some(sections),
+            ..ClusterOptions::default()
+        };
+        let cluster = Cluster::start_with_options(
+            Shape {
+                peers,
+                nodes: 1,
+                preset: "lan",
+                health: None,
+            },
+            options,
+        );
+        let site = Self {
+            cluster,
+            peers: peers.into(),
+        };
         for (number, host) in (1..).zip((0..site.peers).map(|peer| site.host(peer)).chain([site.client()])) {
             host.ip(&format!("address add fd77::{number}/64 dev wire nodad"));
         }
@@ -44,7 +59,14 @@ impl Site {
 
     /// Starts peers that share one address.
     fn with_address(peers: u8, address: IpAddr) -> Self {
-        Self::start(peers, if address.is_ipv4() { |_| IPV4_SETTINGS.into() } else { |_| IPV6_SETTINGS.into() })
+        Self::start(
+            peers,
+            if address.is_ipv4() {
+                |_| IPV4_SETTINGS.into()
+            } else {
+                |_| IPV6_SETTINGS.into()
+            },
+        )
     }
 
     fn host(&self, peer: usize) -> &Host {
@@ -54,7 +76,12 @@ impl Site {
     /// Returns the peers that have the address on an interface.
     fn hosts_with(&self, address: IpAddr) -> Vec<usize> {
         (0..self.peers)
-            .filter(|peer| !self.host(*peer).ip(&format!("-oneline address show to {address}")).is_empty())
+            .filter(|peer| {
+                !self
+                    .host(*peer)
+                    .ip(&format!("-oneline address show to {address}"))
+                    .is_empty()
+            })
             .collect()
     }
 
@@ -62,7 +89,9 @@ impl Site {
     fn describe(&self, peer: usize, address: IpAddr) -> Value {
         let list = self.json(peer, "/api/v1/addresses");
         let mut all = list["items"].as_array().into_iter().flatten();
-        all.find(|of| of["address"] == address.to_string()).cloned().unwrap_or_default()
+        all.find(|of| of["address"] == address.to_string())
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Waits until one machine has the address and all other running peers could take it. Returns the holder.
@@ -70,13 +99,23 @@ impl Site {
     fn wait_for_holder(&self, address: IpAddr) -> usize {
         let running = self.running();
         let holder = || {
-            let [holder] = self.hosts_with(address)[..] else { return None };
+            let [holder] = self.hosts_with(address)[..] else {
+                return None;
+            };
             let described = self.describe(running[0], address);
             let is_ready = |peer: &Value| {
-                let state = if peer["peer"] == self.id(holder) { "holding" } else { "standby" };
+                let state = if peer["peer"] == self.id(holder) {
+                    "holding"
+                } else {
+                    "standby"
+                };
                 peer["state"] == state && peer["usable_pools"] == 1
             };
-            let ready = described["peers"].as_array()?.iter().filter(|peer| is_ready(peer)).count();
+            let ready = described["peers"]
+                .as_array()?
+                .iter()
+                .filter(|peer| is_ready(peer))
+                .count();
             (described["holder"] == self.id(holder) && ready == running.len()).then_some(holder)
         };
         wait_for("one holder, and all other peers on standby", WAIT_TIMEOUT, holder).0
@@ -85,21 +124,24 @@ impl Site {
     /// Waits until the client gets a response at the address, and returns how long that took.
     #[track_caller]
     fn wait_for_response(&self, address: IpAddr) -> Duration {
-        self.client().within(|| wait_until("a response at the floating address", || is_answered(address)))
+        self.client()
+            .within(|| wait_until("a response at the floating address", || is_answered(address)))
     }
 
     /// Runs a command at a peer.
     fn command(&self, peer: usize, arguments: &[&str]) -> CommandOutput {
         let api = self.api(peer).address.to_string();
-        self.host(peer).within(|| evenkeel(&[arguments, &["--api", &api]].concat(), &[]))
+        self.host(peer)
+            .within(|| evenkeel(&[arguments, &["--api", &api]].concat(), &[]))
     }
 
     /// Kills all peers, and asserts that the kernel removes the address.
     #[track_caller]
     fn end(mut self, address: IpAddr) {
         (0..self.peers).for_each(|peer| self.kill_peer(peer));
-        let (_, took) =
-            wait_for("the address to expire", WAIT_TIMEOUT, || self.hosts_with(address).is_empty().then_some(()));
+        let (_, took) = wait_for("the address to expire", WAIT_TIMEOUT, || {
+            self.hosts_with(address).is_empty().then_some(())
+        });
         assert_in_time!(took <= Duration::from_secs(4), "the address expired after {took:?}");
     }
 }

@@ -17,7 +17,11 @@ fn start_exit(region: &'static str) -> SocketAddr {
     tcp_server::start(move |stream| {
         let (mut stream, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head)? > 0 {}
-        write!(stream.get_mut(), "HTTP/1.1 200 OK\r\n\r\n{region} {}", head.split(' ').nth(1).unwrap_or_default())?;
+        write!(
+            stream.get_mut(),
+            "HTTP/1.1 200 OK\r\n\r\n{region} {}",
+            head.split(' ').nth(1).unwrap_or_default()
+        )?;
         io::Result::Ok(())
     })
 }
@@ -26,15 +30,23 @@ fn start_exit(region: &'static str) -> SocketAddr {
 fn start(more: &str) -> Peer {
     let nodes = node("jp-1", start_exit("jp")) + &node("se-1", start_exit("se"));
     let region = "[[region]]\nname = 'default'\nprefer = ['jp']\n";
-    let toml = format!("{API}{}[[pool]]\nname = 'exits'\n{nodes}{region}{more}", listener("exits", ""));
+    let toml = format!(
+        "{API}{}[[pool]]\nname = 'exits'\n{nodes}{region}{more}",
+        listener("exits", "")
+    );
     let peer = Peer::start_file(&toml, &[]);
-    wait_until("the preferred exit", || read(connect(peer.listener("exits"), "ada", "a.test:1")) == "jp a.test:1");
+    wait_until("the preferred exit", || {
+        read(connect(peer.listener("exits"), "ada", "a.test:1")) == "jp a.test:1"
+    });
     peer
 }
 
 fn read<E>(tunnel: Result<RawClient, E>) -> String {
     let bytes = tunnel.map(|mut tunnel| tunnel.read_to_end().expect("the tunnel ends"));
-    bytes.map_or_else(|_| "rejected".to_owned(), |bytes| String::from_utf8_lossy(&bytes).into_owned())
+    bytes.map_or_else(
+        |_| "rejected".to_owned(),
+        |bytes| String::from_utf8_lossy(&bytes).into_owned(),
+    )
 }
 
 #[test]
@@ -59,7 +71,10 @@ fn routes_and_exits_get_the_same_name_with_hyphens_anywhere() {
 #[test]
 fn rules_of_the_controller_choose_the_exit() {
     let peer = start("[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n[[pool]]\nname = 'web'\n");
-    let api = Api { address: peer.api(), namespace: None };
+    let api = Api {
+        address: peer.api(),
+        namespace: None,
+    };
     let create = |name: &str, condition: Value, action: Value| {
         let rule = json!({ "name": name, "condition": condition, "action": action });
         let created = api.request(&Request::write("POST", "/api/load-balancer/rules", rule), WAIT_TIMEOUT);
@@ -67,11 +82,27 @@ fn rules_of_the_controller_choose_the_exit() {
         assert_eq!(created.status, 201, "{}", created.json);
         created.json["warnings"].to_string().contains("no effect")
     };
-    assert!(!create("radio", json!({ "domain": "*.radio.test" }), json!({ "country": "se" })));
+    assert!(!create(
+        "radio",
+        json!({ "domain": "*.radio.test" }),
+        json!({ "country": "se" })
+    ));
     assert!(!create("norway", json!({ "country": "no" }), json!({ "node": "se-1" })));
-    assert!(!create("site", json!({ "domain": "site.test" }), json!({ "pool": "web" })));
-    assert!(!create("phones", json!({ "source_device": "Pixel" }), json!({ "country": "se" })));
-    assert!(create("tv", json!({ "source_device": "TV", "listener": ["exits"] }), json!({ "country": "se" })));
+    assert!(!create(
+        "site",
+        json!({ "domain": "site.test" }),
+        json!({ "pool": "web" })
+    ));
+    assert!(!create(
+        "phones",
+        json!({ "source_device": "Pixel" }),
+        json!({ "country": "se" })
+    ));
+    assert!(create(
+        "tv",
+        json!({ "source_device": "TV", "listener": ["exits"] }),
+        json!({ "country": "se" })
+    ));
     let exit = |user: &str, to: &str| read(connect(peer.listener("exits"), user, to));
     wait_until("the rules", || exit("ada-region-no", "a.test:80") == "se a.test:80");
     assert_eq!(exit("ada", "p1.radio.test:443"), "se p1.radio.test:443");

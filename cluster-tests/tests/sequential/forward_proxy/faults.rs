@@ -46,9 +46,24 @@ fn a_failed_exit_is_replaced_within_its_country_or_the_error_says_why() {
         ("slow", Some(""), "the destination was not reached in time", 6),
         ("dead", None, "the exit is down or broken", 3),
         ("broken", Some("SSH-2.0\r\n"), "the exit is down or broken", 3),
-        ("locked", Some("HTTP/1.1 407 No\r\n\r\n"), "the exit is down or broken", 3),
-        ("refusing", Some("HTTP/1.1 403 No\r\n\r\n"), "the exit does not allow this connection", 2),
-        ("offline", Some("HTTP/1.1 503 No\r\n\r\n"), "the destination cannot be reached", 4),
+        (
+            "locked",
+            Some("HTTP/1.1 407 No\r\n\r\n"),
+            "the exit is down or broken",
+            3,
+        ),
+        (
+            "refusing",
+            Some("HTTP/1.1 403 No\r\n\r\n"),
+            "the exit does not allow this connection",
+            2,
+        ),
+        (
+            "offline",
+            Some("HTTP/1.1 503 No\r\n\r\n"),
+            "the destination cannot be reached",
+            4,
+        ),
     ];
     let mut toml = format!(
         "{API}{}[[pool]]\nname = 'exits'\nhealth.type = 'none'\nexit.timeout = '300ms'\nqueue_timeout = '200ms'\n",
@@ -63,7 +78,11 @@ fn a_failed_exit_is_replaced_within_its_country_or_the_error_says_why() {
     }
     let (good, silent) = (|| start_exit("HTTP/1.1 200 OK\r\n\r\ngood"), start_exit(""));
     toml += &format!("[[pool.node]]\nid = 'anywhere'\naddress = '{}'\n", good());
-    toml += &format!("{}[[pool]]\nname = 'spare'\n{}{ROUTES}", node("spared-1", silent), node("spared-2", good()));
+    toml += &format!(
+        "{}[[pool]]\nname = 'spare'\n{}{ROUTES}",
+        node("spared-1", silent),
+        node("spared-2", good())
+    );
     let peer = Peer::start_file(&format!("[peer]\nregion = 'home'\n{toml}"), &[]);
     let proxy = peer.listener("exits");
     let open = |user: &str| {
@@ -79,18 +98,28 @@ fn a_failed_exit_is_replaced_within_its_country_or_the_error_says_why() {
     assert_eq!(held.len(), 2);
     assert_eq!(open("region-spared").map(|(name, _)| name).as_deref(), Ok(&b"good"[..]));
     for region in ["home", "routed"] {
-        assert!(open(&format!("region-{region}")).is_err_and(|error| error.contains("502")), "{region}");
+        assert!(
+            open(&format!("region-{region}")).is_err_and(|error| error.contains("502")),
+            "{region}"
+        );
     }
     for (fault, _, reason, code) in faults {
         // Some of these sessions belong to each exit.
-        for suffix in (0..6).map(|session| format!("-session-{session}")).chain([String::new(), String::new()]) {
+        for suffix in (0..6)
+            .map(|session| format!("-session-{session}"))
+            .chain([String::new(), String::new()])
+        {
             let name = open(&format!("ada-region-{fault}{suffix}")).map(|(name, _)| name);
             assert_eq!(name.as_deref(), Ok(&b"good"[..]), "{fault}{suffix}");
         }
         let user = format!("ada-region-only-{fault}-session-1");
         let error = open(&user).map(|(name, _)| name).expect_err(fault);
         assert!(error.contains(&format!("502 {reason}")), "{fault}: {error}");
-        assert_eq!(connect_by_socks(proxy, &user, "website.test", 443).err(), Some(code), "{fault}");
+        assert_eq!(
+            connect_by_socks(proxy, &user, "website.test", 443).err(),
+            Some(code),
+            "{fault}"
+        );
     }
 }
 
@@ -100,14 +129,20 @@ fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
     run_alone(|| {
         need::open_files(10_000);
         let echo = tcp_server::start(|mut stream| {
-            let std::net::IpAddr::V4(exit) = stream.peer_addr()?.ip() else { return Ok(()) };
+            let std::net::IpAddr::V4(exit) = stream.peer_addr()?.ip() else {
+                return Ok(());
+            };
             stream.write_all(&exit.octets()[3..])?;
             io::copy(&mut &stream, &mut &stream).map(drop)
         });
         let exits = (1..=8).map(|last| ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 1, last), None));
         let mut exits: Vec<_> = exits.collect();
-        let server =
-            |at: usize| format!("[[server]]\nid = 's{at}'\nregion = 'us'\naddress = '{}'\n", exits[at - 1].address());
+        let server = |at: usize| {
+            format!(
+                "[[server]]\nid = 's{at}'\nregion = 'us'\naddress = '{}'\n",
+                exits[at - 1].address()
+            )
+        };
         let mut sections = format!(
             "{API}{}{}{}[[pool]]\nname = 'exits'\nexit.protocol = 'socks5'\nfailover.cooldown = '0s'\n\
              health = {{ interval = '500ms', rise = 1 }}\n{}server = 's1'\n",
@@ -134,12 +169,21 @@ fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
         let mut tunnels: Vec<(u8, RawClient)> = thread::scope(|scope| {
             let clients =
                 (0..20).map(|of| scope.spawn(move || (of * 100..(of + 1) * 100).map(open).collect::<Vec<_>>()));
-            clients.collect::<Vec<_>>().into_iter().flat_map(|client| client.join().expect("its tunnels")).collect()
+            clients
+                .collect::<Vec<_>>()
+                .into_iter()
+                .flat_map(|client| client.join().expect("its tunnels"))
+                .collect()
         });
 
         let write = |method: &str, path: &str, body: Value| {
-            let api = Api { address: peers[0].api(), namespace: None };
-            let response = api.request(&Request::write(method, path, body), WAIT_TIMEOUT).expect("a response");
+            let api = Api {
+                address: peers[0].api(),
+                namespace: None,
+            };
+            let response = api
+                .request(&Request::write(method, path, body), WAIT_TIMEOUT)
+                .expect("a response");
             assert!(response.status < 300, "{path}: {}", response.json);
         };
         let is_in_use = |exit: u8| (0..60).any(|number| open(number).0 == exit);
@@ -152,8 +196,14 @@ fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
         write("DELETE", "/api/v1/nodes/us-2", json!({}));
         exits[2].process().kill();
         exits[2] = ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 1, 3), None);
-        write("PUT", "/api/v1/nodes/us-3", json!({ "id": "us-3", "region": "us", "address": exits[2].address() }));
-        wait_until("the new exits", || [3, 7, 8].into_iter().all(is_in_use) && !is_in_use(1) && !is_in_use(2));
+        write(
+            "PUT",
+            "/api/v1/nodes/us-3",
+            json!({ "id": "us-3", "region": "us", "address": exits[2].address() }),
+        );
+        wait_until("the new exits", || {
+            [3, 7, 8].into_iter().all(is_in_use) && !is_in_use(1) && !is_in_use(2)
+        });
 
         tunnels.retain(|(exit, _)| *exit > 3);
         let others = tunnels.len();
@@ -161,7 +211,10 @@ fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
             tunnel.set_timeout(Duration::from_secs(5));
             tunnel.send("ping").is_ok() && tunnel.bytes(4).is_ok_and(|bytes| bytes == b"ping")
         });
-        report::line(&format!("{} of {others} tunnels on other exits have stayed", tunnels.len()));
+        report::line(&format!(
+            "{} of {others} tunnels on other exits have stayed",
+            tunnels.len()
+        ));
         assert!(others > 800 && tunnels.len() == others);
     });
 }

@@ -32,7 +32,11 @@ fn start_website() -> SocketAddr {
     fn respond(stream: impl Read + Write, client: SocketAddr) -> io::Result<()> {
         let (mut stream, mut body) = (BufReader::new(stream), format!("{}\n", client.ip()));
         while !body.ends_with("\r\n\r\n") && stream.read_line(&mut body)? > 0 {}
-        write!(stream.get_mut(), "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
+        write!(
+            stream.get_mut(),
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )?;
         // Like some servers, it ignores `Connection: close`.
         io::copy(&mut stream, &mut io::sink()).map(drop)
     }
@@ -42,7 +46,13 @@ fn start_website() -> SocketAddr {
         if first != [0x16] {
             return respond(stream, client);
         }
-        respond(StreamOwned::new(ServerConnection::new(Arc::clone(&TLS)).map_err(io::Error::other)?, stream), client)
+        respond(
+            StreamOwned::new(
+                ServerConnection::new(Arc::clone(&TLS)).map_err(io::Error::other)?,
+                stream,
+            ),
+            client,
+        )
     })
 }
 
@@ -56,22 +66,37 @@ fn node(id: &str, address: SocketAddr) -> String {
 }
 
 fn proxy_login(user: &str, password: &str) -> String {
-    format!("Proxy-Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:{password}")))
+    format!(
+        "Proxy-Authorization: Basic {}\r\n",
+        STANDARD.encode(format!("{user}:{password}"))
+    )
 }
 
 /// Asks for a tunnel with CONNECT. Returns the connection, or the status line of the error.
 fn connect(proxy: SocketAddr, user: &str, to: &str) -> Result<RawClient, String> {
     let mut client = RawClient::connect(proxy);
-    client.send(format!("CONNECT {to} HTTP/1.1\r\n{}\r\n", proxy_login(user, PASSWORD))).expect("the peer reads");
+    client
+        .send(format!("CONNECT {to} HTTP/1.1\r\n{}\r\n", proxy_login(user, PASSWORD)))
+        .expect("the peer reads");
     let head = client.head().expect("the peer responds");
-    if head.status() == Ok(200) { Ok(client) } else { Err(format!("{head:?}")) }
+    if head.status() == Ok(200) {
+        Ok(client)
+    } else {
+        Err(format!("{head:?}"))
+    }
 }
 
 /// Asks for a tunnel with SOCKS5, without waiting for the steps. Returns the connection, or the reply.
 fn connect_by_socks(proxy: SocketAddr, user: &str, host: &str, port: u16) -> Result<RawClient, u8> {
     let counted = |text: &str| [&[u8::try_from(text.len()).expect("a short text")], text.as_bytes()].concat();
-    let request =
-        [&[5, 1, 2, 1][..], &counted(user), &counted(PASSWORD), &[5, 1, 0, 3], &counted(host), &port.to_be_bytes()];
+    let request = [
+        &[5, 1, 2, 1][..],
+        &counted(user),
+        &counted(PASSWORD),
+        &[5, 1, 0, 3],
+        &counted(host),
+        &port.to_be_bytes(),
+    ];
     let mut client = RawClient::connect(proxy);
     client.send(request.concat()).expect("the peer reads");
     match client.bytes(14).expect("the peer responds")[..] {
@@ -111,7 +136,10 @@ fn the_user_name_chooses_the_country_and_the_exit_at_all_peers() {
         let curl = need::program("curl");
         let pool = |name: &str, protocol: &str| {
             let exit = format!("exit = {{ protocol = '{protocol}', user = 'evenkeel', password = 'exit-password' }}");
-            format!("{}[[pool]]\nname = '{name}'\n{exit}\n", listener(name, "users = ['ada', 'bob']"))
+            format!(
+                "{}[[pool]]\nname = '{name}'\n{exit}\n",
+                listener(name, "users = ['ada', 'bob']")
+            )
         };
         let sections = [
             API.to_owned(),
@@ -121,13 +149,25 @@ fn the_user_name_chooses_the_country_and_the_exit_at_all_peers() {
         ];
         let (loopback, program, sections) = (Loopback::new(3), binary::evenkeel(), sections.concat());
         let mut peers = loopback.start(&[program.as_path(); 3], &sections);
-        for arguments in [&["set", "ada", "--proxy"][..], &["set", "eve", "--proxy"], &["set", "bob"]] {
+        for arguments in [
+            &["set", "ada", "--proxy"][..],
+            &["set", "eve", "--proxy"],
+            &["set", "bob"],
+        ] {
             assert!(peers[0].users(arguments, PASSWORD).status.success());
         }
         let urls = ["http", "https"].map(|scheme| format!("{scheme}://localhost:{}/", website.port()));
-        for (name, scheme) in [("exits", "http"), ("exits", "socks5h"), ("socks", "http"), ("socks", "socks5h")] {
+        for (name, scheme) in [
+            ("exits", "http"),
+            ("exits", "socks5h"),
+            ("socks", "http"),
+            ("socks", "socks5h"),
+        ] {
             for (peer, region, network) in [(1, "us-east", "127.0.1."), (2, "JP", "127.0.2.")] {
-                let proxy = format!("{scheme}://ada-region-{region}:{PASSWORD}@{}", peers[peer].listener(name));
+                let proxy = format!(
+                    "{scheme}://ada-region-{region}:{PASSWORD}@{}",
+                    peers[peer].listener(name)
+                );
                 let mut requests = python::script(REQUESTS);
                 let mut curl = Command::new(&curl);
                 for client in [curl.args(["-sSk", "--max-time", "20", "-x"]), &mut requests] {
@@ -142,25 +182,45 @@ fn the_user_name_chooses_the_country_and_the_exit_at_all_peers() {
         }
 
         let proxy = peers[1].listener("exits");
-        for (user, expected) in
-            [("bob", "407"), ("eve", "403"), ("ada-region-", "400"), ("ada-region-de", "502 no exit")]
-        {
-            assert!(connect(proxy, user, &website.to_string()).is_err_and(|head| head.contains(expected)), "{user}");
+        for (user, expected) in [
+            ("bob", "407"),
+            ("eve", "403"),
+            ("ada-region-", "400"),
+            ("ada-region-de", "502 no exit"),
+        ] {
+            assert!(
+                connect(proxy, user, &website.to_string()).is_err_and(|head| head.contains(expected)),
+                "{user}"
+            );
         }
         let plain = |login: &str| format!("GET http://{website}/ HTTP/1.1\r\nHost: {website}\r\n{login}\r\n");
         for login in [String::new(), proxy_login("ada-region-jp", "wrong")] {
             let response = RawClient::connect(proxy).request(plain(&login)).expect("a response");
-            assert_eq!((response.status, response.field("proxy-authenticate")), (407, Some("Basic realm=\"proxy\"")));
+            assert_eq!(
+                (response.status, response.field("proxy-authenticate")),
+                (407, Some("Basic realm=\"proxy\""))
+            );
         }
-        assert!(!peers[0].get("/api/v1/site-users").text().contains("ada"), "the lists are apart");
+        assert!(
+            !peers[0].get("/api/v1/site-users").text().contains("ada"),
+            "the lists are apart"
+        );
 
         let exits = |peer: &Peer| -> Vec<String> {
-            let of_session =
-                |session| exit_of(peer.listener("exits"), &format!("ada-region-us-east-session-{session}"), website);
+            let of_session = |session| {
+                exit_of(
+                    peer.listener("exits"),
+                    &format!("ada-region-us-east-session-{session}"),
+                    website,
+                )
+            };
             (0..12).map(of_session).collect()
         };
         let first = exits(&peers[0]);
-        assert_eq!(first.iter().map(String::as_str).collect::<BTreeSet<_>>(), ["127.0.1.1", "127.0.1.2"].into());
+        assert_eq!(
+            first.iter().map(String::as_str).collect::<BTreeSet<_>>(),
+            ["127.0.1.1", "127.0.1.2"].into()
+        );
         peers[2].process().kill();
         peers[2] = Peer::await_ready_of(loopback.spawn(2, &program, &sections));
         peers.iter().for_each(|peer| assert_eq!(exits(peer), first));
@@ -177,35 +237,53 @@ fn a_plain_request_has_its_body_and_is_the_last_of_its_connection() {
         let (website, app) = (start_website(), TestNode::start("app"));
         let (strict, open) = (ForwardProxy::http(None, Some(443)), ForwardProxy::http(None, None));
         let nodes = node("strict-1", strict.address()) + &node("open-1", open.address());
-        let peer = Peer::start_file(&format!("{API}{}[[pool]]\nname = 'exits'\n{nodes}", listener("exits", "")), &[]);
+        let peer = Peer::start_file(
+            &format!("{API}{}[[pool]]\nname = 'exits'\n{nodes}", listener("exits", "")),
+            &[],
+        );
         let request = |region: &str, line: &str, rest: &str| {
             let login = proxy_login(&format!("region-{region}"), "any");
             format!("{line} HTTP/1.1\r\nHost: ignored\r\nProxy-Connection: keep-alive\r\n{login}{rest}")
         };
         for region in ["strict", "open"] {
             let mut client = RawClient::connect(peer.listener("exits"));
-            let first =
-                request(region, &format!("POST http://{}/echo", app.address()), "Content-Length: 4\r\n\r\ntext");
+            let first = request(
+                region,
+                &format!("POST http://{}/echo", app.address()),
+                "Content-Length: 4\r\n\r\ntext",
+            );
             let response = client.request(first + &request(region, &format!("GET http://{}/2", app.address()), "\r\n"));
             assert_eq!(
                 response.map(|response| (response.text(), response.head.keeps_alive())),
                 Ok(("text".to_owned(), false))
             );
             let download = request(region, &format!("GET http://{}/bytes/3000000", app.address()), "\r\n");
-            let response = RawClient::connect(peer.listener("exits")).request(download).expect("a response");
+            let response = RawClient::connect(peer.listener("exits"))
+                .request(download)
+                .expect("a response");
             assert!(response.body == pattern::Pattern::shared().body(3_000_000), "{region}");
         }
         let chunks = "Transfer-Encoding: chunked\r\nExpect: 100-continue\r\n\r\n2\r\nte\r\n2\r\nxt\r\n0\r\n\r\n";
         let put = |path: &str| {
             let upload = request("open", &format!("PUT http://{}{path}", app.address()), chunks);
-            RawClient::connect(peer.listener("exits")).request(upload).expect("a response")
+            RawClient::connect(peer.listener("exits"))
+                .request(upload)
+                .expect("a response")
         };
         assert_eq!((put("/echo").text().as_str(), put("/").interim), ("text", vec![100]));
         let seen = format!("{:?}", app.seen().requests).to_lowercase();
-        assert!(!seen.contains("proxy-") && !seen.contains("/2 ") && !seen.contains("ignored"), "{seen}");
+        assert!(
+            !seen.contains("proxy-") && !seen.contains("/2 ") && !seen.contains("ignored"),
+            "{seen}"
+        );
         let mut client = RawClient::connect(peer.listener("exits"));
-        client.request(request("open", &format!("GET http://{website}/"), "\r\n")).expect("a response");
-        assert!(client.read_to_end().is_ok_and(|rest| rest.is_empty()), "the connection ends with the response");
+        client
+            .request(request("open", &format!("GET http://{website}/"), "\r\n"))
+            .expect("a response");
+        assert!(
+            client.read_to_end().is_ok_and(|rest| rest.is_empty()),
+            "the connection ends with the response"
+        );
     });
 }
 
@@ -227,18 +305,30 @@ fn routes_send_domains_out_directly_but_not_into_this_machine() {
         );
         let listeners = listener("exits", &format!("access_log.to = 'file:{}'", log.display()))
             + &listener("office", "clients = ['10.0.0.0/8']").replace("pool = 'office'", "pool = 'exits'");
-        let toml = format!("{routes}{API}{listeners}[[pool]]\nname = 'exits'\n{}", node("us-1", exit.address()));
+        let toml = format!(
+            "{routes}{API}{listeners}[[pool]]\nname = 'exits'\n{}",
+            node("us-1", exit.address())
+        );
         let peer = Peer::start_file(&toml, &[]);
         wait_until("the list", || {
-            peer.explain("https://a.b.example.test --listener exits").contains("Route direct connects")
+            peer.explain("https://a.b.example.test --listener exits")
+                .contains("Route direct connects")
         });
-        assert!(peer.explain("https://notexample.test --listener exits").contains("us-1"));
+        assert!(
+            peer.explain("https://notexample.test --listener exits")
+                .contains("us-1")
+        );
         let (proxy, port) = (peer.listener("exits"), website.port());
         for (user, host, port, expected) in [
             ("region-ca", "127.0.0.1", port, Ok("127.0.1.1")),
             ("region-home", "LocalHost.", port, Ok("127.0.0.1")),
             ("ada", "localhost", port, Err("403 the address is not public")),
-            ("ada", "127.0.0.1", peer.api().port(), Err("403 the address is not public")),
+            (
+                "ada",
+                "127.0.0.1",
+                peer.api().port(),
+                Err("403 the address is not public"),
+            ),
             ("ada", "[::ffff:127.0.0.1]", port, Err("403 the address is not public")),
             ("ada", "localhost", 25, Err("451 blocked by a routing rule")),
             ("www-data-region-ca", "127.0.0.1", port, Ok("127.0.1.1")),
@@ -247,14 +337,22 @@ fn routes_send_domains_out_directly_but_not_into_this_machine() {
             match (connect(proxy, user, &format!("{host}:{port}")), expected) {
                 (Ok(mut tunnel), Ok(exit)) => assert_eq!(tunnel.get("/").text().lines().next(), Some(exit)),
                 (result, _) => {
-                    assert!(result.is_err_and(|head| expected.is_err_and(|text| head.contains(text))), "{user} {host}");
+                    assert!(
+                        result.is_err_and(|head| expected.is_err_and(|text| head.contains(text))),
+                        "{user} {host}"
+                    );
                 }
             }
         }
         assert_eq!(connect_by_socks(proxy, "ada", "localhost", port).err(), Some(2));
-        wait_until("the log", || std::fs::read_to_string(&log).is_ok_and(|text| text.contains("localhost:25")));
+        wait_until("the log", || {
+            std::fs::read_to_string(&log).is_ok_and(|text| text.contains("localhost:25"))
+        });
         let is_closed = |mut stream: TcpStream| !matches!(stream.read(&mut [0]), Ok(1..));
-        assert!(TcpStream::connect(peer.listener("office")).map_or(true, is_closed), "other clients are not served");
+        assert!(
+            TcpStream::connect(peer.listener("office")).map_or(true, is_closed),
+            "other clients are not served"
+        );
 
         let open = write_settings(
             folder.path(),

@@ -37,7 +37,11 @@ fn only_the_role_of_a_user_at_the_site_decides_what_the_user_can_do() {
     });
     for (path, fields, status) in [
         ("/ui/", String::new(), 401),
-        ("/ui/style.css", "Remote-User: ada\r\nEvenkeel-User: ada\r\n".to_owned(), 401),
+        (
+            "/ui/style.css",
+            "Remote-User: ada\r\nEvenkeel-User: ada\r\n".to_owned(),
+            401,
+        ),
         ("/ui/", eve, 403),
         ("/", vera.clone(), 303),
         ("/ui/", vera.clone(), 200),
@@ -52,15 +56,31 @@ fn only_the_role_of_a_user_at_the_site_decides_what_the_user_can_do() {
         assert_eq!(site.get(0, path, &fields).status, status, "{path} {fields}");
     }
     assert!(site.app.seen().requests.is_empty() && !site.peers[0].log().contains("without this login"));
-    assert!(!site.get(0, "/ui/sites/shop.test", &vera).text().contains("slow requests"));
+    assert!(
+        !site
+            .get(0, "/ui/sites/shop.test", &vera)
+            .text()
+            .contains("slow requests")
+    );
 
-    let form = site.get(0, "/ui/actions/begin-maintenance?site=shop.test", &otto).text();
-    let token = form.split("name=\"page_token\" value=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
+    let form = site
+        .get(0, "/ui/actions/begin-maintenance?site=shop.test", &otto)
+        .text();
+    let token = form
+        .split("name=\"page_token\" value=\"")
+        .nth(1)
+        .and_then(|rest| rest.split('"').next())
+        .unwrap();
     // The form of one peer is sent to the other one.
     let begin = |fields: &str, token: &str| {
         let body = format!("page_token={token}&id=1&site=shop.test");
-        send(site.peers[1].listener("web"), "POST /ui/actions/begin-maintenance", &format!("{FORM}{fields}"), &body)
-            .status
+        send(
+            site.peers[1].listener("web"),
+            "POST /ui/actions/begin-maintenance",
+            &format!("{FORM}{fields}"),
+            &body,
+        )
+        .status
     };
     let from = |field: &str| format!("{otto}{field}\r\n");
     for (fields, token) in [
@@ -70,7 +90,11 @@ fn only_the_role_of_a_user_at_the_site_decides_what_the_user_can_do() {
         (from("Origin: https://shop.test"), token),
         (from("Sec-Fetch-Site: same-site"), token),
     ] {
-        assert_eq!((begin(&fields, token), shop_status(&site)), (403, 200), "{fields} {token}");
+        assert_eq!(
+            (begin(&fields, token), shop_status(&site)),
+            (403, 200),
+            "{fields} {token}"
+        );
     }
     assert_eq!(begin(&from("Origin: https://wiki.test"), token), 303);
     wait_until("the maintenance", || shop_status(&site) == 503);
@@ -78,7 +102,9 @@ fn only_the_role_of_a_user_at_the_site_decides_what_the_user_can_do() {
 
     let api = site.peers[0].api().to_string();
     assert!(
-        evenkeel(&["maintenance", "wiki.test", "--for", "1m", "--api", &api], &[]).err.contains("shows the dashboard")
+        evenkeel(&["maintenance", "wiki.test", "--for", "1m", "--api", &api], &[])
+            .err
+            .contains("shows the dashboard")
     );
     assert!(site.peers[0].users(&["remove", "ada"], "").status.success());
     assert_eq!(site.get(0, "/ui/", &ada).status, 401);
@@ -93,12 +119,25 @@ fn a_dashboard_without_a_login_or_https_or_with_paths_is_rejected() {
         ("login.users = '*'", "need HTTPS"),
         ("https = true\nlogin.oidc = 'id'", "could be anybody"),
         ("https = true\nlogin.jwt = 'id'", "cannot log in with a token"),
-        ("https = true\nlogin.users = '*'\nnodes = ['10.0.0.1:80']", "it takes the whole host"),
-        ("https = true\nlogin.users = '*'\n[[site.path]]\npath = '/a'\nlogin = false", "it takes the whole host"),
+        (
+            "https = true\nlogin.users = '*'\nnodes = ['10.0.0.1:80']",
+            "it takes the whole host",
+        ),
+        (
+            "https = true\nlogin.users = '*'\n[[site.path]]\npath = '/a'\nlogin = false",
+            "it takes the whole host",
+        ),
     ] {
-        std::fs::write(&file, format!("[[site]]\nhost = 'lb.test'\ndashboard.viewers = '*'\n{keys}\n")).unwrap();
+        std::fs::write(
+            &file,
+            format!("[[site]]\nhost = 'lb.test'\ndashboard.viewers = '*'\n{keys}\n"),
+        )
+        .unwrap();
         let checked = evenkeel(&["check", file.to_str().unwrap()], &[]);
-        assert!(!checked.status.success() && (checked.out + &checked.err).contains(expected), "{keys}");
+        assert!(
+            !checked.status.success() && (checked.out + &checked.err).contains(expected),
+            "{keys}"
+        );
     }
 }
 
@@ -139,6 +178,9 @@ fn another_page_in_the_same_browser_changes_nothing_and_a_removed_user_is_out_at
         tab.go_to(&format!("{origin}/ui/sites/shop.test"));
         tab.wait_for_text("End maintenance");
         assert!(site.peers[0].users(&["remove", "otto"], "").status.success());
-        tab.wait_for_script("the form of the login", "document.querySelector('input[name=password]')");
+        tab.wait_for_script(
+            "the form of the login",
+            "document.querySelector('input[name=password]')",
+        );
     });
 }

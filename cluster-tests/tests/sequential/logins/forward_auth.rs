@@ -22,7 +22,11 @@ fn open_websocket(site: &Site, host: &str, fields: &str) -> u16 {
          Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{fields}\r\n"
     );
     connection.send(head).expect("the peer reads");
-    connection.head().expect("the peer responds").status().expect("a status")
+    connection
+        .head()
+        .expect("the peer responds")
+        .status()
+        .expect("a status")
 }
 
 #[test]
@@ -41,12 +45,28 @@ fn oauth2_proxy_logs_a_browser_in_as_the_manual_says() {
         let site = Site::start(1, &sections);
         let _provider = start_provider(port, &[site.url(0, "/oauth2/callback")]);
         let mut server = Spawn::new("oauth2-proxy", &program, Signal::KILL)
-            .args(["--reverse-proxy=true", "--upstream=static://202", "--set-xauthrequest=true"])
-            .args(["--skip-provider-button=true", "--provider=oidc", "--client-id=evenkeel", "--email-domain=*"])
+            .args([
+                "--reverse-proxy=true",
+                "--upstream=static://202",
+                "--set-xauthrequest=true",
+            ])
+            .args([
+                "--skip-provider-button=true",
+                "--provider=oidc",
+                "--client-id=evenkeel",
+                "--email-domain=*",
+            ])
             .args(["--client-secret=client/secret+1", "--cookie-secret=0123456789abcdef"])
-            .args(["--code-challenge-method=S256", "--insecure-oidc-skip-nonce=false", "--approval-prompt=auto"])
+            .args([
+                "--code-challenge-method=S256",
+                "--insecure-oidc-skip-nonce=false",
+                "--approval-prompt=auto",
+            ])
             .arg("--insecure-oidc-allow-unverified-email=true")
-            .args([format!("--http-address={auth}"), format!("--oidc-issuer-url=http://localhost:{port}")])
+            .args([
+                format!("--http-address={auth}"),
+                format!("--oidc-issuer-url=http://localhost:{port}"),
+            ])
             .start(tempfile::tempdir().expect("a temporary folder"));
         server.wait_log("an open port", WAIT_TIMEOUT, |_| TcpStream::connect(auth).ok());
         let tab = browser.open(&site.url(0, "/page?a=b"));
@@ -58,15 +78,19 @@ fn oauth2_proxy_logs_a_browser_in_as_the_manual_says() {
         assert_eq!(open_websocket(&site, &host, ""), 302);
         let cookie = format!("Cookie: {}\r\n", seen.field("cookie").expect("the session"));
         assert_eq!(open_websocket(&site, &host, &cookie), 101);
-        assert_eq!(site.seen("/upgrade").field("x-auth-request-email"), Some("ada@example.com"));
+        assert_eq!(
+            site.seen("/upgrade").field("x-auth-request-email"),
+            Some("ada@example.com")
+        );
     });
 }
 
 #[test]
 fn authelia_and_authentik_get_and_set_the_headers_that_they_document() {
-    for (path, user) in
-        [("/api/authz/forward-auth", "Remote-User"), ("/outpost.goauthentik.io/auth/traefik", "X-authentik-username")]
-    {
+    for (path, user) in [
+        ("/api/authz/forward-auth", "Remote-User"),
+        ("/outpost.goauthentik.io/auth/traefik", "X-authentik-username"),
+    ] {
         let auth = TestNode::start("auth");
         let sections = format!(
             "[[pool]]\nname = 'auth'\nnodes = ['{}']\n\
@@ -75,19 +99,34 @@ fn authelia_and_authentik_get_and_set_the_headers_that_they_document() {
         );
         let site = Site::start(1, &sections);
         let respond = |head: &str| {
-            auth.set_behavior(path, Behavior::raw(format!("HTTP/1.1 {head}Content-Length: 0\r\n\r\n"), Then::Keep));
+            auth.set_behavior(
+                path,
+                Behavior::raw(format!("HTTP/1.1 {head}Content-Length: 0\r\n\r\n"), Then::Keep),
+            );
         };
         let fields = format!("X-Forwarded-For: 203.0.113.7\r\nProxy-Authorization: Basic YTpi\r\n{user}: root\r\n");
         let post = || send(site.peers[0].listener("web"), "POST /edit?a=b", &fields, "text");
-        for (status, name) in [(302, "Location"), (407, "Proxy-Authenticate"), (401, "Access-Control-Allow-Origin")] {
-            respond(&format!("{status} No\r\n{name}: value\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2\r\n"));
+        for (status, name) in [
+            (302, "Location"),
+            (407, "Proxy-Authenticate"),
+            (401, "Access-Control-Allow-Origin"),
+        ] {
+            respond(&format!(
+                "{status} No\r\n{name}: value\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2\r\n"
+            ));
             let response = post();
             let cookies = response.head.all("set-cookie").count();
-            assert_eq!((response.status, response.field(name), cookies), (status, Some("value"), 2));
+            assert_eq!(
+                (response.status, response.field(name), cookies),
+                (status, Some("value"), 2)
+            );
         }
         respond(&format!("200 OK\r\n{user}: ada\r\n"));
         assert_eq!(post().status, 200);
-        let (asked, seen) = (auth.seen().requests.pop_back().expect("a request"), site.seen("/edit?a=b"));
+        let (asked, seen) = (
+            auth.seen().requests.pop_back().expect("a request"),
+            site.seen("/edit?a=b"),
+        );
         for (name, value) in [
             ("x-forwarded-method", "POST"),
             ("x-forwarded-proto", "https"),
@@ -100,9 +139,15 @@ fn authelia_and_authentik_get_and_set_the_headers_that_they_document() {
         ] {
             assert_eq!(asked.field(name), Some(value), "{name}");
         }
-        assert_eq!((seen.field(user), seen.field("proxy-authorization"), seen.body_bytes), (Some("ada"), None, 4));
+        assert_eq!(
+            (seen.field(user), seen.field("proxy-authorization"), seen.body_bytes),
+            (Some("ada"), None, 4)
+        );
         assert_eq!(open_websocket(&site, "wiki.test", ""), 101);
         let asked = format!("{:?}", auth.seen().requests.back());
-        assert!(asked.contains("/upgrade") && !asked.to_lowercase().contains("websocket"), "{asked}");
+        assert!(
+            asked.contains("/upgrade") && !asked.to_lowercase().contains("websocket"),
+            "{asked}"
+        );
     }
 }

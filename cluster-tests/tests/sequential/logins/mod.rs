@@ -35,7 +35,10 @@ struct Site {
 impl Site {
     /// Starts the peers. In `sections`, `FOLDER` stands for a folder with the file `secret`.
     fn start(peers: usize, sections: &str) -> Self {
-        let (app, folder) = (TestNode::start("the wiki"), tempfile::tempdir().expect("a temporary folder"));
+        let (app, folder) = (
+            TestNode::start("the wiki"),
+            tempfile::tempdir().expect("a temporary folder"),
+        );
         std::fs::write(folder.path().join("secret"), "client/secret+1\r\n").expect("can write the secret");
         let certificate = Authority::new().issue_in_one(folder.path(), &["127.0.0.1", "localhost"]);
         let sections = format!(
@@ -50,7 +53,13 @@ impl Site {
         let (loopback, program) = (Loopback::new(peers), binary::evenkeel());
         let peers = loopback.start(&vec![program.as_path(); peers], &sections);
         peers.iter().for_each(Peer::wait_for_first_commit);
-        Self { loopback, sections, peers, app, folder }
+        Self {
+            loopback,
+            sections,
+            peers,
+            app,
+            folder,
+        }
     }
 
     fn restart(&mut self, peer: usize) {
@@ -76,20 +85,27 @@ impl Site {
     #[track_caller]
     fn seen(&self, path: &str) -> SeenRequest {
         let requests = self.app.seen().requests.into_iter();
-        requests.rev().find(|request| request.line.split(' ').nth(1) == Some(path)).expect("the node got the request")
+        requests
+            .rev()
+            .find(|request| request.line.split(' ').nth(1) == Some(path))
+            .expect("the node got the request")
     }
 }
 
 /// Sends a request for `wiki.test` that has arrived over HTTPS, unless `fields` say otherwise.
 fn send(to: SocketAddr, line: &str, fields: &str, body: &str) -> Response {
     let defaults = [("Host: ", "wiki.test"), ("X-Forwarded-Proto: ", "https")].into_iter();
-    let defaults =
-        defaults.filter(|(name, _)| !fields.contains(name)).map(|(name, value)| format!("{name}{value}\r\n"));
+    let defaults = defaults
+        .filter(|(name, _)| !fields.contains(name))
+        .map(|(name, value)| format!("{name}{value}\r\n"));
     let (defaults, length) = (defaults.collect::<String>(), body.len());
     let request = format!("{line} HTTP/1.1\r\n{defaults}{fields}Content-Length: {length}\r\n\r\n{body}");
     RawClient::connect(to).request(request).expect("the peer responds")
 }
 
 fn basic(user: &str, password: &str) -> String {
-    format!("Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:{password}")))
+    format!(
+        "Authorization: Basic {}\r\n",
+        STANDARD.encode(format!("{user}:{password}"))
+    )
 }

@@ -19,7 +19,10 @@ pub(super) fn start_provider(port: u16, redirect_uris: &[String]) -> Process {
 /// Fills in the two pages of Canaille's login.
 pub(super) fn log_in(tab: &Tab<'_>, user: &str) {
     for (field, text) in [("#login", user), ("#password", PASSWORD)] {
-        tab.wait_for_script(field, &format!("document.readyState == 'complete' && document.querySelector('{field}')"));
+        tab.wait_for_script(
+            field,
+            &format!("document.readyState == 'complete' && document.querySelector('{field}')"),
+        );
         tab.click(field);
         tab.type_text(text);
         tab.press(Key::Enter);

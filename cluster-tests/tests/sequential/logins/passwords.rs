@@ -38,7 +38,11 @@ fn a_browser_stays_logged_in_at_all_peers_over_a_restart_and_without_a_leader() 
             tab.go_to(&site.url(peer, path));
             tab.wait_for_script("the page", &format!("location.pathname == '{path}'"));
             let seen = site.seen(path);
-            assert_eq!((seen.field("remote-user"), seen.field("cookie")), (Some("ada"), None), "{path}");
+            assert_eq!(
+                (seen.field("remote-user"), seen.field("cookie")),
+                (Some("ada"), None),
+                "{path}"
+            );
         };
         expect_login(&site, 1, "/private/other-peer");
         site.restart(1);
@@ -55,11 +59,26 @@ fn a_browser_stays_logged_in_at_all_peers_over_a_restart_and_without_a_leader() 
 /// Gets the form for a path at the first peer, sends it to the last one, and returns the cookie and the location.
 fn log_in(site: &Site, path: &str, fields: &str) -> Result<(String, String), u16> {
     let page = site.get(0, path, PAGE).text();
-    let state = page.split("value=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("the page has a form");
+    let state = page
+        .split("value=\"")
+        .nth(1)
+        .and_then(|rest| rest.split('"').next())
+        .expect("the page has a form");
     let form = format!("state={state}&user=ada&password={}", PASSWORD.replace(' ', "+"));
-    let response = send(site.peers[site.peers.len() - 1].listener("web"), "POST /.evenkeel/login", fields, &form);
-    let cookie = response.field("set-cookie").and_then(|cookie| cookie.split(';').next()).ok_or(response.status)?;
-    Ok((cookie.to_owned(), response.field("location").unwrap_or_default().to_owned()))
+    let response = send(
+        site.peers[site.peers.len() - 1].listener("web"),
+        "POST /.evenkeel/login",
+        fields,
+        &form,
+    );
+    let cookie = response
+        .field("set-cookie")
+        .and_then(|cookie| cookie.split(';').next())
+        .ok_or(response.status)?;
+    Ok((
+        cookie.to_owned(),
+        response.field("location").unwrap_or_default().to_owned(),
+    ))
 }
 
 #[test]
@@ -67,18 +86,40 @@ fn only_the_right_users_pass_and_no_secret_reaches_the_node() {
     let site = Site::start(2, ROUTE);
     site.set_password("ada", PASSWORD);
     // Made with `openssl passwd -apr1`.
-    let (file, hash) = (site.folder.path().join("htpasswd"), "$apr1$Xk3/a.9z$R2qgTpOjAvKnyOknwjnrf1");
+    let (file, hash) = (
+        site.folder.path().join("htpasswd"),
+        "$apr1$Xk3/a.9z$R2qgTpOjAvKnyOknwjnrf1",
+    );
     let import = |text: &str| {
         std::fs::write(&file, text).expect("can write the file");
         site.peers[1].users(&["import", &file.to_string_lossy()], "")
     };
-    assert!(import(&format!("bob:{hash}\neve:plain\n")).err.contains("line 2: the hash is not a complete"));
-    assert_eq!(import(&format!("\u{feff}# team\r\nbob:{hash}\r\neve:{hash}\r\n")).out, "Imported 2 users\n");
-    assert!(site.peers[0].users(&["set", "bob", "--proxy"], PASSWORD).status.success());
+    assert!(
+        import(&format!("bob:{hash}\neve:plain\n"))
+            .err
+            .contains("line 2: the hash is not a complete")
+    );
+    assert_eq!(
+        import(&format!("\u{feff}# team\r\nbob:{hash}\r\neve:{hash}\r\n")).out,
+        "Imported 2 users\n"
+    );
+    assert!(
+        site.peers[0]
+            .users(&["set", "bob", "--proxy"], PASSWORD)
+            .status
+            .success()
+    );
 
     let (cookie, location) = log_in(&site, "//private/evil.test", "").expect("a login");
-    assert_eq!(location, "https://wiki.test//private/evil.test", "the browser stays at the host");
-    for fields in ["Sec-Fetch-Site: cross-site\r\n", "Origin: https://evil.test\r\n", "Host: other.test\r\n"] {
+    assert_eq!(
+        location, "https://wiki.test//private/evil.test",
+        "the browser stays at the host"
+    );
+    for fields in [
+        "Sec-Fetch-Site: cross-site\r\n",
+        "Origin: https://evil.test\r\n",
+        "Host: other.test\r\n",
+    ] {
         assert_eq!(log_in(&site, "/private/", fields), Err(400), "{fields}");
     }
     let session = format!("Cookie: a=1; {cookie}; b=2\r\n");
@@ -96,11 +137,24 @@ fn only_the_right_users_pass_and_no_secret_reaches_the_node() {
     ] {
         site.app.forget();
         let forged = "Remote-User: root\r\nremote_groups: admin\r\nConnection: remote-user\r\n";
-        assert_eq!(site.get(1, "/private/a", &format!("{fields}{forged}")).status, status, "{fields}");
+        assert_eq!(
+            site.get(1, "/private/a", &format!("{fields}{forged}")).status,
+            status,
+            "{fields}"
+        );
         let seen = site.app.seen().requests;
-        assert_eq!(seen.front().map(|request| request.field("remote-user")), user.map(Some), "{fields}");
+        assert_eq!(
+            seen.front().map(|request| request.field("remote-user")),
+            user.map(Some),
+            "{fields}"
+        );
         let text = format!("{seen:?}");
-        assert!(["evenkeel-login", "Basic", "root", "admin"].iter().all(|word| !text.contains(word)), "{text}");
+        assert!(
+            ["evenkeel-login", "Basic", "root", "admin"]
+                .iter()
+                .all(|word| !text.contains(word)),
+            "{text}"
+        );
     }
     assert_eq!(
         site.get(0, "/private/a", "").field("www-authenticate"),
@@ -108,14 +162,19 @@ fn only_the_right_users_pass_and_no_secret_reaches_the_node() {
     );
     site.get(0, "/public", &format!("{session}Remote-User: root\r\n"));
     let seen = site.seen("/public");
-    assert_eq!((seen.field("cookie"), seen.field("remote-user")), (Some("a=1; b=2"), None));
+    assert_eq!(
+        (seen.field("cookie"), seen.field("remote-user")),
+        (Some("a=1; b=2"), None)
+    );
     for path in ["/api/v1/catalog", "/api/v1/site-users", "/api/v1/config"] {
         assert!(!site.peers[0].get(path).text().contains("$a"), "{path} has no hash");
     }
     assert!(!site.loopback.gossip_state(0).contains("$a"));
 
     site.set_password("ada", PASSWORD);
-    wait_until("the end of the session", || site.get(1, "/private/a", &session).status == 401);
+    wait_until("the end of the session", || {
+        site.get(1, "/private/a", &session).status == 401
+    });
     let session = format!("Cookie: {}\r\n", log_in(&site, "/private/", "").expect("a login").0);
     assert_eq!(site.peers[0].users(&["remove", "ada"], "").out, "Removed ada\n");
     wait_until("the removal", || site.get(1, "/private/a", &session).status == 401);
@@ -153,9 +212,16 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
         let statuses =
             ["guess", PASSWORD].map(|guess| site.get(1, "/private/a", &from("203.0.113.1", "ada", guess)).status);
         assert_eq!(statuses[1], 429, "{statuses:?}");
-        assert_eq!(site.get(1, "/private/a", &from("203.0.113.2", "ada", PASSWORD)).status, 200);
+        assert_eq!(
+            site.get(1, "/private/a", &from("203.0.113.2", "ada", PASSWORD)).status,
+            200
+        );
 
-        let (quiet, is_done, web) = (measure_latency(&site), AtomicBool::new(false), site.peers[0].listener("web"));
+        let (quiet, is_done, web) = (
+            measure_latency(&site),
+            AtomicBool::new(false),
+            site.peers[0].listener("web"),
+        );
         let flooded = thread::scope(|scope| {
             scope.spawn(|| {
                 let (began, mut waiting) = (sys::now(), std::collections::VecDeque::new());
@@ -173,12 +239,17 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
             let flooded = measure_latency(&site);
             // Once each address has failed, others come first. That takes 200 hashes.
             let responses = std::iter::repeat_with(|| site.get(0, "/private/a", &from("203.0.113.3", "bob", PASSWORD)));
-            let status = responses.take(15).map(|response| response.status).find(|status| *status != 503);
+            let status = responses
+                .take(15)
+                .map(|response| response.status)
+                .find(|status| *status != 503);
             is_done.store(true, Relaxed);
             assert_eq!(status, Some(200), "a login during the flood");
             flooded
         });
-        report::line(&format!("median and 99th percentile: {quiet:?}, with 200 wrong passwords a second {flooded:?}"));
+        report::line(&format!(
+            "median and 99th percentile: {quiet:?}, with 200 wrong passwords a second {flooded:?}"
+        ));
         assert_in_time!(
             flooded[1] < quiet[1] + Duration::from_millis(15),
             "no request waits for a hash: {quiet:?} {flooded:?}"

@@ -26,7 +26,12 @@ impl Provider {
         let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a temporary folder"));
         std::fs::write(folder.path().join("ca.pem"), authority.pem()).expect("can write the certificate");
         let node = TestNode::start_tls("provider", &authority.server(&["127.0.0.1"]));
-        let provider = Self { url: format!("https://{}", node.address()), node, key: SigningKey::new("1"), folder };
+        let provider = Self {
+            url: format!("https://{}", node.address()),
+            node,
+            key: SigningKey::new("1"),
+            folder,
+        };
         provider.publish();
         provider
     }
@@ -43,7 +48,10 @@ impl Provider {
     }
 
     fn set(&self, path: &str, document: &Value) {
-        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{document}", document.to_string().len());
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{document}",
+            document.to_string().len()
+        );
         self.node.set_behavior(path, Behavior::raw(response, Then::Close));
     }
 
@@ -67,11 +75,22 @@ impl Provider {
     fn begin(&self, site: &Site, claims: &Value) -> (String, String) {
         let response = site.get(0, "/page", THROUGH_WORKER);
         let location = response.field("location").expect("a redirect to the provider");
-        let parameter = |name: &str| location.split('&').find_map(|of| of.strip_prefix(name)).expect("a parameter");
+        let parameter = |name: &str| {
+            location
+                .split('&')
+                .find_map(|of| of.strip_prefix(name))
+                .expect("a parameter")
+        };
         let mut claims = claims.clone();
         (claims["iss"], claims["nonce"]) = (json!(self.url), json!(parameter("nonce=")));
-        self.set("/token", &json!({ "access_token": "a", "id_token": self.key.sign(&json!({}), &claims) }));
-        (format!("/.evenkeel/callback?state={}", parameter("state=")), cookie_of(&response))
+        self.set(
+            "/token",
+            &json!({ "access_token": "a", "id_token": self.key.sign(&json!({}), &claims) }),
+        );
+        (
+            format!("/.evenkeel/callback?state={}", parameter("state=")),
+            cookie_of(&response),
+        )
     }
 
     /// Logs in, and returns the cookie of the session.
@@ -83,7 +102,13 @@ impl Provider {
 
 #[track_caller]
 fn cookie_of(response: &Response) -> String {
-    format!("Cookie: {}\r\n", response.field("set-cookie").and_then(|of| of.split(';').next()).expect("a cookie"))
+    format!(
+        "Cookie: {}\r\n",
+        response
+            .field("set-cookie")
+            .and_then(|of| of.split(';').next())
+            .expect("a cookie")
+    )
 }
 
 #[test]
@@ -92,8 +117,15 @@ fn with_a_provider_the_roles_of_the_dashboard_name_groups() {
     let site = "[[site]]\nhost = 'wiki.test'\nhttps = true\nlogin.oidc = 'id'\n\
         dashboard = { admins = 'ops', viewers = ['staff', 'ada'] }\n";
     let site = provider.site(("", ""), site);
-    let many = (0..600).map(|number| format!("group-{number}")).chain(["ops".to_owned()]).collect();
-    for (groups, expected) in [(json!(["staff"]), "(viewer)"), (many, "(admin)"), (json!(["guests"]), "has no role")] {
+    let many = (0..600)
+        .map(|number| format!("group-{number}"))
+        .chain(["ops".to_owned()])
+        .collect();
+    for (groups, expected) in [
+        (json!(["staff"]), "(viewer)"),
+        (many, "(admin)"),
+        (json!(["guests"]), "has no role"),
+    ] {
         let session = provider.log_in(&site, &json!({ "sub": "ada", "groups": groups }));
         let page = site.get(0, "/ui/peers", &(session + PAGE)).text();
         assert!(page.contains(expected), "{expected}: {page}");
@@ -108,12 +140,27 @@ fn only_verified_addresses_are_names_and_refusals_say_why() {
         then.login = { oidc = 'id', jwt = 'api', users = ['*@corp.test', 'root'], groups = 'staff' }\n";
     let site = provider.site(keys, route);
     for (claims, expected) in [
-        (json!({ "email": "Bo@CORP.test", "email_verified": true }), Ok("Bo@CORP.test")),
+        (
+            json!({ "email": "Bo@CORP.test", "email_verified": true }),
+            Ok("Bo@CORP.test"),
+        ),
         (json!({ "email": "cy@corp.test", "xms_edov": "1" }), Ok("cy@corp.test")),
-        (json!({ "sub": "ada", "email": "di@corp.test" }), Err(("ada", "trust_email = true"))),
-        (json!({ "email": "ed@corp.test", "email_verified": false, "xms_edov": true }), Err(("ada", "verified"))),
-        (json!({ "email": "Root", "email_verified": true }), Err(("Root", "names neither the user"))),
-        (json!({ "email": "<b>@x.test", "email_verified": "true" }), Err(("<b>@x.test", "names neither"))),
+        (
+            json!({ "sub": "ada", "email": "di@corp.test" }),
+            Err(("ada", "trust_email = true")),
+        ),
+        (
+            json!({ "email": "ed@corp.test", "email_verified": false, "xms_edov": true }),
+            Err(("ada", "verified")),
+        ),
+        (
+            json!({ "email": "Root", "email_verified": true }),
+            Err(("Root", "names neither the user")),
+        ),
+        (
+            json!({ "email": "<b>@x.test", "email_verified": "true" }),
+            Err(("<b>@x.test", "names neither")),
+        ),
         (
             json!({ "email": "fy@x.test", "xms_edov": true, "_claim_names": { "groups": "src1" } }),
             Err(("fy@x.test", "left out the groups")),
@@ -121,24 +168,37 @@ fn only_verified_addresses_are_names_and_refusals_say_why() {
     ] {
         let page = site.get(0, "/page", &(provider.log_in(&site, &claims) + PAGE));
         match expected {
-            Ok(user) => assert_eq!((page.status, site.seen("/page").field("remote-user")), (200, Some(user))),
+            Ok(user) => assert_eq!(
+                (page.status, site.seen("/page").field("remote-user")),
+                (200, Some(user))
+            ),
             Err((user, reason)) => {
                 let (text, shown) = (page.text(), format!("logged in as {}", user.replace('<', "&lt;")));
-                assert!(page.status == 403 && text.contains(&shown) && text.contains(reason), "{claims}: {text}");
+                assert!(
+                    page.status == 403 && text.contains(&shown) && text.contains(reason),
+                    "{claims}: {text}"
+                );
                 let is_logged = |line: &str| line.contains(user) && line.contains(reason);
                 wait_until("the line in the log", || site.peers[0].log().lines().any(is_logged));
             }
         }
     }
     // Okta says only at the userinfo endpoint that an address is verified.
-    provider.set("/userinfo", &json!({ "sub": "ada", "email": "gu@corp.test", "email_verified": true }));
+    provider.set(
+        "/userinfo",
+        &json!({ "sub": "ada", "email": "gu@corp.test", "email_verified": true }),
+    );
     for (email, status) in [("gu@corp.test", 200), ("boss@corp.test", 403)] {
         let session = provider.log_in(&site, &json!({ "email": email, "groups": ["guests"] }));
         assert_eq!(site.get(0, "/", &session).status, status, "{email}");
     }
     for (is_verified, status) in [(Value::Null, 200), (json!(false), 403)] {
         let token = provider.bearer(&json!({ "email": "hu@corp.test", "email_verified": is_verified }));
-        assert_eq!(site.get(0, "/", &token).status, status, "with trust_email: {is_verified}");
+        assert_eq!(
+            site.get(0, "/", &token).status,
+            status,
+            "with trust_email: {is_verified}"
+        );
     }
 }
 
@@ -160,33 +220,56 @@ fn a_session_counts_when_steps_are_repeated_and_beside_other_tokens() {
     site.set_password("bo@corp.test", PASSWORD);
     site.set_password("Bo@corp.test", PASSWORD);
     let form = site.get(0, "/form", THROUGH_WORKER).text();
-    let state = form.split("value=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("a form");
+    let state = form
+        .split("value=\"")
+        .nth(1)
+        .and_then(|rest| rest.split('"').next())
+        .expect("a form");
     let (web, password) = (site.peers[0].listener("web"), PASSWORD.replace(' ', "+"));
     let form = format!("state={state}&user=bo@corp.test&password={password}");
     let by_form = cookie_of(&send(web, "POST /.evenkeel/login", "", &form));
     for (target, cookies, status, location) in [
         (callback.as_str(), session.clone(), 303, Some("https://wiki.test/")),
-        (callback.as_str(), session.clone() + &pending, 303, Some("https://wiki.test/page")),
+        (
+            callback.as_str(),
+            session.clone() + &pending,
+            303,
+            Some("https://wiki.test/page"),
+        ),
         (callback.as_str(), session.replace("=ey", "=eY"), 400, None),
         (callback.as_str(), pending.clone(), 502, None),
         ("/.evenkeel/login", by_form, 303, Some("https://wiki.test/")),
         ("/.evenkeel/login", String::new(), 400, None),
     ] {
         let response = site.get(0, target, &cookies);
-        assert_eq!((response.status, response.field("location")), (status, location), "{target} {cookies}");
+        assert_eq!(
+            (response.status, response.field("location")),
+            (status, location),
+            "{target} {cookies}"
+        );
     }
     for line in ["POST /page", "POST /form"] {
         let response = send(web, line, THROUGH_WORKER, "a=b");
-        assert!(response.status == 401 && response.text().contains(">Log in</a>"), "{line}");
+        assert!(
+            response.status == 401 && response.text().contains(">Log in</a>"),
+            "{line}"
+        );
     }
 
     let own_token = "Authorization: Bearer own\r\n";
     assert_eq!(site.get(0, "/page", &(session + own_token)).status, 200);
     let seen = site.seen("/page");
-    assert_eq!((seen.field("remote-user"), seen.field("authorization")), (Some("ada"), Some("Bearer own")));
+    assert_eq!(
+        (seen.field("remote-user"), seen.field("authorization")),
+        (Some("ada"), Some("Bearer own"))
+    );
     for (path, fields, status) in [
         ("/page", own_token.to_owned(), 401),
-        ("/page", provider.bearer(&json!({ "aud": null, "client_id": "api" })), 200),
+        (
+            "/page",
+            provider.bearer(&json!({ "aud": null, "client_id": "api" })),
+            200,
+        ),
         ("/page", provider.bearer(&json!({ "client_id": "other" })), 401),
         ("/page", provider.bearer(&json!({})), 401),
         ("/form", basic("Bo@corp.test", PASSWORD), 403),
@@ -212,7 +295,10 @@ fn a_preflight_passes_without_a_user_and_gets_nothing_of_the_page() {
     assert_eq!(site.seen("/page").field("remote-user"), None);
     for response in [response, send(web, "OPTIONS /fixed", PREFLIGHT, "")] {
         assert!(response.status == 200 && response.text().is_empty(), "{response:?}");
-        assert!(response.interim.is_empty() && response.field("set-cookie").is_none(), "{response:?}");
+        assert!(
+            response.interim.is_empty() && response.field("set-cookie").is_none(),
+            "{response:?}"
+        );
     }
     for (line, fields, body) in [
         ("OPTIONS /strict", PREFLIGHT, ""),
@@ -234,7 +320,9 @@ fn an_expired_secret_is_a_problem_and_a_wrong_code_is_none() {
     for (status, code, is_problem) in [(400, "invalid_grant", false), (401, "invalid_client", true)] {
         let (callback, pending) = provider.begin(&site, &json!({}));
         let response = format!("HTTP/1.1 {status} No\r\n\r\n{}", json!({ "error": code }));
-        provider.node.set_behavior("/token", Behavior::raw(response, Then::Close));
+        provider
+            .node
+            .set_behavior("/token", Behavior::raw(response, Then::Close));
         assert_eq!(site.get(0, &format!("{callback}&code=c"), &pending).status, 502);
         wait_until(code, || health().contains(code) == is_problem);
     }
@@ -247,11 +335,23 @@ fn a_provider_that_cannot_be_read_is_a_problem_until_it_is_back() {
     let provider = Provider::start();
     provider.node.reset_behavior();
     provider.node.set_behavior("*", Behavior::status(502));
-    let site = provider.site(("", ""), "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api' }\n");
+    let site = provider.site(
+        ("", ""),
+        "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api' }\n",
+    );
     let health = || site.peers[0].get("/api/health").text();
-    let reasons = ["[[oidc]] id: the server responded with 502", "[[jwt]] api: keys_url: the server responded"];
-    wait_until("both problems, without a visitor", || reasons.iter().all(|reason| health().contains(reason)));
-    assert!(health().contains("\"degraded\"") && health().contains("provider_failing"), "{}", health());
+    let reasons = [
+        "[[oidc]] id: the server responded with 502",
+        "[[jwt]] api: keys_url: the server responded",
+    ];
+    wait_until("both problems, without a visitor", || {
+        reasons.iter().all(|reason| health().contains(reason))
+    });
+    assert!(
+        health().contains("\"degraded\"") && health().contains("provider_failing"),
+        "{}",
+        health()
+    );
     provider.publish();
     wait_until("the end of the problems", || !health().contains("provider_failing"));
 }
@@ -261,10 +361,17 @@ fn a_user_with_many_groups_logs_in_and_a_large_bearer_token_gets_its_reason() {
     let provider = Provider::start();
     let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api', groups = 'staff' }\n";
     let site = provider.site(("", ""), route);
-    let groups: Vec<String> = (0..450).map(|number| format!("{number:036}")).chain(["staff".into()]).collect();
+    let groups: Vec<String> = (0..450)
+        .map(|number| format!("{number:036}"))
+        .chain(["staff".into()])
+        .collect();
     let claims = json!({ "groups": groups });
     assert_eq!(site.get(0, "/page", &provider.log_in(&site, &claims)).status, 200);
     assert_eq!(site.seen("/page").field("remote-groups"), Some("staff"));
     let refusal = site.get(0, "/page", &provider.bearer(&claims));
-    assert!(refusal.status == 401 && refusal.text().contains("larger than 16 KiB"), "{}", refusal.text());
+    assert!(
+        refusal.status == 401 && refusal.text().contains("larger than 16 KiB"),
+        "{}",
+        refusal.text()
+    );
 }

@@ -20,7 +20,10 @@ fn encode(bytes: impl AsRef<[u8]>) -> String {
 
 impl SigningKey {
     pub(super) fn new(id: &'static str) -> Self {
-        Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key"), id)
+        Self(
+            EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key"),
+            id,
+        )
     }
 
     pub(super) fn public(&self) -> Value {
@@ -30,7 +33,14 @@ impl SigningKey {
 
     fn sign_text(&self, header: &str, claims: &str) -> String {
         let message = format!("{}.{}", encode(header), encode(claims));
-        format!("{message}.{}", encode(self.0.sign(&SystemRandom::new(), message.as_bytes()).expect("a signature")))
+        format!(
+            "{message}.{}",
+            encode(
+                self.0
+                    .sign(&SystemRandom::new(), message.as_bytes())
+                    .expect("a signature")
+            )
+        )
     }
 
     /// Returns a token that is valid apart from these changes. `null` removes a value.
@@ -42,7 +52,10 @@ impl SigningKey {
             base.to_string()
         };
         let valid = json!({ "iss": "https://id.test", "aud": ["api", "other"], "sub": "ada", "exp": now_s() + 600 });
-        self.sign_text(&change(json!({ "alg": "ES256", "kid": self.1 }), header), &change(valid, claims))
+        self.sign_text(
+            &change(json!({ "alg": "ES256", "kid": self.1 }), header),
+            &change(valid, claims),
+        )
     }
 }
 
@@ -52,20 +65,34 @@ fn now_s() -> u64 {
 
 fn invalid_tokens(key: &SigningKey) -> Vec<String> {
     let (none, valid) = (json!({}), key.sign(&json!({}), &json!({})));
-    let [header, claims, signature] = valid.split('.').collect::<Vec<_>>()[..] else { panic!("{valid}") };
-    let unsigned =
-        |algorithm: &str| format!("{}.{claims}", encode(json!({ "alg": algorithm, "kid": "1" }).to_string()));
+    let [header, claims, signature] = valid.split('.').collect::<Vec<_>>()[..] else {
+        panic!("{valid}")
+    };
+    let unsigned = |algorithm: &str| {
+        format!(
+            "{}.{claims}",
+            encode(json!({ "alg": algorithm, "kid": "1" }).to_string())
+        )
+    };
     let public = hmac::Key::new(hmac::HMAC_SHA256, key.0.public_key().as_ref());
     let other = SigningKey::new("1");
     let wrong = [
-        format!("{}.{}", unsigned("HS256"), encode(hmac::sign(&public, unsigned("HS256").as_bytes()))),
+        format!(
+            "{}.{}",
+            unsigned("HS256"),
+            encode(hmac::sign(&public, unsigned("HS256").as_bytes()))
+        ),
         format!("{}.", unsigned("none")),
         format!("{}.", unsigned("NoNe")),
         other.sign(&none, &none),
         other.sign(&json!({ "kid": null, "jwk": other.public() }), &none),
         format!(
             "{header}.{}.{signature}",
-            other.sign(&none, &json!({ "sub": "root" })).split('.').nth(1).expect("claims")
+            other
+                .sign(&none, &json!({ "sub": "root" }))
+                .split('.')
+                .nth(1)
+                .expect("claims")
         ),
         format!("{header}.{claims}.{}", encode([0; 64])),
     ];
@@ -94,7 +121,15 @@ fn invalid_tokens(key: &SigningKey) -> Vec<String> {
     ];
     let claims = String::from_utf8(URL_SAFE_NO_PAD.decode(claims).expect("base64")).expect("text");
     let deep = "[".repeat(2_000);
-    let headers = ["", "null", "[]", "{}", "{\"alg\":\"ES256\"", "{\"alg\":\"none\",\"alg\":\"ES256\"}", &deep];
+    let headers = [
+        "",
+        "null",
+        "[]",
+        "{}",
+        "{\"alg\":\"ES256\"",
+        "{\"alg\":\"none\",\"alg\":\"ES256\"}",
+        &deep,
+    ];
     let payloads = ["", "null", "[]", "7", "{}", "{\"iss\":", &format!("{claims}x"), &deep];
     let header_changes = json!([
         { "alg": "RS256" }, { "alg": "ES384" }, { "alg": "es256" }, { "alg": 7 }, { "alg": ["ES256"] }, { "kid": 1 },
@@ -130,7 +165,10 @@ fn only_valid_tokens_pass_and_their_claims_select_routes() {
     let status = |path: &str, token: &str| site.get(0, path, &format!("Authorization: Bearer {token}\r\n")).status;
     let publish = |keys: &[&SigningKey]| {
         let body = json!({ "keys": keys.iter().map(|key| key.public()).collect::<Vec<_>>() }).to_string();
-        issuer.set_behavior("/keys", Behavior::raw(format!("HTTP/1.1 200 OK\r\n\r\n{body}"), Then::Close));
+        issuer.set_behavior(
+            "/keys",
+            Behavior::raw(format!("HTTP/1.1 200 OK\r\n\r\n{body}"), Then::Close),
+        );
     };
     assert_eq!(status("/", &key.sign(&none, &none)), 503, "there is no key set yet");
     publish(&[&key]);
@@ -153,13 +191,23 @@ fn only_valid_tokens_pass_and_their_claims_select_routes() {
         ("/", SigningKey::new("1").sign(&none, &gold), 401),
         ("/admin", key.sign(&none, &json!({ "groups": ["a,admin"] })), 403),
         ("/admin", key.sign(&none, &json!({ "groups": ["a,b", "admin"] })), 200),
-        ("/", format!("{}\r\nAuthorization: Bearer other", key.sign(&none, &none)), 401),
+        (
+            "/",
+            format!("{}\r\nAuthorization: Bearer other", key.sign(&none, &none)),
+            401,
+        ),
     ] {
         assert_eq!(status(path, &token), expected, "{path} {token}");
     }
     assert_eq!(site.seen("/admin").field("remote-groups"), Some("a%2Cb,admin"));
     let invalid = invalid_tokens(&key);
     assert_eq!(invalid.len(), 64);
-    invalid.iter().for_each(|token| assert_eq!(status("/", token), 401, "{token}"));
-    assert_eq!(issuer.seen().requests.len(), 1, "the keys are fetched at most once a minute");
+    invalid
+        .iter()
+        .for_each(|token| assert_eq!(status("/", token), 401, "{token}"));
+    assert_eq!(
+        issuer.seen().requests.len(),
+        1,
+        "the keys are fetched at most once a minute"
+    );
 }

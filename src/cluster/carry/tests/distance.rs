@@ -99,7 +99,12 @@ impl AsyncUdpSocket for LineSocket {
         }
         let (_, packet) = incoming.packets.pop_front().unwrap();
         bufs[0][..packet.len()].copy_from_slice(&packet);
-        meta[0] = RecvMeta { addr: self.addresses[1], len: packet.len(), stride: packet.len(), ..RecvMeta::default() };
+        meta[0] = RecvMeta {
+            addr: self.addresses[1],
+            len: packet.len(),
+            stride: packet.len(),
+            ..RecvMeta::default()
+        };
         Poll::Ready(Ok(1))
     }
 
@@ -124,9 +129,16 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
     let addresses = [1, 2].map(|host| SocketAddr::from(([192, 0, 2, host], 7_941)));
     let [(near, dialing), (far, accepting)] = [("eu", [0, 1]), ("ap", [1, 0])].map(|(id, order)| {
         let config = PathConfig::new(&trust("prod"), (&"prod".parse().unwrap(), &end(id, 1)), transport()).unwrap();
-        let (addresses, directions) = (order.map(|at| addresses[at]), order.map(|at| Arc::clone(&directions[at])));
-        let socket =
-            Arc::new(LineSocket { line, addresses, directions, timer: Mutex::new(Box::pin(sleep(Duration::ZERO))) });
+        let (addresses, directions) = (
+            order.map(|at| addresses[at]),
+            order.map(|at| Arc::clone(&directions[at])),
+        );
+        let socket = Arc::new(LineSocket {
+            line,
+            addresses,
+            directions,
+            timer: Mutex::new(Box::pin(sleep(Duration::ZERO))),
+        });
         let server = Some(config.server.clone());
         (
             config,
@@ -208,7 +220,10 @@ async fn a_hundred_clients_that_read_nothing_delay_no_other_stream() {
     }
     sleep(Duration::from_secs(5)).await;
     let received = path.status().bytes_received;
-    assert!((100 * WINDOW_MIN..110 * WINDOW_MIN).contains(&received), "{received} bytes");
+    assert!(
+        (100 * WINDOW_MIN..110 * WINDOW_MIN).contains(&received),
+        "{received} bytes"
+    );
     let small = download(&path, 1_000).await;
     assert!(small < ROUND_TRIP + Duration::from_millis(20), "{small:?}");
     assert!(download(&path, 8 * MIB).await < Duration::from_secs(2));

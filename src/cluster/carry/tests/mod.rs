@@ -29,7 +29,10 @@ use crate::wire::PathEnd;
 const LIMIT: Duration = Duration::from_secs(20);
 
 fn end(id: &str, incarnation: u64) -> PathEnd {
-    PathEnd { id: id.parse().unwrap(), incarnation }
+    PathEnd {
+        id: id.parse().unwrap(),
+        incarnation,
+    }
 }
 
 fn trust(cluster: &str) -> TrustSource {
@@ -38,7 +41,15 @@ fn trust(cluster: &str) -> TrustSource {
 
 fn process(own: PathEnd, port: u16, trust: TrustSource) -> Paths {
     let listen = (Ipv4Addr::LOCALHOST, port).into();
-    Paths::new(PathSettings { cluster: "prod".parse().unwrap(), own, listen, threads: 1 }, trust)
+    Paths::new(
+        PathSettings {
+            cluster: "prod".parse().unwrap(),
+            own,
+            listen,
+            threads: 1,
+        },
+        trust,
+    )
 }
 
 fn key() -> NodeKey {
@@ -49,7 +60,14 @@ fn targets(address: SocketAddr) -> Targets {
     let (host, live) = (Host::Ip(address.ip()), Arc::default());
     Targets::from([(
         key(),
-        Target { host, addresses: vec![address], takes_turns: false, works: true, is_own: true, live },
+        Target {
+            host,
+            addresses: vec![address],
+            takes_turns: false,
+            works: true,
+            is_own: true,
+            live,
+        },
     )])
 }
 
@@ -57,15 +75,24 @@ fn targets(address: SocketAddr) -> Targets {
 async fn path_of(entry: &Paths, incarnation: u64) -> Arc<Path> {
     let is_it = |path: &&Arc<Path>| path.other.incarnation == incarnation && path.offer.load().is_some();
     let mut list = entry.shared.list.subscribe();
-    let found = timeout(LIMIT, list.wait_for(|paths| paths.iter().any(|path| is_it(&path)))).await.unwrap().unwrap();
+    let found = timeout(LIMIT, list.wait_for(|paths| paths.iter().any(|path| is_it(&path))))
+        .await
+        .unwrap()
+        .unwrap();
     found.iter().find(is_it).cloned().unwrap()
 }
 
 /// Starts an entry, and a carrier for this node.
 async fn connect(node: SocketAddr) -> (Paths, Paths, Arc<Path>) {
-    let (entry, carrier) = (process(end("eu", 1), 0, trust("prod")), process(end("ap", 1), 0, trust("prod")));
+    let (entry, carrier) = (
+        process(end("eu", 1), 0, trust("prod")),
+        process(end("ap", 1), 0, trust("prod")),
+    );
     carrier.set_targets(targets(node));
-    entry.dial((Ipv4Addr::LOCALHOST, carrier.listen().unwrap()).into(), (end("ap", 1), true));
+    entry.dial(
+        (Ipv4Addr::LOCALHOST, carrier.listen().unwrap()).into(),
+        (end("ap", 1), true),
+    );
     let path = path_of(&entry, 1).await;
     (entry, carrier, path)
 }
@@ -113,7 +140,11 @@ async fn a_connection_outlives_its_node_in_the_catalog_but_not_its_permission() 
 
     carrier.set_rules(&[]);
     assert!(timeout(LIMIT, stream.read_u8()).await.unwrap().is_err());
-    assert_eq!(status.refusal.get(), None, "after a refusal, the entry would send a request again");
+    assert_eq!(
+        status.refusal.get(),
+        None,
+        "after a refusal, the entry would send a request again"
+    );
 }
 
 #[tokio::test]
@@ -150,17 +181,28 @@ async fn a_reset_reaches_the_other_side_after_the_response_of_the_node() {
     drop(node);
     sleep(Duration::from_millis(100)).await;
     let mut response = Vec::new();
-    assert_eq!(client.read_to_end(&mut response).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    assert_eq!(
+        client.read_to_end(&mut response).await.unwrap_err().kind(),
+        std::io::ErrorKind::ConnectionReset
+    );
     assert_eq!((&response[..], carrier.error()), (&b"too large"[..], None));
     // The upload does not wait for credit forever.
-    assert!(timeout(LIMIT, client.write_all(&vec![0; 20_000_000])).await.unwrap().is_err());
+    assert!(
+        timeout(LIMIT, client.write_all(&vec![0; 20_000_000]))
+            .await
+            .unwrap()
+            .is_err()
+    );
 
     let (_, mut client) = open(&path, key());
     let (mut node, _) = listener.accept().await.unwrap();
     poll_fn(|cx| client.poll_connected(cx)).await.unwrap();
     client.abort_on_close();
     drop(client);
-    assert_eq!(node.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    assert_eq!(
+        node.read_u8().await.unwrap_err().kind(),
+        std::io::ErrorKind::ConnectionReset
+    );
 }
 
 #[tokio::test]
@@ -170,12 +212,17 @@ async fn a_reset_is_no_normal_end_if_a_write_to_the_node_notices_it() {
     let (_, mut client) = open(&path, key());
     let (mut node, _) = listener.accept().await.unwrap();
     // The carrier stops reading, because the client does.
-    let _ = timeout(Duration::from_millis(500), node.write_all(&vec![0; 50_000_000])).await.unwrap_err();
+    let _ = timeout(Duration::from_millis(500), node.write_all(&vec![0; 50_000_000]))
+        .await
+        .unwrap_err();
     node.set_zero_linger().unwrap();
     drop(node);
     client.write_all(b"ping").await.unwrap();
     sleep(Duration::from_millis(200)).await;
-    assert_eq!(client.read_to_end(&mut Vec::new()).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    assert_eq!(
+        client.read_to_end(&mut Vec::new()).await.unwrap_err().kind(),
+        std::io::ErrorKind::ConnectionReset
+    );
 }
 
 #[tokio::test]
@@ -203,7 +250,10 @@ async fn a_path_ends_only_at_the_process_that_was_meant() {
     let carrier = process(end("ap", 2), 0, trust("prod"));
     carrier.set_targets(targets(echo_node().await));
     let address = (Ipv4Addr::LOCALHOST, carrier.listen().unwrap()).into();
-    let (stranger, entry) = (process(end("eu", 1), 0, trust("test")), process(end("eu", 1), 0, trust("prod")));
+    let (stranger, entry) = (
+        process(end("eu", 1), 0, trust("test")),
+        process(end("eu", 1), 0, trust("prod")),
+    );
     stranger.dial(address, (end("ap", 2), true));
     entry.dial(address, (end("us", 2), true));
     entry.dial(address, (end("ap", 1), true));
@@ -228,7 +278,12 @@ async fn three_processes_keep_their_paths_at_one_port() {
             assert!(sys::now() < deadline, "{error}");
             sleep(Duration::from_millis(10)).await;
         }
-        assert!(process(end("other", 1), port, trust("prod")).listen().unwrap_err().contains("in use"));
+        assert!(
+            process(end("other", 1), port, trust("prod"))
+                .listen()
+                .unwrap_err()
+                .contains("in use")
+        );
         entry.dial((Ipv4Addr::LOCALHOST, port).into(), (end("ap", incarnation), true));
         let path = path_of(&entry, incarnation).await;
         streams.push((open(&path, key()).1, path));
@@ -276,15 +331,24 @@ fn special_addresses_and_sockets_have_to_be_named() {
         ("unix:/run/apps", "unix:/run/apps.sock", false),
         ("unix:/", "127.0.0.1:80", false),
     ] {
-        let (parsed, node) =
-            ((CarryRule::SETTING.parse)(rule).unwrap(), (NodeAddress::SETTING.parse)(address).unwrap());
-        assert_eq!(parsed.permits(&node.host, node.literal().unwrap()), expected, "{rule} {address}");
+        let (parsed, node) = (
+            (CarryRule::SETTING.parse)(rule).unwrap(),
+            (NodeAddress::SETTING.parse)(address).unwrap(),
+        );
+        assert_eq!(
+            parsed.permits(&node.host, node.literal().unwrap()),
+            expected,
+            "{rule} {address}"
+        );
     }
 }
 
 #[test]
 fn a_peer_offers_only_what_its_own_settings_permit() {
-    let own = Member { id: "ap-1".parse().unwrap(), region: "ap".parse().unwrap() };
+    let own = Member {
+        id: "ap-1".parse().unwrap(),
+        region: "ap".parse().unwrap(),
+    };
     let node = |id: &str, address: &str, region: &str, scope| Node {
         region: region.parse().ok(),
         scope,
@@ -299,18 +363,46 @@ fn a_peer_offers_only_what_its_own_settings_permit() {
         node("elsewhere", "10.3.0.3:80", "eu", NodeScope::Cluster),
         node("container", "172.17.0.2:80", "ap", of_own()),
         node("moved", "169.254.169.254:80", "ap", of_own()),
-        node("of-other", "10.3.0.4:80", "ap", NodeScope::Peer("ap-2".parse().unwrap())),
+        node(
+            "of-other",
+            "10.3.0.4:80",
+            "ap",
+            NodeScope::Peer("ap-2".parse().unwrap()),
+        ),
     ];
     let listed = [pool.nodes[4].clone(), node("moved", "172.17.0.3:80", "ap", of_own())];
-    let discovered = Discovered { nodes: listed.map(|node| (pool.name.clone(), node)).into(), ..Discovered::default() };
-    let regions = ["ap", "eu"].map(|name| Region { private: true, ..Region::new(name.parse().unwrap()) }).into();
-    let catalog = Catalog::of(CatalogParts { pools: vec![pool], regions, ..CatalogParts::default() }).unwrap();
-    let view = first_view(&catalog.for_peer(&own).unwrap(), Arc::new(Members::alone(own.clone())), sys::now());
+    let discovered = Discovered {
+        nodes: listed.map(|node| (pool.name.clone(), node)).into(),
+        ..Discovered::default()
+    };
+    let regions = ["ap", "eu"]
+        .map(|name| Region {
+            private: true,
+            ..Region::new(name.parse().unwrap())
+        })
+        .into();
+    let catalog = Catalog::of(CatalogParts {
+        pools: vec![pool],
+        regions,
+        ..CatalogParts::default()
+    })
+    .unwrap();
+    let view = first_view(
+        &catalog.for_peer(&own).unwrap(),
+        Arc::new(Members::alone(own.clone())),
+        sys::now(),
+    );
     let offered = |rules: &[CarryRule]| {
         let targets = find_targets(&view, rules, &discovered);
-        let nodes = view.pools().flat_map(|pool| &pool.nodes).filter(|node| targets.contains_key(&node.key));
+        let nodes = view
+            .pools()
+            .flat_map(|pool| &pool.nodes)
+            .filter(|node| targets.contains_key(&node.key));
         nodes.map(|node| node.node.id.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(offered(&[]), ["container"]);
-    assert_eq!(offered(&[CarryRule::Range("10.3.0.0/16".parse().unwrap())]), ["permitted", "container"]);
+    assert_eq!(
+        offered(&[CarryRule::Range("10.3.0.0/16".parse().unwrap())]),
+        ["permitted", "container"]
+    );
 }

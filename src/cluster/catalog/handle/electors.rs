@@ -60,30 +60,47 @@ impl CatalogHandle {
 
     /// Returns the child that checks the electors while this peer is the leader, and changes them if necessary.
     pub fn electors_child(&self, seeds: &[Seed]) -> ChildSpec {
-        ChildSpec::task("electors", (self.clone(), seeds.to_vec()), |(catalog, seeds)| async move {
-            let mut resolver = None;
-            let (mut planner, mut reported, own) = (ElectorPlanner::default(), None, &catalog.context.own.id);
-            loop {
-                sleep(CHECK_INTERVAL).await;
-                let (state, now) = (catalog.context.state.load(), sys::now());
-                let is_alone = state.election.electors.as_ref().is_some_and(|electors| electors.len() == 1);
-                let seeds = match is_alone && state.election.leads().is_some() && state.peers.len() > 1 {
-                    true => resolver.get_or_insert_with(SeedResolver::new).resolve(&seeds, now).await.concat(),
-                    false => Vec::new(),
-                };
-                planner.observe(&state.peers, &seeds, now);
-                let (Some(term), Some(electors)) = (state.election.leads(), &state.election.electors) else { continue };
-                let warning = describe_few_electors(own, electors, &state.peers);
-                if warning != reported {
-                    warning.iter().for_each(|warning| tracing::warn!("{warning}"));
-                    reported = warning;
+        ChildSpec::task(
+            "electors",
+            (self.clone(), seeds.to_vec()),
+            |(catalog, seeds)| async move {
+                let mut resolver = None;
+                let (mut planner, mut reported, own) = (ElectorPlanner::default(), None, &catalog.context.own.id);
+                loop {
+                    sleep(CHECK_INTERVAL).await;
+                    let (state, now) = (catalog.context.state.load(), sys::now());
+                    let is_alone = state
+                        .election
+                        .electors
+                        .as_ref()
+                        .is_some_and(|electors| electors.len() == 1);
+                    let seeds = match is_alone && state.election.leads().is_some() && state.peers.len() > 1 {
+                        true => resolver
+                            .get_or_insert_with(SeedResolver::new)
+                            .resolve(&seeds, now)
+                            .await
+                            .concat(),
+                        false => Vec::new(),
+                    };
+                    planner.observe(&state.peers, &seeds, now);
+                    let (Some(term), Some(electors)) = (state.election.leads(), &state.election.electors) else {
+                        continue;
+                    };
+                    let warning = describe_few_electors(own, electors, &state.peers);
+                    if warning != reported {
+                        warning.iter().for_each(|warning| tracing::warn!("{warning}"));
+                        reported = warning;
+                    }
+                    let target = state
+                        .applied
+                        .managed()
+                        .and_then(|managed| managed.target_electors.as_ref());
+                    if let Some(step) = planner.next_step(own, electors, target, now) {
+                        catalog.execute_elector_step(step, term).await;
+                    }
                 }
-                let target = state.applied.managed().and_then(|managed| managed.target_electors.as_ref());
-                if let Some(step) = planner.next_step(own, electors, target, now) {
-                    catalog.execute_elector_step(step, term).await;
-                }
-            }
-        })
+            },
+        )
     }
 
     /// Executes a step that the leader `term` makes by itself.
@@ -110,7 +127,13 @@ impl CatalogHandle {
     /// is unknown.
     async fn wait_for_electors_change(&self, change: &ElectorsChange) -> ChangeElectorsResult {
         let is_done = |state: &State| {
-            let has = |peer: &PeerId| state.election.electors.as_ref().is_some_and(|electors| electors.contains(peer));
+            let has = |peer: &PeerId| {
+                state
+                    .election
+                    .electors
+                    .as_ref()
+                    .is_some_and(|electors| electors.contains(peer))
+            };
             let leader = state.leader().filter(|leader| has(leader));
             leader.is_some()
                 && match change {
@@ -162,13 +185,29 @@ impl CatalogHandle {
     /// Adds or removes an elector for a user, if this peer is the leader. From then on, only users choose the electors.
     pub async fn change_electors_as_leader(&self, change: ElectorsChange) -> ChangeElectorsResult {
         if let ElectorsChange::Add(peer) = &change
-            && self.context.state.load().peers.iter().any(|row| row.id == *peer && row.is_transient)
+            && self
+                .context
+                .state
+                .load()
+                .peers
+                .iter()
+                .any(|row| row.id == *peer && row.is_transient)
         {
             let why = format!("{peer} has no data folder, so it cannot vote; add a peer that has one");
             return Err(ChangeElectorsError::Declined(why));
         }
-        if self.applied().managed().is_some_and(|managed| managed.target_electors.is_some()) {
-            let term = self.context.state.load().election.leads().ok_or(ChangeElectorsError::NoLeader)?;
+        if self
+            .applied()
+            .managed()
+            .is_some_and(|managed| managed.target_electors.is_some())
+        {
+            let term = self
+                .context
+                .state
+                .load()
+                .election
+                .leads()
+                .ok_or(ChangeElectorsError::NoLeader)?;
             let written = self.write_as_leader(CatalogChange::TargetElectors(None), term).await;
             written.map_err(|error| ChangeElectorsError::Declined(error.to_string()))?;
         }
@@ -179,10 +218,19 @@ impl CatalogHandle {
         let began = sys::now();
         loop {
             let (reply, answer) = oneshot::channel();
-            let sent = self.setup.elector.send(ElectionRequest::Change { change: change.clone(), reply }).await;
+            let sent = self
+                .setup
+                .elector
+                .send(ElectionRequest::Change {
+                    change: change.clone(),
+                    reply,
+                })
+                .await;
             sent.map_err(|_| ChangeElectorsError::NoLeader)?;
             let left = ELECTORS_LIMIT.saturating_sub(began.elapsed());
-            let Ok(Ok(answered)) = timeout(left, answer).await else { return Err(ChangeElectorsError::OutcomeUnknown) };
+            let Ok(Ok(answered)) = timeout(left, answer).await else {
+                return Err(ChangeElectorsError::OutcomeUnknown);
+            };
             match answered {
                 Ok(electors) => return Ok(electors),
                 Err(ElectionRequestError::Unknown) => return Err(ChangeElectorsError::OutcomeUnknown),
@@ -232,10 +280,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn electors_cannot_be_changed_without_a_leader() {
         let folder = tempfile::tempdir().unwrap();
-        let own = Member { id: "ams".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "ams".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
-        let leadership = Leadership::Own { term: Term::new(3).unwrap(), first: false };
-        context.state.update(|state| Arc::make_mut(&mut state.election).leadership = leadership);
+        let leadership = Leadership::Own {
+            term: Term::new(3).unwrap(),
+            first: false,
+        };
+        context
+            .state
+            .update(|state| Arc::make_mut(&mut state.election).leadership = leadership);
         let (elector, mut requests) = mpsc::channel(1);
         let (handle, _) = CatalogHandle::new(&context, CatalogSetup::in_folder(folder.path(), elector));
         // The elector has lost its majority, and the status does not show it yet.
@@ -245,7 +301,9 @@ mod tests {
             }
         });
         let began = sys::now();
-        let changed = handle.change_electors(ElectorsChange::Remove("fra".parse().unwrap()), Author::new("ada")).await;
+        let changed = handle
+            .change_electors(ElectorsChange::Remove("fra".parse().unwrap()), Author::new("ada"))
+            .await;
         assert_eq!(changed, Err(ChangeElectorsError::NoLeader));
         assert!(sys::now() - began >= LEADER_WAIT, "it waits for the next leader");
         declining.abort();

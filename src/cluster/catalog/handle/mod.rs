@@ -55,7 +55,14 @@ impl CatalogHandle {
         let inbox = Inbox::default();
         let requests = inbox.add_queue(WRITES_WAITING_MAX, CatalogEvent::Write);
         let child = ChildSpec::part::<CatalogPart>(context, setup.clone(), inbox);
-        (Self { context: context.clone(), setup, requests }, child)
+        (
+            Self {
+                context: context.clone(),
+                setup,
+                requests,
+            },
+            child,
+        )
     }
 
     /// Returns the context of this peer.
@@ -71,7 +78,14 @@ impl CatalogHandle {
     /// Creates a write with a new idempotency id, which is sent through this peer.
     pub fn new_write(&self, change: CatalogChange, by: Author) -> CatalogWrite {
         let (id, via) = (IdempotencyId::random(&mut Rng::new()), self.context.own.id.clone());
-        CatalogWrite { change, if_match: None, id, by, via, at_ms: sys::wall_now_ms() }
+        CatalogWrite {
+            change,
+            if_match: None,
+            id,
+            by,
+            via,
+            at_ms: sys::wall_now_ms(),
+        }
     }
 
     /// Sends a write to the leader and retries it if necessary. The write takes effect only once, however often it is
@@ -84,13 +98,19 @@ impl CatalogHandle {
         let mut leader_deadline = sys::now() + LEADER_WAIT;
         let written = loop {
             if sys::now() >= deadline.min(leader_deadline) {
-                return Err(if perhaps_done { CatalogWriteError::OutcomeUnknown { id } } else { last });
+                return Err(if perhaps_done {
+                    CatalogWriteError::OutcomeUnknown { id }
+                } else {
+                    last
+                });
             }
             let left = deadline.saturating_duration_since(sys::now());
             let leader = self.known_leader(DIRECT_WAIT.min(left)).await;
             // If another peer becomes the leader, do not wait until the link to the previous one is reported as lost.
-            let another =
-                self.context.state.wait_for(|now| now.leader().is_some_and(|now| Some(now) != leader.as_ref()));
+            let another = self
+                .context
+                .state
+                .wait_for(|now| now.leader().is_some_and(|now| Some(now) != leader.as_ref()));
             let left = deadline.saturating_duration_since(sys::now());
             let answer = tokio::select! {
                 answer = timeout(left, self.send_write(leader.as_ref(), &write)) => answer.ok(),
@@ -117,9 +137,12 @@ impl CatalogHandle {
     /// peer makes the change instead.
     pub async fn write_as_leader(&self, change: CatalogChange, term: Term) -> Result<WriteReceipt, CatalogWriteError> {
         let write = self.new_write(change, Author::new(""));
-        let keyed = spawn_blocking(move || KeyedWrite::new(write)).await.map_err(|error| {
-            CatalogWriteError::Unavailable { message: format!("the change could not be checked: {error}") }
-        })?;
+        let keyed =
+            spawn_blocking(move || KeyedWrite::new(write))
+                .await
+                .map_err(|error| CatalogWriteError::Unavailable {
+                    message: format!("the change could not be checked: {error}"),
+                })?;
         let written = self.submit_write(keyed, Some(term)).await?;
         let applied = self.wait_applied_with_timeout(written.revision).await;
         Ok(WriteReceipt { applied, ..written })
@@ -149,7 +172,11 @@ impl CatalogHandle {
 
     /// Returns the leader. If there is none, waits for one up to `wait`.
     pub async fn known_leader(&self, wait: Duration) -> Option<PeerId> {
-        timeout(wait, self.context.state.wait_for(|state| state.leader().is_some())).await.ok()?.leader().cloned()
+        timeout(wait, self.context.state.wait_for(|state| state.leader().is_some()))
+            .await
+            .ok()?
+            .leader()
+            .cloned()
     }
 
     /// Returns true if this peer is the leader of this term at this moment. A majority of electors confirms it.
@@ -159,7 +186,11 @@ impl CatalogHandle {
             self.setup.elector.send(ElectionRequest::Authority(reply)).await.ok()?;
             lease.await.ok()?
         };
-        timeout(limit, confirmed).await.ok().flatten().is_some_and(|lease| lease.term == term)
+        timeout(limit, confirmed)
+            .await
+            .ok()
+            .flatten()
+            .is_some_and(|lease| lease.term == term)
     }
 
     /// Resigns if this peer is the leader, so that the other peers need not wait for an election timeout.
@@ -229,7 +260,10 @@ impl CatalogHandle {
 
     /// Waits until this peer applies this revision of the catalog or a later one.
     pub async fn wait_applied(&self, revision: u64) {
-        self.context.state.wait_for(|state| state.applied.revision().map(Revision::get) >= Some(revision)).await;
+        self.context
+            .state
+            .wait_for(|state| state.applied.revision().map(Revision::get) >= Some(revision))
+            .await;
     }
 }
 
@@ -243,7 +277,8 @@ impl CatalogHandle {
         limit: Duration,
         local_response: impl Future<Output = Option<C::Response>>,
     ) -> Result<C::Response, CallError> {
-        self.call_leader_until(sys::now() + LEADER_WAIT, request, limit, local_response).await
+        self.call_leader_until(sys::now() + LEADER_WAIT, request, limit, local_response)
+            .await
     }
 
     async fn call_leader_until<C: PeerCall>(
@@ -276,13 +311,22 @@ impl CatalogHandle {
         if let Some(leader) = leader {
             return link.call(leader, request, limit).await;
         }
-        self.context.call_any(&Forwarded(request), limit).await.unwrap_or(Err(CallError::NoLeader))
+        self.context
+            .call_any(&Forwarded(request), limit)
+            .await
+            .unwrap_or(Err(CallError::NoLeader))
     }
 
     /// Forwards the request of a peer that knows no leader to the leader, which does not forward it again. Returns
     /// `None` if it certainly had no effect.
     pub async fn forward_to_leader(&self, request: Vec<u8>) -> Option<QueryResponse> {
-        let leader = self.context.state.load().leader().filter(|leader| **leader != self.context.own.id)?.clone();
+        let leader = self
+            .context
+            .state
+            .load()
+            .leader()
+            .filter(|leader| **leader != self.context.own.id)?
+            .clone();
         self.context.pass_on(leader, request.into()).await
     }
 }
@@ -310,14 +354,22 @@ impl CatalogHandle {
             return Some(desired);
         }
         let link = self.context.link.as_ref()?;
-        let mut peers = link.known().peers.into_iter().filter(|peer| peer.state == LinkState::Up);
+        let mut peers = link
+            .known()
+            .peers
+            .into_iter()
+            .filter(|peer| peer.state == LinkState::Up);
         let mut requests = JoinSet::new();
         let mut query_next_peer = |requests: &mut JoinSet<Option<JsonObject>>| {
             let Some(peer) = peers.next() else { return };
             let link = Arc::clone(link);
             requests.spawn(async move {
                 let bytes = link.call(&peer.id, &DesiredRequest(etag), DESIRED_LIMIT).await.ok()??;
-                let parse = move || json::parse_object(&bytes).ok().filter(|desired| Etag::of(desired) == etag);
+                let parse = move || {
+                    json::parse_object(&bytes)
+                        .ok()
+                        .filter(|desired| Etag::of(desired) == etag)
+                };
                 spawn_blocking(parse).await.ok()?
             });
         };
@@ -338,12 +390,16 @@ impl CatalogHandle {
     /// States that this peer has not saved are missing in the result.
     pub async fn etags_without_secrets(&self, etags: BTreeSet<Etag>) -> BTreeMap<Etag, Etag> {
         let versions = self.setup.versions.clone();
-        spawn_blocking(move || versions.etags_without_secrets(&etags)).await.unwrap_or_default()
+        spawn_blocking(move || versions.etags_without_secrets(&etags))
+            .await
+            .unwrap_or_default()
     }
 
     /// Returns the desired state of the catalog with this ETag as JSON, if this peer has saved it.
     pub async fn read_saved_desired(&self, etag: Etag) -> Option<Vec<u8>> {
         let versions = self.setup.versions.clone();
-        spawn_blocking(move || versions.get(etag).map(|desired| json::encode_canonical(&desired))).await.ok()?
+        spawn_blocking(move || versions.get(etag).map(|desired| json::encode_canonical(&desired)))
+            .await
+            .ok()?
     }
 }

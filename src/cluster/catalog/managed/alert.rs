@@ -193,7 +193,11 @@ mod tests {
         };
         match body.apply_write(&write, revision).unwrap() {
             WriteEffect::Changed { body, bytes, .. } => {
-                assert_eq!(CatalogBody::parse(&bytes).unwrap(), *body, "the encoded body is read unchanged");
+                assert_eq!(
+                    CatalogBody::parse(&bytes).unwrap(),
+                    *body,
+                    "the encoded body is read unchanged"
+                );
                 Some(*body)
             }
             WriteEffect::Same { .. } => None,
@@ -215,7 +219,12 @@ mod tests {
             summary: "slow".into(),
         };
         let notify = vec!["pager".parse().unwrap(), "chat".parse().unwrap()];
-        AlertChange::Raise { alert, notify, remedy: Some(Remedy::Failover), strategy: strategy.map(str::to_owned) }
+        AlertChange::Raise {
+            alert,
+            notify,
+            remedy: Some(Remedy::Failover),
+            strategy: strategy.map(str::to_owned),
+        }
     }
 
     #[test]
@@ -224,7 +233,10 @@ mod tests {
         let raised = apply_change(&sample_body(), 2, raise_alert(None)).unwrap();
         assert_eq!(raised.history.len(), 1, "alerts are not part of the history");
         let alert = |body: &CatalogBody| body.managed.alerts.get(&name()).cloned();
-        assert_eq!(alert(&raised).map(|alert| (alert.begun, alert.untold.len())), Some((2, 2)));
+        assert_eq!(
+            alert(&raised).map(|alert| (alert.begun, alert.untold.len())),
+            Some((2, 2))
+        );
         let notified = |cleared, receivers: &[&str]| AlertChange::Told {
             name: name(),
             begun: 2,
@@ -234,8 +246,16 @@ mod tests {
             receivers: receivers.iter().map(|name| name.parse().unwrap()).collect(),
         };
         let partly_notified = apply_change(&raised, 3, notified(false, &["pager"])).unwrap();
-        let clear = |begun, notify| AlertChange::Clear { name: name(), begun, notify };
-        assert_eq!(apply_change(&partly_notified, 4, clear(1, Vec::new())), None, "the change is for an earlier alert");
+        let clear = |begun, notify| AlertChange::Clear {
+            name: name(),
+            begun,
+            notify,
+        };
+        assert_eq!(
+            apply_change(&partly_notified, 4, clear(1, Vec::new())),
+            None,
+            "the change is for an earlier alert"
+        );
         let cleared = apply_change(&partly_notified, 4, clear(2, vec!["pager".parse().unwrap()])).unwrap();
         assert_eq!(alert(&cleared).unwrap().remedy, None, "a cleared alert has no remedy");
         assert_eq!(
@@ -255,10 +275,16 @@ mod tests {
     #[test]
     fn receivers_are_notified_again_only_if_an_alert_gets_worse() {
         let raised = apply_change(&sample_body(), 2, raise_alert(None)).unwrap();
-        let AlertChange::Raise { mut alert, notify, .. } = raise_alert(None) else { unreachable!() };
+        let AlertChange::Raise { mut alert, notify, .. } = raise_alert(None) else {
+            unreachable!()
+        };
         alert.count = 4;
-        let change_alert =
-            |notify| AlertChange::Change { name: "latency:web:eu".into(), begun: 2, alert: alert.clone(), notify };
+        let change_alert = |notify| AlertChange::Change {
+            name: "latency:web:eu".into(),
+            begun: 2,
+            alert: alert.clone(),
+            notify,
+        };
         let notified = |told_of, updates| AlertChange::Told {
             name: "latency:web:eu".into(),
             begun: 2,
@@ -267,8 +293,12 @@ mod tests {
             updates,
             receivers: notify.clone(),
         };
-        let changed =
-            apply_change(&apply_change(&raised, 3, notified(1, 0)).unwrap(), 4, change_alert(Vec::new())).unwrap();
+        let changed = apply_change(
+            &apply_change(&raised, 3, notified(1, 0)).unwrap(),
+            4,
+            change_alert(Vec::new()),
+        )
+        .unwrap();
         let counts = |body: &CatalogBody| {
             let alert = &body.managed.alerts["latency:web:eu"];
             (alert.alert.count, alert.told_of, alert.untold.len())
@@ -276,16 +306,29 @@ mod tests {
         assert_eq!(counts(&changed), (4, 1, 0));
         let worse = apply_change(&changed, 5, change_alert(notify.clone())).unwrap();
         assert_eq!(counts(&worse), (4, 4, 2));
-        assert_eq!(apply_change(&worse, 6, notified(1, 0)), None, "the receipt is for the alert before it got worse");
+        assert_eq!(
+            apply_change(&worse, 6, notified(1, 0)),
+            None,
+            "the receipt is for the alert before it got worse"
+        );
         let notified_again = apply_change(&worse, 6, notified(4, 1)).unwrap();
         assert_eq!(counts(&notified_again), (4, 4, 0));
 
         // Four other nodes are affected now.
         alert.of = vec!["web-7".into()];
-        let change = AlertChange::Change { name: "latency:web:eu".into(), begun: 2, alert, notify: notify.clone() };
+        let change = AlertChange::Change {
+            name: "latency:web:eu".into(),
+            begun: 2,
+            alert,
+            notify: notify.clone(),
+        };
         let others = apply_change(&notified_again, 7, change).unwrap();
         assert_eq!(counts(&others), (4, 4, 2));
-        assert_eq!(apply_change(&others, 8, notified(4, 1)), None, "the receipt is for the earlier nodes");
+        assert_eq!(
+            apply_change(&others, 8, notified(4, 1)),
+            None,
+            "the receipt is for the earlier nodes"
+        );
         assert_eq!(counts(&apply_change(&others, 8, notified(4, 2)).unwrap()), (4, 4, 0));
         assert_eq!(others.managed.alerts["latency:web:eu"].named, ["web-1", "web-7"]);
     }
@@ -295,9 +338,15 @@ mod tests {
         let strategy = |body: &CatalogBody| body.resolve().unwrap().catalog.pools()[0].strategy;
         let raised = apply_change(&sample_body(), 2, raise_alert(Some("random"))).unwrap();
         assert_eq!(strategy(&raised), Strategy::Random);
-        let clear =
-            AlertChange::Clear { name: "latency:web:eu".into(), begun: 2, notify: vec!["pager".parse().unwrap()] };
-        assert_eq!(strategy(&apply_change(&raised, 3, clear).unwrap()), Strategy::HealthScore);
+        let clear = AlertChange::Clear {
+            name: "latency:web:eu".into(),
+            begun: 2,
+            notify: vec!["pager".parse().unwrap()],
+        };
+        assert_eq!(
+            strategy(&apply_change(&raised, 3, clear).unwrap()),
+            Strategy::HealthScore
+        );
         assert_eq!(
             strategy(&apply_change(&sample_body(), 2, raise_alert(Some("by_moon"))).unwrap()),
             Strategy::HealthScore

@@ -16,7 +16,12 @@ impl ManagedState {
     ) -> Result<(), CatalogWriteError> {
         for alerting in alerting {
             match alerting {
-                AlertChange::Raise { alert, notify, remedy, strategy } => {
+                AlertChange::Raise {
+                    alert,
+                    notify,
+                    remedy,
+                    strategy,
+                } => {
                     let name = alert.subject.to_string();
                     if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&name) {
                         let message = format!("the limit of {ALERTS_MAX} active alerts is reached");
@@ -45,7 +50,12 @@ impl ManagedState {
                     }
                     self.alerts.insert(name, alert);
                 }
-                AlertChange::Change { name, begun, alert: now, notify } => {
+                AlertChange::Change {
+                    name,
+                    begun,
+                    alert: now,
+                    notify,
+                } => {
                     let alert = self.alert_of_revision(name, *begun);
                     if let Some(alert) = alert.filter(|alert| alert.cleared_ms.is_none()) {
                         alert.alert.clone_from(now);
@@ -68,7 +78,14 @@ impl ManagedState {
                         }
                     }
                 }
-                AlertChange::Told { name, begun, cleared, told_of, updates, receivers } => {
+                AlertChange::Told {
+                    name,
+                    begun,
+                    cleared,
+                    told_of,
+                    updates,
+                    receivers,
+                } => {
                     let is_that = |alert: &&mut ManagedAlert| {
                         (alert.cleared_ms.is_some(), alert.told_of, alert.updates) == (*cleared, *told_of, *updates)
                     };
@@ -94,9 +111,13 @@ impl ManagedState {
 
     /// Returns the active silence for an alert, with its ID. If there are several, returns the one that ends last.
     pub fn active_silence_for(&self, subject: &AlertSubject, wall_now_ms: u64) -> Option<(&str, &ManagedSilence)> {
-        let matching =
-            self.silences.iter().filter(|(_, silence)| silence.is_active(wall_now_ms) && silence.matches(subject));
-        matching.max_by_key(|(_, silence)| silence.until_ms).map(|(id, silence)| (id.as_str(), silence))
+        let matching = self
+            .silences
+            .iter()
+            .filter(|(_, silence)| silence.is_active(wall_now_ms) && silence.matches(subject));
+        matching
+            .max_by_key(|(_, silence)| silence.until_ms)
+            .map(|(id, silence)| (id.as_str(), silence))
     }
 
     pub(in super::super) fn apply_silence_change(
@@ -107,7 +128,13 @@ impl ManagedState {
     ) -> Result<(), CatalogWriteError> {
         self.silences.retain(|_, silence| silence.is_active(write.at_ms));
         match silencing {
-            SilenceChange::Begin { pool, region, condition, duration_ms, reason } => {
+            SilenceChange::Begin {
+                pool,
+                region,
+                condition,
+                duration_ms,
+                reason,
+            } => {
                 if self.silences.len() >= SILENCES_MAX {
                     let message = format!("the limit of {SILENCES_MAX} silences is reached; end one of them first");
                     return Err(CatalogWriteError::Conflict { message });
@@ -126,7 +153,9 @@ impl ManagedState {
             }
             SilenceChange::End { id } => {
                 if self.silences.remove(id).is_none() {
-                    return Err(CatalogWriteError::NotFound { message: format!("there is no silence {id:?}") });
+                    return Err(CatalogWriteError::NotFound {
+                        message: format!("there is no silence {id:?}"),
+                    });
                 }
             }
         }

@@ -82,7 +82,11 @@ impl PlanAttempt {
         };
         let is_left = had_problem && self.outcome != PlanOutcome::Cancelled;
         let is_refused = matches!(self.outcome, PlanOutcome::RolledBack | PlanOutcome::Failed);
-        intent.from.iter().filter(move |_| is_left).chain(intent.to.iter().filter(move |_| is_refused))
+        intent
+            .from
+            .iter()
+            .filter(move |_| is_left)
+            .chain(intent.to.iter().filter(move |_| is_refused))
     }
 
     /// Returns true if the plan was to stop a node, and failed.
@@ -115,7 +119,11 @@ impl ScalingResults {
             PlanKind::Start => {
                 self.started_ms = later_plausible_ms(self.started_ms, attempt.ended_ms);
                 let has_failed = attempt.outcome != PlanOutcome::Done;
-                self.failed_starts = if has_failed { self.failed_starts.saturating_add(1) } else { 0 };
+                self.failed_starts = if has_failed {
+                    self.failed_starts.saturating_add(1)
+                } else {
+                    0
+                };
             }
             PlanKind::Stop => self.stopped_ms = later_plausible_ms(self.stopped_ms, attempt.ended_ms),
             PlanKind::Move | PlanKind::Unknown => {}
@@ -126,7 +134,11 @@ impl ScalingResults {
 /// Returns the later one of the times at which two plans ended, the second one after the first. If the first one is
 /// more than a day later nevertheless, the clock of its leader was wrong.
 fn later_plausible_ms(first_ms: u64, second_ms: u64) -> u64 {
-    if first_ms.saturating_sub(second_ms) < DAY_MS { first_ms.max(second_ms) } else { second_ms }
+    if first_ms.saturating_sub(second_ms) < DAY_MS {
+        first_ms.max(second_ms)
+    } else {
+        second_ms
+    }
 }
 
 impl EarlierPlans {
@@ -143,17 +155,29 @@ impl EarlierPlans {
         for server in attempt.failed_servers() {
             self.servers.entry(server.clone()).or_default().add(attempt);
         }
-        let Intent { plan, node, pool, region, .. } = &attempt.intent;
+        let Intent {
+            plan,
+            node,
+            pool,
+            region,
+            ..
+        } = &attempt.intent;
         if attempt.is_failed_stop() {
             self.failed_stops.insert(node.clone(), attempt.ended_ms);
         }
         match plan {
             PlanKind::Start | PlanKind::Stop => {
-                self.scaling.entry(pool.clone()).or_default().entry(region.clone()).or_default().add(attempt);
+                self.scaling
+                    .entry(pool.clone())
+                    .or_default()
+                    .entry(region.clone())
+                    .or_default()
+                    .add(attempt);
             }
             PlanKind::Move => {
                 self.failed_moves.remove(node);
-                self.failed_moves.extend(attempt.failed_move().map(|failed| (node.clone(), failed)));
+                self.failed_moves
+                    .extend(attempt.failed_move().map(|failed| (node.clone(), failed)));
             }
             PlanKind::Unknown => {}
         }
@@ -175,7 +199,9 @@ impl ManagedState {
         let now_ms = attempt.ended_ms;
         self.attempts.push(attempt);
         let skipped = self.attempts.len().saturating_sub(ATTEMPTS_MAX);
-        self.attempts.drain(..skipped).for_each(|attempt| self.earlier.add(&attempt, now_ms));
+        self.attempts
+            .drain(..skipped)
+            .for_each(|attempt| self.earlier.add(&attempt, now_ms));
     }
 
     /// Returns the failures of a server that are remembered.
@@ -204,7 +230,9 @@ impl ManagedState {
     pub fn failed_stop_ms(&self, node: &NodeId) -> Option<u64> {
         let mut attempts = self.attempts.iter().rev();
         let listed = attempts.find(|attempt| attempt.intent.node == *node && attempt.is_failed_stop());
-        listed.map(|attempt| attempt.ended_ms).or_else(|| self.earlier.failed_stops.get(node).copied())
+        listed
+            .map(|attempt| attempt.ended_ms)
+            .or_else(|| self.earlier.failed_stops.get(node).copied())
     }
 
     /// Returns the move of a node that began at this time, if it failed.
@@ -214,7 +242,12 @@ impl ManagedState {
         };
         match self.attempts.iter().rev().find(is_it) {
             Some(attempt) => attempt.failed_move(),
-            None => self.earlier.failed_moves.get(node).filter(|failed| failed.at_ms == begun_ms).cloned(),
+            None => self
+                .earlier
+                .failed_moves
+                .get(node)
+                .filter(|failed| failed.at_ms == begun_ms)
+                .cloned(),
         }
     }
 }

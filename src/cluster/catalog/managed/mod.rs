@@ -102,7 +102,16 @@ impl ManagedState {
         let content = |of: &Self| {
             let nodes = of.nodes.iter();
             let nodes = nodes
-                .map(|(id, node)| (id.clone(), ManagedNode { at_ms: 0, by: String::new(), ..node.clone() }))
+                .map(|(id, node)| {
+                    (
+                        id.clone(),
+                        ManagedNode {
+                            at_ms: 0,
+                            by: String::new(),
+                            ..node.clone()
+                        },
+                    )
+                })
                 .collect();
             Self { nodes, ..of.clone() }
         };
@@ -113,7 +122,13 @@ impl ManagedState {
     /// plan that has begun must be brought to an end.
     pub fn prune(&mut self, catalog: &Catalog) {
         let written: BTreeSet<&NodeId> = catalog.nodes().map(|(_, node)| &node.id).collect();
-        let Self { nodes, started, started_loads, containers, .. } = self;
+        let Self {
+            nodes,
+            started,
+            started_loads,
+            containers,
+            ..
+        } = self;
         started_loads.retain(|id, _| started.contains_key(id));
         let exists = |id: &NodeId| written.contains(id) || started.contains_key(id);
         retain_existing(nodes, exists, |node| node.discovered.then_some(node.at_ms));
@@ -130,10 +145,13 @@ impl ManagedState {
             }
         }
         let exists = |id: &ServerId| written_servers.contains_key(id);
-        retain_existing(&mut self.servers, exists, |server| server.discovered.then_some(server.at_ms));
+        retain_existing(&mut self.servers, exists, |server| {
+            server.discovered.then_some(server.at_ms)
+        });
         self.earlier.prune(catalog);
         let shifts = &self.shifts;
-        self.drills.retain(|region, _| catalog.has_region(region) || shifts.contains_key(region));
+        self.drills
+            .retain(|region, _| catalog.has_region(region) || shifts.contains_key(region));
     }
 
     /// Adds the nodes that the cluster started to a catalog.
@@ -141,7 +159,11 @@ impl ManagedState {
         for (id, started) in &self.started {
             let Ok(address) = started.address.parse() else { continue };
             let (region, server) = (Some(started.region.clone()), started.server.clone());
-            let node = Node { region, server, ..Node::new(id.clone(), address) };
+            let node = Node {
+                region,
+                server,
+                ..Node::new(id.clone(), address)
+            };
             // Has no effect if users have added a node with the same ID since.
             catalog.add_node(&started.pool, node);
         }
@@ -161,12 +183,19 @@ impl ManagedState {
     pub fn apply_to(&self, catalog: &mut Catalog) {
         self.add_started_nodes(catalog);
         for intent in self.intents.values().filter(|intent| intent.plan == PlanKind::Start) {
-            let Some(address) = intent.address.as_ref().and_then(|address| address.parse().ok()) else { continue };
+            let Some(address) = intent.address.as_ref().and_then(|address| address.parse().ok()) else {
+                continue;
+            };
             if !matches!(intent.step, PlanStep::Verify | PlanStep::Finish) {
                 continue;
             }
             let (region, server, run) = (Some(intent.region.clone()), intent.to.clone(), RunState::Starting);
-            let node = Node { region, server, run, ..Node::new(intent.node.clone(), address) };
+            let node = Node {
+                region,
+                server,
+                run,
+                ..Node::new(intent.node.clone(), address)
+            };
             catalog.add_node(&intent.pool, node);
         }
         self.apply_traffic_shifts(catalog);
@@ -174,15 +203,21 @@ impl ManagedState {
         if self.nodes.is_empty() && self.intents.is_empty() && self.started.is_empty() {
             return;
         }
-        let server_regions: BTreeMap<ServerId, RegionName> =
-            catalog.servers().iter().map(|server| (server.id.clone(), server.region.clone())).collect();
+        let server_regions: BTreeMap<ServerId, RegionName> = catalog
+            .servers()
+            .iter()
+            .map(|server| (server.id.clone(), server.region.clone()))
+            .collect();
         catalog.change_nodes(|node| {
             let written_server = node.server.clone();
             self.apply_to_node(node);
             // Users may have put the server in another region since the cluster chose it for the node. The requests of
             // the node leave from there, so it counts for that region. Nobody has written the region of a started node.
             let is_started = node.run == RunState::Starting || self.started.contains_key(&node.id);
-            let chosen_server = node.server.as_ref().filter(|_| is_started || node.server != written_server);
+            let chosen_server = node
+                .server
+                .as_ref()
+                .filter(|_| is_started || node.server != written_server);
             if let Some(region) = chosen_server.and_then(|server| server_regions.get(server))
                 && node.region.as_ref().is_some_and(|before| before != region)
             {
@@ -199,7 +234,9 @@ fn retain_existing<K: Clone + Ord, T>(
     discovered_ms: impl Fn(&T) -> Option<u64>,
 ) {
     let missing = entries.iter().filter(|(id, _)| !exists(id));
-    let by_time: BTreeSet<(u64, K)> = missing.filter_map(|(id, of)| Some((discovered_ms(of)?, id.clone()))).collect();
+    let by_time: BTreeSet<(u64, K)> = missing
+        .filter_map(|(id, of)| Some((discovered_ms(of)?, id.clone())))
+        .collect();
     let kept: BTreeSet<K> = by_time.into_iter().rev().take(MISSING_MAX).map(|(_, id)| id).collect();
     entries.retain(|id, _| exists(id) || kept.contains(id));
 }

@@ -118,7 +118,10 @@ impl ManagedNode {
         node.admin = match self.admin.as_deref() {
             Some(DRAINING) if node.admin != AdminState::Disabled => {
                 let begun = self.drain_revision.and_then(Revision::new).unwrap_or(Revision::ZERO);
-                AdminState::Draining { begun, timeout: self.drain_timeout_ms.map(Duration::from_millis) }
+                AdminState::Draining {
+                    begun,
+                    timeout: self.drain_timeout_ms.map(Duration::from_millis),
+                }
             }
             _ => node.admin,
         };
@@ -145,7 +148,11 @@ impl NodeMove {
     /// Applies later changes of the new server, if the node was moved without a driver: the node gets the new address.
     /// Returns false if the server and the node are in different regions now, so that the node must not stay there.
     pub(super) fn follow_server(&mut self, written: &Node, servers: &BTreeMap<&ServerId, &Server>) -> bool {
-        let server = self.server.as_ref().filter(|_| self.executor.is_none()).and_then(|server| servers.get(server));
+        let server = self
+            .server
+            .as_ref()
+            .filter(|_| self.executor.is_none())
+            .and_then(|server| servers.get(server));
         let Some(server) = server else { return true };
         self.address = server.address.node_address(&written.address).to_string();
         written.region.as_ref().is_none_or(|region| *region == server.region)

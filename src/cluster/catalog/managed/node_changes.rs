@@ -29,8 +29,16 @@ impl ManagedState {
         revision: u64,
         catalog: &Catalog,
     ) {
-        for ContainerAddressChange { node: id, from, to, executor } in relocated {
-            let Some((_, written)) = catalog.nodes().find(|(_, node)| node.id == *id) else { continue };
+        for ContainerAddressChange {
+            node: id,
+            from,
+            to,
+            executor,
+        } in relocated
+        {
+            let Some((_, written)) = catalog.nodes().find(|(_, node)| node.id == *id) else {
+                continue;
+            };
             let moved = self.nodes.get_mut(id).and_then(|managed| managed.moved.as_mut());
             if let Some(moved) = moved.filter(|moved| moved.applies_to(written)) {
                 if moved.address == *from {
@@ -58,15 +66,26 @@ impl ManagedState {
     pub fn locate_started_node<'a>(&'a self, id: &NodeId, started: &'a StartedNode) -> (&'a str, &'a PeerId) {
         let moved = self.nodes.get(id).and_then(|managed| managed.moved.as_ref());
         let address = moved.map_or(started.address.as_str(), |moved| moved.address.as_str());
-        let executor = moved.and_then(|moved| moved.executor.as_ref()).unwrap_or(&started.executor);
+        let executor = moved
+            .and_then(|moved| moved.executor.as_ref())
+            .unwrap_or(&started.executor);
         (address, executor)
     }
 
     /// Ends the drain of a node. Other changes to the node are kept.
     pub fn undrain(&mut self, node: &NodeId) {
-        let Some(managed) = self.nodes.get_mut(node).filter(|managed| managed.is_draining()) else { return };
-        let ManagedNode { moved, moves_ms, other, .. } = std::mem::take(managed);
-        *managed = ManagedNode { moved, moves_ms, other, ..ManagedNode::default() };
+        let Some(managed) = self.nodes.get_mut(node).filter(|managed| managed.is_draining()) else {
+            return;
+        };
+        let ManagedNode {
+            moved, moves_ms, other, ..
+        } = std::mem::take(managed);
+        *managed = ManagedNode {
+            moved,
+            moves_ms,
+            other,
+            ..ManagedNode::default()
+        };
         if *managed == ManagedNode::default() {
             self.nodes.remove(node);
         }
@@ -111,6 +130,8 @@ impl ManagedState {
 
     /// Returns true if a server is on the blacklist, so that no node is moved to it.
     pub fn is_blacklisted(&self, server: &ServerId, wall_now_ms: u64) -> bool {
-        self.servers.get(server).is_some_and(|entry| entry.is_blacklisted(wall_now_ms))
+        self.servers
+            .get(server)
+            .is_some_and(|entry| entry.is_blacklisted(wall_now_ms))
     }
 }

@@ -103,7 +103,10 @@ pub struct ServerSnapshot {
 impl ServerSnapshot {
     /// Copies the current data of a server for a plan.
     pub fn of(server: &Server) -> Self {
-        Self { address: server.address.to_string(), labels: server.labels.clone() }
+        Self {
+            address: server.address.to_string(),
+            labels: server.labels.clone(),
+        }
     }
 }
 
@@ -220,7 +223,11 @@ impl Intent {
 
     /// Returns the last step before the plan was abandoned.
     pub fn last_active_step(&self) -> Option<PlanStep> {
-        self.steps.iter().rev().map(|record| record.step).find(|step| *step != PlanStep::Abandoned)
+        self.steps
+            .iter()
+            .rev()
+            .map(|record| record.step)
+            .find(|step| *step != PlanStep::Abandoned)
     }
 
     pub(super) fn apply_to(&self, id: PlanId, node: &mut Node) {
@@ -232,7 +239,10 @@ impl Intent {
         let drains = stops || (self.plan == PlanKind::Move && matches!(self.step, PlanStep::Drain | PlanStep::Act));
         if drains && self.mode == FailoverMode::Graceful && node.admin == AdminState::Enabled {
             let begun = Revision::new(id.revision()).unwrap_or(Revision::ZERO);
-            node.admin = AdminState::Draining { begun, timeout: Some(Duration::from_millis(self.drain_timeout_ms)) };
+            node.admin = AdminState::Draining {
+                begun,
+                timeout: Some(Duration::from_millis(self.drain_timeout_ms)),
+            };
         }
         if self.plan == PlanKind::Move
             && self.uses_new_address()

@@ -13,7 +13,9 @@ impl ManagedState {
     /// Returns the plan that is running in a region, if any.
     pub fn plan_in(&self, region: &RegionName) -> Option<PlanId> {
         let mut intents = self.intents.iter();
-        intents.find(|(_, intent)| intent.region == *region && intent.is_under_way()).map(|(id, _)| *id)
+        intents
+            .find(|(_, intent)| intent.region == *region && intent.is_under_way())
+            .map(|(id, _)| *id)
     }
 
     /// Records the start, a new step or the end of a plan. `catalog` is the desired state before the change, with the
@@ -27,7 +29,14 @@ impl ManagedState {
     ) -> Result<(), CatalogWriteError> {
         match progress {
             PlanChange::Plan { intent, term } => self.add_plan(intent, *term, revision, write, catalog),
-            PlanChange::Step { intent: id, from, to, address, failure, term } => {
+            PlanChange::Step {
+                intent: id,
+                from,
+                to,
+                address,
+                failure,
+                term,
+            } => {
                 if *from == PlanStep::Abandoned {
                     // Another plan may have begun, or resumed, since the leader found the region free.
                     let region = self.intent_at_step(*id, *from)?.region.clone();
@@ -37,10 +46,21 @@ impl ManagedState {
                 intent.step = *to;
                 intent.address = address.clone().or(intent.address.take());
                 intent.failure = failure.clone().or(intent.failure.take());
-                intent.steps.push(PlanStepRecord { step: *to, at_ms: write.at_ms, term: *term });
+                intent.steps.push(PlanStepRecord {
+                    step: *to,
+                    at_ms: write.at_ms,
+                    term: *term,
+                });
                 Ok(())
             }
-            PlanChange::End { intent: id, from, outcome, address, failure, load } => {
+            PlanChange::End {
+                intent: id,
+                from,
+                outcome,
+                address,
+                failure,
+                load,
+            } => {
                 let intent = self.intent_at_step(*id, *from)?;
                 if *outcome == PlanOutcome::RolledBack {
                     intent.address.clone_from(address);
@@ -53,14 +73,18 @@ impl ManagedState {
     }
 
     fn check_no_plan_in(&self, region: &RegionName) -> Result<(), CatalogWriteError> {
-        let Some(other) = self.plan_in(region) else { return Ok(()) };
+        let Some(other) = self.plan_in(region) else {
+            return Ok(());
+        };
         let message = format!("plan {other} is already running in region \"{region}\"");
         Err(CatalogWriteError::Conflict { message })
     }
 
     fn intent_at_step(&mut self, id: PlanId, step: PlanStep) -> Result<&mut Intent, CatalogWriteError> {
         let intent = self.intents.get_mut(&id);
-        let intent = intent.ok_or_else(|| CatalogWriteError::NotFound { message: format!("there is no plan {id}") })?;
+        let intent = intent.ok_or_else(|| CatalogWriteError::NotFound {
+            message: format!("there is no plan {id}"),
+        })?;
         if intent.step == step {
             return Ok(intent);
         }
@@ -87,18 +111,29 @@ impl ManagedState {
         } else if intent.plan == PlanKind::Stop && self.started.contains_key(&intent.node) {
             // The node may belong to a pool that users have removed.
         } else {
-            let written = catalog.nodes().map(|(_, node)| node).find(|node| node.id == intent.node);
+            let written = catalog
+                .nodes()
+                .map(|(_, node)| node)
+                .find(|node| node.id == intent.node);
             let Some(written) = written else {
-                return Err(CatalogWriteError::NotFound { message: format!("there is no node \"{}\"", intent.node) });
+                return Err(CatalogWriteError::NotFound {
+                    message: format!("there is no node \"{}\"", intent.node),
+                });
             };
-            intent.written =
-                Some(DesiredPlacement { server: written.server.clone(), address: written.address.to_string() });
+            intent.written = Some(DesiredPlacement {
+                server: written.server.clone(),
+                address: written.address.to_string(),
+            });
         }
         if self.intents.len() >= INTENTS_MAX && !self.end_one_abandoned_plan(id, write) {
             return conflict(format!("the limit of {INTENTS_MAX} running plans is reached"));
         }
         intent.candidates.truncate(CANDIDATES_TOLD_MAX);
-        intent.steps = vec![PlanStepRecord { step: intent.step, at_ms: write.at_ms, term }];
+        intent.steps = vec![PlanStepRecord {
+            step: intent.step,
+            at_ms: write.at_ms,
+            term,
+        }];
         if intent.plan == PlanKind::Move {
             let moves = &mut self.nodes.entry(intent.node.clone()).or_default().moves_ms;
             moves.push(write.at_ms);
@@ -127,7 +162,9 @@ impl ManagedState {
     }
 
     fn record_move(&mut self, id: PlanId, intent: &Intent, server: Option<ServerId>) {
-        let (Some(written), Some(address)) = (&intent.written, &intent.address) else { return };
+        let (Some(written), Some(address)) = (&intent.written, &intent.address) else {
+            return;
+        };
         self.nodes.entry(intent.node.clone()).or_default().moved = Some(NodeMove {
             server,
             address: address.clone(),
@@ -179,8 +216,17 @@ impl ManagedState {
             // The node was not touched, so the move does not count.
             managed.moves_ms.retain(|at_ms| *at_ms != intent.at_ms());
         }
-        let intent = Intent { from_server: None, to_server: None, ..intent };
-        self.add_attempt(PlanAttempt { id, outcome, ended_ms: write.at_ms, intent });
+        let intent = Intent {
+            from_server: None,
+            to_server: None,
+            ..intent
+        };
+        self.add_attempt(PlanAttempt {
+            id,
+            outcome,
+            ended_ms: write.at_ms,
+            intent,
+        });
     }
 }
 
@@ -190,5 +236,7 @@ fn new_node_id(pool: &PoolName, id: PlanId) -> NodeId {
     const POOL_BYTES_MAX: usize = 40;
     let pool: String = pool.as_str().chars().take(POOL_BYTES_MAX).collect();
     // Cannot fail: both parts contain only characters that are allowed in a name, and their length is limited.
-    format!("{pool}-{id}").parse().expect("a part of a name and an intent are a name")
+    format!("{pool}-{id}")
+        .parse()
+        .expect("a part of a name and an intent are a name")
 }

@@ -16,11 +16,20 @@ impl ManagedState {
     ) -> Result<(), CatalogWriteError> {
         let not_found = |message: String| Err(CatalogWriteError::NotFound { message });
         match shifting {
-            ShiftChange::Begin { region, kind, to, stays_percent, duration_ms, why } => {
+            ShiftChange::Begin {
+                region,
+                kind,
+                to,
+                stays_percent,
+                duration_ms,
+                why,
+            } => {
                 check_shift_regions(region, to.as_ref(), catalog)?;
                 if let Some(existing) = self.shifts.get(region).filter(|_| *kind == ShiftKind::Lost) {
-                    let message =
-                        format!("traffic of region \"{region}\" is already shifted ({})", existing.kind.name());
+                    let message = format!(
+                        "traffic of region \"{region}\" is already shifted ({})",
+                        existing.kind.name()
+                    );
                     return Err(CatalogWriteError::Conflict { message });
                 }
                 let stays = RetainedShare::new(*stays_percent).filter(|stays| *stays < RetainedShare::ALL);
@@ -29,9 +38,13 @@ impl ManagedState {
                     return Err(CatalogWriteError::Conflict { message });
                 };
                 // A shift by an operator cannot increase the traffic that stays in a failed region.
-                let lost = self.shifts.get(region).filter(|existing| existing.kind == ShiftKind::Lost);
-                let stays =
-                    lost.map_or(stays, |lost| stays.min(RetainedShare::new(lost.stays_percent).unwrap_or(stays)));
+                let lost = self
+                    .shifts
+                    .get(region)
+                    .filter(|existing| existing.kind == ShiftKind::Lost);
+                let stays = lost.map_or(stays, |lost| {
+                    stays.min(RetainedShare::new(lost.stays_percent).unwrap_or(stays))
+                });
                 let shift = ManagedShift {
                     kind: *kind,
                     begun: revision,
@@ -52,9 +65,17 @@ impl ManagedState {
                     new_stopped_drill_end(write, "traffic of the region was shifted for another reason"),
                 );
             }
-            ShiftChange::Turn { region, begun, stays_percent, is_returning, why } => {
+            ShiftChange::Turn {
+                region,
+                begun,
+                stays_percent,
+                is_returning,
+                why,
+            } => {
                 let Some(shift) = self.shifts.get_mut(region).filter(|shift| shift.begun == *begun) else {
-                    return not_found(format!("region \"{region}\" has no shift that began in revision {begun}"));
+                    return not_found(format!(
+                        "region \"{region}\" has no shift that began in revision {begun}"
+                    ));
                 };
                 shift.taken_back += u32::from(shift.is_returning && !is_returning);
                 (shift.stays_percent, shift.is_returning) = (*stays_percent, *is_returning);
@@ -92,7 +113,13 @@ impl ManagedState {
         catalog: &Catalog,
     ) -> Result<(), CatalogWriteError> {
         match drilling {
-            DrillChange::Begin { region, to, percent, duration_ms, scheduled_ms } => {
+            DrillChange::Begin {
+                region,
+                to,
+                percent,
+                duration_ms,
+                scheduled_ms,
+            } => {
                 check_shift_regions(region, to.as_ref(), catalog)?;
                 if let Some((shifted, shift)) = self.shifts.first_key_value() {
                     let message = format!(
@@ -102,8 +129,10 @@ impl ManagedState {
                     return Err(CatalogWriteError::Conflict { message });
                 }
                 if !(1..=Drill::PERCENT_MAX).contains(percent) {
-                    let message =
-                        format!("a drill can shift 1 to {} percent of the traffic, not {percent}", Drill::PERCENT_MAX);
+                    let message = format!(
+                        "a drill can shift 1 to {} percent of the traffic, not {percent}",
+                        Drill::PERCENT_MAX
+                    );
                     return Err(CatalogWriteError::Conflict { message });
                 }
                 let by = write.by.as_str().to_owned();
@@ -126,17 +155,32 @@ impl ManagedState {
                 drill.scheduled_ms = scheduled_ms.or(drill.scheduled_ms);
                 (drill.begun, drill.at_ms, drill.by, drill.ended) = (Some(revision), write.at_ms, by, None);
             }
-            DrillChange::End { region, begun, outcome, why, counts } => {
+            DrillChange::End {
+                region,
+                begun,
+                outcome,
+                why,
+                counts,
+            } => {
                 let is_it = |shift: &ManagedShift| shift.kind == ShiftKind::Drill && shift.begun == *begun;
                 if !self.shifts.get(region).is_some_and(is_it) {
                     let message = format!("region \"{region}\" has no drill that began in revision {begun}");
                     return Err(CatalogWriteError::NotFound { message });
                 }
                 self.shifts.remove(region);
-                let end = DrillEnd { at_ms: write.at_ms, outcome: *outcome, why: why.clone(), counts: *counts };
+                let end = DrillEnd {
+                    at_ms: write.at_ms,
+                    outcome: *outcome,
+                    why: why.clone(),
+                    counts: *counts,
+                };
                 self.record_drill_end(region, end);
             }
-            DrillChange::Skip { region, scheduled_ms, why } => {
+            DrillChange::Skip {
+                region,
+                scheduled_ms,
+                why,
+            } => {
                 if self.drills.get(region).is_some_and(|drill| drill.ended.is_none()) {
                     let message = format!("a drill of region \"{region}\" is already running");
                     return Err(CatalogWriteError::Conflict { message });
@@ -189,5 +233,10 @@ fn check_shift_regions(
 
 /// Creates the end of a drill that was stopped early.
 fn new_stopped_drill_end(write: &CatalogWrite, why: &str) -> DrillEnd {
-    DrillEnd { at_ms: write.at_ms, outcome: DrillOutcome::Stopped, why: why.to_owned(), counts: DrillCounts::default() }
+    DrillEnd {
+        at_ms: write.at_ms,
+        outcome: DrillOutcome::Stopped,
+        why: why.to_owned(),
+        counts: DrillCounts::default(),
+    }
 }

@@ -100,9 +100,13 @@ impl ShiftChange {
     /// Returns a short description of the change, for the history of the catalog.
     pub fn summary(&self) -> String {
         match self {
-            Self::Begin { region, to: Some(to), .. } => format!("shift region \"{region}\" to \"{to}\""),
+            Self::Begin {
+                region, to: Some(to), ..
+            } => format!("shift region \"{region}\" to \"{to}\""),
             Self::Begin { region, to: None, .. } => format!("shift region \"{region}\""),
-            Self::Turn { region, stays_percent, .. } => format!("shift of region \"{region}\": {stays_percent} % stay"),
+            Self::Turn {
+                region, stays_percent, ..
+            } => format!("shift of region \"{region}\": {stays_percent} % stay"),
             Self::End { region, .. } => format!("restore region \"{region}\""),
         }
     }

@@ -68,7 +68,13 @@ impl SilenceChange {
 
     /// Returns a short description of the change, for the history of the catalog.
     pub(in super::super) fn summary(&self) -> String {
-        let Self::Begin { pool, region, condition, .. } = self else {
+        let Self::Begin {
+            pool,
+            region,
+            condition,
+            ..
+        } = self
+        else {
             let Self::End { id } = self else { return String::new() };
             return format!("end silence \"{id}\"");
         };
@@ -91,7 +97,10 @@ impl ManagedSilence {
     pub fn matches(&self, subject: &AlertSubject) -> bool {
         (self.pool.is_none() || self.pool == subject.pool)
             && (self.region.is_none() || self.region == subject.region)
-            && self.condition.as_ref().is_none_or(|condition| condition == subject.condition.name())
+            && self
+                .condition
+                .as_ref()
+                .is_none_or(|condition| condition == subject.condition.name())
     }
 }
 
@@ -113,9 +122,23 @@ mod tests {
         change: CatalogChange,
     ) -> Result<CatalogBody, CatalogWriteError> {
         let (id, by, via) = ("id-1".parse().unwrap(), Author::new("ada"), "ams".parse().unwrap());
-        match body.apply_write(&CatalogWrite { change, if_match: None, id, by, via, at_ms }, revision)? {
+        match body.apply_write(
+            &CatalogWrite {
+                change,
+                if_match: None,
+                id,
+                by,
+                via,
+                at_ms,
+            },
+            revision,
+        )? {
             WriteEffect::Changed { body, bytes, .. } => {
-                assert_eq!(CatalogBody::parse(&bytes).unwrap(), *body, "the encoded body is read unchanged");
+                assert_eq!(
+                    CatalogBody::parse(&bytes).unwrap(),
+                    *body,
+                    "the encoded body is read unchanged"
+                );
                 Ok(*body)
             }
             WriteEffect::Same { .. } => Ok(body.clone()),
@@ -131,7 +154,13 @@ mod tests {
     fn begin_silence(duration_ms: u64) -> CatalogChange {
         let pool = Some("web".parse().unwrap());
         let reason = "new disks".to_owned();
-        CatalogChange::Silence(SilenceChange::Begin { pool, region: None, condition: None, duration_ms, reason })
+        CatalogChange::Silence(SilenceChange::Begin {
+            pool,
+            region: None,
+            condition: None,
+            duration_ms,
+            reason,
+        })
     }
 
     fn subject(value: serde_json::Value) -> AlertSubject {
@@ -144,25 +173,43 @@ mod tests {
         assert_eq!(silenced.history.last().unwrap().what, "silence alerts of pool \"web\"");
         let down = subject(json!({ "condition": "node_down", "pool": "web", "region": "eu" }));
         let silence_at = |body: &CatalogBody, subject: &AlertSubject, at_ms| {
-            body.managed.active_silence_for(subject, at_ms).map(|(id, silence)| (id.to_owned(), silence.by.clone()))
+            body.managed
+                .active_silence_for(subject, at_ms)
+                .map(|(id, silence)| (id.to_owned(), silence.by.clone()))
         };
-        assert_eq!(silence_at(&silenced, &down, 1_499), Some(("s2".to_owned(), "ada".to_owned())));
+        assert_eq!(
+            silence_at(&silenced, &down, 1_499),
+            Some(("s2".to_owned(), "ada".to_owned()))
+        );
         assert_eq!(silence_at(&silenced, &down, 1_500), None);
-        assert_eq!(silence_at(&silenced, &subject(json!({ "condition": "no_leader" })), 1_499), None);
+        assert_eq!(
+            silence_at(&silenced, &subject(json!({ "condition": "no_leader" })), 1_499),
+            None
+        );
 
         let end_silence = |id: &str| CatalogChange::Silence(SilenceChange::End { id: id.to_owned() });
         let ended = apply_change(&silenced, 3, 1_100, end_silence("s2")).unwrap();
         assert_eq!(silence_at(&ended, &down, 1_499), None);
-        assert!(matches!(apply_change(&ended, 4, 1_200, end_silence("s2")), Err(CatalogWriteError::NotFound { .. })));
+        assert!(matches!(
+            apply_change(&ended, 4, 1_200, end_silence("s2")),
+            Err(CatalogWriteError::NotFound { .. })
+        ));
         let another = apply_change(&silenced, 3, 2_000, begin_silence(500)).unwrap();
-        assert_eq!(another.managed.silences.keys().collect::<Vec<_>>(), ["s3"], "expired silences are removed");
+        assert_eq!(
+            another.managed.silences.keys().collect::<Vec<_>>(),
+            ["s3"],
+            "expired silences are removed"
+        );
     }
 
     #[test]
     fn a_silence_matches_by_pool_region_and_condition() {
         let silence = |keys: serde_json::Value| {
             let mut silence = json!({ "until_ms": 9, "at_ms": 1, "by": "ada" });
-            silence.as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
+            silence
+                .as_object_mut()
+                .unwrap()
+                .extend(keys.as_object().unwrap().clone());
             serde_json::from_value::<ManagedSilence>(silence).unwrap()
         };
         let down = subject(json!({ "condition": "node_down", "pool": "web", "region": "eu" }));
@@ -198,16 +245,32 @@ mod tests {
             updates: 0,
             receivers: vec![receiver.parse().unwrap()],
         };
-        let clear = AlertChange::Clear { name: name.clone(), begun: 2, notify: receivers() };
+        let clear = AlertChange::Clear {
+            name: name.clone(),
+            begun: 2,
+            notify: receivers(),
+        };
         let alert = |change| CatalogChange::Alert(vec![change]);
-        let pending =
-            |body: &CatalogBody| body.managed.alerts.get(&name).map(|alert| alert.untold.clone()).unwrap_or_default();
+        let pending = |body: &CatalogBody| {
+            body.managed
+                .alerts
+                .get(&name)
+                .map(|alert| alert.untold.clone())
+                .unwrap_or_default()
+        };
 
         let raised = apply_change(&sample_body(), 2, 1_000, alert(raise.clone())).unwrap();
         let silenced = apply_change(&raised, 3, 1_000, begin_silence(500)).unwrap();
-        assert_eq!(pending(&silenced), receivers(), "receivers are notified when the silence ends");
+        assert_eq!(
+            pending(&silenced),
+            receivers(),
+            "receivers are notified when the silence ends"
+        );
         let cleared = apply_change(&silenced, 4, 1_100, alert(clear.clone())).unwrap();
-        assert!(cleared.managed.alerts.is_empty(), "no receiver was notified of the alert");
+        assert!(
+            cleared.managed.alerts.is_empty(),
+            "no receiver was notified of the alert"
+        );
 
         let partly_notified = apply_change(&raised, 3, 1_000, alert(notified(false, "pager"))).unwrap();
         let silenced = apply_change(&partly_notified, 4, 1_000, begin_silence(500)).unwrap();
@@ -215,7 +278,11 @@ mod tests {
         assert_eq!(pending(&cleared), ["pager".parse().unwrap()]);
         // The alert is raised and cleared again during the silence. For the pager, it is still active.
         let again = apply_change(&cleared, 6, 1_200, alert(raise)).unwrap();
-        let clear = AlertChange::Clear { name: name.clone(), begun: 6, notify: receivers() };
+        let clear = AlertChange::Clear {
+            name: name.clone(),
+            begun: 6,
+            notify: receivers(),
+        };
         let cleared = apply_change(&again, 7, 1_300, alert(clear)).unwrap();
         assert_eq!(pending(&cleared), ["pager".parse().unwrap()]);
 
@@ -223,7 +290,11 @@ mod tests {
             &silenced,
             5,
             1_600,
-            alert(AlertChange::Clear { name: name.clone(), begun: 2, notify: receivers() }),
+            alert(AlertChange::Clear {
+                name: name.clone(),
+                begun: 2,
+                notify: receivers(),
+            }),
         );
         assert_eq!(
             pending(&cleared_later.unwrap()),

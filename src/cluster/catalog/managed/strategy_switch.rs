@@ -54,7 +54,10 @@ impl ManagedState {
     /// Returns the time for which a problem must be gone before its alert ends, if the remedy of the alert is to switch
     /// the strategy. `clear_after` is the time for other alerts. It doubles each time that the alert returns.
     pub fn alert_clear_delay(&self, subject: &AlertSubject, clear_after: Duration) -> Duration {
-        let returns = self.strategy_switches.get(&subject.to_string()).map_or(0, |switch| switch.returns);
+        let returns = self
+            .strategy_switches
+            .get(&subject.to_string())
+            .map_or(0, |switch| switch.returns);
         let times = 1_u32.checked_shl(returns).unwrap_or(u32::MAX);
         clear_after.saturating_mul(times).min(CLEAR_AFTER_MAX).max(clear_after)
     }
@@ -106,7 +109,11 @@ mod tests {
             strategy: strategy.map(str::to_owned),
         };
         let name = alert.subject.to_string();
-        let clear = |begun| AlertChange::Clear { name: name.clone(), begun, notify: Vec::new() };
+        let clear = |begun| AlertChange::Clear {
+            name: name.clone(),
+            begun,
+            notify: Vec::new(),
+        };
         let (mut managed, mut now_ms, mut minutes) = (ManagedState::default(), 1_000 * MINUTE_MS, Vec::new());
         for revision in 1..=14 {
             change(&mut managed, revision, now_ms, raise(Some("least_response_time")));
@@ -119,19 +126,32 @@ mod tests {
             assert!(managed.alerts.is_empty());
             now_ms += MINUTE_MS;
         }
-        assert_eq!(minutes, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_440, 1_440, 1_440]);
+        assert_eq!(
+            minutes,
+            [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_440, 1_440, 1_440]
+        );
         let two_days = Duration::from_secs(48 * 3_600);
         assert_eq!(managed.alert_clear_delay(&alert.subject, two_days), two_days);
 
         // After an hour without the problem, the alert is a new one.
         now_ms += 60 * MINUTE_MS;
         change(&mut managed, 20, now_ms, raise(Some("least_response_time")));
-        assert_eq!(managed.alert_clear_delay(&alert.subject, Duration::from_secs(60)), Duration::from_secs(60));
+        assert_eq!(
+            managed.alert_clear_delay(&alert.subject, Duration::from_secs(60)),
+            Duration::from_secs(60)
+        );
         change(&mut managed, 21, now_ms, clear(20));
         change(&mut managed, 22, now_ms + 60 * MINUTE_MS, raise(None));
         change(&mut managed, 23, now_ms + 61 * MINUTE_MS, clear(22));
         change(&mut managed, 24, now_ms + 62 * MINUTE_MS, raise(Some("random")));
         change(&mut managed, 25, now_ms + 63 * MINUTE_MS, clear(24));
-        assert_eq!(managed.strategy_switches.values().map(|switch| switch.returns).collect::<Vec<_>>(), [0]);
+        assert_eq!(
+            managed
+                .strategy_switches
+                .values()
+                .map(|switch| switch.returns)
+                .collect::<Vec<_>>(),
+            [0]
+        );
     }
 }

@@ -43,9 +43,20 @@ fn the_load_of_a_started_node_survives_a_leader_of_an_earlier_release() {
         "started_loads": { "web-i39": { "requests_per_s": 12.5, "connections": 3.0 } },
     });
     let mut managed: ManagedState = serde_json::from_value(stored.clone()).unwrap();
-    assert_eq!(managed.started_loads.values().map(|load| load.connections).collect::<Vec<_>>(), [3.0]);
+    assert_eq!(
+        managed
+            .started_loads
+            .values()
+            .map(|load| load.connections)
+            .collect::<Vec<_>>(),
+        [3.0]
+    );
     let rewritten: ReleasedState = serde_json::from_value(serde_json::to_value(&managed).unwrap()).unwrap();
-    assert_eq!(serde_json::to_value(rewritten).unwrap(), stored, "a key of the started node is lost");
+    assert_eq!(
+        serde_json::to_value(rewritten).unwrap(),
+        stored,
+        "a key of the started node is lost"
+    );
 
     // The earlier leader stops the node, and does not know its load.
     managed.started.clear();
@@ -82,7 +93,8 @@ fn a_started_node_is_located_where_its_last_move_has_left_it() {
 #[test]
 fn records_of_containers_end_with_their_node() {
     let mut pool = evenkeel_core::model::Pool::new("exits".parse().unwrap());
-    pool.nodes.push(Node::new("fr".parse().unwrap(), "172.18.0.2:80".parse().unwrap()));
+    pool.nodes
+        .push(Node::new("fr".parse().unwrap(), "172.18.0.2:80".parse().unwrap()));
     let catalog = Catalog::new(vec![pool]).unwrap();
     let container = NodeContainer {
         address: "172.18.0.2:80".to_owned(),
@@ -129,13 +141,17 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
     let full = |step: &str| -> ManagedState {
         let plans = (1..=INTENTS_MAX).map(|number| {
             let kind = if number == 1 { "start" } else { "move" };
-            (format!("i{number}"), plan(kind, &format!("old-{number}"), &format!("region-{number}"), step))
+            (
+                format!("i{number}"),
+                plan(kind, &format!("old-{number}"), &format!("region-{number}"), step),
+            )
         });
         let plans: JsonObject = plans.collect();
         serde_json::from_value(json!({ "nodes": {}, "intents": plans })).unwrap()
     };
     let mut pool = evenkeel_core::model::Pool::new("web".parse().unwrap());
-    pool.nodes.push(Node::new("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap()));
+    pool.nodes
+        .push(Node::new("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap()));
     let catalog = Catalog::new(vec![pool]).unwrap();
     let intent = serde_json::from_value(plan("move", "web-1", "eu", "act")).unwrap();
     let change = PlanChange::Plan { intent, term: 1 };
@@ -152,13 +168,28 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
     managed.apply_plan_change(&change, 100, &write, &catalog).unwrap();
     assert_eq!(managed.intents.len(), INTENTS_MAX);
     assert!(managed.intents.contains_key(&PlanId::of_revision(100)));
-    let [ended] = &managed.attempts[..] else { panic!("one plan has ended: {:?}", managed.attempts) };
+    let [ended] = &managed.attempts[..] else {
+        panic!("one plan has ended: {:?}", managed.attempts)
+    };
     // Plan 1 starts a node.
-    assert_eq!((ended.id, ended.outcome), (PlanId::of_revision(2), PlanOutcome::Resolved));
-    assert!(ended.intent.failure.as_ref().is_some_and(|why| why.starts_with("plan i100 took its place")), "{ended:?}");
+    assert_eq!(
+        (ended.id, ended.outcome),
+        (PlanId::of_revision(2), PlanOutcome::Resolved)
+    );
+    assert!(
+        ended
+            .intent
+            .failure
+            .as_ref()
+            .is_some_and(|why| why.starts_with("plan i100 took its place")),
+        "{ended:?}"
+    );
 
     let refused = full("verify").apply_plan_change(&change, 100, &write, &catalog);
-    assert!(matches!(refused, Err(CatalogWriteError::Conflict { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(CatalogWriteError::Conflict { .. })),
+        "{refused:?}"
+    );
 }
 
 #[test]

@@ -65,8 +65,18 @@ impl CatalogSetup {
     /// Returns the setup of an empty catalog with all its files in one folder, for the tests of all crates.
     #[doc(hidden)]
     pub fn in_folder(folder: &std::path::Path, elector: mpsc::Sender<ElectionRequest>) -> Self {
-        let (store, versions) = (Arc::new(ElectionStore::new(folder.to_owned())), VersionStore::new(folder.to_owned()));
-        Self { desired: Arc::default(), default_electors: true, file_first: false, elector, store, versions }
+        let (store, versions) = (
+            Arc::new(ElectionStore::new(folder.to_owned())),
+            VersionStore::new(folder.to_owned()),
+        );
+        Self {
+            desired: Arc::default(),
+            default_electors: true,
+            file_first: false,
+            elector,
+            store,
+            versions,
+        }
     }
 }
 
@@ -164,7 +174,11 @@ impl Part for CatalogPart {
     fn advance(&mut self, step: &mut Step<CatalogEvent>) -> Option<Instant> {
         self.save_next_version(step);
         self.start_next_write(step);
-        if let WriteProgress::Again(at) = self.progress { (at > step.now).then_some(at) } else { None }
+        if let WriteProgress::Again(at) = self.progress {
+            (at > step.now).then_some(at)
+        } else {
+            None
+        }
     }
 }
 
@@ -192,15 +206,29 @@ impl CatalogPart {
             };
             send_reply(reply, Err(error));
         }
-        waiting.into_iter().for_each(|reply| send_reply(reply, Err(CatalogWriteError::NotLeading)));
+        waiting
+            .into_iter()
+            .for_each(|reply| send_reply(reply, Err(CatalogWriteError::NotLeading)));
         self.progress = WriteProgress::Idle;
     }
 
     /// Starts to read a newer committed catalog.
     fn start_reading_committed(&mut self, step: &mut Step<CatalogEvent>) {
-        let is_known = |slot| self.newest.iter().map(|newest| &newest.slot).chain(&self.reading).any(|of| of == slot);
-        let committed = step.state.committed.as_ref().filter(|committed| !is_known(&committed.entry));
-        let Some(CommittedValue { entry: slot, value }) = committed.cloned() else { return };
+        let is_known = |slot| {
+            self.newest
+                .iter()
+                .map(|newest| &newest.slot)
+                .chain(&self.reading)
+                .any(|of| of == slot)
+        };
+        let committed = step
+            .state
+            .committed
+            .as_ref()
+            .filter(|committed| !is_known(&committed.entry));
+        let Some(CommittedValue { entry: slot, value }) = committed.cloned() else {
+            return;
+        };
         self.reading = Some(slot.clone());
         let file = self.setup.file_first.then(|| Arc::clone(&self.setup.desired));
         step.spawn(async move {
@@ -220,7 +248,10 @@ impl CatalogPart {
             return send_reply(reply, Err(CatalogWriteError::NotLeading));
         };
         let key = write.key().clone();
-        match self.writes.enqueue(Some(key.clone()), Arc::new(write), reply, &newest.value.outcomes) {
+        match self
+            .writes
+            .enqueue(Some(key.clone()), Arc::new(write), reply, &newest.value.outcomes)
+        {
             EnqueueResult::Waits => {}
             EnqueueResult::Done(revision, reply) => {
                 send_reply(reply, Ok(new_receipt(newest, revision, None, key.id)));
@@ -249,7 +280,10 @@ impl CatalogPart {
             let electors = step.state.election.electors.clone();
             let founder = electors.filter(|electors| self.setup.default_electors && electors.len() == 1);
             step.spawn(async move {
-                CatalogEvent::Made { term, made: propose_first_catalog(desired, own, founder, elector).await }
+                CatalogEvent::Made {
+                    term,
+                    made: propose_first_catalog(desired, own, founder, elector).await,
+                }
             });
             return;
         };
@@ -260,11 +294,18 @@ impl CatalogPart {
             self.progress = WriteProgress::Idle;
             return;
         }
-        let Some(write) = self.writes.undecided().cloned() else { return };
+        let Some(write) = self.writes.undecided().cloned() else {
+            return;
+        };
         self.progress = WriteProgress::Making;
         let others = (Arc::clone(&step.state.discovered), Readers::from_state(&step.state));
         let proposing = propose_write(newest, write, others, elector);
-        step.spawn(async move { CatalogEvent::Made { term, made: proposing.await } });
+        step.spawn(async move {
+            CatalogEvent::Made {
+                term,
+                made: proposing.await,
+            }
+        });
     }
 
     fn handle_proposal_outcome(&mut self, outcome: ProposalOutcome, now: Instant) {
@@ -289,7 +330,9 @@ impl CatalogPart {
 
     /// Responds to the undecided write if the newest committed value is the proposed one.
     fn complete_write_if_committed(&mut self) {
-        let (WriteProgress::Proposed(proposed), Some(newest)) = (&self.progress, &self.newest) else { return };
+        let (WriteProgress::Proposed(proposed), Some(newest)) = (&self.progress, &self.newest) else {
+            return;
+        };
         if newest.slot.hash != proposed.hash {
             return;
         }
@@ -304,19 +347,30 @@ impl CatalogPart {
 
     fn complete_write(&mut self, outcome: &Result<WriteReceipt, CatalogWriteError>) {
         self.progress = WriteProgress::Idle;
-        self.writes.finish_undecided().into_iter().for_each(|reply| send_reply(reply, outcome.clone()));
+        self.writes
+            .finish_undecided()
+            .into_iter()
+            .for_each(|reply| send_reply(reply, outcome.clone()));
     }
 
     /// Applies a committed catalog if it can be read. Otherwise this peer keeps the previous one.
     fn apply_committed(&mut self, slot: EntryHeader, value: Arc<ClusterValue>, loaded: Result<LoadedCatalog, String>) {
         let revision = slot.revision;
         match loaded {
-            Ok(LoadedCatalog { content, applied, is_of_file }) => {
+            Ok(LoadedCatalog {
+                content,
+                applied,
+                is_of_file,
+            }) => {
                 let body = Arc::clone(&content.body);
                 // Save the version before the revision is visible and before its author gets a response, because
                 // either can lead to an immediate rollback.
                 self.setup.versions.add(content.etag, &body);
-                self.newest = Some(CommittedCatalog { slot, value, content: Ok(content) });
+                self.newest = Some(CommittedCatalog {
+                    slot,
+                    value,
+                    content: Ok(content),
+                });
                 let before = Arc::clone(&self.context.state.load().applied);
                 let is_by_file = matches!(before.source, CatalogSource::File { .. });
                 // The log has the numbers of the history, which leaves out the changes by the leader.
@@ -335,7 +389,11 @@ impl CatalogPart {
                 self.to_keep = Some(body);
             }
             Err(why) => {
-                self.newest = Some(CommittedCatalog { slot, value, content: Err(why.as_str().into()) });
+                self.newest = Some(CommittedCatalog {
+                    slot,
+                    value,
+                    content: Err(why.as_str().into()),
+                });
                 self.reject_catalog(RejectedCatalog { revision, why });
             }
         }
@@ -358,8 +416,13 @@ impl CatalogPart {
 
     fn reject_catalog(&self, rejected: RejectedCatalog) {
         let why = &rejected.why;
-        tracing::error!(why, "Cannot apply the latest revision of the catalog; this peer keeps the previous one");
-        self.context.state.update(|state| Arc::make_mut(&mut state.applied).behind = Some(rejected));
+        tracing::error!(
+            why,
+            "Cannot apply the latest revision of the catalog; this peer keeps the previous one"
+        );
+        self.context
+            .state
+            .update(|state| Arc::make_mut(&mut state.applied).behind = Some(rejected));
     }
 }
 

@@ -41,7 +41,12 @@ impl ProposedValue {
         };
         let warnings = format_warnings(&self.warnings);
         let written = new_receipt(newest, revision, Some(etag), write.key().id.clone());
-        Some(WriteReceipt { created: self.created, resource_etag: self.resource_etag, warnings, ..written })
+        Some(WriteReceipt {
+            created: self.created,
+            resource_etag: self.resource_etag,
+            warnings,
+            ..written
+        })
     }
 }
 
@@ -91,13 +96,28 @@ pub(super) async fn propose_write(
         .await
     };
     let made = match making {
-        Ok(Ok(WriteEffect::Changed { bytes, created, resource: resource_etag, warnings, .. })) => {
+        Ok(Ok(WriteEffect::Changed {
+            bytes,
+            created,
+            resource: resource_etag,
+            warnings,
+            ..
+        })) => {
             let mut outcomes = newest.value.outcomes.clone();
             outcomes.push(write.key().clone(), revision);
-            let proposed = |hash| ProposedValue { hash, write: Some(write), created, resource_etag, warnings };
+            let proposed = |hash| ProposedValue {
+                hash,
+                write: Some(write),
+                created,
+                resource_etag,
+                warnings,
+            };
             return propose_value(&elector, on, ClusterValue { outcomes, body: bytes }, proposed).await;
         }
-        Ok(Ok(WriteEffect::Same { resource: resource_etag, warnings })) => {
+        Ok(Ok(WriteEffect::Same {
+            resource: resource_etag,
+            warnings,
+        })) => {
             let warnings = format_warnings(&warnings);
             ProposalOutcome::Done(WriteReceipt {
                 changed: false,
@@ -139,11 +159,23 @@ pub(super) async fn propose_first_catalog(
     };
     let body = match spawn_blocking(first).await {
         Ok(body) => body,
-        Err(error) => return ProposalOutcome::Refused(CatalogWriteError::Unavailable { message: error.to_string() }),
+        Err(error) => {
+            return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
+                message: error.to_string(),
+            });
+        }
     };
-    let value = ClusterValue { body, ..ClusterValue::default() };
-    let proposed =
-        |hash| ProposedValue { hash, write: None, created: false, resource_etag: None, warnings: Vec::new() };
+    let value = ClusterValue {
+        body,
+        ..ClusterValue::default()
+    };
+    let proposed = |hash| ProposedValue {
+        hash,
+        write: None,
+        created: false,
+        resource_etag: None,
+        warnings: Vec::new(),
+    };
     propose_value(&elector, Revision::ZERO, value, proposed).await
 }
 
@@ -163,12 +195,26 @@ async fn propose_value(
     let bytes = match encoded {
         Ok(Ok(bytes)) => bytes,
         Ok(Err(error)) => {
-            return ProposalOutcome::Refused(CatalogWriteError::Unavailable { message: error.to_string() });
+            return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
+                message: error.to_string(),
+            });
         }
-        Err(error) => return ProposalOutcome::Refused(CatalogWriteError::Unavailable { message: error.to_string() }),
+        Err(error) => {
+            return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
+                message: error.to_string(),
+            });
+        }
     };
     let (reply, accepted) = oneshot::channel();
-    if elector.send(ElectionRequest::Propose { on: base_revision, bytes, reply }).await.is_err() {
+    if elector
+        .send(ElectionRequest::Propose {
+            on: base_revision,
+            bytes,
+            reply,
+        })
+        .await
+        .is_err()
+    {
         return ProposalOutcome::Again;
     }
     match accepted.await {
@@ -191,7 +237,11 @@ pub(super) fn new_receipt(
 ) -> WriteReceipt {
     WriteReceipt {
         revision: revision.get(),
-        change_number: newest.content.as_ref().ok().map(|content| content.body.change_number_at(revision.get())),
+        change_number: newest
+            .content
+            .as_ref()
+            .ok()
+            .map(|content| content.body.change_number_at(revision.get())),
         etag,
         changed: true,
         created: false,

@@ -26,7 +26,10 @@ struct Peer {
 impl Peer {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let own = Member { id: "ams".parse().unwrap(), region: RegionName::default() };
+        let own = Member {
+            id: "ams".parse().unwrap(),
+            region: RegionName::default(),
+        };
         let [of_elector, of_catalog] = [(); 2].map(|()| PeerContext::new(own.clone(), AppliedCatalog::default()).0);
         let store = Arc::new(ElectionStore::new(folder.path().to_path_buf()));
         let timing = ElectionTiming::from_preset(Preset::Local);
@@ -43,23 +46,39 @@ impl Peer {
         let writes = inbox.add_queue(8, CatalogEvent::Write);
         let catalog = ChildSpec::part::<CatalogPart>(&of_catalog, setup, inbox);
         let (of_elector, of_catalog) = (of_elector.state, of_catalog.state);
-        let status =
-            ChildSpec::task("status", (of_elector.subscribe(), of_catalog.clone()), |(mut from, to)| async move {
+        let status = ChildSpec::task(
+            "status",
+            (of_elector.subscribe(), of_catalog.clone()),
+            |(mut from, to)| async move {
                 while from.changed().await.is_ok() {
                     to.update(|state| state.election = Arc::clone(&from.borrow().election));
                 }
-            });
-        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
+            },
+        );
+        let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1))
+            .await
+            .unwrap();
         for child in [election, catalog, status] {
             supervisor.add(child).await.unwrap();
         }
-        Self { _folder: folder, elector, of_elector, of_catalog, writes, supervisor }
+        Self {
+            _folder: folder,
+            elector,
+            of_elector,
+            of_catalog,
+            writes,
+            supervisor,
+        }
     }
 
     /// Waits until this revision is committed.
     async fn wait_for_commit(&self, revision: u64) -> CommittedValue {
-        let is_committed =
-            |state: &State| state.committed.as_ref().is_some_and(|value| value.entry.revision.get() == revision);
+        let is_committed = |state: &State| {
+            state
+                .committed
+                .as_ref()
+                .is_some_and(|value| value.entry.revision.get() == revision)
+        };
         self.of_elector.wait_for(is_committed).await.committed.clone().unwrap()
     }
 
@@ -67,7 +86,9 @@ impl Peer {
     async fn apply(&self, committed: CommittedValue) {
         let revision = committed.entry.revision;
         self.of_catalog.update(|state| state.committed = Some(committed));
-        self.of_catalog.wait_for(|state| state.applied.revision() == Some(revision)).await;
+        self.of_catalog
+            .wait_for(|state| state.applied.revision() == Some(revision))
+            .await;
     }
 
     async fn send_write(
@@ -77,8 +98,22 @@ impl Peer {
     ) -> oneshot::Receiver<Result<WriteReceipt, CatalogWriteError>> {
         let (id, by, via) = (id.parse().unwrap(), Author::new("ada"), "ams".parse().unwrap());
         let (reply, outcome) = oneshot::channel();
-        let write = KeyedWrite::new(CatalogWrite { change, if_match: None, id, by, via, at_ms: 1 });
-        self.writes.send(WriteRequest { write, term: None, reply }).await.unwrap();
+        let write = KeyedWrite::new(CatalogWrite {
+            change,
+            if_match: None,
+            id,
+            by,
+            via,
+            at_ms: 1,
+        });
+        self.writes
+            .send(WriteRequest {
+                write,
+                term: None,
+                reply,
+            })
+            .await
+            .unwrap();
         outcome
     }
 }
@@ -88,8 +123,9 @@ async fn a_write_is_compared_with_the_newest_committed_revision() {
     let peer = Peer::start().await;
     let first = peer.wait_for_commit(1).await;
     peer.apply(first.clone()).await;
-    let apply_change =
-        |text: &str| CatalogChange::Apply { desired: super::super::json::parse_object(text.as_bytes()).unwrap() };
+    let apply_change = |text: &str| CatalogChange::Apply {
+        desired: super::super::json::parse_object(text.as_bytes()).unwrap(),
+    };
     // An earlier leader has committed this body, but the catalog part has not received it yet.
     let body = {
         let before = CatalogBody::parse(&first.value.body).unwrap();
@@ -108,9 +144,21 @@ async fn a_write_is_compared_with_the_newest_committed_revision() {
         body.history.last_mut().unwrap().number = Some(7);
         body.encode()
     };
-    let bytes = ClusterValue { body, ..ClusterValue::default() }.encode().unwrap();
+    let bytes = ClusterValue {
+        body,
+        ..ClusterValue::default()
+    }
+    .encode()
+    .unwrap();
     let (reply, proposed) = oneshot::channel();
-    peer.elector.send(ElectionRequest::Propose { on: Revision::new(1).unwrap(), bytes, reply }).await.unwrap();
+    peer.elector
+        .send(ElectionRequest::Propose {
+            on: Revision::new(1).unwrap(),
+            bytes,
+            reply,
+        })
+        .await
+        .unwrap();
     proposed.await.unwrap().unwrap();
     let second = peer.wait_for_commit(2).await;
 
@@ -122,7 +170,10 @@ async fn a_write_is_compared_with_the_newest_committed_revision() {
     let third = peer.wait_for_commit(3).await;
     peer.apply(third).await;
     let receipt = outcome.await.unwrap().unwrap();
-    assert_eq!((receipt.revision, receipt.change_number, receipt.changed), (3, Some(8), true));
+    assert_eq!(
+        (receipt.revision, receipt.change_number, receipt.changed),
+        (3, Some(8), true)
+    );
 
     peer.supervisor.stop().await;
 }

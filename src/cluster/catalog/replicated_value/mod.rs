@@ -123,7 +123,11 @@ impl CatalogBody {
             etag,
             other: JsonObject::new(),
         };
-        Self { desired, history: vec![first], ..Self::default() }
+        Self {
+            desired,
+            history: vec![first],
+            ..Self::default()
+        }
     }
 
     /// Decodes a catalog that the cluster replicates.
@@ -137,10 +141,14 @@ impl CatalogBody {
     /// If the history no longer has that change, the number follows from its neighbors. It may then be off by the
     /// revisions that the leader has made in between.
     pub fn change_number_at(&self, revision: u64) -> u64 {
-        let (earlier, later) = self.history.split_at(self.history.partition_point(|of| of.revision <= revision));
+        let (earlier, later) = self
+            .history
+            .split_at(self.history.partition_point(|of| of.revision <= revision));
         let number = match (earlier.last(), later.first()) {
             (Some(last), next) => last.number.map(|number| {
-                let dropped = next.and_then(|next| next.number?.checked_sub(number + 1)).unwrap_or_default();
+                let dropped = next
+                    .and_then(|next| next.number?.checked_sub(number + 1))
+                    .unwrap_or_default();
                 number + dropped.min(revision - last.revision)
             }),
             (None, first) => first.and_then(|of| Some(of.number?.saturating_sub(of.revision - revision).max(1))),
@@ -168,7 +176,10 @@ impl CatalogBody {
         let read = schema::read_catalog(&self.desired, UnknownKeys::Kept)?;
         let mut catalog = read.catalog;
         self.managed.apply_to(&mut catalog);
-        Ok(ResolvedCatalog { catalog, warnings: read.warnings })
+        Ok(ResolvedCatalog {
+            catalog,
+            warnings: read.warnings,
+        })
     }
 
     /// Applies a write to the catalog and returns the result. `revision` is the revision that the next version will
@@ -186,7 +197,9 @@ impl CatalogBody {
     ) -> Result<WriteEffect, CatalogWriteError> {
         self.check_etag(write)?;
         let (desired, mut managed) = self.apply_request(write, revision, discovered)?;
-        let ParsedCatalog { catalog, mut warnings, .. } = self.check(&desired)?;
+        let ParsedCatalog {
+            catalog, mut warnings, ..
+        } = self.check(&desired)?;
         if write.change.is_of_desired() {
             self.check_names_of_new_nodes(&managed, &catalog)?;
         }
@@ -221,7 +234,12 @@ impl CatalogBody {
         }
         let record = CatalogHistoryEntry {
             revision,
-            number: Some(self.history.last().and_then(|last| last.number).map_or(revision, |number| number + 1)),
+            number: Some(
+                self.history
+                    .last()
+                    .and_then(|last| last.number)
+                    .map_or(revision, |number| number + 1),
+            ),
             at_ms: write.at_ms,
             by: write.by.clone(),
             via: write.via.clone(),
@@ -231,7 +249,12 @@ impl CatalogBody {
         };
         let record = (!write.change.is_of_leader()).then_some(record);
         let history = shorten_history(self.history.iter().cloned().chain(record).collect());
-        let body = Self { desired, managed, history, other: self.other.clone() };
+        let body = Self {
+            desired,
+            managed,
+            history,
+            other: self.other.clone(),
+        };
         let bytes = body.encode();
         if bytes.len() > VALUE_BODY_BYTES_MAX {
             return Err(CatalogWriteError::TooLarge { length: bytes.len() });
@@ -239,7 +262,13 @@ impl CatalogBody {
         warnings.extend(warn_if_nearly_full(bytes.len()));
         let is_missing = |name: &ResourceName| resource::find_resource(&self.desired, name).is_none();
         let created = matches!(&write.change, CatalogChange::Put { name, .. } if is_missing(name));
-        Ok(WriteEffect::Changed { body: Box::new(body), bytes, created, resource, warnings })
+        Ok(WriteEffect::Changed {
+            body: Box::new(body),
+            bytes,
+            created,
+            resource,
+            warnings,
+        })
     }
 
     /// Checks a document that would replace the desired state. Unknown keys are errors, except those that the current
@@ -276,7 +305,11 @@ fn warn_if_nearly_full(length: usize) -> Option<Warning> {
         "it has {percent} % of its maximum size. When it is full, no node can be drained, moved or started, and no \
          alert is sent. Remove what you do not need"
     );
-    (length > NEARLY_FULL_BYTES).then(|| Warning { origin: ValueOrigin::Catalog, key: String::new(), message })
+    (length > NEARLY_FULL_BYTES).then(|| Warning {
+        origin: ValueOrigin::Catalog,
+        key: String::new(),
+        message,
+    })
 }
 
 #[cfg(test)]

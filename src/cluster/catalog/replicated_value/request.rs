@@ -23,7 +23,12 @@ impl CatalogBody {
             CatalogChange::Apply { desired: new } | CatalogChange::Rollback { desired: new, .. } => {
                 desired.clone_from(new);
             }
-            CatalogChange::Put { name, pool, content, mode } => {
+            CatalogChange::Put {
+                name,
+                pool,
+                content,
+                mode,
+            } => {
                 resource::put_resource(&mut desired, name, pool.as_deref(), content.clone(), *mode)
                     .map_err(|error| error_from_resource(&error))?;
             }
@@ -33,7 +38,10 @@ impl CatalogBody {
             CatalogChange::Drain { node, timeout_ms } => {
                 let is_discovered = self.require_node(node, discovered)?;
                 managed.drain(node, *timeout_ms, revision, write);
-                managed.nodes.entry(node.clone()).and_modify(|entry| entry.discovered = is_discovered);
+                managed
+                    .nodes
+                    .entry(node.clone())
+                    .and_modify(|entry| entry.discovered = is_discovered);
             }
             CatalogChange::Undrain { node } => {
                 self.require_node(node, discovered)?;
@@ -43,11 +51,18 @@ impl CatalogBody {
                 self.require_server(server, discovered)?;
                 managed.servers.remove(server);
             }
-            CatalogChange::Blacklist { server, duration_ms, reason } => {
+            CatalogChange::Blacklist {
+                server,
+                duration_ms,
+                reason,
+            } => {
                 let is_discovered = self.require_server(server, discovered)?;
                 let until_ms = duration_ms.map(|duration_ms| write.at_ms.saturating_add(duration_ms));
                 managed.blacklist(server, until_ms, reason, write);
-                managed.servers.entry(server.clone()).and_modify(|entry| entry.discovered = is_discovered);
+                managed
+                    .servers
+                    .entry(server.clone())
+                    .and_modify(|entry| entry.discovered = is_discovered);
             }
             CatalogChange::TargetElectors(target) => managed.target_electors.clone_from(target),
             CatalogChange::Electors { .. }
@@ -68,13 +83,18 @@ impl CatalogBody {
         managed: &ManagedState,
         catalog: &Catalog,
     ) -> Result<(), CatalogWriteError> {
-        let name = |id: &NodeId| ResourceName { kind: ResourceKind::Node, id: id.to_string() };
+        let name = |id: &NodeId| ResourceName {
+            kind: ResourceKind::Node,
+            id: id.to_string(),
+        };
         let is_new = |id: &NodeId| resource::find_resource(&self.desired, &name(id)).is_none();
         let mut nodes = catalog.nodes().map(|(_, node)| &node.id);
-        nodes.find(|id| managed.started.contains_key(*id) && is_new(id)).map_or(Ok(()), |id| {
-            let message = format!("the name \"{id}\" is already used by a node that the cluster started");
-            Err(CatalogWriteError::Conflict { message })
-        })
+        nodes
+            .find(|id| managed.started.contains_key(*id) && is_new(id))
+            .map_or(Ok(()), |id| {
+                let message = format!("the name \"{id}\" is already used by a node that the cluster started");
+                Err(CatalogWriteError::Conflict { message })
+            })
     }
 
     /// Checks that the catalog or resource that the write is about has not changed since the author read it.
@@ -90,7 +110,10 @@ impl CatalogBody {
 
     /// Returns an error if a node is unknown, and true if it is or was discovered.
     fn require_node(&self, node: &NodeId, discovered: &Discovered) -> Result<bool, CatalogWriteError> {
-        let name = ResourceName { kind: ResourceKind::Node, id: node.to_string() };
+        let name = ResourceName {
+            kind: ResourceKind::Node,
+            id: node.to_string(),
+        };
         match resource::find_resource(&self.desired, &name) {
             Some(_) => Ok(false),
             None if self.managed.started.contains_key(node) => Ok(false),
@@ -102,7 +125,10 @@ impl CatalogBody {
 
     /// Returns an error if a server is unknown, and true if it is or was discovered.
     fn require_server(&self, server: &ServerId, discovered: &Discovered) -> Result<bool, CatalogWriteError> {
-        let name = ResourceName { kind: ResourceKind::Server, id: server.to_string() };
+        let name = ResourceName {
+            kind: ResourceKind::Server,
+            id: server.to_string(),
+        };
         match resource::find_resource(&self.desired, &name) {
             Some(_) => Ok(false),
             None if self.managed.servers.get(server).is_some_and(|entry| entry.discovered) => Ok(true),

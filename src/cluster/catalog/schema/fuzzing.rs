@@ -5,10 +5,15 @@ use super::{UnknownKeys, read_catalog};
 /// Reads JSON as a catalog. The result must be a catalog or a list of errors, and a catalog that users may write must
 /// also be valid when the cluster has committed it.
 pub(crate) fn fuzz_catalog(bytes: &[u8]) {
-    let Ok(desired) = serde_json::from_slice(bytes) else { return };
+    let Ok(desired) = serde_json::from_slice(bytes) else {
+        return;
+    };
     let from_peer = read_catalog(&desired, UnknownKeys::Kept).map(|read| read.catalog);
     let from_user = read_catalog(&desired, UnknownKeys::Refused).map(|read| read.catalog);
-    for errors in [from_peer.as_ref().err(), from_user.as_ref().err()].into_iter().flatten() {
+    for errors in [from_peer.as_ref().err(), from_user.as_ref().err()]
+        .into_iter()
+        .flatten()
+    {
         assert!(errors.count() > 0, "a rejected catalog has at least one error");
     }
     if from_user.is_ok() {

@@ -19,7 +19,16 @@ pub use evenkeel_core::settings::UnknownKeys;
 pub use warnings::{is_about_empty_pool, is_about_filled_pool, warn_of_missing_nodes, warn_of_shared_values};
 
 /// Top-level keys of a catalog document. They are also the sections of the settings file that belong to the catalog.
-pub const PARTS: [&str; 8] = ["pool", "region", "server", "route", "failover", "alerts", "acme", "certificate"];
+pub const PARTS: [&str; 8] = [
+    "pool",
+    "region",
+    "server",
+    "route",
+    "failover",
+    "alerts",
+    "acme",
+    "certificate",
+];
 
 /// A catalog that was read from a document, with warnings.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,11 +57,18 @@ pub fn read_catalog(desired: &Map<String, Value>, unknown: UnknownKeys) -> Resul
     let catalog = parts.and_then(|mut parts| {
         warn_of_shared_values(&mut reader, &parts);
         warn_of_missing_nodes(&mut reader, &parts, &[], |table, _| table.covers_every_request());
-        parts.routes.iter_mut().for_each(|route| disable_if_incomplete(&mut reader, route));
+        parts
+            .routes
+            .iter_mut()
+            .for_each(|route| disable_if_incomplete(&mut reader, route));
         build_catalog(&mut reader, parts)
     });
     match catalog {
-        Some(catalog) => Ok(ParsedCatalog { catalog, warnings: reader.take_warnings(), unknown: reader.kept_keys }),
+        Some(catalog) => Ok(ParsedCatalog {
+            catalog,
+            warnings: reader.take_warnings(),
+            unknown: reader.kept_keys,
+        }),
         None => Err(reader.faults),
     }
 }
@@ -80,7 +96,9 @@ fn disable_if_incomplete(reader: &mut DocumentReader, route: &mut Route) {
     let place = format!("route \"{}\" ", route.name);
     if reader.kept_keys.iter().any(|key| key.starts_with(&place)) {
         route.enabled = false;
-        reader
-            .warn(place.trim_end(), "the route is ignored, because this version does not support all of its settings");
+        reader.warn(
+            place.trim_end(),
+            "the route is ignored, because this version does not support all of its settings",
+        );
     }
 }

@@ -34,8 +34,13 @@ fn a_catalog_has_the_keys_of_the_settings_file() {
     )
     .unwrap();
     assert_eq!(warnings, []);
-    let [pool] = catalog.pools() else { panic!("expected one pool") };
-    assert_eq!((pool.strategy, pool.host_sent, pool.nodes.len()), (Strategy::PowerOfTwo, HostHeaderSource::Node, 2));
+    let [pool] = catalog.pools() else {
+        panic!("expected one pool")
+    };
+    assert_eq!(
+        (pool.strategy, pool.host_sent, pool.nodes.len()),
+        (Strategy::PowerOfTwo, HostHeaderSource::Node, 2)
+    );
     assert!(pool.accept_invalid_responses);
     assert_eq!(pool.nodes[0].weight.get(), 3);
     assert_eq!(pool.nodes[1].id, "web-2".parse::<NodeId>().unwrap());
@@ -89,13 +94,21 @@ fn unknown_keys_are_kept_from_newer_peers_and_rejected_from_users() {
     let messages: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
         messages,
-        ["the catalog: this version does not know policy, pool \"web\" node \"a\" zone, pool \"web\" node \"b\" \
+        [
+            "the catalog: this version does not know policy, pool \"web\" node \"a\" zone, pool \"web\" node \"b\" \
                 zone, pool \"web\" node \"c\" zone, pool \"web\" node \"d\" zone and 2 more; they are kept and have \
-                no effect here"]
+                no effect here"
+        ]
     );
     assert_eq!(read_errors(newer).count(), 7);
     // Keys that this version knows must still be valid.
-    assert!(read_catalog(&object(json!({"pool": [{"name": "web", "retries": 99}]})), UnknownKeys::Kept).is_err());
+    assert!(
+        read_catalog(
+            &object(json!({"pool": [{"name": "web", "retries": 99}]})),
+            UnknownKeys::Kept
+        )
+        .is_err()
+    );
 }
 
 #[test]
@@ -122,22 +135,40 @@ fn regions_servers_and_routes_are_read_without_warnings() {
     .unwrap_or_else(|error| panic!("{error}"));
     let messages: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     assert_eq!(messages, [""; 0]);
-    let [eu, us] = catalog.regions() else { panic!("expected two regions") };
-    assert_eq!((eu.name.as_str(), eu.prefer.len(), eu.weight.get()), ("eu-west", 2, 1.5));
+    let [eu, us] = catalog.regions() else {
+        panic!("expected two regions")
+    };
+    assert_eq!(
+        (eu.name.as_str(), eu.prefer.len(), eu.weight.get()),
+        ("eu-west", 2, 1.5)
+    );
     assert_eq!(eu.capacity.map(|capacity| capacity.0.get()), Some(1_000));
     assert_eq!((us.capacity, us.weight.get(), us.prefer.len()), (None, 2.0, 0));
-    let [first, second] = catalog.servers() else { panic!("expected two servers") };
+    let [first, second] = catalog.servers() else {
+        panic!("expected two servers")
+    };
     assert_eq!(
         (first.id.as_str(), first.address.to_string(), &*first.labels["rack.u"]),
         ("vpn-1", "10.0.0.9".into(), "7")
     );
-    assert_eq!((second.address.to_string(), second.labels.len()), ("vpn-2.example:51820".into(), 0));
-    let [api, rest] = catalog.routes() else { panic!("expected two routes") };
+    assert_eq!(
+        (second.address.to_string(), second.labels.len()),
+        ("vpn-2.example:51820".into(), 0)
+    );
+    let [api, rest] = catalog.routes() else {
+        panic!("expected two routes")
+    };
     assert_eq!((api.priority, api.enabled), (10, true));
     assert_eq!(api.then, evenkeel_core::model::Actions::to_pool("web".parse().unwrap()));
-    assert_eq!((api.when.paths.len(), api.when.methods.len(), api.when.hosts.len()), (2, 1, 1));
+    assert_eq!(
+        (api.when.paths.len(), api.when.methods.len(), api.when.hosts.len()),
+        (2, 1, 1)
+    );
     assert_eq!(api.when.listeners[0].as_str(), "web");
-    assert_eq!((rest.priority, rest.enabled, &rest.when), (100, false, &evenkeel_core::model::Conditions::default()));
+    assert_eq!(
+        (rest.priority, rest.enabled, &rest.when),
+        (100, false, &evenkeel_core::model::Conditions::default())
+    );
 }
 
 #[test]
@@ -153,19 +184,37 @@ fn a_pool_has_one_health_check_or_several_with_unique_names() {
     let checks: Vec<String> = catalog.pools()[0]
         .checks
         .iter()
-        .map(|check| format!("{} {:?} {} {:?}", check.name, check.port, check.critical, check.transport))
+        .map(|check| {
+            format!(
+                "{} {:?} {} {:?}",
+                check.name, check.port, check.critical, check.transport
+            )
+        })
         .collect();
-    let expected =
-        ["http None true None", "queue Some(9000) false Some(Tls)", "grpc None true Some(Profile(\"inner\"))"];
+    let expected = [
+        "http None true None",
+        "queue Some(9000) false Some(Tls)",
+        "grpc None true Some(Profile(\"inner\"))",
+    ];
     assert_eq!(checks, expected);
     for (health, message) in [
-        (json!([{"type": "http"}, {"type": "http"}]), "two checks have the name http"),
-        (json!([{"type": "none"}, {"type": "http"}]), "a check of type \"none\" cannot be combined with others"),
+        (
+            json!([{"type": "http"}, {"type": "http"}]),
+            "two checks have the name http",
+        ),
+        (
+            json!([{"type": "none"}, {"type": "http"}]),
+            "a check of type \"none\" cannot be combined with others",
+        ),
         (json!([]), "it has 0 elements, but 1 to 8 are allowed"),
         (json!({"type": "docker"}), "it is missing"),
     ] {
         let errors = read_errors(pool(health));
-        assert_eq!((errors.count(), errors.faults[0].wrong.as_str()), (1, message), "{errors}");
+        assert_eq!(
+            (errors.count(), errors.faults[0].wrong.as_str()),
+            (1, message),
+            "{errors}"
+        );
     }
 }
 
@@ -176,7 +225,10 @@ fn exact_has_an_effect_if_one_region_uses_health_scores() {
         let pool =
             json!({"name": "web", "strategy": "random", "strategies": {"eu": in_eu}, "exact": true, "node": [node]});
         let document = object(json!({"pool": [pool]}));
-        read_catalog(&document, UnknownKeys::Refused).unwrap_or_else(|error| panic!("{error}")).warnings.len()
+        read_catalog(&document, UnknownKeys::Refused)
+            .unwrap_or_else(|error| panic!("{error}"))
+            .warnings
+            .len()
     };
     assert_eq!((warnings("health_score"), warnings("least_connections")), (0, 1));
 }
@@ -199,7 +251,11 @@ fn sticky_sessions_accept_a_fallback_if_requests_may_lack_the_key() {
         ("cookie", json!([]), "it is an empty list"),
     ] {
         let errors = read_errors(pool(json!({"by": by, "fallback": fallback})));
-        assert_eq!((errors.count(), errors.faults[0].key.as_str()), (1, "pool \"web\" sticky.fallback"), "{errors}");
+        assert_eq!(
+            (errors.count(), errors.faults[0].key.as_str()),
+            (1, "pool \"web\" sticky.fallback"),
+            "{errors}"
+        );
         assert!(errors.faults[0].wrong.contains(message), "{errors}");
     }
 }
@@ -208,23 +264,78 @@ fn sticky_sessions_accept_a_fallback_if_requests_may_lack_the_key() {
 fn errors_in_regions_servers_and_routes_name_the_key_and_the_reason() {
     let pool = json!([{"name": "web", "node": [{"id": "web-1", "address": "10.0.0.1:80"}]}]);
     for (section, element, key, reason) in [
-        ("region", json!({"name": "eu", "prefer": ["eu"]}), "region \"eu\" prefer", "the region itself"),
-        ("region", json!({"name": "eu", "prefer": ["us", "us"]}), "region \"eu\" prefer", "twice"),
-        ("region", json!({"name": "eu", "capacity": "1000"}), "region \"eu\" capacity", "followed by /s"),
-        ("region", json!({"name": "eu", "capacity": "0/s"}), "region \"eu\" capacity", "followed by /s"),
-        ("region", json!({"name": "eu", "capacity": "fast/s"}), "region \"eu\" capacity", "whole number"),
-        ("region", json!({"name": "eu", "weight": 0}), "region \"eu\" weight", "out of range"),
-        ("region", json!({"name": "eu", "weight": "1.5"}), "region \"eu\" weight", "not a number"),
-        ("server", json!({"id": "s", "address": "a"}), "server \"s\" region", "it is missing"),
-        ("server", json!({"id": "s", "region": "eu", "address": "http://a"}), "server \"s\" address", "scheme"),
+        (
+            "region",
+            json!({"name": "eu", "prefer": ["eu"]}),
+            "region \"eu\" prefer",
+            "the region itself",
+        ),
+        (
+            "region",
+            json!({"name": "eu", "prefer": ["us", "us"]}),
+            "region \"eu\" prefer",
+            "twice",
+        ),
+        (
+            "region",
+            json!({"name": "eu", "capacity": "1000"}),
+            "region \"eu\" capacity",
+            "followed by /s",
+        ),
+        (
+            "region",
+            json!({"name": "eu", "capacity": "0/s"}),
+            "region \"eu\" capacity",
+            "followed by /s",
+        ),
+        (
+            "region",
+            json!({"name": "eu", "capacity": "fast/s"}),
+            "region \"eu\" capacity",
+            "whole number",
+        ),
+        (
+            "region",
+            json!({"name": "eu", "weight": 0}),
+            "region \"eu\" weight",
+            "out of range",
+        ),
+        (
+            "region",
+            json!({"name": "eu", "weight": "1.5"}),
+            "region \"eu\" weight",
+            "not a number",
+        ),
+        (
+            "server",
+            json!({"id": "s", "address": "a"}),
+            "server \"s\" region",
+            "it is missing",
+        ),
+        (
+            "server",
+            json!({"id": "s", "region": "eu", "address": "http://a"}),
+            "server \"s\" address",
+            "scheme",
+        ),
         (
             "server",
             json!({"id": "s", "region": "eu", "address": "a", "labels": {"rack": 7}}),
             "server \"s\" labels",
             "\"rack\": it is a whole number",
         ),
-        ("route", json!({"name": "r"}), "route \"r\" then", "it is missing or empty"),
-        ("route", json!({"name": "r", "then": {"pool": "none"}}), "route \"r\" then.pool", "no such pool"),
+        (
+            "route",
+            json!({"name": "r"}),
+            "route \"r\" then",
+            "it is missing or empty",
+        ),
+        (
+            "route",
+            json!({"name": "r", "then": {"pool": "none"}}),
+            "route \"r\" then.pool",
+            "no such pool",
+        ),
         (
             "route",
             json!({"name": "r", "priority": 65_536, "then": {"pool": "web"}}),
@@ -269,18 +380,32 @@ fn errors_in_regions_servers_and_routes_name_the_key_and_the_reason() {
 fn too_many_elements_are_rejected_with_their_number() {
     let pools = |count: usize| (0..count).map(|n| json!({"name": format!("p{n}")})).collect::<Vec<_>>();
     assert!(read_catalog(&object(json!({"pool": pools(1_024)})), UnknownKeys::Refused).is_ok());
-    assert_eq!(read_errors(json!({"pool": pools(1_025)})).faults[0].wrong, "1025 pools exceed the limit of 1024");
-    assert_eq!(read_errors(json!({"region": pools(257)})).faults[0].wrong, "257 regions exceed the limit of 256");
-    let servers: Vec<_> =
-        (0..10_001).map(|n| json!({"id": format!("s{n}"), "region": "eu", "address": "10.0.0.1"})).collect();
-    assert_eq!(read_errors(json!({"server": servers})).faults[0].wrong, "10001 servers exceed the limit of 10000");
+    assert_eq!(
+        read_errors(json!({"pool": pools(1_025)})).faults[0].wrong,
+        "1025 pools exceed the limit of 1024"
+    );
+    assert_eq!(
+        read_errors(json!({"region": pools(257)})).faults[0].wrong,
+        "257 regions exceed the limit of 256"
+    );
+    let servers: Vec<_> = (0..10_001)
+        .map(|n| json!({"id": format!("s{n}"), "region": "eu", "address": "10.0.0.1"}))
+        .collect();
+    assert_eq!(
+        read_errors(json!({"server": servers})).faults[0].wrong,
+        "10001 servers exceed the limit of 10000"
+    );
 }
 
 #[test]
 fn error_messages_for_malformed_catalogs_are_bounded() {
     let deep = (0..100).fold(json!(1), |inside, _| json!({"health": [inside]}));
-    for value in [json!({"pool": 1}), json!({"pool": {"name": "web"}}), json!({"pool": [[]]}), json!({"pool": [deep]})]
-    {
+    for value in [
+        json!({"pool": 1}),
+        json!({"pool": {"name": "web"}}),
+        json!({"pool": [[]]}),
+        json!({"pool": [deep]}),
+    ] {
         let errors = read_errors(value);
         assert!(errors.count() > 0 && errors.to_string().len() < 4_000, "{errors}");
     }
@@ -295,7 +420,10 @@ fn the_reference_lists_every_accepted_health_status() {
     let health = SECTIONS.iter().find(|section| section.name == "pool.health").unwrap();
     let doc = health.keys.iter().find(|key| key.name == "json").unwrap().doc;
     for (constant, description) in [("const WELL:", "mean up"), ("const DEGRADED:", "mean degraded")] {
-        let line = code.lines().find(|line| line.contains(constant)).expect("the constant lists the accepted values");
+        let line = code
+            .lines()
+            .find(|line| line.contains(constant))
+            .expect("the constant lists the accepted values");
         let accepted: Vec<&str> = line.split('"').skip(1).step_by(2).collect();
         let clause = doc
             .split([':', ';'])

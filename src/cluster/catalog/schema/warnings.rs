@@ -22,7 +22,11 @@ pub fn warn_of_missing_nodes(
     // A region that is named in `scaling` needs no nodes, because scaling starts the first one.
     let is_started = |scaling: &Scaling| scaling.enabled && scaling.regions.is_some();
     let gets_nodes = |pool: &Pool| pool.scaling.as_ref().is_some_and(is_started) || with_source.contains(&&pool.name);
-    for pool in parts.pools.iter().filter(|pool| pool.nodes.is_empty() && !gets_nodes(pool)) {
+    for pool in parts
+        .pools
+        .iter()
+        .filter(|pool| pool.nodes.is_empty() && !gets_nodes(pool))
+    {
         if of_routes.contains(&pool.name) || !is_covered(&table, &pool.name) {
             reader.warn(&format!("pool \"{}\"", pool.name), NO_NODES);
         }
@@ -44,7 +48,9 @@ pub fn is_about_filled_pool(warning: &Warning, catalog: &Catalog) -> bool {
 pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) {
     let mut cookies: BTreeMap<&str, &PoolName> = BTreeMap::new();
     for pool in &parts.pools {
-        let Some(Sticky::Cookie(cookie)) = pool.sticky_by() else { continue };
+        let Some(Sticky::Cookie(cookie)) = pool.sticky_by() else {
+            continue;
+        };
         let first = *cookies.entry(&cookie.name).or_insert(&pool.name);
         if *first != pool.name {
             let message = format!(
@@ -73,15 +79,32 @@ pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) 
 
 /// Warns of nodes in a region without a `[[region]]` whose name is almost that of a `[[region]]` without nodes.
 fn warn_of_misspelled_regions(reader: &mut DocumentReader, parts: &CatalogParts) {
-    let nodes = parts.pools.iter().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
-    let used: BTreeMap<_, _> =
-        nodes.rev().filter_map(|(pool, node)| Some((node.region.as_ref()?, (pool, node)))).collect();
-    let scaled: BTreeSet<_> =
-        parts.pools.iter().filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref()).flatten().collect();
+    let nodes = parts
+        .pools
+        .iter()
+        .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
+    let used: BTreeMap<_, _> = nodes
+        .rev()
+        .filter_map(|(pool, node)| Some((node.region.as_ref()?, (pool, node))))
+        .collect();
+    let scaled: BTreeSet<_> = parts
+        .pools
+        .iter()
+        .filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref())
+        .flatten()
+        .collect();
     let declared: BTreeSet<&RegionName> = parts.regions.iter().map(|region| &region.name).collect();
-    let unused: Vec<_> = declared.iter().filter(|name| !used.contains_key(*name) && !scaled.contains(*name)).collect();
+    let unused: Vec<_> = declared
+        .iter()
+        .filter(|name| !used.contains_key(*name) && !scaled.contains(*name))
+        .collect();
     for (region, (pool, node)) in used.iter().filter(|(region, _)| !declared.contains(*region)) {
-        let Some(meant) = unused.iter().find(|meant| is_misspelling(region.as_str(), meant.as_str())) else { continue };
+        let Some(meant) = unused
+            .iter()
+            .find(|meant| is_misspelling(region.as_str(), meant.as_str()))
+        else {
+            continue;
+        };
         let message =
             format!("no [[region]] is named \"{region}\", and \"{meant}\" has no nodes; is it the same region?");
         reader.warn(&format!("pool \"{}\" node \"{}\" region", pool.name, node.id), message);
@@ -96,7 +119,11 @@ fn is_misspelling(name: &str, other: &str) -> bool {
         bytes.sort_unstable();
         bytes
     };
-    let (longer, shorter) = if name.len() > other.len() { (name, other) } else { (other, name) };
+    let (longer, shorter) = if name.len() > other.len() {
+        (name, other)
+    } else {
+        (other, name)
+    };
     let lacks_letter = |(at, letter): (usize, char)| {
         letter.is_ascii_alphabetic() && longer[..at] == shorter[..at] && longer[at + 1..] == shorter[at..]
     };

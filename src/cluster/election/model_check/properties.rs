@@ -29,7 +29,9 @@ pub(super) fn of(space: &Space) -> Vec<Property<Space>> {
         Property::always(NEVER_BACK, |_, state: &State| state.fault != Some(Fault::WentBack)),
         Property::always(NEVER_LOST, |_, state: &State| state.fault != Some(Fault::CommittedLost)),
         Property::sometimes(ELECTED, |space: &Space, state: &State| has_seen(space, state, ELECTED)),
-        Property::sometimes(COMMITTED, |space: &Space, state: &State| has_seen(space, state, COMMITTED)),
+        Property::sometimes(COMMITTED, |space: &Space, state: &State| {
+            has_seen(space, state, COMMITTED)
+        }),
     ];
     if space.is_timed() {
         all.push(Property::always(ONE_ACTS, |space: &Space, state: &State| {
@@ -53,10 +55,14 @@ pub(super) fn of(space: &Space) -> Vec<Property<Space>> {
         }));
     }
     if !space.scenario.changes.is_empty() {
-        all.push(Property::sometimes(CHANGED, |space: &Space, state: &State| has_seen(space, state, CHANGED)));
+        all.push(Property::sometimes(CHANGED, |space: &Space, state: &State| {
+            has_seen(space, state, CHANGED)
+        }));
     }
     if space.scenario.wipes > 0 {
-        all.push(Property::sometimes(RECOVERED, |space: &Space, state: &State| has_seen(space, state, RECOVERED)));
+        all.push(Property::sometimes(RECOVERED, |space: &Space, state: &State| {
+            has_seen(space, state, RECOVERED)
+        }));
     }
     all
 }

@@ -64,7 +64,12 @@ pub(super) struct Space {
 impl Space {
     pub(super) fn new(scenario: Scenario) -> Self {
         let ids = scenario.peers.iter().map(|(id, ..)| id.parse().unwrap()).collect();
-        Self { scenario, ids, base: sys::now(), memo: Mutex::default() }
+        Self {
+            scenario,
+            ids,
+            base: sys::now(),
+            memo: Mutex::default(),
+        }
     }
 
     /// Returns a log of actions, one line each, with the delivered messages.
@@ -91,8 +96,15 @@ impl Space {
     pub(super) fn now(&self, clock: u8) -> ClockReading {
         // Every peer was started long ago, so that it may vote.
         let at = self.base
-            + if self.is_timed() { Duration::from_secs(10) + STEP * u32::from(clock) } else { Duration::ZERO };
-        ClockReading { at, asleep: Duration::ZERO }
+            + if self.is_timed() {
+                Duration::from_secs(10) + STEP * u32::from(clock)
+            } else {
+                Duration::ZERO
+            };
+        ClockReading {
+            at,
+            asleep: Duration::ZERO,
+        }
     }
 
     /// Returns the random number generator for one process of a peer. If the clock advances in the scenario, the first
@@ -118,11 +130,31 @@ impl Space {
         } else {
             ElectionTiming::without_delays()
         };
-        let settings = ElectionSettings { own: self.ids[peer].clone(), timing };
-        let now = clock.map_or(ClockReading { at: self.base, asleep: Duration::ZERO }, |clock| self.now(clock));
-        let machine =
-            Election::with_rules(settings, disk.clone(), self.scenario.rules, now, &mut self.rng(peer, restarts));
-        Local { machine, disk: disk.clone(), writing: None, restarts, answered_at: 0 }
+        let settings = ElectionSettings {
+            own: self.ids[peer].clone(),
+            timing,
+        };
+        let now = clock.map_or(
+            ClockReading {
+                at: self.base,
+                asleep: Duration::ZERO,
+            },
+            |clock| self.now(clock),
+        );
+        let machine = Election::with_rules(
+            settings,
+            disk.clone(),
+            self.scenario.rules,
+            now,
+            &mut self.rng(peer, restarts),
+        );
+        Local {
+            machine,
+            disk: disk.clone(),
+            writing: None,
+            restarts,
+            answered_at: 0,
+        }
     }
 
     /// Handles an event and applies all outputs except sent messages.
@@ -146,7 +178,12 @@ impl Space {
                 let term = local.machine.term();
                 let (cluster, electors) = (local.machine.cluster(), local.machine.electors().map(Electors::hash));
                 for from in self.ids.iter().filter(|id| **id != self.ids[peer]).cloned() {
-                    let message = ElectionMessage { cluster, electors, term, content: content.clone() };
+                    let message = ElectionMessage {
+                        cluster,
+                        electors,
+                        term,
+                        content: content.clone(),
+                    };
                     local.machine.handle(Event::Received { from, message }, now, rng);
                 }
                 continue;
@@ -160,8 +197,19 @@ impl Space {
                     local.machine.handle(Event::Persisted(number), now, rng);
                 }
                 Output::Send { message, .. } if self.scenario.omits_redundant && has_no_lasting_effect(&message) => {
-                    if let Message::VoteRequest { run_id, phase, campaign_term, .. } = message.content {
-                        won = Some(Message::VoteResponse { run_id, phase, campaign_term, result: VoteResult::Granted });
+                    if let Message::VoteRequest {
+                        run_id,
+                        phase,
+                        campaign_term,
+                        ..
+                    } = message.content
+                    {
+                        won = Some(Message::VoteResponse {
+                            run_id,
+                            phase,
+                            campaign_term,
+                            result: VoteResult::Granted,
+                        });
                     }
                 }
                 Output::Send { to, mut message } => {
@@ -172,7 +220,9 @@ impl Space {
                         *number = 0;
                     }
                     if let Some(to) = self.ids.iter().position(|id| *id == to) {
-                        result.sent.push(memo.intern_message((to, self.ids[peer].clone(), message)));
+                        result
+                            .sent
+                            .push(memo.intern_message((to, self.ids[peer].clone(), message)));
                     }
                 }
                 Output::Fetch { value, .. } => local.machine.handle(Event::Fetched(value), now, rng),
@@ -209,8 +259,14 @@ impl Space {
             return Arc::clone(result);
         }
         let mut local = (*memo.locals[before as usize]).clone();
-        let mut result =
-            StepResult { after: 0, sent: vec![], led: vec![], committed: vec![], fault: None, elected_with: None };
+        let mut result = StepResult {
+            after: 0,
+            sent: vec![],
+            led: vec![],
+            committed: vec![],
+            fault: None,
+            elected_with: None,
+        };
         let mut rng = self.rng(peer, local.restarts);
         let event = match step {
             PeerStep::Receive(message) => {
@@ -246,7 +302,14 @@ impl Space {
                 None
             }
             PeerStep::Propose(number) => {
-                let on = local.machine.ballots.latest.accepted.as_ref().map(|entry| entry.revision).unwrap_or_default();
+                let on = local
+                    .machine
+                    .ballots
+                    .latest
+                    .accepted
+                    .as_ref()
+                    .map(|entry| entry.revision)
+                    .unwrap_or_default();
                 let value = ValueHash::new([u8::try_from(peer).unwrap() * 16 + number + 1; 32]);
                 Some(Event::Propose { on, value })
             }
@@ -273,7 +336,13 @@ impl Space {
     ) {
         let mut events: Vec<Event> = Vec::new();
         // Links come first: a peer without links might found a cluster of its own.
-        events.extend(self.ids.iter().filter(|id| **id != self.ids[peer]).cloned().map(Event::Linked));
+        events.extend(
+            self.ids
+                .iter()
+                .filter(|id| **id != self.ids[peer])
+                .cloned()
+                .map(Event::Linked),
+        );
         let (_, _, named) = self.scenario.peers[peer];
         events.push(Event::FirstElectors(named.map(electors)));
         for event in events {
@@ -314,9 +383,16 @@ impl Space {
         }
         let memo = self.memo();
         let revision_of = |entry: u16| memo.entries[usize::from(entry - 1)].revision.get();
-        let newest = (1..REVISIONS_MAX).rev().find(|&at| state.committed[at] != 0).unwrap_or(0);
+        let newest = (1..REVISIONS_MAX)
+            .rev()
+            .find(|&at| state.committed[at] != 0)
+            .unwrap_or(0);
         // A late winner of an earlier term may lack entries that were committed in later terms. No peer follows it.
-        let newest_term = state.leaders.iter().rposition(|leader| *leader != 0).map_or(0, |at| at as u64 + 1);
+        let newest_term = state
+            .leaders
+            .iter()
+            .rposition(|leader| *leader != 0)
+            .map_or(0, |at| at as u64 + 1);
         if let Some(with) = result.elected_with
             && result.led.contains(&newest_term)
             && with.map_or(0, revision_of) < newest as u64
@@ -343,7 +419,9 @@ impl Space {
         } else {
             MinElectionTimeout::default()
         };
-        let Disk::Committed(ids) = disk else { return Ballot::lost(min_timeout) };
+        let Disk::Committed(ids) = disk else {
+            return Ballot::lost(min_timeout);
+        };
         let term = Term::ZERO.next().unwrap();
         let entry = EntryHeader {
             stamp: term,
@@ -403,8 +481,14 @@ impl Model for Space {
         };
         for (peer, (_, disk, _)) in self.scenario.peers.iter().enumerate() {
             let disk = self.initial_ballot(*disk);
-            let mut result =
-                StepResult { after: 0, sent: vec![], led: vec![], committed: vec![], fault: None, elected_with: None };
+            let mut result = StepResult {
+                after: 0,
+                sent: vec![],
+                led: vec![],
+                committed: vec![],
+                fault: None,
+                elected_with: None,
+            };
             let mut local = self.start_peer(peer, 0, &disk, None);
             let mut memo = self.memo();
             let mut rng = self.rng(peer, 0);
@@ -416,7 +500,10 @@ impl Model for Space {
             state.peers[peer] = memo.intern_local(local);
             drop(memo);
             for message in result.sent {
-                assert!(!matches!(self.memo().messages[usize::from(message)].2.content, Message::Status(_)));
+                assert!(!matches!(
+                    self.memo().messages[usize::from(message)].2.content,
+                    Message::Status(_)
+                ));
                 state.network[usize::from(message) / 64] |= 1 << (message % 64);
             }
         }
@@ -426,13 +513,19 @@ impl Model for Space {
                 self.apply_step(&mut state, leader, &PeerStep::Written);
             }
             self.deliver_all(&mut state);
-            assert!(matches!(self.local(&state, leader).machine.role, ElectionRole::Leader(_)), "{state:?}");
+            assert!(
+                matches!(self.local(&state, leader).machine.role, ElectionRole::Leader(_)),
+                "{state:?}"
+            );
             // All peers have received these messages, and they must not be delivered again.
             state.network = [0; MESSAGE_WORDS];
         }
         for &from in self.scenario.catch_up {
             for to in (0..self.ids.len()).filter(|to| *to != from) {
-                let request = self.local(&state, from).machine.message(Message::StatusRequest { run_id: 0 });
+                let request = self
+                    .local(&state, from)
+                    .machine
+                    .message(Message::StatusRequest { run_id: 0 });
                 let message = usize::from(self.memo().intern_message((to, self.ids[from].clone(), request)));
                 state.network[message / 64] |= 1 << (message % 64);
             }
@@ -555,9 +648,9 @@ impl Model for Space {
 fn has_no_lasting_effect(message: &ElectionMessage) -> bool {
     match &message.content {
         Message::VoteRequest { phase, .. } => *phase == VotePhase::PreVote,
-        Message::VoteResponse { result, campaign_term, .. } => {
-            *result == VoteResult::Forgotten || (*result == VoteResult::Refused && message.term <= *campaign_term)
-        }
+        Message::VoteResponse {
+            result, campaign_term, ..
+        } => *result == VoteResult::Forgotten || (*result == VoteResult::Refused && message.term <= *campaign_term),
         Message::Heartbeat { proposed, .. } => proposed.is_none(),
         // The sender has accepted nothing in this term, and knows no later one.
         Message::HeartbeatResponse { accepted, .. } => accepted.stamp == Term::ZERO || accepted.stamp < message.term,

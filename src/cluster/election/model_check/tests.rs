@@ -38,20 +38,34 @@ fn three_electors() -> Scenario {
 
 /// Returns the same scenario with `a` as the leader of term 2, known to all. `b` campaigns for term 3.
 fn with_leader() -> Scenario {
-    Scenario { led_by: Some(0), candidates: &[1], term_max: 3, ..three_electors() }
+    Scenario {
+        led_by: Some(0),
+        candidates: &[1],
+        term_max: 3,
+        ..three_electors()
+    }
 }
 
 /// Returns a scenario of three peers with empty disks, which name the same first electors.
 fn new_cluster() -> Scenario {
     let peer = |id| (id, Disk::Empty, Some("a,b,c"));
-    Scenario { peers: vec![peer("a"), peer("b"), peer("c")], term_max: 1, ..three_electors() }
+    Scenario {
+        peers: vec![peer("a"), peer("b"), peer("c")],
+        term_max: 1,
+        ..three_electors()
+    }
 }
 
 /// Returns a scenario in which two of three electors lost their disks, and their settings name only those two.
 fn second_founding() -> Scenario {
     let lost = |id| (id, Disk::Empty, Some("b,c"));
     let peers = vec![("a", Disk::Committed("a,b,c"), None), lost("b"), lost("c")];
-    Scenario { name: "beside a committed value", peers, candidates: &[1], ..three_electors() }
+    Scenario {
+        name: "beside a committed value",
+        peers,
+        candidates: &[1],
+        ..three_electors()
+    }
 }
 
 /// Returns a scenario with a clock: `a` is the leader, `c` does not hear from it and campaigns, and `b` restarts.
@@ -80,7 +94,10 @@ fn check(scenario: Scenario) -> impl Checker<Space> {
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let seconds = sys::now().duration_since(start).as_secs_f64();
     let (states, steps) = (checker.unique_state_count(), checker.state_count());
-    println!("{name}: {states} states, {steps} steps, at most {} deep, {seconds:.1} s", checker.max_depth());
+    println!(
+        "{name}: {states} states, {steps} steps, at most {} deep, {seconds:.1} s",
+        checker.max_depth()
+    );
     checker
 }
 
@@ -89,7 +106,11 @@ fn assert_holds(scenario: Scenario) -> impl Checker<Space> {
     let checker = check(scenario);
     for (property, path) in checker.discoveries() {
         let is_example = [ELECTED, ELECTED_AGAIN, COMMITTED, CHANGED, RECOVERED].contains(&property);
-        assert!(is_example, "violated: {property}\n{}", checker.model().trace(&path.into_actions()));
+        assert!(
+            is_example,
+            "violated: {property}\n{}",
+            checker.model().trace(&path.into_actions())
+        );
     }
     // Late events may be beyond the limit of states.
     if checker.state_count() < max_states() {
@@ -100,8 +121,13 @@ fn assert_holds(scenario: Scenario) -> impl Checker<Space> {
 
 /// Checks that the checker finds a violation of this property if a safety rule is disabled.
 fn assert_violated_without(rule: SafetyRule, scenario: Scenario, property: &'static str) {
-    let checker = check(Scenario { rules: SafetyRules::without(rule), ..scenario });
-    let path = checker.discovery(property).unwrap_or_else(|| panic!("the checker finds no violation without {rule:?}"));
+    let checker = check(Scenario {
+        rules: SafetyRules::without(rule),
+        ..scenario
+    });
+    let path = checker
+        .discovery(property)
+        .unwrap_or_else(|| panic!("the checker finds no violation without {rule:?}"));
     let actions = path.into_actions();
     println!("without {rule:?}, {} events violate: {property}", actions.len());
     println!("{}", checker.model().trace(&actions));
@@ -109,29 +135,53 @@ fn assert_violated_without(rule: SafetyRule, scenario: Scenario, property: &'sta
 
 #[test]
 fn all_messages_of_an_election_in_every_order() {
-    assert_holds(Scenario { name: "every word", omits_redundant: false, ..three_electors() });
+    assert_holds(Scenario {
+        name: "every word",
+        omits_redundant: false,
+        ..three_electors()
+    });
 }
 
 #[test]
 fn two_candidates_a_slow_disk_and_a_crash() {
-    assert_holds(Scenario { name: "a slow disk and a crash", slow_disk: true, crashes: 1, ..three_electors() });
+    assert_holds(Scenario {
+        name: "a slow disk and a crash",
+        slow_disk: true,
+        crashes: 1,
+        ..three_electors()
+    });
 }
 
 #[test]
 fn two_candidates_for_two_terms() {
-    assert_holds(Scenario { name: "two more terms", term_max: 3, ..three_electors() });
+    assert_holds(Scenario {
+        name: "two more terms",
+        term_max: 3,
+        ..three_electors()
+    });
 }
 
 #[test]
 fn two_writes_during_a_change_of_leader() {
-    assert_holds(Scenario { name: "two writes, two leaders", writes: 2, ..with_leader() });
+    assert_holds(Scenario {
+        name: "two writes, two leaders",
+        writes: 2,
+        ..with_leader()
+    });
 }
 
 #[test]
 fn committed_values_from_any_peer_during_a_change_of_leader() {
     for catch_up in [&[1][..], &[2]] {
-        let scenario = Scenario { name: "a peer catches up, two leaders", catch_up, ..with_leader() };
-        assert_holds(Scenario { writes: 1, ..scenario.clone() });
+        let scenario = Scenario {
+            name: "a peer catches up, two leaders",
+            catch_up,
+            ..with_leader()
+        };
+        assert_holds(Scenario {
+            writes: 1,
+            ..scenario.clone()
+        });
         let changes = vec![ElectorsChange::Remove("c".parse().unwrap())];
         assert_holds(Scenario { changes, ..scenario });
     }
@@ -150,22 +200,42 @@ fn a_write_and_a_crash_during_a_change_of_leader() {
 
 #[test]
 fn a_voter_that_loses_its_disk_between_two_candidates() {
-    assert_holds(Scenario { name: "a voter loses its disk", wipes: 1, wipe_peers: &[2], ..three_electors() });
+    assert_holds(Scenario {
+        name: "a voter loses its disk",
+        wipes: 1,
+        wipe_peers: &[2],
+        ..three_electors()
+    });
 }
 
 #[test]
 fn a_write_and_a_lost_disk_during_a_change_of_leader() {
     // The disk of the leader, which may then vote; of the candidate; and of the voter that both need.
     for (wipe_peers, writes) in [(&[0][..], 1), (&[1], 0), (&[2], 1)] {
-        assert_holds(Scenario { name: "a lost disk, two leaders", writes, wipes: 1, wipe_peers, ..with_leader() });
+        assert_holds(Scenario {
+            name: "a lost disk, two leaders",
+            writes,
+            wipes: 1,
+            wipe_peers,
+            ..with_leader()
+        });
     }
 }
 
 #[test]
 fn a_write_and_a_damaged_value_during_a_change_of_leader() {
     for (wipe_peers, writes) in [(&[0][..], 1), (&[1], 0), (&[2], 1)] {
-        let scenario = Scenario { name: "a damaged value, two leaders", damaged: true, ..with_leader() };
-        assert_holds(Scenario { writes, wipes: 1, wipe_peers, ..scenario });
+        let scenario = Scenario {
+            name: "a damaged value, two leaders",
+            damaged: true,
+            ..with_leader()
+        };
+        assert_holds(Scenario {
+            writes,
+            wipes: 1,
+            wipe_peers,
+            ..scenario
+        });
     }
 }
 
@@ -173,7 +243,12 @@ fn a_write_and_a_damaged_value_during_a_change_of_leader() {
 fn removing_an_elector_during_a_change_of_leader() {
     for gone in ["a", "c"] {
         let changes = vec![ElectorsChange::Remove(gone.parse().unwrap())];
-        assert_holds(Scenario { name: "an elector goes", candidates: &[1, 2], changes, ..with_leader() });
+        assert_holds(Scenario {
+            name: "an elector goes",
+            candidates: &[1, 2],
+            changes,
+            ..with_leader()
+        });
     }
 }
 
@@ -182,28 +257,54 @@ fn adding_an_elector_during_a_change_of_leader() {
     let peer = |id| (id, Disk::Committed("a,b,c"), None);
     let peers = ["a", "b", "c", "d"].map(peer).into();
     let changes = vec![ElectorsChange::Add("d".parse().unwrap())];
-    assert_holds(Scenario { name: "an elector comes", peers, changes, ..with_leader() });
+    assert_holds(Scenario {
+        name: "an elector comes",
+        peers,
+        changes,
+        ..with_leader()
+    });
 }
 
 #[test]
 fn removing_an_elector_while_another_loses_its_disk() {
     let changes = vec![ElectorsChange::Remove("c".parse().unwrap())];
-    let scenario = Scenario { name: "an elector goes, another loses its disk", changes, ..with_leader() };
-    assert_holds(Scenario { wipes: 1, wipe_peers: &[1], ..scenario });
+    let scenario = Scenario {
+        name: "an elector goes, another loses its disk",
+        changes,
+        ..with_leader()
+    };
+    assert_holds(Scenario {
+        wipes: 1,
+        wipe_peers: &[1],
+        ..scenario
+    });
 }
 
 /// If two electors lost their disks and wait for each other, the leader removes one, and then adds it again.
 #[test]
 fn removing_and_adding_an_elector_that_lost_its_disk() {
     let lost: PeerId = "e".parse().unwrap();
-    for (electors, change) in
-        [("a,b,c,d,e", ElectorsChange::Remove(lost.clone())), ("a,b,c,d", ElectorsChange::Add(lost.clone()))]
-    {
+    for (electors, change) in [
+        ("a,b,c,d,e", ElectorsChange::Remove(lost.clone())),
+        ("a,b,c,d", ElectorsChange::Add(lost.clone())),
+    ] {
         let whole = ["a", "b", "c"].map(|id| (id, Disk::Committed(electors), None));
-        let peers: Vec<_> = whole.into_iter().chain(["d", "e"].map(|id| (id, Disk::Empty, None))).collect();
+        let peers: Vec<_> = whole
+            .into_iter()
+            .chain(["d", "e"].map(|id| (id, Disk::Empty, None)))
+            .collect();
         for crash_peers in [&[0][..], &[1], &[3], &[4]] {
-            let scenario = Scenario { name: "a lost elector goes or returns", peers: peers.clone(), ..with_leader() };
-            let checker = assert_holds(Scenario { changes: vec![change.clone()], crashes: 1, crash_peers, ..scenario });
+            let scenario = Scenario {
+                name: "a lost elector goes or returns",
+                peers: peers.clone(),
+                ..with_leader()
+            };
+            let checker = assert_holds(Scenario {
+                changes: vec![change.clone()],
+                crashes: 1,
+                crash_peers,
+                ..scenario
+            });
             assert!(checker.discovery(CHANGED).is_some(), "{change:?}");
         }
     }
@@ -211,13 +312,24 @@ fn removing_and_adding_an_elector_that_lost_its_disk() {
 
 #[test]
 fn a_new_cluster_is_founded_once() {
-    assert_holds(Scenario { name: "a new cluster", ..new_cluster() });
+    assert_holds(Scenario {
+        name: "a new cluster",
+        ..new_cluster()
+    });
 }
 
 #[test]
 fn a_new_cluster_and_a_lost_disk() {
-    let scenario = Scenario { name: "a new cluster and a lost disk", candidates: &[0], ..new_cluster() };
-    assert_holds(Scenario { wipes: 1, wipe_peers: &[1], ..scenario });
+    let scenario = Scenario {
+        name: "a new cluster and a lost disk",
+        candidates: &[0],
+        ..new_cluster()
+    };
+    assert_holds(Scenario {
+        wipes: 1,
+        wipe_peers: &[1],
+        ..scenario
+    });
 }
 
 #[test]
@@ -232,32 +344,60 @@ fn only_one_leader_has_a_lease_and_only_with_a_quorum() {
 
 #[test]
 fn an_excused_pause_lengthens_no_lease() {
-    assert_holds(Scenario { name: "a leader is paused", pauses: 1, crashes: 0, steps: 5, ..with_clock() });
+    assert_holds(Scenario {
+        name: "a leader is paused",
+        pauses: 1,
+        crashes: 0,
+        steps: 5,
+        ..with_clock()
+    });
 }
 
 #[test]
 fn the_checker_detects_votes_that_are_not_on_disk() {
-    let scenario =
-        Scenario { name: "votes told too early", slow_disk: true, crashes: 1, crash_peers: &[2], ..three_electors() };
+    let scenario = Scenario {
+        name: "votes told too early",
+        slow_disk: true,
+        crashes: 1,
+        crash_peers: &[2],
+        ..three_electors()
+    };
     assert_violated_without(SafetyRule::VoteIsDurable, scenario, ONE_LEADER);
 }
 
 #[test]
 fn the_checker_detects_votes_after_a_lost_disk() {
-    let peers = ["a", "b", "c"].map(|id| (id, Disk::Committed("a,b,c"), Some("a,b,c"))).into();
-    let scenario = Scenario { name: "votes after a lost disk", wipes: 1, wipe_peers: &[2], peers, ..three_electors() };
+    let peers = ["a", "b", "c"]
+        .map(|id| (id, Disk::Committed("a,b,c"), Some("a,b,c")))
+        .into();
+    let scenario = Scenario {
+        name: "votes after a lost disk",
+        wipes: 1,
+        wipe_peers: &[2],
+        peers,
+        ..three_electors()
+    };
     assert_violated_without(SafetyRule::LostBallotIsSilent, scenario, ONE_LEADER);
 }
 
 #[test]
 fn the_checker_detects_a_recovery_without_all_peers() {
-    let scenario = Scenario { name: "recovery from some", writes: 1, wipes: 1, ..with_leader() };
+    let scenario = Scenario {
+        name: "recovery from some",
+        writes: 1,
+        wipes: 1,
+        ..with_leader()
+    };
     assert_violated_without(SafetyRule::RecoveryHearsAll, scenario, NEVER_LOST);
 }
 
 #[test]
 fn the_checker_detects_accepted_values_reported_as_committed() {
-    let scenario = Scenario { name: "accepted told as committed", writes: 2, ..with_leader() };
+    let scenario = Scenario {
+        name: "accepted told as committed",
+        writes: 2,
+        ..with_leader()
+    };
     assert_violated_without(SafetyRule::AcceptedMayBeLost, scenario, NEVER_LOST);
 }
 
@@ -265,7 +405,10 @@ fn the_checker_detects_accepted_values_reported_as_committed() {
 fn the_checker_detects_votes_right_after_a_start() {
     assert_violated_without(
         SafetyRule::SilenceAfterStart,
-        Scenario { name: "no silence after a start", ..with_clock() },
+        Scenario {
+            name: "no silence after a start",
+            ..with_clock()
+        },
         ONE_ACTS,
     );
 }

@@ -52,7 +52,9 @@ pub fn election_child(
 ) -> (mpsc::Sender<ElectionRequest>, ChildSpec) {
     if context.link.is_none() {
         // A peer without a cluster is the only elector.
-        context.state.update(|state| state.founders = Some(Electors::alone(context.own.id.clone())));
+        context
+            .state
+            .update(|state| state.founders = Some(Electors::alone(context.own.id.clone())));
     }
     let inbox = Inbox::default().with(messages, ElectorEvent::Message);
     let requests = inbox.add_queue(REQUESTS_MAX, ElectorEvent::Request);
@@ -117,8 +119,14 @@ type ElectorStep = Step<ElectorEvent>;
 
 impl Elector {
     fn other_founders_have_no_pools(&self, peers: &[PeerRow]) -> bool {
-        let is_empty = |id: &PeerId| peers.iter().any(|row| row.id == *id && row.setup.is_some_and(|of| !of.has_pools));
-        self.founders.as_ref().is_some_and(|founders| founders.others(&self.context.own.id).all(is_empty))
+        let is_empty = |id: &PeerId| {
+            peers
+                .iter()
+                .any(|row| row.id == *id && row.setup.is_some_and(|of| !of.has_pools))
+        };
+        self.founders
+            .as_ref()
+            .is_some_and(|founders| founders.others(&self.context.own.id).all(is_empty))
     }
 }
 
@@ -142,7 +150,10 @@ impl Part for Elector {
             );
         }
         let mut rng = Rng::new();
-        let settings = ElectionSettings { own: context.own.id.clone(), timing };
+        let settings = ElectionSettings {
+            own: context.own.id.clone(),
+            timing,
+        };
         let mut machine = Election::new(settings, stored.ballot, now(), &mut rng);
         // Without a cluster, it has nobody to whom it could break a promise.
         machine.never_votes = store.is_in_memory() && context.link.is_some();
@@ -228,13 +239,20 @@ impl Part for Elector {
         }
         // A step that is late shows a pause, so there is one long before each timeout.
         let next = self.catch_up_at.min(step.now + self.timing.step_interval_max());
-        self.steps_at = self.machine.next_deadline().map_or(next, |at| at.min(next)).max(step.now);
+        self.steps_at = self
+            .machine
+            .next_deadline()
+            .map_or(next, |at| at.min(next))
+            .max(step.now);
         Some(self.steps_at)
     }
 }
 
 fn now() -> ClockReading {
-    ClockReading { at: sys::now(), asleep: sys::suspended_time() }
+    ClockReading {
+        at: sys::now(),
+        asleep: sys::suspended_time(),
+    }
 }
 
 /// Sends a reply. If the receiver is gone, nothing needs it.
@@ -318,7 +336,13 @@ impl Elector {
         match ElectionMessage::decode(&received.bytes) {
             Ok(message) => {
                 self.log_heartbeat_if_rejected(&received.from, &message);
-                self.handle_event(Event::Received { from: received.from.clone(), message }, step);
+                self.handle_event(
+                    Event::Received {
+                        from: received.from.clone(),
+                        message,
+                    },
+                    step,
+                );
             }
             Err(error) => {
                 tracing::debug!(peer = %received.from, %error, "Cannot decode an election message from another peer");
@@ -352,13 +376,26 @@ impl Elector {
         let Some(link) = &self.context.link else { return };
         let links = link.known().peers;
         let is_known = |peer: &PeerId| links.iter().any(|link| link.id == *peer);
-        let forgotten: Vec<PeerId> = self.machine.linked.iter().filter(|peer| !is_known(peer)).cloned().collect();
+        let forgotten: Vec<PeerId> = self
+            .machine
+            .linked
+            .iter()
+            .filter(|peer| !is_known(peer))
+            .cloned()
+            .collect();
         for peer in forgotten {
             self.handle_event(Event::Unlinked(peer), step);
         }
         for link in links {
             let is_up = link.state == LinkState::Up;
-            self.handle_event(if is_up { Event::Linked(link.id) } else { Event::Unlinked(link.id) }, step);
+            self.handle_event(
+                if is_up {
+                    Event::Linked(link.id)
+                } else {
+                    Event::Unlinked(link.id)
+                },
+                step,
+            );
         }
     }
 
@@ -375,7 +412,11 @@ impl Elector {
     fn publish_status(&mut self) {
         let before = Arc::clone(&self.published);
         let leadership = self.machine.leadership();
-        let since = if leadership == before.leadership { before.since } else { sys::now() };
+        let since = if leadership == before.leadership {
+            before.since
+        } else {
+            sys::now()
+        };
         let strangers = self.machine.strangers();
         let status = ElectionStatus {
             leadership,
@@ -390,10 +431,16 @@ impl Elector {
             takes_changes: self.machine.accepts_changes(),
             disk_failing: self.disk_error.as_deref().map(Arc::from),
             damage: Arc::clone(&self.damage),
-            strangers: if strangers.iter().eq(before.strangers.iter().map(|(peer, cluster)| (peer, cluster))) {
+            strangers: if strangers
+                .iter()
+                .eq(before.strangers.iter().map(|(peer, cluster)| (peer, cluster)))
+            {
                 Arc::clone(&before.strangers)
             } else {
-                strangers.iter().map(|(peer, cluster)| (peer.clone(), *cluster)).collect()
+                strangers
+                    .iter()
+                    .map(|(peer, cluster)| (peer.clone(), *cluster))
+                    .collect()
             },
         };
         if status != *before {
@@ -402,7 +449,10 @@ impl Elector {
     }
 
     fn publish(&mut self, status: ElectionStatus) {
-        let report = ElectionReport { memory: status.memory, leader: status.leader(&self.context.own.id).cloned() };
+        let report = ElectionReport {
+            memory: status.memory,
+            leader: status.leader(&self.context.own.id).cloned(),
+        };
         self.published = Arc::new(status);
         self.context.state.update(|state| {
             state.election = Arc::clone(&self.published);
@@ -418,7 +468,12 @@ impl Drop for Elector {
         let before = Arc::clone(&self.published);
         if before.leadership != Leadership::Nobody {
             let (leadership, since) = (Leadership::Nobody, sys::now());
-            let status = ElectionStatus { leadership, since, takes_changes: false, ..(*before).clone() };
+            let status = ElectionStatus {
+                leadership,
+                since,
+                takes_changes: false,
+                ..(*before).clone()
+            };
             self.publish(status);
         }
     }

@@ -55,19 +55,32 @@ impl Elector {
                 // The ballot is written again and may still succeed, so neither result would be correct.
                 self.forgetting = None;
             }
-            ElectionTaskResult::Stored { reply, stored: Err(error), .. } => {
+            ElectionTaskResult::Stored {
+                reply,
+                stored: Err(error),
+                ..
+            } => {
                 self.record_disk_error(error.clone());
                 send_reply(reply, Err(ElectionRequestError::Disk(error)));
                 self.handle_event(Event::Resign, step);
             }
-            ElectionTaskResult::Stored { on, hash, reply, stored: Ok(pin) } => {
+            ElectionTaskResult::Stored {
+                on,
+                hash,
+                reply,
+                stored: Ok(pin),
+            } => {
                 self.clear_disk_error();
                 self.new_pins.push(pin);
                 let proposed = self.try_handle_event(Event::Propose { on, value: hash }, step);
                 send_reply(reply, proposed.map(|()| hash).map_err(ElectionRequestError::from));
                 self.clean_up_values(step);
             }
-            ElectionTaskResult::Fetched { value, fetched: Ok(pin), .. } => {
+            ElectionTaskResult::Fetched {
+                value,
+                fetched: Ok(pin),
+                ..
+            } => {
                 self.clear_disk_error();
                 self.new_pins.push(pin);
                 self.handle_event(Event::Fetched(value), step);
@@ -75,11 +88,19 @@ impl Elector {
             }
             // Another fetch has replaced this one.
             ElectionTaskResult::Fetched { number, .. } if number != self.fetch.number => {}
-            ElectionTaskResult::Fetched { value, fetched: Err(ValueFetchError::Elsewhere(error)), .. } => {
+            ElectionTaskResult::Fetched {
+                value,
+                fetched: Err(ValueFetchError::Elsewhere(error)),
+                ..
+            } => {
                 tracing::debug!(?value, error, "Cannot fetch a catalog from another peer; trying again");
                 self.handle_event(Event::FetchFailed(value), step);
             }
-            ElectionTaskResult::Fetched { value, fetched: Err(ValueFetchError::Disk(error)), .. } => {
+            ElectionTaskResult::Fetched {
+                value,
+                fetched: Err(ValueFetchError::Disk(error)),
+                ..
+            } => {
                 self.record_disk_error(error);
                 self.handle_event(Event::FetchUnwritten(value), step);
             }
@@ -96,7 +117,10 @@ impl Elector {
     pub(super) fn resign_if_disk_hangs(&mut self, step: &mut ElectorStep) {
         let now = step.now;
         let is_late = |began: &mut Instant| now.saturating_duration_since(*began) >= WRITE_TIME_MAX;
-        let (ballot, value) = (self.ballot_write_began.take_if(is_late), self.value_write_began.take_if(is_late));
+        let (ballot, value) = (
+            self.ballot_write_began.take_if(is_late),
+            self.value_write_began.take_if(is_late),
+        );
         if ballot.or(value).is_some() {
             self.record_disk_error(format!("a write has not ended after {} s", WRITE_TIME_MAX.as_secs()));
             self.handle_event(Event::Resign, step);

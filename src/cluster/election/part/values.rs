@@ -33,7 +33,11 @@ impl PeerCall for ValueRequest {
     }
 
     fn read_response(response: QueryResponse) -> Option<Self::Response> {
-        if let QueryResponse::Bytes(bytes) = response { Some(bytes) } else { None }
+        if let QueryResponse::Bytes(bytes) = response {
+            Some(bytes)
+        } else {
+            None
+        }
     }
 }
 
@@ -71,7 +75,9 @@ impl Elector {
                     return Err(elsewhere(&"the catalog that it sent has a wrong checksum"));
                 }
                 let written = spawn_blocking(move || store.write(value, &bytes)).await;
-                written.map_err(|error| elsewhere(&error))?.map_err(ValueFetchError::Disk)
+                written
+                    .map_err(|error| elsewhere(&error))?
+                    .map_err(ValueFetchError::Disk)
             };
             tokio::select! {
                 fetched = fetched => Some(ElectorEvent::Task(ElectionTaskResult::Fetched { number, value, fetched })),
@@ -110,7 +116,9 @@ impl Elector {
                 if let Some(link) = &self.context.link {
                     link.set_cluster_id(entry.cluster);
                 }
-                self.context.state.update(|state| state.committed = Some(CommittedValue { entry, value }));
+                self.context
+                    .state
+                    .update(|state| state.committed = Some(CommittedValue { entry, value }));
             }
             Err(error) => {
                 if !self.is_unreadable {

@@ -33,20 +33,46 @@ fn ballots_and_values_stay_compatible_with_released_versions() {
         committed: Some(entry(0x11, 0x44)),
         min_timeout: MinElectionTimeout::new(Duration::from_millis(300)).unwrap(),
     };
-    let founding = Ballot { vote: Vote::Open, accepted: None, committed: None, ..whole.clone() };
-    let forgotten = Ballot { vote: Vote::Forgotten, founding: None, ..whole.clone() };
-    let lost = Ballot { term: Term::new(0x33).unwrap(), ..Ballot::lost(MinElectionTimeout::default()) };
-    let ballots = [("whole", whole), ("founding", founding), ("forgotten_vote", forgotten), ("lost", lost)];
+    let founding = Ballot {
+        vote: Vote::Open,
+        accepted: None,
+        committed: None,
+        ..whole.clone()
+    };
+    let forgotten = Ballot {
+        vote: Vote::Forgotten,
+        founding: None,
+        ..whole.clone()
+    };
+    let lost = Ballot {
+        term: Term::new(0x33).unwrap(),
+        ..Ballot::lost(MinElectionTimeout::default())
+    };
+    let ballots = [
+        ("whole", whole),
+        ("founding", founding),
+        ("forgotten_vote", forgotten),
+        ("lost", lost),
+    ];
     let ballot = |(name, ballot)| Sample::bytes(format!("ballot/{name}"), ballot, Ballot::encode, Ballot::decode);
 
     let mut outcomes = WriteOutcomes::default();
     for (id, revision) in [("first", 0x11), ("second", 0x12)] {
-        let key = WriteKey { id: id.parse().unwrap(), fingerprint: WriteFingerprint::of(id.as_bytes()) };
+        let key = WriteKey {
+            id: id.parse().unwrap(),
+            fingerprint: WriteFingerprint::of(id.as_bytes()),
+        };
         outcomes.push(key, Revision::new(revision).unwrap());
     }
-    let value = ClusterValue { outcomes, body: br#"{"desired":{}}"#.to_vec() };
+    let value = ClusterValue {
+        outcomes,
+        body: br#"{"desired":{}}"#.to_vec(),
+    };
     let read = |bytes: &[u8]| ClusterValue::decode(bytes, ValueHash::of(bytes));
-    let samples: Vec<Sample> =
-        ballots.into_iter().map(ballot).chain([Sample::bytes("value", value, ClusterValue::encode, read)]).collect();
+    let samples: Vec<Sample> = ballots
+        .into_iter()
+        .map(ballot)
+        .chain([Sample::bytes("value", value, ClusterValue::encode, read)])
+        .collect();
     check(concat!(env!("CARGO_MANIFEST_DIR"), "/election/released"), &samples, &[]);
 }

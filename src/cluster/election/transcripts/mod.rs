@@ -20,11 +20,21 @@ fn ids(words: &[&str]) -> Vec<PeerId> {
 fn run_command(cluster: &mut TestCluster, line: &str) {
     let leader = cluster.leader();
     let words = line.split_whitespace();
-    let words: Vec<&str> = words.map(|word| if word == "leader" { leader.as_deref().unwrap() } else { word }).collect();
+    let words: Vec<&str> = words
+        .map(|word| {
+            if word == "leader" {
+                leader.as_deref().unwrap()
+            } else {
+                word
+            }
+        })
+        .collect();
     match *words.as_slice() {
         ["peers", ref peers @ .., "first", first] => {
             let named = Electors::new(first.split(',').map(id)).unwrap();
-            ids(peers).into_iter().for_each(|peer| cluster.add_peer(peer, Some(named.clone())));
+            ids(peers)
+                .into_iter()
+                .for_each(|peer| cluster.add_peer(peer, Some(named.clone())));
         }
         ["peers", ref peers @ ..] => ids(peers).into_iter().for_each(|peer| cluster.add_peer(peer, None)),
         ["start", ref peers @ ..] => ids(peers).iter().for_each(|peer| cluster.start_peer(peer)),
@@ -49,7 +59,9 @@ fn run_command(cluster: &mut TestCluster, line: &str) {
                 let first_line = cluster.log.len();
                 cluster.run(Duration::from_millis(1).min(end - cluster.clock));
                 let at = cluster.clock.as_millis();
-                cluster.log[first_line..].iter_mut().for_each(|line| *line = format!("{at:>5} ms  {line}"));
+                cluster.log[first_line..]
+                    .iter_mut()
+                    .for_each(|line| *line = format!("{at:>5} ms  {line}"));
             }
         }
         ["write", peer, value] => cluster.propose_value(&id(peer), value),
@@ -79,14 +91,40 @@ fn request_vote(cluster: &mut TestCluster, from: &str, to: &str, [term, stamp, r
     let peer = cluster.peers.get_mut(&id(to)).unwrap();
     let machine = peer.machine.as_mut().unwrap();
     let term = Term::new(number(term)).unwrap();
-    let newest =
-        EntryId { stamp: Term::new(number(stamp)).unwrap(), revision: Revision::new(number(revision)).unwrap() };
-    let content = Message::VoteRequest { run_id: 0, phase: VotePhase::Vote, campaign_term: term, newest };
-    let message = ElectionMessage { cluster: None, electors: None, term, content };
-    machine.handle(Event::Received { from: id(from), message }, now, &mut cluster.rng);
+    let newest = EntryId {
+        stamp: Term::new(number(stamp)).unwrap(),
+        revision: Revision::new(number(revision)).unwrap(),
+    };
+    let content = Message::VoteRequest {
+        run_id: 0,
+        phase: VotePhase::Vote,
+        campaign_term: term,
+        newest,
+    };
+    let message = ElectionMessage {
+        cluster: None,
+        electors: None,
+        term,
+        content,
+    };
+    machine.handle(
+        Event::Received {
+            from: id(from),
+            message,
+        },
+        now,
+        &mut cluster.rng,
+    );
     while let Some(output) = machine.poll_output() {
         let line = match output {
-            Output::Send { message: ElectionMessage { content: Message::VoteResponse { result, .. }, .. }, .. } => {
+            Output::Send {
+                message:
+                    ElectionMessage {
+                        content: Message::VoteResponse { result, .. },
+                        ..
+                    },
+                ..
+            } => {
                 format!("{to} answers {from}, who asks for its vote in term {term}: {result:?}")
             }
             other => format!("{to}: {other:?}"),
@@ -107,7 +145,10 @@ fn run_transcript(text: &str) -> String {
         if !lines.is_empty() {
             lines.into_iter().for_each(|line| run_command(&mut cluster, line));
             transcript.push_str("----\n");
-            cluster.log.drain(..).for_each(|line| writeln!(transcript, "{line}").unwrap());
+            cluster
+                .log
+                .drain(..)
+                .for_each(|line| writeln!(transcript, "{line}").unwrap());
         }
         transcript.push('\n');
     }
@@ -119,11 +160,17 @@ fn run_transcript(text: &str) -> String {
 #[test]
 fn transcripts_match_their_files() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("election/transcripts");
-    let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<_> = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "txt"));
     files.sort();
     assert!(files.len() > 5);
-    #[expect(clippy::disallowed_methods, reason = "the environment tells the test to update the files")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the environment tells the test to update the files"
+    )]
     let is_update = std::env::var("ELECTION_TRANSCRIPTS").is_ok_and(|word| word == "write");
     for file in files {
         let expected = std::fs::read_to_string(&file).unwrap();

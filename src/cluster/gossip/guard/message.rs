@@ -80,7 +80,9 @@ pub(super) enum OperationKind<'a> {
 impl<'a> MessageParser<'a> {
     pub(super) fn parse_kind(&mut self) -> Result<Kind, GossipMessageError> {
         if self.parse_array::<3>()? != MAGIC_AND_VERSION {
-            return Err(GossipMessageError::Malformed("it does not have the format of chitchat 0.11"));
+            return Err(GossipMessageError::Malformed(
+                "it does not have the format of chitchat 0.11",
+            ));
         }
         match self.parse_byte()? {
             0 => Ok(Kind::Syn),
@@ -100,7 +102,11 @@ impl<'a> MessageParser<'a> {
             let id = self.parse_id()?;
             let heartbeat = u64::from_le_bytes(self.parse_array()?);
             self.take_bytes(16)?;
-            lines.push(DigestEntry { bytes: self.parsed_since(start), id, heartbeat });
+            lines.push(DigestEntry {
+                bytes: self.parsed_since(start),
+                id,
+                heartbeat,
+            });
         }
         Ok(lines)
     }
@@ -171,9 +177,16 @@ impl<'a> MessageParser<'a> {
                     }
                     OperationKind::LastVersion
                 }
-                _ => return Err(GossipMessageError::Malformed("one of its operations has an unknown type")),
+                _ => {
+                    return Err(GossipMessageError::Malformed(
+                        "one of its operations has an unknown type",
+                    ));
+                }
             };
-            operations.push(DeltaOperation { bytes: self.parsed_since(start), kind });
+            operations.push(DeltaOperation {
+                bytes: self.parsed_since(start),
+                kind,
+            });
         }
         Ok(operations)
     }
@@ -191,10 +204,18 @@ impl<'a> MessageParser<'a> {
         let ip: IpAddr = match self.parse_byte()? {
             4 => Ipv4Addr::from(self.parse_array::<4>()?).into(),
             6 => Ipv6Addr::from(self.parse_array::<16>()?).into(),
-            _ => return Err(GossipMessageError::Malformed("one of its addresses has an unknown type")),
+            _ => {
+                return Err(GossipMessageError::Malformed(
+                    "one of its addresses has an unknown type",
+                ));
+            }
         };
         let address = SocketAddr::new(ip, self.parse_u16()?);
-        Ok(IncarnationId { bytes: self.parsed_since(start), name, address })
+        Ok(IncarnationId {
+            bytes: self.parsed_since(start),
+            name,
+            address,
+        })
     }
 
     fn parse_byte(&mut self) -> Result<u8, GossipMessageError> {

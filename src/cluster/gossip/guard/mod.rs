@@ -150,7 +150,10 @@ impl MessageFilter {
 
     /// Returns the number of ids whose heartbeat increased within this time.
     pub(super) fn count_living(&self, now: Instant, within: Duration) -> usize {
-        self.ids.values().filter(|accepted| now.saturating_duration_since(accepted.risen) < within).count()
+        self.ids
+            .values()
+            .filter(|accepted| now.saturating_duration_since(accepted.risen) < within)
+            .count()
     }
 
     fn filter_message(
@@ -181,14 +184,23 @@ impl MessageFilter {
         }
         // Check everything before recording any of it.
         let ids = lines.iter().flatten().map(|line| line.id);
-        let named = operations.iter().flatten().filter_map(|operation| match operation.kind {
-            OperationKind::Node(id) => Some(id),
-            OperationKind::Value { .. } | OperationKind::LastVersion => None,
-        });
+        let named = operations
+            .iter()
+            .flatten()
+            .filter_map(|operation| match operation.kind {
+                OperationKind::Node(id) => Some(id),
+                OperationKind::Value { .. } | OperationKind::LastVersion => None,
+            });
         ids.chain(named).try_for_each(|id| self.check_id(&id))?;
-        operations.iter().flatten().try_for_each(|operation| check_value(&operation.kind))?;
+        operations
+            .iter()
+            .flatten()
+            .try_for_each(|operation| check_value(&operation.kind))?;
 
-        let mut admitted = FilteredMessage { bytes: Vec::with_capacity(message.len()), left_out: 0 };
+        let mut admitted = FilteredMessage {
+            bytes: Vec::with_capacity(message.len()),
+            left_out: 0,
+        };
         admitted.bytes.extend_from_slice(&message[..HEAD_BYTES]);
         if let Some(lines) = lines {
             self.admit_digest(from, &lines, &mut admitted, now);
@@ -207,7 +219,9 @@ impl MessageFilter {
             return Ok(());
         }
         id.name.parse::<PeerId>().map_err(|_| GossipMessageError::Name)?;
-        AdvertisedAddress::new(id.address).map(drop).ok_or(GossipMessageError::Address(id.address))
+        AdvertisedAddress::new(id.address)
+            .map(drop)
+            .ok_or(GossipMessageError::Address(id.address))
     }
 
     fn admit_digest(
@@ -246,7 +260,12 @@ impl MessageFilter {
                 return false;
             }
         }
-        let accepted = AcceptedId { name: Box::from(id.name), heartbeat, risen: now, keys: BTreeMap::new() };
+        let accepted = AcceptedId {
+            name: Box::from(id.name),
+            heartbeat,
+            risen: now,
+            keys: BTreeMap::new(),
+        };
         self.ids.insert(Box::from(id.bytes), accepted);
         true
     }
@@ -259,7 +278,9 @@ impl MessageFilter {
                 // chitchat accepts values only for peers that a digest named, but values of this peer from any sender.
                 current_id = self.ids.get_mut(id.bytes);
             }
-            let Some(accepted) = current_id.as_deref_mut() else { continue };
+            let Some(accepted) = current_id.as_deref_mut() else {
+                continue;
+            };
             let has_room = match *kind {
                 OperationKind::Node(_) | OperationKind::LastVersion => true,
                 OperationKind::Value { key, value } => {
@@ -274,7 +295,9 @@ impl MessageFilter {
         }
         for block in plain.chunks(BLOCK_BYTES_MAX) {
             admitted.bytes.push(BLOCK_PLAIN);
-            admitted.bytes.extend_from_slice(&u16::try_from(block.len()).unwrap_or(u16::MAX).to_le_bytes());
+            admitted
+                .bytes
+                .extend_from_slice(&u16::try_from(block.len()).unwrap_or(u16::MAX).to_le_bytes());
             admitted.bytes.extend_from_slice(block);
         }
         admitted.bytes.push(BLOCKS_END);
@@ -289,7 +312,11 @@ impl MessageFilter {
         self.ids.retain(|_, accepted| {
             let stays = now.saturating_duration_since(accepted.risen) < remembered;
             if !stays {
-                *held_bytes -= accepted.keys.iter().map(|(key, longest)| key.len() + longest).sum::<usize>();
+                *held_bytes -= accepted
+                    .keys
+                    .iter()
+                    .map(|(key, longest)| key.len() + longest)
+                    .sum::<usize>();
             }
             stays
         });
@@ -319,9 +346,15 @@ impl AcceptedId {
 }
 
 fn check_value(operation: &OperationKind<'_>) -> Result<(), GossipMessageError> {
-    let OperationKind::Value { key, value } = operation else { return Ok(()) };
+    let OperationKind::Value { key, value } = operation else {
+        return Ok(());
+    };
     if !key.is_ascii() || key.is_empty() || key.len() > GOSSIP_KEY_BYTES_MAX {
         return Err(GossipMessageError::Key);
     }
-    if value.len() > GOSSIP_VALUE_BYTES_MAX { Err(GossipMessageError::Value(value.len())) } else { Ok(()) }
+    if value.len() > GOSSIP_VALUE_BYTES_MAX {
+        Err(GossipMessageError::Value(value.len()))
+    } else {
+        Ok(())
+    }
 }

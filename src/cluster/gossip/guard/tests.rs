@@ -29,7 +29,8 @@ impl TestMessage {
     }
 
     fn text(self, text: &str) -> Self {
-        self.raw(&u16::try_from(text.len()).unwrap().to_le_bytes()).raw(text.as_bytes())
+        self.raw(&u16::try_from(text.len()).unwrap().to_le_bytes())
+            .raw(text.as_bytes())
     }
 
     fn number(self, number: u64) -> Self {
@@ -43,7 +44,9 @@ impl TestMessage {
     fn digest<'a>(self, ids: impl IntoIterator<Item = (&'a ChitchatId, u64)>) -> Self {
         let lines: Vec<_> = ids.into_iter().collect();
         let head = self.raw(&u16::try_from(lines.len()).unwrap().to_le_bytes());
-        lines.into_iter().fold(head, |bytes, (id, heartbeat)| bytes.id(id).number(heartbeat).number(0).number(9))
+        lines.into_iter().fold(head, |bytes, (id, heartbeat)| {
+            bytes.id(id).number(heartbeat).number(0).number(9)
+        })
     }
 
     fn node(self, id: &ChitchatId) -> Self {
@@ -62,7 +65,10 @@ impl TestMessage {
     fn delta(self, operations: &Self) -> Self {
         let blocks = operations.0.chunks(60_000).fold(self, |bytes, block| {
             let packed = zstd::bulk::compress(block, 0).unwrap();
-            bytes.raw(&[1]).raw(&u16::try_from(packed.len()).unwrap().to_le_bytes()).raw(&packed)
+            bytes
+                .raw(&[1])
+                .raw(&u16::try_from(packed.len()).unwrap().to_le_bytes())
+                .raw(&packed)
         });
         blocks.raw(&[0])
     }
@@ -84,7 +90,10 @@ struct TestFilter {
 impl TestFilter {
     fn new() -> Self {
         let start = sys::now();
-        Self { guard: MessageFilter::new("evenkeel", &own(), REMEMBERED, start).unwrap(), start }
+        Self {
+            guard: MessageFilter::new("evenkeel", &own(), REMEMBERED, start).unwrap(),
+            start,
+        }
     }
 
     fn filter_at(
@@ -137,7 +146,10 @@ fn keys_that_would_crash_chitchat_are_rejected() {
             "{key:?}"
         );
     }
-    assert_eq!(filter.count_left_out(&TestMessage::default().node(&p1).value("region", "eu", 1)), Ok(0));
+    assert_eq!(
+        filter.count_left_out(&TestMessage::default().node(&p1).value("region", "eu", 1)),
+        Ok(0)
+    );
 }
 
 #[test]
@@ -147,7 +159,10 @@ fn values_that_are_too_long_are_rejected() {
     let value = |length: usize| TestMessage::default().node(&p1).value("page.1", &"v".repeat(length), 1);
     assert_eq!(filter.count_left_out(&value(GOSSIP_VALUE_BYTES_MAX)), Ok(0));
     let long = GOSSIP_VALUE_BYTES_MAX + 1;
-    assert_eq!(filter.count_left_out(&value(long)), Err(GossipMessageError::Value(long)));
+    assert_eq!(
+        filter.count_left_out(&value(long)),
+        Err(GossipMessageError::Value(long))
+    );
 }
 
 #[test]
@@ -164,7 +179,10 @@ fn decreasing_versions_are_rejected() {
         TestMessage::default().value("a", "x", 1),
         TestMessage::default().last_version(1),
     ] {
-        assert!(matches!(filter.count_left_out(&bad), Err(GossipMessageError::Malformed(_))));
+        assert!(matches!(
+            filter.count_left_out(&bad),
+            Err(GossipMessageError::Malformed(_))
+        ));
     }
     assert_eq!(filter.count_left_out(&node().last_version(5)), Ok(0));
     assert_eq!(filter.count_left_out(&node()), Ok(0));
@@ -175,32 +193,63 @@ fn invalid_peer_names_and_addresses_are_rejected() {
     let mut filter = TestFilter::new();
     let named = |name: &str| ChitchatId::new(name, 1, address(1));
     let at = |address: &str| ChitchatId::new("p1", 1, address.parse().unwrap());
-    for id in [named(""), named("P1"), named("p 1"), named(&"p".repeat(64)), named("pé")] {
-        assert_eq!(filter.filter(&TestMessage::syn([(&id, 1)])).unwrap_err(), GossipMessageError::Name);
-        assert_eq!(filter.count_left_out(&TestMessage::default().node(&id)), Err(GossipMessageError::Name));
+    for id in [
+        named(""),
+        named("P1"),
+        named("p 1"),
+        named(&"p".repeat(64)),
+        named("pé"),
+    ] {
+        assert_eq!(
+            filter.filter(&TestMessage::syn([(&id, 1)])).unwrap_err(),
+            GossipMessageError::Name
+        );
+        assert_eq!(
+            filter.count_left_out(&TestMessage::default().node(&id)),
+            Err(GossipMessageError::Name)
+        );
     }
-    for id in [at("0.0.0.0:1"), at("10.0.0.1:0"), at("224.0.0.1:7940"), at("[::]:7940"), at("[ff02::1]:7940")] {
+    for id in [
+        at("0.0.0.0:1"),
+        at("10.0.0.1:0"),
+        at("224.0.0.1:7940"),
+        at("[::]:7940"),
+        at("[ff02::1]:7940"),
+    ] {
         let refused = GossipMessageError::Address(id.gossip_advertise_addr);
         assert_eq!(filter.filter(&TestMessage::syn([(&id, 1)])).unwrap_err(), refused);
         assert_eq!(filter.count_left_out(&TestMessage::default().node(&id)), Err(refused));
     }
-    assert_eq!(filter.filter(&TestMessage::syn([(&at("[fd00::1]:7940"), 1)])).unwrap().left_out, 0);
+    assert_eq!(
+        filter
+            .filter(&TestMessage::syn([(&at("[fd00::1]:7940"), 1)]))
+            .unwrap()
+            .left_out,
+        0
+    );
 }
 
 #[test]
 fn messages_of_another_cluster_are_rejected() {
     let mut filter = TestFilter::new();
     assert_eq!(
-        filter.filter(&TestMessage::message(0).digest([]).text("other")).unwrap_err(),
+        filter
+            .filter(&TestMessage::message(0).digest([]).text("other"))
+            .unwrap_err(),
         GossipMessageError::Cluster
     );
-    assert_eq!(filter.filter(&TestMessage::message(3)).unwrap_err(), GossipMessageError::Cluster);
+    assert_eq!(
+        filter.filter(&TestMessage::message(3)).unwrap_err(),
+        GossipMessageError::Cluster
+    );
 }
 
 #[test]
 fn malformed_messages_are_unreadable() {
     let mut filter = TestFilter::new();
-    let whole = TestMessage::message(1).digest([(&peer("p1"), 1)]).delta(&TestMessage::default().node(&peer("p1")));
+    let whole = TestMessage::message(1)
+        .digest([(&peer("p1"), 1)])
+        .delta(&TestMessage::default().node(&peer("p1")));
     assert_eq!(filter.filter(&whole).unwrap().left_out, 0);
     for length in 0..whole.0.len() {
         let refused = filter.filter(&TestMessage(whole.0[..length].to_vec())).unwrap_err();
@@ -214,7 +263,15 @@ fn malformed_messages_are_unreadable() {
         TestMessage::message(2).raw(&[3, 0, 0, 0]),
         TestMessage::message(2).raw(&[1, 4, 0]).raw(b"none").raw(&[0]),
         TestMessage::ack(&TestMessage::default().raw(&[3])),
-        TestMessage::ack(&TestMessage::default().node(&peer("p1")).raw(&[1]).text("a").text("x").number(1).raw(&[3])),
+        TestMessage::ack(
+            &TestMessage::default()
+                .node(&peer("p1"))
+                .raw(&[1])
+                .text("a")
+                .text("x")
+                .number(1)
+                .raw(&[3]),
+        ),
     ] {
         assert!(filter.filter(&bad).unwrap_err().is_unreadable());
     }
@@ -224,15 +281,22 @@ fn malformed_messages_are_unreadable() {
 fn a_decompression_bomb_is_rejected_and_uses_little_memory() {
     let mut filter = TestFilter::new();
     let block = zstd::bulk::compress(&vec![b'x'; 65_000], 0).unwrap();
-    let block_message =
-        TestMessage::default().raw(&[1]).raw(&u16::try_from(block.len()).unwrap().to_le_bytes()).raw(&block);
-    let bomb = TestMessage::message(2).raw(&block_message.0.repeat(70_000 / block_message.0.len())).raw(&[0]);
+    let block_message = TestMessage::default()
+        .raw(&[1])
+        .raw(&u16::try_from(block.len()).unwrap().to_le_bytes())
+        .raw(&block);
+    let bomb = TestMessage::message(2)
+        .raw(&block_message.0.repeat(70_000 / block_message.0.len()))
+        .raw(&[0]);
     assert!(bomb.0.len() <= 70_004);
     assert_eq!(filter.filter(&bomb).unwrap_err(), GossipMessageError::Unpacked);
     assert!(filter.guard.unpacked.capacity() <= 2 * BLOCK_BYTES_MAX);
     // This single block decompresses to more than a block may hold.
     let large = zstd::bulk::compress(&vec![0; 70_000], 0).unwrap();
-    let large = TestMessage::message(2).raw(&[1]).raw(&u16::try_from(large.len()).unwrap().to_le_bytes()).raw(&large);
+    let large = TestMessage::message(2)
+        .raw(&[1])
+        .raw(&u16::try_from(large.len()).unwrap().to_le_bytes())
+        .raw(&large);
     assert!(filter.filter(&large.raw(&[0])).unwrap_err().is_unreadable());
 }
 
@@ -243,16 +307,26 @@ fn invented_ids_are_limited_and_do_not_displace_real_peers() {
     filter.filter(&TestMessage::syn([(&existing, 1)])).unwrap();
     let mut left_out = 0;
     for batch in 0..10 {
-        let ids: Vec<ChitchatId> = (0..300).map(|number| peer(&format!("ghost-{batch}-{number}"))).collect();
-        left_out += filter.filter(&TestMessage::syn(ids.iter().map(|id| (id, 1)))).unwrap().left_out;
+        let ids: Vec<ChitchatId> = (0..300)
+            .map(|number| peer(&format!("ghost-{batch}-{number}")))
+            .collect();
+        left_out += filter
+            .filter(&TestMessage::syn(ids.iter().map(|id| (id, 1))))
+            .unwrap()
+            .left_out;
     }
     assert_eq!(filter.guard.ids.len(), INDIRECT_IDS_MAX);
     assert_eq!(left_out, 3_000 + 1 - INDIRECT_IDS_MAX as u64);
 
     // Known peers pass, and new ones do if they are the sender, even in a message with invented ids.
     let (new, ghost) = (peer("new"), peer("ghost"));
-    let filtered =
-        filter.filter_at(0, "new", &TestMessage::syn([(&existing, 2), (&new, 1), (&ghost, 1), (&own(), 1)])).unwrap();
+    let filtered = filter
+        .filter_at(
+            0,
+            "new",
+            &TestMessage::syn([(&existing, 2), (&new, 1), (&ghost, 1), (&own(), 1)]),
+        )
+        .unwrap();
     assert_eq!(filtered.left_out, 1);
     let text = debug_text(&filtered);
     assert!(
@@ -261,12 +335,19 @@ fn invented_ids_are_limited_and_do_not_displace_real_peers() {
     );
 
     // A sender that invents incarnations of itself gets only a few.
-    let starts: Vec<ChitchatId> = (0..100).map(|start| ChitchatId::new("liar", start, address(1))).collect();
-    let left_out = filter.filter_at(0, "liar", &TestMessage::syn(starts.iter().map(|id| (id, 1)))).unwrap().left_out;
+    let starts: Vec<ChitchatId> = (0..100)
+        .map(|start| ChitchatId::new("liar", start, address(1)))
+        .collect();
+    let left_out = filter
+        .filter_at(0, "liar", &TestMessage::syn(starts.iter().map(|id| (id, 1))))
+        .unwrap()
+        .left_out;
     assert_eq!(left_out, 100 - STARTS_MAX as u64);
 
     // Silent ids are forgotten, and those with a rising heartbeat are not.
-    filter.filter_at(100, "p1", &TestMessage::syn([(&existing, 3)])).unwrap();
+    filter
+        .filter_at(100, "p1", &TestMessage::syn([(&existing, 3)]))
+        .unwrap();
     filter.filter_at(150, "p1", &TestMessage::syn([(&ghost, 1)])).unwrap();
     assert_eq!(filter.guard.ids.len(), 2);
 }
@@ -277,12 +358,19 @@ fn keys_and_bytes_of_peers_are_limited_and_the_rest_is_accepted() {
     let (p1, p2) = (peer("p1"), peer("p2"));
     filter.filter(&TestMessage::syn([(&p1, 1), (&p2, 1)])).unwrap();
     let keys = GOSSIP_KEYS_PER_PEER_MAX as u64 + 44;
-    let many = (1..=keys).fold(TestMessage::default().node(&p1), |bytes, at| bytes.value(&format!("k{at}"), "x", at));
-    assert_eq!(filter.count_left_out(&many.clone().node(&p2).value("region", "eu", 1)), Ok(44));
+    let many = (1..=keys).fold(TestMessage::default().node(&p1), |bytes, at| {
+        bytes.value(&format!("k{at}"), "x", at)
+    });
+    assert_eq!(
+        filter.count_left_out(&many.clone().node(&p2).value("region", "eu", 1)),
+        Ok(44)
+    );
     assert_eq!(filter.count_left_out(&many), Ok(44), "values of known keys may change");
 
     let long = "v".repeat(GOSSIP_VALUE_BYTES_MAX);
-    let ids: Vec<ChitchatId> = (0..INDIRECT_IDS_MAX - 2).map(|number| peer(&format!("ghost-{number}"))).collect();
+    let ids: Vec<ChitchatId> = (0..INDIRECT_IDS_MAX - 2)
+        .map(|number| peer(&format!("ghost-{number}")))
+        .collect();
     filter.filter(&TestMessage::syn(ids.iter().map(|id| (id, 1)))).unwrap();
     let mut left_out = 0;
     for (id, half) in ids.iter().flat_map(|id| [(id, 0_u64), (id, 1)]) {
@@ -293,14 +381,21 @@ fn keys_and_bytes_of_peers_are_limited_and_the_rest_is_accepted() {
     }
     assert!(left_out > 0);
     let guard = &filter.guard;
-    let summed: usize = guard.ids.values().flat_map(|peer| &peer.keys).map(|(key, longest)| key.len() + longest).sum();
+    let summed: usize = guard
+        .ids
+        .values()
+        .flat_map(|peer| &peer.keys)
+        .map(|(key, longest)| key.len() + longest)
+        .sum();
     assert_eq!(summed, guard.held_bytes);
     assert!(
         (GOSSIP_HELD_BYTES_MAX - 10_000..=GOSSIP_HELD_BYTES_MAX).contains(&guard.held_bytes),
         "{}",
         guard.held_bytes
     );
-    filter.filter_at(REMEMBERED.as_secs(), "p1", &TestMessage::syn([])).unwrap();
+    filter
+        .filter_at(REMEMBERED.as_secs(), "p1", &TestMessage::syn([]))
+        .unwrap();
     assert_eq!(filter.guard.held_bytes, 0);
 }
 
@@ -318,8 +413,14 @@ fn values_of_this_peer_are_accepted_from_no_other_peer() {
         .last_version(3);
     let filtered = filter.filter(&TestMessage::ack(&about_both)).unwrap();
     let text = debug_text(&filtered);
-    assert!(text.contains("eu") && !text.contains("mars") && !text.contains("own"), "{text}");
-    assert_eq!(filtered.left_out, 0, "values of this peer are dropped without being counted");
+    assert!(
+        text.contains("eu") && !text.contains("mars") && !text.contains("own"),
+        "{text}"
+    );
+    assert_eq!(
+        filtered.left_out, 0,
+        "values of this peer are dropped without being counted"
+    );
 }
 
 /// The sender and the content of a message.
@@ -349,7 +450,11 @@ impl Transport for MemoryTransport {
             message_sizes: Arc::clone(&self.message_sizes),
         };
         let guard = MessageFilter::new("evenkeel", &self.own, REMEMBERED, sys::now())?;
-        Ok(Box::new(MemorySocket { transport, inbox, guard }))
+        Ok(Box::new(MemorySocket {
+            transport,
+            inbox,
+            guard,
+        }))
     }
 }
 
@@ -366,10 +471,16 @@ impl Socket for MemorySocket {
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         let (from, bytes) = self.inbox.recv().await.unwrap();
         let from_peer = from.node_id.parse().unwrap();
-        let filtered = self.guard.filter(&from_peer, from.gossip_advertise_addr, &bytes, sys::now()).unwrap();
+        let filtered = self
+            .guard
+            .filter(&from_peer, from.gossip_advertise_addr, &bytes, sys::now())
+            .unwrap();
         assert_eq!(filtered.left_out, 0);
         self.transport.message_sizes.lock().unwrap().push(bytes.len());
-        Ok((from.gossip_advertise_addr, ChitchatMessage::deserialize(&mut &filtered.bytes[..]).unwrap()))
+        Ok((
+            from.gossip_advertise_addr,
+            ChitchatMessage::deserialize(&mut &filtered.bytes[..]).unwrap(),
+        ))
     }
 }
 
@@ -410,7 +521,11 @@ async fn messages_of_real_peers_pass_unchanged() {
             catchup_callback: None,
             extra_liveness_predicate: None,
         };
-        peers.push(spawn_chitchat(config, vec![("region".to_owned(), "eu".to_owned())], &transport).await.unwrap());
+        peers.push(
+            spawn_chitchat(config, vec![("region".to_owned(), "eu".to_owned())], &transport)
+                .await
+                .unwrap(),
+        );
     }
     let mut rng = sys::Rng::from_seed(1);
     for peer in &peers {
@@ -433,12 +548,18 @@ async fn messages_of_real_peers_pass_unchanged() {
     }
     // Wait until the deleted keys are forgotten, too.
     wait_until(&peers, |chitchat| {
-        chitchat.node_states().values().all(|state| state.key_values_including_deleted().count() == 29)
+        chitchat
+            .node_states()
+            .values()
+            .all(|state| state.key_values_including_deleted().count() == 29)
     })
     .await;
     let message_sizes = message_sizes.lock().unwrap();
     let most = message_sizes.iter().max();
-    assert!(most.is_some_and(|bytes| *bytes > 50_000), "the messages must include full deltas: {most:?}");
+    assert!(
+        most.is_some_and(|bytes| *bytes > 50_000),
+        "the messages must include full deltas: {most:?}"
+    );
 }
 
 proptest! {

@@ -92,7 +92,9 @@ mod tests {
         let own = ChitchatId::new("own", 1, settings.advertise);
         let (sender, inbox) = mpsc::channel(1);
         let transport = FakeTransport(Arc::new(Mutex::new(inbox)));
-        let chitchat = spawn_chitchat(chitchat_config(&settings, own), Vec::new(), &transport).await.unwrap();
+        let chitchat = spawn_chitchat(chitchat_config(&settings, own), Vec::new(), &transport)
+            .await
+            .unwrap();
         let began = sys::now();
         for (heartbeat, ms) in (1..).zip(rises_ms) {
             tokio::time::sleep_until((began + Duration::from_millis(*ms)).into()).await;
@@ -119,7 +121,10 @@ mod tests {
             let long: Vec<u64> = (0..100).map(|beat| 50 * beat).chain([4_950 + silence_ms]).collect();
             longest = longest.max(time_alive_after(&long).await);
         }
-        assert!(longest >= Duration::from_millis(500), "the peer was never alive: {longest:?}");
+        assert!(
+            longest >= Duration::from_millis(500),
+            "the peer was never alive: {longest:?}"
+        );
         assert!(longest < Duration::from_millis(1_900), "{longest:?}");
     }
 

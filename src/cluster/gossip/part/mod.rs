@@ -63,8 +63,18 @@ pub struct GossipSetup {
 pub fn gossip_child(context: &PeerContext, setup: GossipSetup) -> ChildSpec {
     let membership = OtherPeerStates::new(context.own.id.clone(), setup.settings.timing.detection_time());
     let (reader, distances, unsent) = Default::default();
-    let memory = GossipMemory { membership, reader, distances, unsent };
-    ChildSpec::part::<Gossip>(context, (Arc::new(setup), Arc::new(Mutex::new(memory))), Inbox::default()).critical()
+    let memory = GossipMemory {
+        membership,
+        reader,
+        distances,
+        unsent,
+    };
+    ChildSpec::part::<Gossip>(
+        context,
+        (Arc::new(setup), Arc::new(Mutex::new(memory))),
+        Inbox::default(),
+    )
+    .critical()
 }
 
 /// The knowledge about other peers with which a restarted part continues.
@@ -137,11 +147,17 @@ impl Part for Gossip {
         let chitchat = chitchat.map_err(|error| error.to_string())?;
         let changed = Arc::new(Notify::new());
         let notify = Arc::clone(&changed);
-        let listener = chitchat.chitchat().lock().await.subscribe_event("", move |_| notify.notify_one());
+        let listener = chitchat
+            .chitchat()
+            .lock()
+            .await
+            .subscribe_event("", move |_| notify.notify_one());
         let mut memory = memory.lock_owned().await;
         let forgotten = memory.reader.reset();
         memory.unsent.extend(forgotten);
-        context.state.update(|state| (state.speeds, state.containers) = Default::default());
+        context
+            .state
+            .update(|state| (state.speeds, state.containers) = Default::default());
         Ok(Self {
             announcer: Announcer::new(settings.timing.interval, now),
             publisher,
@@ -196,14 +212,21 @@ impl Part for Gossip {
             self.tick(&step.state.peers, now);
             self.contact_all_if_transient(&step.state);
         }
-        let announced = self.announcer.announce(&step.state, &self.context.view, &mut self.publisher, now);
+        let announced = self
+            .announcer
+            .announce(&step.state, &self.context.view, &mut self.publisher, now);
         self.must_sync |= announced.has_changes;
         if announced.has_other_nodes {
             // Some reports of other peers were about nodes that the view did not have.
             self.memory.reader.mark_for_reread();
         }
         if self.must_sync && self.sync_not_before <= now {
-            self.sync_not_before = now + if step.state.peers.len() > PEERS_FEW { READ_PAUSE_MANY } else { READ_PAUSE };
+            self.sync_not_before = now
+                + if step.state.peers.len() > PEERS_FEW {
+                    READ_PAUSE_MANY
+                } else {
+                    READ_PAUSE
+                };
             self.must_sync = !self.sync_state(now);
         }
         if !self.must_sync && !std::mem::replace(&mut self.is_listening, true) {
@@ -214,7 +237,11 @@ impl Part for Gossip {
             });
         }
         let next = self.tick_at.min(self.announcer.next_due());
-        Some(if self.must_sync { next.min(self.sync_not_before) } else { next })
+        Some(if self.must_sync {
+            next.min(self.sync_not_before)
+        } else {
+            next
+        })
     }
 }
 
@@ -237,10 +264,17 @@ impl Gossip {
             self.memory.membership.record_late_timer(now);
         }
         self.tick_at = now + interval;
-        self.memory.membership.expect_timer_by(self.tick_at + interval * LATE_INTERVALS);
+        self.memory
+            .membership
+            .expect_timer_by(self.tick_at + interval * LATE_INTERVALS);
         self.is_list_due = true;
         let links = self.setup.link.known();
-        let GossipMemory { membership, reader, distances, unsent } = &mut *self.memory;
+        let GossipMemory {
+            membership,
+            reader,
+            distances,
+            unsent,
+        } = &mut *self.memory;
         let measured = measure_distances(&links.peers, distances);
         if measured != *distances && unsent.is_empty() {
             distances.clone_from(&measured);
@@ -261,7 +295,10 @@ impl Gossip {
         self.must_sync = true;
         let own = self.own.gossip_advertise_addr;
         let is_met = |address| {
-            address == own || peers.iter().any(|peer| peer.address == address && peer.state != PeerState::Dead)
+            address == own
+                || peers
+                    .iter()
+                    .any(|peer| peer.address == address && peer.state != PeerState::Dead)
         };
         for address in self.seeds.take_due_addresses(now, is_met) {
             // If the loop has ended, the event `Ended` follows.
@@ -277,7 +314,12 @@ impl Gossip {
         }
         let links = self.setup.link.known().peers;
         let is_due = |row: &&PeerRow| state.report.is_leaving || links.iter().all(|link| link.id != row.id);
-        for row in state.peers.iter().filter(|row| row.state != PeerState::Dead).filter(is_due) {
+        for row in state
+            .peers
+            .iter()
+            .filter(|row| row.state != PeerState::Dead)
+            .filter(is_due)
+        {
             let _ = self.chitchat.gossip(row.address);
         }
     }
@@ -298,7 +340,10 @@ fn measure_distances(links: &[PeerLink], known: &Distances) -> Distances {
     let mut measured: Distances = BTreeMap::new();
     for (region, rtt) in links.iter().filter_map(|link| Some((&link.region, link.min_rtt?))) {
         let distance = Duration::new(rtt.as_secs(), rtt.subsec_millis() * 1_000_000);
-        measured.entry(region.clone()).and_modify(|least| *least = distance.min(*least)).or_insert(distance);
+        measured
+            .entry(region.clone())
+            .and_modify(|least| *least = distance.min(*least))
+            .or_insert(distance);
     }
     for (region, distance) in links.iter().filter_map(|link| known.get_key_value(&link.region)) {
         measured.entry(region.clone()).or_insert(*distance);
@@ -310,10 +355,18 @@ impl Gossip {
     fn on_link_event(&mut self, event: &LinkEvent, now: Instant) {
         let (peer, linked) = match event {
             LinkEvent::Up { peer, .. } => (peer, LinkStatus::Up),
-            LinkEvent::Lost { peer, said_goodbye: true, .. } => (peer, LinkStatus::Closed),
+            LinkEvent::Lost {
+                peer,
+                said_goodbye: true,
+                ..
+            } => (peer, LinkStatus::Closed),
             LinkEvent::Lost { peer, .. } => (peer, LinkStatus::Lost),
             LinkEvent::RedialFailed { peer, .. } => (peer, LinkStatus::Failed),
-            LinkEvent::Refused { reason: RejectReason::OtherCluster, address, .. } => {
+            LinkEvent::Refused {
+                reason: RejectReason::OtherCluster,
+                address,
+                ..
+            } => {
                 self.memory.reader.ignore_peer_at(*address);
                 self.must_sync = true;
                 return;
@@ -351,7 +404,10 @@ pub(super) fn static_values(settings: &GossipSettings) -> Vec<(String, String)> 
     ];
     let texts = texts.into_iter().map(|(key, value)| (key, value.to_owned()));
     let public = public_addresses::to_key_value(&settings.public_addresses);
-    texts.chain(public).map(|(key, value)| (key.to_owned(), value)).collect()
+    texts
+        .chain(public)
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 #[cfg(test)]
@@ -370,7 +426,11 @@ mod tests {
             remote: None,
             incarnation: 1,
             software: String::new(),
-            state: if rtt_us.is_some() { LinkState::Up } else { LinkState::Lost },
+            state: if rtt_us.is_some() {
+                LinkState::Up
+            } else {
+                LinkState::Lost
+            },
             since: sys::now(),
             dropped: 0,
             rtt: None,
@@ -380,9 +440,16 @@ mod tests {
             datagrams_received: 0,
         };
         let distances = |list: &[(&str, u64)]| -> Distances {
-            list.iter().map(|(region, ms)| (region.parse().unwrap(), Duration::from_millis(*ms))).collect()
+            list.iter()
+                .map(|(region, ms)| (region.parse().unwrap(), Duration::from_millis(*ms)))
+                .collect()
         };
-        let links = [link("eu", Some(47_000)), link("eu", Some(41_700)), link("ap", None), link("sa", None)];
+        let links = [
+            link("eu", Some(47_000)),
+            link("eu", Some(41_700)),
+            link("ap", None),
+            link("sa", None),
+        ];
         let known = distances(&[("eu", 30), ("ap", 150), ("af", 90)]);
         assert_eq!(measure_distances(&links, &known), distances(&[("eu", 41), ("ap", 150)]));
     }

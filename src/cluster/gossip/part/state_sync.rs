@@ -22,27 +22,47 @@ impl Gossip {
     pub(super) fn sync_state(&mut self, now: Instant) -> bool {
         let chitchat = self.chitchat.chitchat();
         // The loop of chitchat runs on this thread, and does not wait while it has the lock.
-        let Ok(mut chitchat) = chitchat.try_lock() else { return false };
+        let Ok(mut chitchat) = chitchat.try_lock() else {
+            return false;
+        };
         // They include this peer.
         let live: BTreeSet<ChitchatId> = chitchat.live_nodes().cloned().collect();
         // A peer counts as living only after several heartbeats.
         let is_starting = now.saturating_duration_since(self.started_at) < STARTING_TIME;
-        let known = if is_starting { chitchat.node_states().len() } else { live.len() };
-        self.publisher.write_changes(chitchat.self_node_state(), known.saturating_sub(1), now);
+        let known = if is_starting {
+            chitchat.node_states().len()
+        } else {
+            live.len()
+        };
+        self.publisher
+            .write_changes(chitchat.self_node_state(), known.saturating_sub(1), now);
         if !self.send_to_view() {
             return false;
         }
-        let GossipMemory { reader, membership, unsent, .. } = &mut *self.memory;
-        let GossipUpdate { sightings, events, speeds, containers } =
-            reader.read(&self.own, chitchat.node_states(), &live, now);
+        let GossipMemory {
+            reader,
+            membership,
+            unsent,
+            ..
+        } = &mut *self.memory;
+        let GossipUpdate {
+            sightings,
+            events,
+            speeds,
+            containers,
+        } = reader.read(&self.own, chitchat.node_states(), &live, now);
         log_changes(&membership.update_sightings(sightings, now));
         membership.remove_peers(|of| reader.is_foreign(&of.id, of.incarnation) || reader.has_departed(&of.id));
         let mut deserted: BTreeSet<SocketAddr> = reader.departed_addresses().collect();
         let seeds = &self.setup.settings.seeds;
         deserted.retain(|at| !self.seeds.leads_to(*at) && !seeds.contains(&Seed::Address(*at)));
-        membership.peers().for_each(|peer| _ = deserted.remove(&peer.sighting.address));
+        membership
+            .peers()
+            .for_each(|peer| _ = deserted.remove(&peer.sighting.address));
         self.deserted.store(Arc::new(deserted));
-        self.setup.counts.set_ignored_totals(reader.unreadable_values_total(), membership.ignored_peers_total());
+        self.setup
+            .counts
+            .set_ignored_totals(reader.unreadable_values_total(), membership.ignored_peers_total());
         let forgotten = events.iter().filter_map(|event| match event {
             Event::Forgotten { observer } => Some(observer),
             _ => None,
@@ -54,8 +74,12 @@ impl Gossip {
                     results.forget(peer);
                     reports.forget(peer);
                 }
-                speeds.into_iter().for_each(|page| results.set_page(&page.observer, page.page, page.nodes));
-                containers.into_iter().for_each(|(peer, key, nodes)| reports.set_list(&peer, &key, nodes));
+                speeds
+                    .into_iter()
+                    .for_each(|page| results.set_page(&page.observer, page.page, page.nodes));
+                containers
+                    .into_iter()
+                    .for_each(|(peer, key, nodes)| reports.set_list(&peer, &key, nodes));
             });
         }
         unsent.extend(events);
@@ -138,10 +162,18 @@ impl Gossip {
 /// Returns this peer and all others that are not dead, have published their region and are not shutting down.
 fn living_members(own: Member, is_transient: bool, rows: &[PeerRow]) -> Members {
     let living = || rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
-    let transient = living().filter(|row| row.is_transient).map(|row| &row.id).chain(is_transient.then_some(&own.id));
+    let transient = living()
+        .filter(|row| row.is_transient)
+        .map(|row| &row.id)
+        .chain(is_transient.then_some(&own.id));
     // A peer of an earlier release counts on all others to check their share of the nodes.
     let has_earlier = living().any(|row| row.software.is_some() && row.setup.is_none());
     let transient = transient.filter(|_| !has_earlier).cloned().collect();
-    let others = living().filter_map(|row| Some(Member { id: row.id.clone(), region: row.region.clone()? }));
+    let others = living().filter_map(|row| {
+        Some(Member {
+            id: row.id.clone(),
+            region: row.region.clone()?,
+        })
+    });
     Members::new(own, others).with_transient(transient)
 }

@@ -36,23 +36,70 @@ fn key(first: u8) -> NodeKey {
 
 /// Returns nodes with every flag and every measurement that a page of observations can have.
 fn sample_observations() -> Vec<(NodeKey, NodeHealthReport)> {
-    let replica = |lag_ms| Some(ReplicationState { role: PostgresRole::Replica { lag_ms }, timeline: 0x0102_0304 });
-    let up = NodeHealthReport { vote: Some(Health::Up), ..NodeHealthReport::default() };
+    let replica = |lag_ms| {
+        Some(ReplicationState {
+            role: PostgresRole::Replica { lag_ms },
+            timeline: 0x0102_0304,
+        })
+    };
+    let up = NodeHealthReport {
+        vote: Some(Health::Up),
+        ..NodeHealthReport::default()
+    };
     let all = [
         up,
-        NodeHealthReport { vote: Some(Health::Degraded), reached_before: true, ..up },
-        NodeHealthReport { vote: Some(Health::Down), latency: Some(Duration::from_millis(12)), ..up },
-        NodeHealthReport { vote: None, ejected: true, ..up },
-        NodeHealthReport { usage: ResourceUsage { cpu_percent: Some(42.0), memory_mb: None }, ..up },
-        NodeHealthReport { usage: ResourceUsage { cpu_percent: None, memory_mb: Some(512.0) }, ..up },
-        NodeHealthReport { replication: Some(ReplicationState { role: PostgresRole::Primary, timeline: 7 }), ..up },
-        NodeHealthReport { replication: replica(None), ..up },
-        NodeHealthReport { replication: replica(Some(0)), ..up },
+        NodeHealthReport {
+            vote: Some(Health::Degraded),
+            reached_before: true,
+            ..up
+        },
+        NodeHealthReport {
+            vote: Some(Health::Down),
+            latency: Some(Duration::from_millis(12)),
+            ..up
+        },
+        NodeHealthReport {
+            vote: None,
+            ejected: true,
+            ..up
+        },
+        NodeHealthReport {
+            usage: ResourceUsage {
+                cpu_percent: Some(42.0),
+                memory_mb: None,
+            },
+            ..up
+        },
+        NodeHealthReport {
+            usage: ResourceUsage {
+                cpu_percent: None,
+                memory_mb: Some(512.0),
+            },
+            ..up
+        },
+        NodeHealthReport {
+            replication: Some(ReplicationState {
+                role: PostgresRole::Primary,
+                timeline: 7,
+            }),
+            ..up
+        },
+        NodeHealthReport {
+            replication: replica(None),
+            ..up
+        },
+        NodeHealthReport {
+            replication: replica(Some(0)),
+            ..up
+        },
         NodeHealthReport {
             vote: Some(Health::Up),
             reached_before: true,
             latency: Some(Duration::from_micros(370)),
-            usage: ResourceUsage { cpu_percent: Some(7.0), memory_mb: Some(80.0) },
+            usage: ResourceUsage {
+                cpu_percent: Some(7.0),
+                memory_mb: Some(80.0),
+            },
             replication: replica(Some(5_000)),
             ejected: true,
         },
@@ -81,12 +128,19 @@ fn sample_speeds() -> Vec<(NodeKey, NodeSpeed)> {
 
 fn sample_demand() -> RequestRates {
     let rate = |region: &str, rate| (region.parse().unwrap(), rate);
-    RequestRates { by_region: vec![rate("eu-west", 230.0), rate("us", 7.4)], guests: 40.5 }
+    RequestRates {
+        by_region: vec![rate("eu-west", 230.0), rate("us", 7.4)],
+        guests: 40.5,
+    }
 }
 
 fn sample_containers() -> ContainerReport {
     let nodes = |first| BTreeSet::from([key(first)]);
-    ContainerReport { gone: nodes(1), located: nodes(2), unchanged: nodes(3) }
+    ContainerReport {
+        gone: nodes(1),
+        located: nodes(2),
+        unchanged: nodes(3),
+    }
 }
 
 /// Returns all keys that a peer can publish about itself and about nodes.
@@ -103,18 +157,29 @@ fn sample_state() -> NodeState {
         timing: GossipTiming::from_preset(Preset::Lan),
     };
     let mut publisher = Publisher::default();
-    sample_observations().iter().for_each(|(node, received)| publisher.set_report(*node, Some(received)));
-    sample_speeds().into_iter().for_each(|(node, speed)| publisher.set_speed(node, Some(speed)));
+    sample_observations()
+        .iter()
+        .for_each(|(node, received)| publisher.set_report(*node, Some(received)));
+    sample_speeds()
+        .into_iter()
+        .for_each(|(node, speed)| publisher.set_speed(node, Some(speed)));
     (0..3).for_each(|_| publisher.record_checks_on_schedule());
     publisher.set_load(vec![(key(1), 100), (key(2), 3)]);
     publisher.set_demand(sample_demand());
     publisher.set_cluster_id(ClusterId([0xc1; 16]));
     publisher.set_containers(&sample_containers());
     let election = ElectionReport::parse("complete ams-1");
-    let report = OwnReport { election, is_restarting: true, is_leaving: true, ..OwnReport::default() };
+    let report = OwnReport {
+        election,
+        is_restarting: true,
+        is_leaving: true,
+        ..OwnReport::default()
+    };
     publisher.set_status(Some(Revision::new(42).unwrap()), &report);
     let mut state = NodeState::for_test();
-    static_values(&settings).into_iter().for_each(|(key, value)| state.set(key, value));
+    static_values(&settings)
+        .into_iter()
+        .for_each(|(key, value)| state.set(key, value));
     publisher.write_changes(&mut state, 2, sys::now());
     state
 }
@@ -149,14 +214,23 @@ fn sample<T: Debug + PartialEq + 'static>(
 
 /// Returns a sample of the words with which a peer of 0.2 describes itself.
 fn words_sample(name: &str, setup: PeerSetup) -> Sample {
-    let description = PeerDescription { level: CatalogLevel::V0_2, ..PeerDescription::new(setup) };
+    let description = PeerDescription {
+        level: CatalogLevel::V0_2,
+        ..PeerDescription::new(setup)
+    };
     let words = description.to_words();
-    Sample::text(name, Some(description), words, |text| Ok(PeerDescription::from_words(text)))
+    Sample::text(name, Some(description), words, |text| {
+        Ok(PeerDescription::from_words(text))
+    })
 }
 
 fn container_list(state: &NodeState, name: &'static str, nodes: BTreeSet<NodeKey>) -> Sample {
     sample(state, name, nodes, move |_, round| {
-        round.containers.iter().find(|(_, key, _)| key == name).map(|(_, _, nodes)| nodes.clone())
+        round
+            .containers
+            .iter()
+            .find(|(_, key, _)| key == name)
+            .map(|(_, _, nodes)| nodes.clone())
     })
 }
 
@@ -164,7 +238,10 @@ fn container_list(state: &NodeState, name: &'static str, nodes: BTreeSet<NodeKey
 fn sample_figures() -> Vec<(NodeKey, String)> {
     let figures = [(5, 0, 4_201, 0), (6, 0, 0, 51_201), (10, 370, 701, 8_001)];
     let text = |latency, cpu, memory| format!("Figures {{ latency_us: {latency}, cpu: {cpu}, memory: {memory} }}");
-    figures.into_iter().map(|(node, latency, cpu, memory)| (key(node), text(latency, cpu, memory))).collect()
+    figures
+        .into_iter()
+        .map(|(node, latency, cpu, memory)| (key(node), text(latency, cpu, memory)))
+        .collect()
 }
 
 fn read_figures(text: &str) -> Result<Vec<(NodeKey, String)>, String> {
@@ -172,7 +249,10 @@ fn read_figures(text: &str) -> Result<Vec<(NodeKey, String)>, String> {
     if !pages.read_page(0, text, 1) {
         return Err("other peers cannot read it".to_owned());
     }
-    Ok(pages.page_nodes(0).filter_map(|node| Some((node, format!("{:?}", pages.get(node)?.0)))).collect())
+    Ok(pages
+        .page_nodes(0)
+        .filter_map(|node| Some((node, format!("{:?}", pages.get(node)?.0))))
+        .collect())
 }
 
 fn find_event<T>(round: &GossipUpdate, pick: impl Fn(&Event) -> Option<T>) -> Option<T> {
@@ -185,11 +265,20 @@ fn is_near(received: &NodeHealthReport, expected: &NodeHealthReport) -> bool {
         (Some(one), Some(other)) => (one - other).abs() <= other * part,
         (one, other) => one == other,
     };
-    let lag = |received: &NodeHealthReport| received.replication.and_then(|state| state.role.lag_ms()).map(f64::from);
+    let lag = |received: &NodeHealthReport| {
+        received
+            .replication
+            .and_then(|state| state.role.lag_ms())
+            .map(f64::from)
+    };
     let role = |received: &NodeHealthReport| received.replication.map(|state| (state.role.name(), state.timeline));
     (received.vote, received.reached_before, received.ejected, role(received))
         == (expected.vote, expected.reached_before, expected.ejected, role(expected))
-        && near(received.latency.map(|at| at.as_secs_f64()), expected.latency.map(|at| at.as_secs_f64()), 0.04)
+        && near(
+            received.latency.map(|at| at.as_secs_f64()),
+            expected.latency.map(|at| at.as_secs_f64()),
+            0.04,
+        )
         && near(received.usage.cpu_percent, expected.usage.cpu_percent, 0.0)
         && near(received.usage.memory_mb, expected.usage.memory_mb, 0.04)
         && near(lag(received), lag(expected), 0.13)
@@ -197,7 +286,13 @@ fn is_near(received: &NodeHealthReport, expected: &NodeHealthReport) -> bool {
 
 /// Returns the numbers of active requests that were received.
 fn find_loads(round: &GossipUpdate) -> Option<Vec<(NodeKey, u32)>> {
-    find_event(round, |event| if let Event::Load { in_flight: loads, .. } = event { Some(loads.clone()) } else { None })
+    find_event(round, |event| {
+        if let Event::Load { in_flight: loads, .. } = event {
+            Some(loads.clone())
+        } else {
+            None
+        }
+    })
 }
 
 /// Returns samples of the keys by which pages identify nodes.
@@ -207,8 +302,14 @@ fn node_key_samples() -> [Sample; 4] {
     let node_keys = [
         ("node_key/of", NodeKey::of(&node, &address)),
         ("node_key/of_name", NodeKey::of_name(&node)),
-        ("node_key/standing", NodeKey::of_placement(&node, &address, Some(&server))),
-        ("node_key/standing_anywhere", NodeKey::of_placement(&node, &address, None)),
+        (
+            "node_key/standing",
+            NodeKey::of_placement(&node, &address, Some(&server)),
+        ),
+        (
+            "node_key/standing_anywhere",
+            NodeKey::of_placement(&node, &address, None),
+        ),
     ];
     node_keys.map(|(name, key)| Sample::computed(name, format!("{key:?}")))
 }
@@ -228,14 +329,21 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
     let region: RegionName = "eu-west".parse().unwrap();
     let samples = [
         sample(&state, "region", region, |_, round| round.sightings[0].region.clone()),
-        sample(&state, "api", "192.0.2.7:7900".to_owned(), move |reader, _| api(reader).0),
+        sample(&state, "api", "192.0.2.7:7900".to_owned(), move |reader, _| {
+            api(reader).0
+        }),
         // The value includes the version.
-        sample(&state, "software", "evenkeel 0.1.0".to_owned(), move |reader, _| software(reader).1)
-            .allow_other_encodings(),
+        sample(&state, "software", "evenkeel 0.1.0".to_owned(), move |reader, _| {
+            software(reader).1
+        })
+        .allow_other_encodings(),
         sample(
             &state,
             "election",
-            ElectionReport { memory: BallotMemory::Whole, leader: "ams-1".parse().ok() },
+            ElectionReport {
+                memory: BallotMemory::Whole,
+                leader: "ams-1".parse().ok(),
+            },
             |_, round| round.sightings[0].election.clone(),
         ),
         // The value is the level of the version.
@@ -245,25 +353,54 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
             facts.level()
         })
         .allow_other_encodings(),
-        sample(&state, "about", PeerDescription::new(PeerSetup::default()), |reader, _| {
-            reader.peer_facts(&OBSERVER.parse().unwrap()).description().cloned()
-        }),
-        words_sample("logins/founder", PeerSetup { has_pools: true, ..PeerSetup::default() }),
-        words_sample("logins/joined", PeerSetup { has_joined: true, ..PeerSetup::default() }),
-        words_sample("logins/transient", PeerSetup { preset: Preset::Wan, is_transient: true, ..PeerSetup::default() }),
+        sample(
+            &state,
+            "about",
+            PeerDescription::new(PeerSetup::default()),
+            |reader, _| reader.peer_facts(&OBSERVER.parse().unwrap()).description().cloned(),
+        ),
+        words_sample(
+            "logins/founder",
+            PeerSetup {
+                has_pools: true,
+                ..PeerSetup::default()
+            },
+        ),
+        words_sample(
+            "logins/joined",
+            PeerSetup {
+                has_joined: true,
+                ..PeerSetup::default()
+            },
+        ),
+        words_sample(
+            "logins/transient",
+            PeerSetup {
+                preset: Preset::Wan,
+                is_transient: true,
+                ..PeerSetup::default()
+            },
+        ),
         sample(&state, "leaving", true, |_, round| Some(round.sightings[0].leaving)),
         sample(&state, "sweep", (), |_, round| {
             find_event(round, |event| matches!(event, Event::Swept { .. }).then_some(()))
         }),
         // Counts are rounded to steps of a quarter.
-        sample(&state, "load", vec![(key(1), 108), (key(2), 3)], |_, round| find_loads(round)),
-        sample(&state, "demand", sample_demand(), |_, round| {
-            find_event(
-                round,
-                |event| if let Event::Demand { demand, .. } = event { Some(demand.clone()) } else { None },
-            )
+        sample(&state, "load", vec![(key(1), 108), (key(2), 3)], |_, round| {
+            find_loads(round)
         }),
-        sample(&state, "catalog", Revision::new(42).unwrap(), move |reader, _| catalog(reader).2),
+        sample(&state, "demand", sample_demand(), |_, round| {
+            find_event(round, |event| {
+                if let Event::Demand { demand, .. } = event {
+                    Some(demand.clone())
+                } else {
+                    None
+                }
+            })
+        }),
+        sample(&state, "catalog", Revision::new(42).unwrap(), move |reader, _| {
+            catalog(reader).2
+        }),
         sample(&state, "page.0", sample_observations(), |_, round| {
             let expected = sample_observations();
             let received = find_event(round, |event| match event {
@@ -274,16 +411,24 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
                 |((node, received), (of, expected)): (&(NodeKey, NodeHealthReport), &(NodeKey, NodeHealthReport))| {
                     node == of && is_near(received, expected)
                 };
-            Some(if received.len() == expected.len() && received.iter().zip(&expected).all(is_near) {
-                expected
-            } else {
-                received
-            })
+            Some(
+                if received.len() == expected.len() && received.iter().zip(&expected).all(is_near) {
+                    expected
+                } else {
+                    received
+                },
+            )
         }),
         sample(&state, "speed.5", sample_speeds(), |_, round| {
-            round.speeds.first().filter(|page| page.page == 5).map(|page| page.nodes.clone())
+            round
+                .speeds
+                .first()
+                .filter(|page| page.page == 5)
+                .map(|page| page.nodes.clone())
         }),
-        sample(&state, "restarting", true, |_, round| Some(round.sightings[0].restarting)),
+        sample(&state, "restarting", true, |_, round| {
+            Some(round.sightings[0].restarting)
+        }),
         Sample::computed("cluster", state.get("cluster").unwrap_or_default()),
         sample(&state, "public", PUBLIC_ADDRESSES.to_vec(), move |reader, _| {
             Some(reader.peer_facts(&peer).public_addresses)
@@ -297,7 +442,9 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
             state.get("figures.0").unwrap_or_default().to_owned(),
             read_figures,
         ),
-        sample(&state, "connections.0", vec![(key(1), 100), (key(2), 3)], |_, round| find_loads(round)),
+        sample(&state, "connections.0", vec![(key(1), 100), (key(2), 3)], |_, round| {
+            find_loads(round)
+        }),
     ];
 
     let write = |message: &ChitchatMessage| {
@@ -307,14 +454,24 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
     };
     let read = |mut bytes: &[u8]| ChitchatMessage::deserialize(&mut bytes);
     let messages = super::fuzzing::seed_messages();
-    let names = ["syn", "syn_ack/without_values", "syn_ack/with_values", "ack", "bad_cluster"];
+    let names = [
+        "syn",
+        "syn_ack/without_values",
+        "syn_ack/with_values",
+        "ack",
+        "bad_cluster",
+    ];
     let messages = names.into_iter().zip(&messages).map(|(name, bytes)| {
         let message = read(bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
         Sample::bytes(format!("message/{name}"), message, write, read)
     });
     check(
         concat!(env!("CARGO_MANIFEST_DIR"), "/gossip/released"),
-        &samples.into_iter().chain(messages).chain(node_key_samples()).collect::<Vec<_>>(),
+        &samples
+            .into_iter()
+            .chain(messages)
+            .chain(node_key_samples())
+            .collect::<Vec<_>>(),
         &[],
     );
 }

@@ -70,20 +70,27 @@ impl DialTarget {
 impl LinkMachine {
     pub(super) fn on_dial_failed(&mut self, address: SocketAddr, refused: Option<DialRefusal>, now: Instant) {
         let pause = self.random_backoff(address);
-        let Some(target) = self.targets.get_mut(&address) else { return };
+        let Some(target) = self.targets.get_mut(&address) else {
+            return;
+        };
         target.dialing = None;
         target.failures = target.failures.saturating_add(1);
         target.not_before = now + pause;
         let reports_failure = std::mem::take(&mut target.reports_failure);
         match refused {
             // The peer is linked through another connection, or about to be. This address belongs to it too.
-            Some(DialRefusal { reason: RejectReason::Duplicate, peer: Some(id), .. })
-                if self.peers.contains_key(&id) =>
-            {
+            Some(DialRefusal {
+                reason: RejectReason::Duplicate,
+                peer: Some(id),
+                ..
+            }) if self.peers.contains_key(&id) => {
                 self.assign_address_and_messages(address, &id);
                 return;
             }
-            Some(DialRefusal { reason: RejectReason::Itself, .. }) => {
+            Some(DialRefusal {
+                reason: RejectReason::Itself,
+                ..
+            }) => {
                 target.own_until = Some(now + OWN_ADDRESS_TIME);
                 // Messages of a peer to itself do not count as dropped.
                 drop(std::mem::take(&mut target.outbox));
@@ -101,14 +108,17 @@ impl LinkMachine {
             self.counts.drop_messages(&mut peer.outbox, &mut peer.dropped);
             if reports_failure {
                 let incarnation = peer.hello.incarnation;
-                self.outputs.push_back(Output::Notify(LinkEvent::RedialFailed { peer: id, incarnation }));
+                self.outputs
+                    .push_back(Output::Notify(LinkEvent::RedialFailed { peer: id, incarnation }));
             }
         }
     }
 
     /// Assigns an address to a peer, and moves the messages for this address to the peer's outbox.
     pub(super) fn assign_address_and_messages(&mut self, address: SocketAddr, id: &PeerId) {
-        let Some(target) = self.targets.get_mut(&address) else { return };
+        let Some(target) = self.targets.get_mut(&address) else {
+            return;
+        };
         target.peer = Some(id.clone());
         let Some(peer) = self.peers.get_mut(id) else { return };
         for (channel, bytes) in target.outbox.drain() {
@@ -139,8 +149,14 @@ impl LinkMachine {
         while !self.is_closed && self.next_dial_slot(now) <= now {
             let due =
                 |(_, target): &(&SocketAddr, &DialTarget)| self.needs_dial(target, now) && target.not_before <= now;
-            let next = self.targets.iter().filter(due).min_by_key(|(address, target)| (target.not_before, **address));
-            let Some(address) = next.map(|(address, _)| *address) else { return };
+            let next = self
+                .targets
+                .iter()
+                .filter(due)
+                .min_by_key(|(address, target)| (target.not_before, **address));
+            let Some(address) = next.map(|(address, _)| *address) else {
+                return;
+            };
             let token = self.new_token();
             let target = self.targets.get_mut(&address).expect("it was found there");
             (target.dialing, target.dialed_at) = (Some(token), now);
@@ -157,14 +173,23 @@ impl LinkMachine {
     /// Returns the time when another dial may start: `now`, unless the maximum number of dials started recently.
     pub(super) fn next_dial_slot(&self, now: Instant) -> Instant {
         let dialing = self.targets.values().filter(|target| target.dialing.is_some());
-        let counted_until = dialing.map(|target| target.dialed_at + COUNTED_DIAL_TIME).filter(|until| *until > now);
+        let counted_until = dialing
+            .map(|target| target.dialed_at + COUNTED_DIAL_TIME)
+            .filter(|until| *until > now);
         let counted_until: Vec<Instant> = counted_until.collect();
-        if counted_until.len() < DIALS_IN_FLIGHT_MAX { now } else { counted_until.into_iter().min().unwrap_or(now) }
+        if counted_until.len() < DIALS_IN_FLIGHT_MAX {
+            now
+        } else {
+            counted_until.into_iter().min().unwrap_or(now)
+        }
     }
 
     /// Returns the address of a dial that has not finished.
     pub(super) fn dialed_address(&self, token: ConnectionToken) -> Option<SocketAddr> {
-        self.targets.iter().find(|(_, target)| target.dialing == Some(token)).map(|(address, _)| *address)
+        self.targets
+            .iter()
+            .find(|(_, target)| target.dialing == Some(token))
+            .map(|(address, _)| *address)
     }
 
     /// Returns the peer at an address, if it is known and still valid.
@@ -179,15 +204,19 @@ impl LinkMachine {
         let is_known = self.targets.contains_key(&address);
         if !is_known && self.targets.len() == DIAL_ADDRESSES_MAX {
             let is_idle = |target: &DialTarget| target.dialing.is_none() && target.wanted_until <= now;
-            let idle = self.targets.iter().filter(|(_, target)| is_idle(target) && !target.is_own(now));
-            let oldest = idle.min_by_key(|(_, target)| target.wanted_until).map(|(address, _)| *address)?;
+            let idle = self
+                .targets
+                .iter()
+                .filter(|(_, target)| is_idle(target) && !target.is_own(now));
+            let oldest = idle
+                .min_by_key(|(_, target)| target.wanted_until)
+                .map(|(address, _)| *address)?;
             self.targets.remove(&oldest);
         }
         let own = self.own.advertised.get();
-        Some(
-            self.targets
-                .entry(address)
-                .or_insert_with(|| DialTarget { is_advertised: address == own, ..DialTarget::new(now) }),
-        )
+        Some(self.targets.entry(address).or_insert_with(|| DialTarget {
+            is_advertised: address == own,
+            ..DialTarget::new(now)
+        }))
     }
 }

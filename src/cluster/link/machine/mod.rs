@@ -46,18 +46,30 @@ pub(super) struct ConnectionToken(u64);
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Output {
     /// Dial this address and send the hello.
-    Dial { token: ConnectionToken, address: SocketAddr },
+    Dial {
+        token: ConnectionToken,
+        address: SocketAddr,
+    },
     /// Check whether the connection `old` still works, within the ping timeout, and report the result with
     /// [`LinkMachine::on_ping_result`].
-    Ping { old: ConnectionToken, newcomer: ConnectionToken },
+    Ping {
+        old: ConnectionToken,
+        newcomer: ConnectionToken,
+    },
     /// Accept the connection: send the welcome if the other peer dialed, and carry messages.
     Accept { token: ConnectionToken },
     /// Send this reason to the other peer, and close the connection.
-    Reject { token: ConnectionToken, reason: RejectReason },
+    Reject {
+        token: ConnectionToken,
+        reason: RejectReason,
+    },
     /// Another connection has replaced this one: send nothing more on it, read what is in transit, and close it.
     Retire { token: ConnectionToken },
     /// Close the accepted connection, with the reason of a rejection or as on a shutdown.
-    Close { token: ConnectionToken, reason: Option<RejectReason> },
+    Close {
+        token: ConnectionToken,
+        reason: Option<RejectReason>,
+    },
     /// Send this event to all subscribers.
     Notify(LinkEvent),
 }
@@ -206,7 +218,11 @@ impl LinkMachine {
         token: ConnectionToken,
         channel: Channel,
     ) -> Result<Option<Bytes>, ConnectionRetiredError> {
-        let peer = self.accepted.get(&token).and_then(|id| self.peers.get_mut(id)).ok_or(ConnectionRetiredError)?;
+        let peer = self
+            .accepted
+            .get(&token)
+            .and_then(|id| self.peers.get_mut(id))
+            .ok_or(ConnectionRetiredError)?;
         if peer.link.is_some_and(|(link, _)| link == token) {
             Ok(peer.outbox.pop(channel))
         } else {
@@ -235,12 +251,21 @@ impl LinkMachine {
             self.accept(newcomer, now);
             return;
         };
-        let existing = ConnectionInfo { side, incarnation: peer.hello.incarnation };
-        let new = ConnectionInfo { side: newcomer.side, incarnation: newcomer.hello.incarnation };
+        let existing = ConnectionInfo {
+            side,
+            incarnation: peer.hello.incarnation,
+        };
+        let new = ConnectionInfo {
+            side: newcomer.side,
+            incarnation: newcomer.hello.incarnation,
+        };
         match choose_connection(&self.own.id, &newcomer.hello.id, existing, new) {
             ConnectionChoice::Replace => self.accept(newcomer, now),
             ConnectionChoice::IfOldIsDead(_) => {
-                self.outputs.push_back(Output::Ping { old, newcomer: newcomer.token });
+                self.outputs.push_back(Output::Ping {
+                    old,
+                    newcomer: newcomer.token,
+                });
                 self.waiting.insert(newcomer.token, newcomer);
             }
         }
@@ -254,13 +279,18 @@ impl LinkMachine {
         answered: bool,
         now: Instant,
     ) {
-        let Some(newcomer) = self.waiting.remove(&newcomer) else { return };
+        let Some(newcomer) = self.waiting.remove(&newcomer) else {
+            return;
+        };
         // This peer may have learned its cluster id meanwhile.
         if let Err(reason) = self.validate_hello(&newcomer) {
             self.reject(&newcomer, reason, now);
             return;
         }
-        let link = self.peers.get(&newcomer.hello.id).and_then(|peer| peer.link.map(|link| (link, &peer.hello)));
+        let link = self
+            .peers
+            .get(&newcomer.hello.id)
+            .and_then(|peer| peer.link.map(|link| (link, &peer.hello)));
         match link {
             Some(((link, _), hello)) if link == old && answered => {
                 match (hello.incarnation == newcomer.hello.incarnation, newcomer.side) {
@@ -290,7 +320,11 @@ impl LinkMachine {
     /// Counts and reports a rejection before a hello could identify the other peer.
     pub(super) fn record_refusal(&mut self, reason: RejectReason, address: SocketAddr, by_other: bool, now: Instant) {
         if !self.is_closed && reason.is_fault() && self.refusals.record(reason, address, by_other, now) {
-            self.outputs.push_back(Output::Notify(LinkEvent::Refused { reason, address, by_other }));
+            self.outputs.push_back(Output::Notify(LinkEvent::Refused {
+                reason,
+                address,
+                by_other,
+            }));
         }
     }
 
@@ -313,7 +347,11 @@ impl LinkMachine {
         } else {
             self.counts.losses += 1;
         }
-        self.outputs.push_back(Output::Notify(LinkEvent::Lost { peer: id.clone(), incarnation, said_goodbye }));
+        self.outputs.push_back(Output::Notify(LinkEvent::Lost {
+            peer: id.clone(),
+            incarnation,
+            said_goodbye,
+        }));
         if let CloseCause::Refused(reason) = cause {
             self.record_refusal(reason, address, true, now);
         }
@@ -353,8 +391,13 @@ impl LinkMachine {
     pub(super) fn set_cluster_id(&mut self, cluster_id: ClusterId, now: Instant) {
         self.own.cluster_id = Some(cluster_id);
         let is_foreign = |peer: &LinkedPeer| peer.hello.cluster_id.is_some_and(|other_id| other_id != cluster_id);
-        let linked = self.peers.iter().filter(|(_, peer)| peer.link.is_some() && is_foreign(peer));
-        let foreign: Vec<_> = linked.map(|(id, peer)| (id.clone(), peer.hello.advertised.get())).collect();
+        let linked = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.link.is_some() && is_foreign(peer));
+        let foreign: Vec<_> = linked
+            .map(|(id, peer)| (id.clone(), peer.hello.advertised.get()))
+            .collect();
         for (id, address) in foreign {
             self.remove_peer(&id, Some(RejectReason::OtherCluster));
             self.record_refusal(RejectReason::OtherCluster, address, false, now);
@@ -379,7 +422,10 @@ impl LinkMachine {
             return None;
         }
         let waiting = self.targets.values().filter(|target| self.needs_dial(target, now));
-        waiting.map(|target| target.not_before).min().map(|due| due.max(self.next_dial_slot(now)))
+        waiting
+            .map(|target| target.not_before)
+            .min()
+            .map(|due| due.max(self.next_dial_slot(now)))
     }
 
     /// Returns the hello of this peer.
@@ -407,7 +453,11 @@ impl LinkMachine {
     pub(super) fn snapshot(&self, now: Instant, measure: impl Fn(ConnectionToken, &mut PeerLink)) -> LinksSnapshot {
         let describe = |(id, peer): (&PeerId, &LinkedPeer)| {
             let address = peer.hello.advertised.get();
-            let is_dialing = || self.targets.get(&address).is_some_and(|target| target.dialing.is_some());
+            let is_dialing = || {
+                self.targets
+                    .get(&address)
+                    .is_some_and(|target| target.dialing.is_some())
+            };
             let mut link = PeerLink {
                 id: id.clone(),
                 region: peer.hello.region.clone(),
@@ -436,7 +486,10 @@ impl LinkMachine {
         LinksSnapshot {
             peers: self.peers.iter().map(describe).collect(),
             refusals: self.refusals.recent(now).collect(),
-            counts: LinkCounts { refusals: self.refusals.totals(), ..self.counts },
+            counts: LinkCounts {
+                refusals: self.refusals.totals(),
+                ..self.counts
+            },
             cluster_id: self.own.cluster_id,
         }
     }
@@ -453,7 +506,11 @@ impl LinkMachine {
         }
         if hello.id == self.own.id {
             let itself = hello.incarnation == self.own.incarnation;
-            return Err(if itself { RejectReason::Itself } else { RejectReason::IdTaken });
+            return Err(if itself {
+                RejectReason::Itself
+            } else {
+                RejectReason::IdTaken
+            });
         }
         match (hello.cluster_id, self.own.cluster_id) {
             (Some(peer_cluster), Some(own_cluster)) if peer_cluster != own_cluster => Err(RejectReason::OtherCluster),
@@ -474,7 +531,11 @@ impl LinkMachine {
             self.outputs.push_back(Output::Retire { token: old });
             if let Some((_, incarnation)) = before.filter(|_| !same_run) {
                 self.counts.losses += 1;
-                let lost = LinkEvent::Lost { peer: id.clone(), incarnation, said_goodbye: false };
+                let lost = LinkEvent::Lost {
+                    peer: id.clone(),
+                    incarnation,
+                    said_goodbye: false,
+                };
                 self.outputs.push_back(Output::Notify(lost));
             }
         }
@@ -493,7 +554,12 @@ impl LinkMachine {
         if !(replaced.is_some() && same_run) {
             self.peers.get_mut(&id).expect("it was put there").since = now;
             self.counts.ups += 1;
-            self.outputs.push_back(Output::Notify(LinkEvent::Up { peer: id.clone(), incarnation, region, address }));
+            self.outputs.push_back(Output::Notify(LinkEvent::Up {
+                peer: id.clone(),
+                incarnation,
+                region,
+                address,
+            }));
         }
 
         let dialed = self.dialed_address(token);
@@ -523,7 +589,11 @@ impl LinkMachine {
             let peer = Some(newcomer.hello.id.clone());
             self.on_dial_failed(
                 address,
-                Some(DialRefusal { reason: RejectReason::Duplicate, by_other: false, peer }),
+                Some(DialRefusal {
+                    reason: RejectReason::Duplicate,
+                    by_other: false,
+                    peer,
+                }),
                 now,
             );
         }
@@ -531,27 +601,50 @@ impl LinkMachine {
     }
 
     fn reject(&mut self, newcomer: &NewConnection, reason: RejectReason, now: Instant) {
-        self.outputs.push_back(Output::Reject { token: newcomer.token, reason });
+        self.outputs.push_back(Output::Reject {
+            token: newcomer.token,
+            reason,
+        });
         self.record_refusal(reason, newcomer.remote, false, now);
         if let Some(address) = self.dialed_address(newcomer.token) {
             let peer = Some(newcomer.hello.id.clone());
-            self.on_dial_failed(address, Some(DialRefusal { reason, by_other: false, peer }), now);
+            self.on_dial_failed(
+                address,
+                Some(DialRefusal {
+                    reason,
+                    by_other: false,
+                    peer,
+                }),
+                now,
+            );
         }
         self.start_due_dials(now);
     }
 
     /// Removes a peer and its addresses, and closes the link to it.
     fn remove_peer(&mut self, id: &PeerId, reason: Option<RejectReason>) {
-        if let Some(LinkedPeer { link: Some((token, _)), hello, .. }) = self.peers.remove(id) {
+        if let Some(LinkedPeer {
+            link: Some((token, _)),
+            hello,
+            ..
+        }) = self.peers.remove(id)
+        {
             self.outputs.push_back(Output::Close { token, reason });
             if !self.is_closed {
-                let closed = LinkEvent::Closed { peer: id.clone(), incarnation: hello.incarnation };
+                let closed = LinkEvent::Closed {
+                    peer: id.clone(),
+                    incarnation: hello.incarnation,
+                };
                 self.outputs.push_back(Output::Notify(closed));
             }
         }
-        self.targets.retain(|_, target| target.peer.as_ref() != Some(id) || target.dialing.is_some());
+        self.targets
+            .retain(|_, target| target.peer.as_ref() != Some(id) || target.dialing.is_some());
         // The dial that is in progress is the last one.
-        let dialed = self.targets.values_mut().filter(|target| target.peer.as_ref() == Some(id));
+        let dialed = self
+            .targets
+            .values_mut()
+            .filter(|target| target.peer.as_ref() == Some(id));
         dialed.for_each(|target| target.wanted_until = target.dialed_at);
     }
 
@@ -561,7 +654,9 @@ impl LinkMachine {
             return true;
         }
         let lost = self.peers.iter().filter(|(_, peer)| peer.link.is_none());
-        let Some(id) = lost.min_by_key(|(_, peer)| peer.since).map(|(id, _)| id.clone()) else { return false };
+        let Some(id) = lost.min_by_key(|(_, peer)| peer.since).map(|(id, _)| id.clone()) else {
+            return false;
+        };
         self.forget(&id);
         true
     }

@@ -39,7 +39,11 @@ fn message() -> Bytes {
 impl TestMachine {
     fn new(id: &str) -> Self {
         let now = sys::now();
-        Self { machine: LinkMachine::new(hello(id, 1), Rng::from_seed(1)), start: now, now }
+        Self {
+            machine: LinkMachine::new(hello(id, 1), Rng::from_seed(1)),
+            start: now,
+            now,
+        }
     }
 
     fn pass(&mut self, pause: Duration) {
@@ -49,7 +53,16 @@ impl TestMachine {
 
     fn receive_hello(&mut self, token: ConnectionToken, side: ConnectionSide, hello: Hello) {
         let remote = hello.advertised.get();
-        self.machine.on_hello(NewConnection { token, side, remote, hello, is_named: true }, self.now);
+        self.machine.on_hello(
+            NewConnection {
+                token,
+                side,
+                remote,
+                hello,
+                is_named: true,
+            },
+            self.now,
+        );
     }
 
     /// Adds a connection from a peer that dialed this one.
@@ -77,21 +90,41 @@ impl TestMachine {
     }
 
     fn next_deadline(&self) -> Option<Duration> {
-        self.machine.next_deadline(self.now).map(|deadline| deadline.duration_since(self.start))
+        self.machine
+            .next_deadline(self.now)
+            .map(|deadline| deadline.duration_since(self.start))
     }
 }
 
 fn up_event(id: &str, incarnation: u64) -> Output {
-    let Hello { id: peer, region, advertised, .. } = hello(id, incarnation);
-    Output::Notify(LinkEvent::Up { peer, incarnation, region, address: advertised.get() })
+    let Hello {
+        id: peer,
+        region,
+        advertised,
+        ..
+    } = hello(id, incarnation);
+    Output::Notify(LinkEvent::Up {
+        peer,
+        incarnation,
+        region,
+        address: advertised.get(),
+    })
 }
 
 fn lost_event(id: &str, incarnation: u64, said_goodbye: bool) -> Output {
-    Output::Notify(LinkEvent::Lost { peer: id.parse().unwrap(), incarnation, said_goodbye })
+    Output::Notify(LinkEvent::Lost {
+        peer: id.parse().unwrap(),
+        incarnation,
+        said_goodbye,
+    })
 }
 
 fn rejected_event(reason: RejectReason, address: SocketAddr, by_other: bool) -> Output {
-    Output::Notify(LinkEvent::Refused { reason, address, by_other })
+    Output::Notify(LinkEvent::Refused {
+        reason,
+        address,
+        by_other,
+    })
 }
 
 #[test]
@@ -121,10 +154,22 @@ fn a_lost_peer_is_redialed_and_one_failure_reported() {
     test.outputs();
     test.machine.on_connection_closed(token, CloseCause::Lost, test.now);
     let outputs = test.outputs();
-    let [event, Output::Dial { token: first, address: dialed }] = outputs.as_slice() else { panic!("{outputs:?}") };
+    let [
+        event,
+        Output::Dial {
+            token: first,
+            address: dialed,
+        },
+    ] = outputs.as_slice()
+    else {
+        panic!("{outputs:?}")
+    };
     assert_eq!((event, *dialed), (&lost_event("waw", 1, false), address("waw")));
     test.machine.on_connect_failed(*first, None, test.now);
-    let failed = LinkEvent::RedialFailed { peer: "waw".parse().unwrap(), incarnation: 1 };
+    let failed = LinkEvent::RedialFailed {
+        peer: "waw".parse().unwrap(),
+        incarnation: 1,
+    };
     assert_eq!(test.outputs(), [Output::Notify(failed)]);
     // Dialing continues with exponential backoff and no further events.
     let mut pauses = Vec::new();
@@ -133,17 +178,28 @@ fn a_lost_peer_is_redialed_and_one_failure_reported() {
         pauses.push(pause);
         test.pass(pause);
         let outputs = test.outputs();
-        let [Output::Dial { token, .. }] = outputs.as_slice() else { panic!("{outputs:?}") };
+        let [Output::Dial { token, .. }] = outputs.as_slice() else {
+            panic!("{outputs:?}")
+        };
         test.machine.on_connect_failed(*token, None, test.now);
         assert_eq!(test.outputs(), []);
     }
-    assert!(pauses[0] >= BACKOFF_FIRST / 2 && pauses[0] <= 2 * BACKOFF_FIRST, "{pauses:?}");
-    assert!(pauses[11] >= BACKOFF_MOST / 2 && pauses.iter().all(|pause| *pause <= BACKOFF_MOST), "{pauses:?}");
+    assert!(
+        pauses[0] >= BACKOFF_FIRST / 2 && pauses[0] <= 2 * BACKOFF_FIRST,
+        "{pauses:?}"
+    );
+    assert!(
+        pauses[11] >= BACKOFF_MOST / 2 && pauses.iter().all(|pause| *pause <= BACKOFF_MOST),
+        "{pauses:?}"
+    );
     // Without new messages, dialing ends after a while.
     test.now += DIAL_TIME_AFTER_LOSS;
     assert_eq!(test.next_deadline(), None);
     assert_eq!(test.send(&MessageTarget::Peer("waw".parse().unwrap())), None);
-    assert!(matches!(test.outputs().as_slice(), [Output::Dial { .. }]), "a new message dials the peer again");
+    assert!(
+        matches!(test.outputs().as_slice(), [Output::Dial { .. }]),
+        "a new message dials the peer again"
+    );
 }
 
 #[test]
@@ -158,7 +214,9 @@ fn a_peer_that_closed_its_link_is_dialed_after_a_pause() {
     assert_eq!(test.next_deadline(), Some(PAUSE_AFTER_GOODBYE));
     test.pass(PAUSE_AFTER_GOODBYE);
     let outputs = test.outputs();
-    let [Output::Dial { token, .. }] = outputs.as_slice() else { panic!("{outputs:?}") };
+    let [Output::Dial { token, .. }] = outputs.as_slice() else {
+        panic!("{outputs:?}")
+    };
     test.machine.on_connect_failed(*token, None, test.now);
     assert_eq!(test.outputs(), [], "after a goodbye, a failed dial is not reported");
 }
@@ -172,7 +230,11 @@ fn at_most_four_addresses_are_dialed_at_once() {
         test.send(&MessageTarget::Address(*seed));
         assert_eq!(test.outputs(), []);
     }
-    assert_eq!(test.next_deadline(), Some(COUNTED_DIAL_TIME), "the next dial starts when one ends, or after a second");
+    assert_eq!(
+        test.next_deadline(),
+        Some(COUNTED_DIAL_TIME),
+        "the next dial starts when one ends, or after a second"
+    );
     test.machine.on_connect_failed(tokens.remove(0), None, test.now);
     assert!(matches!(test.outputs().as_slice(), [Output::Dial { address, .. }] if *address == seeds[4]));
     test.receive_hello(tokens[0], ConnectionSide::Dialed, hello("waw", 1));
@@ -184,14 +246,20 @@ fn at_most_four_addresses_are_dialed_at_once() {
 fn silent_addresses_delay_other_dials_by_a_second() {
     let mut test = TestMachine::new("ams");
     let silent: Vec<SocketAddr> = (1..=8).map(|at| SocketAddr::from(([192, 168, 0, at], 7940))).collect();
-    silent.iter().for_each(|address| _ = test.send(&MessageTarget::Address(*address)));
+    silent
+        .iter()
+        .for_each(|address| _ = test.send(&MessageTarget::Address(*address)));
     assert_eq!(test.outputs().len(), 4);
     test.pass(COUNTED_DIAL_TIME - Duration::from_millis(1));
     assert_eq!(test.outputs(), []);
     test.pass(Duration::from_millis(1));
     assert_eq!(test.outputs().len(), 4);
     test.pass(COUNTED_DIAL_TIME);
-    assert_eq!((test.outputs(), test.next_deadline()), (vec![], None), "every address is being dialed");
+    assert_eq!(
+        (test.outputs(), test.next_deadline()),
+        (vec![], None),
+        "every address is being dialed"
+    );
     let token = test.dial(address("waw"));
     test.receive_hello(token, ConnectionSide::Dialed, hello("waw", 1));
     assert_eq!(test.outputs(), [Output::Accept { token }, up_event("waw", 1)]);
@@ -205,9 +273,17 @@ fn an_invalid_hello_is_rejected_with_a_reason() {
         hello
     };
     for (hello, is_named, reason) in [
-        (changed_hello(|hello| hello.cluster = "test".parse().unwrap()), true, RejectReason::WrongCluster),
+        (
+            changed_hello(|hello| hello.cluster = "test".parse().unwrap()),
+            true,
+            RejectReason::WrongCluster,
+        ),
         (changed_hello(|_| {}), false, RejectReason::WrongId),
-        (changed_hello(|hello| hello.cluster_id = Some(ClusterId([2; 16]))), true, RejectReason::OtherCluster),
+        (
+            changed_hello(|hello| hello.cluster_id = Some(ClusterId([2; 16]))),
+            true,
+            RejectReason::OtherCluster,
+        ),
         (hello("ams", 2), true, RejectReason::IdTaken),
         (hello("ams", 1), true, RejectReason::Itself),
     ] {
@@ -215,8 +291,16 @@ fn an_invalid_hello_is_rejected_with_a_reason() {
         test.machine.set_cluster_id(ClusterId([1; 16]), test.now);
         let token = test.machine.new_token();
         let remote = hello.advertised.get();
-        test.machine
-            .on_hello(NewConnection { token, side: ConnectionSide::Accepted, remote, hello, is_named }, test.now);
+        test.machine.on_hello(
+            NewConnection {
+                token,
+                side: ConnectionSide::Accepted,
+                remote,
+                hello,
+                is_named,
+            },
+            test.now,
+        );
         let mut expected = vec![Output::Reject { token, reason }];
         // A peer that dials itself is not reported.
         expected.extend((reason != RejectReason::Itself).then(|| rejected_event(reason, remote, false)));
@@ -233,21 +317,38 @@ fn a_new_cluster_id_closes_the_links_to_other_clusters() {
     let mut test = TestMachine::new("ams");
     let mut accept = |id: &str, incarnation, cluster_id| {
         let token = test.machine.new_token();
-        test.receive_hello(token, ConnectionSide::Accepted, Hello { cluster_id, ..hello(id, incarnation) });
+        test.receive_hello(
+            token,
+            ConnectionSide::Accepted,
+            Hello {
+                cluster_id,
+                ..hello(id, incarnation)
+            },
+        );
         token
     };
     let [own, other_cluster] = [1, 2].map(|byte| Some(ClusterId([byte; 16])));
-    let (fra, new, waw) = (accept("fra", 1, own), accept("new", 1, None), accept("waw", 1, other_cluster));
+    let (fra, new, waw) = (
+        accept("fra", 1, own),
+        accept("new", 1, None),
+        accept("waw", 1, other_cluster),
+    );
     // A second process with the id "fra" waits for the ping of the first.
     let second_fra = accept("fra", 2, other_cluster);
     test.outputs();
     test.machine.set_cluster_id(ClusterId([1; 16]), test.now);
     let reason = RejectReason::OtherCluster;
-    let closed = LinkEvent::Closed { peer: "waw".parse().unwrap(), incarnation: 1 };
+    let closed = LinkEvent::Closed {
+        peer: "waw".parse().unwrap(),
+        incarnation: 1,
+    };
     assert_eq!(
         test.outputs(),
         [
-            Output::Close { token: waw, reason: Some(reason) },
+            Output::Close {
+                token: waw,
+                reason: Some(reason)
+            },
             Output::Notify(closed),
             rejected_event(reason, address("waw"), false)
         ]
@@ -255,9 +356,19 @@ fn a_new_cluster_id_closes_the_links_to_other_clusters() {
     let linked = ["fra", "new", "waw"].map(|id| test.machine.connection_to(&id.parse().unwrap()));
     assert_eq!(linked, [Some(fra), Some(new), None]);
     test.machine.on_connection_closed(waw, CloseCause::Lost, test.now);
-    assert_eq!((test.outputs(), test.next_deadline()), (vec![], None), "the other cluster is not dialed");
+    assert_eq!(
+        (test.outputs(), test.next_deadline()),
+        (vec![], None),
+        "the other cluster is not dialed"
+    );
     test.machine.on_ping_result(fra, second_fra, false, test.now);
-    assert_eq!(test.outputs()[0], Output::Reject { token: second_fra, reason });
+    assert_eq!(
+        test.outputs()[0],
+        Output::Reject {
+            token: second_fra,
+            reason
+        }
+    );
 }
 
 #[test]
@@ -271,13 +382,27 @@ fn a_second_process_with_the_same_id_waits_for_a_ping_of_the_first() {
         test.machine.on_ping_result(old, newcomer, answered, test.now);
         let expected = if answered {
             let reason = RejectReason::IdTaken;
-            vec![Output::Reject { token: newcomer, reason }, rejected_event(reason, address("waw"), false)]
+            vec![
+                Output::Reject {
+                    token: newcomer,
+                    reason,
+                },
+                rejected_event(reason, address("waw"), false),
+            ]
         } else {
             let lost_event = lost_event("waw", 1, false);
-            vec![Output::Retire { token: old }, lost_event, Output::Accept { token: newcomer }, up_event("waw", 2)]
+            vec![
+                Output::Retire { token: old },
+                lost_event,
+                Output::Accept { token: newcomer },
+                up_event("waw", 2),
+            ]
         };
         assert_eq!(test.outputs(), expected);
-        assert_eq!(test.machine.connection_to(&"waw".parse().unwrap()), Some(if answered { old } else { newcomer }));
+        assert_eq!(
+            test.machine.connection_to(&"waw".parse().unwrap()),
+            Some(if answered { old } else { newcomer })
+        );
     }
 }
 
@@ -288,7 +413,10 @@ fn a_waiting_connection_is_accepted_when_the_old_one_is_lost() {
     let newcomer = test.accept("waw", 2);
     test.outputs();
     test.machine.on_connection_closed(old, CloseCause::Lost, test.now);
-    assert!(matches!(test.outputs().as_slice(), [Output::Notify(LinkEvent::Lost { .. }), Output::Dial { .. }]));
+    assert!(matches!(
+        test.outputs().as_slice(),
+        [Output::Notify(LinkEvent::Lost { .. }), Output::Dial { .. }]
+    ));
     test.machine.on_ping_result(old, newcomer, false, test.now);
     assert_eq!(test.outputs(), [Output::Accept { token: newcomer }, up_event("waw", 2)]);
 }
@@ -299,8 +427,14 @@ fn a_new_connection_of_the_same_process_replaces_the_old_one() {
     let old = test.accept("ams", 1);
     test.outputs();
     let new = test.accept("ams", 1);
-    assert_eq!(test.outputs(), [Output::Retire { token: old }, Output::Accept { token: new }]);
-    assert_eq!(test.machine.next_message(old, Channel::Gossip), Err(ConnectionRetiredError));
+    assert_eq!(
+        test.outputs(),
+        [Output::Retire { token: old }, Output::Accept { token: new }]
+    );
+    assert_eq!(
+        test.machine.next_message(old, Channel::Gossip),
+        Err(ConnectionRetiredError)
+    );
     assert!(
         test.machine.peer_of_connection(old).is_some(),
         "messages in transit on the old connection are still received"
@@ -316,11 +450,26 @@ fn a_redundant_dial_is_accepted_and_then_retired() {
     let accepted = test.accept("ams", 1);
     assert_eq!(test.outputs(), [Output::Accept { token: accepted }, up_event("ams", 1)]);
     test.receive_hello(dialed, ConnectionSide::Dialed, hello("ams", 1));
-    assert_eq!(test.outputs(), [Output::Ping { old: accepted, newcomer: dialed }]);
+    assert_eq!(
+        test.outputs(),
+        [Output::Ping {
+            old: accepted,
+            newcomer: dialed
+        }]
+    );
     test.machine.on_ping_result(accepted, dialed, true, test.now);
-    assert_eq!(test.outputs(), [Output::Accept { token: dialed }, Output::Retire { token: dialed }]);
-    assert_eq!(test.machine.next_message(dialed, Channel::Gossip), Err(ConnectionRetiredError));
-    assert_eq!(test.machine.next_message(accepted, Channel::Gossip), Ok(Some(message())));
+    assert_eq!(
+        test.outputs(),
+        [Output::Accept { token: dialed }, Output::Retire { token: dialed }]
+    );
+    assert_eq!(
+        test.machine.next_message(dialed, Channel::Gossip),
+        Err(ConnectionRetiredError)
+    );
+    assert_eq!(
+        test.machine.next_message(accepted, Channel::Gossip),
+        Ok(Some(message()))
+    );
     assert_eq!(test.next_deadline(), None, "no dial is pending");
 }
 
@@ -331,7 +480,11 @@ fn a_second_address_of_a_peer_uses_its_existing_connection() {
     test.outputs();
     let alias: SocketAddr = "192.168.0.1:7940".parse().unwrap();
     let dialed = test.dial(alias);
-    let duplicate = DialRefusal { reason: RejectReason::Duplicate, by_other: true, peer: Some("ams".parse().unwrap()) };
+    let duplicate = DialRefusal {
+        reason: RejectReason::Duplicate,
+        by_other: true,
+        peer: Some("ams".parse().unwrap()),
+    };
     test.machine.on_connect_failed(dialed, Some(duplicate), test.now);
     assert_eq!(test.outputs(), []);
     assert_eq!(
@@ -349,12 +502,22 @@ fn a_peer_does_not_dial_its_own_address_again_soon() {
     assert_eq!(test.outputs(), [], "a peer does not dial its advertised address");
     let alias: SocketAddr = "127.0.0.1:7940".parse().unwrap();
     let dialed = test.dial(alias);
-    let itself = DialRefusal { reason: RejectReason::Itself, by_other: true, peer: Some("ams".parse().unwrap()) };
+    let itself = DialRefusal {
+        reason: RejectReason::Itself,
+        by_other: true,
+        peer: Some("ams".parse().unwrap()),
+    };
     test.machine.on_connect_failed(dialed, Some(itself), test.now);
     test.pass(Duration::from_secs(10));
     assert_eq!(test.send(&MessageTarget::Address(alias)), None);
     assert_eq!(test.outputs(), []);
-    assert_eq!(*test.machine.counts_mut(), LinkCounts { dials: 1, ..LinkCounts::default() });
+    assert_eq!(
+        *test.machine.counts_mut(),
+        LinkCounts {
+            dials: 1,
+            ..LinkCounts::default()
+        }
+    );
 }
 
 /// The address of a load balancer, or one that moves between machines, is a valid seed.
@@ -363,17 +526,28 @@ fn an_address_that_led_to_this_peer_itself_can_lead_to_another_one_later() {
     let mut test = TestMachine::new("ams");
     let shared: SocketAddr = "192.168.0.1:7940".parse().unwrap();
     let dialed = test.dial(shared);
-    let itself = DialRefusal { reason: RejectReason::Itself, by_other: true, peer: Some("ams".parse().unwrap()) };
+    let itself = DialRefusal {
+        reason: RejectReason::Itself,
+        by_other: true,
+        peer: Some("ams".parse().unwrap()),
+    };
     test.machine.on_connect_failed(dialed, Some(itself), test.now);
     test.pass(OWN_ADDRESS_TIME - Duration::from_millis(1));
-    assert_eq!((test.send(&MessageTarget::Address(shared)), test.outputs()), (None, vec![]));
+    assert_eq!(
+        (test.send(&MessageTarget::Address(shared)), test.outputs()),
+        (None, vec![])
+    );
     test.pass(Duration::from_millis(1));
     let dialed = test.dial(shared);
     test.receive_hello(dialed, ConnectionSide::Dialed, hello("waw", 1));
     assert_eq!(test.send(&MessageTarget::Address(shared)), Some(dialed));
     test.pass(OWN_ADDRESS_TIME);
     assert_eq!(test.send(&MessageTarget::Address(address("ams"))), None);
-    assert_eq!(test.machine.counts_mut().dials, 2, "a peer never dials its advertised address");
+    assert_eq!(
+        test.machine.counts_mut().dials,
+        2,
+        "a peer never dials its advertised address"
+    );
 }
 
 #[test]
@@ -382,10 +556,17 @@ fn a_full_table_evicts_the_peer_that_was_lost_first() {
     let tokens: Vec<ConnectionToken> = (0..PEERS_MAX).map(|at| test.accept(&format!("peer-{at}"), 1)).collect();
     test.outputs();
     let token = test.accept("late", 1);
-    assert_eq!(test.outputs()[0], Output::Reject { token, reason: RejectReason::Full });
+    assert_eq!(
+        test.outputs()[0],
+        Output::Reject {
+            token,
+            reason: RejectReason::Full
+        }
+    );
     for at in [7, 3] {
         test.now += Duration::from_secs(1);
-        test.machine.on_connection_closed(tokens[at], CloseCause::Goodbye, test.now);
+        test.machine
+            .on_connection_closed(tokens[at], CloseCause::Goodbye, test.now);
     }
     test.outputs();
     let token = test.accept("late", 1);
@@ -404,7 +585,10 @@ fn unused_addresses_are_replaced_by_new_ones() {
         test.send(&MessageTarget::Address(SocketAddr::from(([172, 16, high, low], 7940))));
     }
     assert_eq!(test.machine.targets.len(), DIAL_ADDRESSES_MAX);
-    assert_eq!(test.machine.counts_mut().of(Channel::Gossip).dropped, DIAL_ADDRESSES_MAX as u64);
+    assert_eq!(
+        test.machine.counts_mut().of(Channel::Gossip).dropped,
+        DIAL_ADDRESSES_MAX as u64
+    );
     test.outputs();
     test.now += DIAL_TIME_AFTER_MESSAGE;
     test.send(&MessageTarget::Address("172.31.0.1:7940".parse().unwrap()));
@@ -417,10 +601,14 @@ fn a_late_rejection_is_reported_and_redialed_after_a_pause() {
     let mut test = TestMachine::new("ams");
     let token = test.accept("waw", 1);
     test.outputs();
-    test.machine.on_connection_closed(token, CloseCause::Refused(RejectReason::IdTaken), test.now);
+    test.machine
+        .on_connection_closed(token, CloseCause::Refused(RejectReason::IdTaken), test.now);
     assert_eq!(
         test.outputs(),
-        [lost_event("waw", 1, false), rejected_event(RejectReason::IdTaken, address("waw"), true)]
+        [
+            lost_event("waw", 1, false),
+            rejected_event(RejectReason::IdTaken, address("waw"), true)
+        ]
     );
     assert_eq!(test.next_deadline(), Some(BACKOFF_FIRST));
 }

@@ -42,7 +42,10 @@ pub struct NetworkPath {
 
 impl Default for NetworkPath {
     fn default() -> Self {
-        Self { delay: Duration::from_micros(500), loss: 0.0 }
+        Self {
+            delay: Duration::from_micros(500),
+            loss: 0.0,
+        }
     }
 }
 
@@ -69,7 +72,10 @@ impl SimulatedNetwork {
         });
         let mut driver = JoinSet::new();
         driver.spawn(run_events(Arc::clone(&shared)));
-        Self { shared, _driver: Arc::new(driver) }
+        Self {
+            shared,
+            _driver: Arc::new(driver),
+        }
     }
 
     /// Starts a peer at `address`, or at a free one. A previous peer at this address is killed.
@@ -85,7 +91,14 @@ impl SimulatedNetwork {
             let (run, inboxes) = state.start_peer(own.hello(advertised), timing);
             (address, run, inboxes)
         });
-        (MemoryLink { network: self.clone(), address, run }, inboxes)
+        (
+            MemoryLink {
+                network: self.clone(),
+                address,
+                run,
+            },
+            inboxes,
+        )
     }
 
     /// Sets the path in one direction.
@@ -193,7 +206,9 @@ impl MemoryLink {
 
     /// Executes an action as this peer; `None` if it was killed or closed.
     fn if_running<T>(&self, change: impl FnOnce(&mut NetworkState) -> T) -> Option<T> {
-        self.network.shared.with_state(|state| state.is_running(self.address, self.run).then(|| change(state)))
+        self.network
+            .shared
+            .with_state(|state| state.is_running(self.address, self.run).then(|| change(state)))
     }
 }
 
@@ -215,12 +230,14 @@ impl Link for MemoryLink {
     }
 
     fn known(&self) -> LinksSnapshot {
-        self.if_running(|state| state.snapshot(self.address)).unwrap_or_default()
+        self.if_running(|state| state.snapshot(self.address))
+            .unwrap_or_default()
     }
 
     fn events(&self) -> LinkEvents {
         // A peer that is gone has no more events.
-        self.if_running(|state| state.subscribe(self.address)).unwrap_or_else(|| LinkSubscribers::default().subscribe())
+        self.if_running(|state| state.subscribe(self.address))
+            .unwrap_or_else(|| LinkSubscribers::default().subscribe())
     }
 
     fn set_cluster_id(&self, cluster_id: ClusterId) {

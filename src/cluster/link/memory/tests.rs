@@ -53,9 +53,11 @@ async fn a_typed_request_returns_the_response_or_the_cause() {
     let text = |length| "x".repeat(length);
     let json = |length| QueryResponse::Outcome(serde_json::to_vec(&text(length)).unwrap());
     let unexpected = CallError::Response(WireError::KindUnexpected(Kind::QueryAnswer));
-    for (response, result) in
-        [(json(5), Ok(text(5))), (json(100_000), Ok(text(100_000))), (QueryResponse::Bytes(None), Err(unexpected))]
-    {
+    for (response, result) in [
+        (json(5), Ok(text(5))),
+        (json(100_000), Ok(text(100_000))),
+        (QueryResponse::Bytes(None), Err(unexpected)),
+    ] {
         let (called, ()) = tokio::join!(ams.link.call(&waw.id, &TextRequest, limit), async {
             let PeerRequest { bytes, reply, .. } = waw.inboxes.query.recv().await.unwrap();
             assert_eq!(Query::decode(&bytes), Ok(Query::Report));
@@ -63,16 +65,25 @@ async fn a_typed_request_returns_the_response_or_the_cause() {
         });
         assert_eq!(called, result);
     }
-    let unlinked = ams.link.call(&"lon".parse().unwrap(), &TextRequest, limit).await.unwrap_err();
+    let unlinked = ams
+        .link
+        .call(&"lon".parse().unwrap(), &TextRequest, limit)
+        .await
+        .unwrap_err();
     assert!(unlinked.had_no_effect(), "{unlinked:?}");
 }
 
 /// Runs a scenario with lost packets and a paused peer. Returns the trace of the network and all events.
 async fn run_scenario(seed: u64) -> (u64, Vec<LinkEvent>) {
     let simulation = Simulation(SimulatedNetwork::new(seed));
-    simulation.0.set_default_path(NetworkPath { delay: Duration::from_millis(3), loss: 0.2 });
-    let mut peers: Vec<Peer> =
-        ["ams", "fra", "waw", "lon"].into_iter().map(|id| simulation.start(id, 1, None)).collect();
+    simulation.0.set_default_path(NetworkPath {
+        delay: Duration::from_millis(3),
+        loss: 0.2,
+    });
+    let mut peers: Vec<Peer> = ["ams", "fra", "waw", "lon"]
+        .into_iter()
+        .map(|id| simulation.start(id, 1, None))
+        .collect();
     for from in &peers {
         for to in &peers {
             from.send_greeting(to);
@@ -81,7 +92,11 @@ async fn run_scenario(seed: u64) -> (u64, Vec<LinkEvent>) {
     for round in 0..200_u8 {
         tokio::time::sleep(Duration::from_millis(20)).await;
         let (from, to) = (&peers[usize::from(round) % 4], &peers[usize::from(round / 4) % 4]);
-        from.link.send(MessageTarget::Address(to.address), Channel::Gossip, Bytes::from(vec![round; 100]));
+        from.link.send(
+            MessageTarget::Address(to.address),
+            Channel::Gossip,
+            Bytes::from(vec![round; 100]),
+        );
         match round {
             60 => simulation.0.pause(peers[1].address),
             150 => simulation.0.resume(peers[1].address),
@@ -100,7 +115,11 @@ async fn run_scenario(seed: u64) -> (u64, Vec<LinkEvent>) {
 #[tokio::test(start_paused = true)]
 async fn a_simulation_is_reproducible_from_its_seed() {
     let first = run_scenario(1).await;
-    assert!(first.1.iter().any(|event| matches!(event, LinkEvent::Lost { .. })), "{:?}", first.1);
+    assert!(
+        first.1.iter().any(|event| matches!(event, LinkEvent::Lost { .. })),
+        "{:?}",
+        first.1
+    );
     assert_eq!(run_scenario(1).await, first);
     assert_ne!(run_scenario(2).await.0, first.0);
 }
@@ -109,9 +128,16 @@ async fn a_simulation_is_reproducible_from_its_seed() {
 async fn lost_packets_are_retransmitted() {
     let simulation = Simulation::new();
     let (ams, mut waw) = pair(&simulation).await;
-    simulation.0.set_default_path(NetworkPath { delay: Duration::from_millis(1), loss: 0.3 });
+    simulation.0.set_default_path(NetworkPath {
+        delay: Duration::from_millis(1),
+        loss: 0.3,
+    });
     for at in 0..100_u8 {
-        ams.link.send(MessageTarget::Peer(waw.id.clone()), Channel::Election, Bytes::from(vec![at]));
+        ams.link.send(
+            MessageTarget::Peer(waw.id.clone()),
+            Channel::Election,
+            Bytes::from(vec![at]),
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let counts = || *ams.link.known().counts.of(Channel::Election);
@@ -121,13 +147,18 @@ async fn lost_packets_are_retransmitted() {
     }
     // A message counts as sent before its packet, which may be lost and sent again, has arrived.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut received: Vec<u8> =
-        std::iter::from_fn(|| waw.inboxes.election.try_recv().ok()).map(|m| m.bytes[0]).collect();
+    let mut received: Vec<u8> = std::iter::from_fn(|| waw.inboxes.election.try_recv().ok())
+        .map(|m| m.bytes[0])
+        .collect();
     received.sort_unstable();
     let counts = counts();
     assert_eq!(counts.sent, received.len() as u64);
     assert_eq!(counts.sent + counts.late, 100);
-    assert!(received.len() > 90, "the timeout of the channel allows five attempts: {}", received.len());
+    assert!(
+        received.len() > 90,
+        "the timeout of the channel allows five attempts: {}",
+        received.len()
+    );
     received.dedup();
     assert_eq!(received.len() as u64, counts.sent, "no message arrives twice");
 }
@@ -138,7 +169,11 @@ async fn only_an_outage_beyond_the_idle_timeout_loses_the_link() {
     let (mut ams, mut waw) = pair(&simulation).await;
     let cut = |is_cut: bool| {
         for (from, to) in [(ams.address, waw.address), (waw.address, ams.address)] {
-            if is_cut { simulation.0.cut(from, to) } else { simulation.0.heal(from, to) }
+            if is_cut {
+                simulation.0.cut(from, to)
+            } else {
+                simulation.0.heal(from, to)
+            }
         }
     };
     cut(true);
@@ -179,7 +214,11 @@ async fn a_paused_peer_is_lost_and_reconnects() {
     simulation.0.resume(waw.address);
     while !matches!(ams.next().await, LinkEvent::Up { .. }) {}
     // A new connection replaced the old one before the resumed peer noticed the loss.
-    ams.link.send(MessageTarget::Peer(waw.id.clone()), Channel::Hint, Bytes::from_static(b"back"));
+    ams.link.send(
+        MessageTarget::Peer(waw.id.clone()),
+        Channel::Hint,
+        Bytes::from_static(b"back"),
+    );
     assert_eq!(waw.next_message(Channel::Hint).await.bytes, "back");
     assert_eq!(waw.events.try_next(), None);
 }
@@ -188,8 +227,15 @@ async fn a_paused_peer_is_lost_and_reconnects() {
 async fn messages_of_a_dead_peer_are_not_counted_for_its_successor() {
     let simulation = Simulation::new();
     let (sender, receiver) = pair(&simulation).await;
-    simulation.0.set_default_path(NetworkPath { loss: 1.0, ..NetworkPath::default() });
-    sender.link.send(MessageTarget::Address(receiver.address), Channel::Gossip, Bytes::from_static(b"lost"));
+    simulation.0.set_default_path(NetworkPath {
+        loss: 1.0,
+        ..NetworkPath::default()
+    });
+    sender.link.send(
+        MessageTarget::Address(receiver.address),
+        Channel::Gossip,
+        Bytes::from_static(b"lost"),
+    );
     tokio::time::sleep(Duration::from_millis(50)).await;
     let address = simulation.kill(sender);
     let successor = simulation.start("ams", 2, Some(address));
@@ -201,7 +247,10 @@ async fn messages_of_a_dead_peer_are_not_counted_for_its_successor() {
 #[tokio::test(start_paused = true)]
 async fn the_timers_of_a_dead_peer_close_no_link_of_its_successor() {
     let simulation = Simulation::new();
-    let dial = |from: &Peer, to: &Peer| from.link.send(MessageTarget::Address(to.address), Channel::Hint, Bytes::new());
+    let dial = |from: &Peer, to: &Peer| {
+        from.link
+            .send(MessageTarget::Address(to.address), Channel::Hint, Bytes::new())
+    };
     let (ams, waw) = (simulation.start("ams", 1, None), simulation.start("waw", 1, None));
     // One of the two connections is retired, and closed a second later.
     dial(&ams, &waw);

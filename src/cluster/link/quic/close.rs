@@ -92,8 +92,14 @@ mod tests {
         for code in [GOODBYE, RETIRED, DROPPED, VarInt::from_u32(REFUSED + 10), VarInt::MAX] {
             assert_eq!(refusal_from_code(code), None);
         }
-        assert_eq!(refusal_from_alert(TransportErrorCode::crypto(48)), Some(RejectReason::WrongKey));
-        assert_eq!(refusal_from_alert(TransportErrorCode::crypto(42)), Some(RejectReason::WrongCluster));
+        assert_eq!(
+            refusal_from_alert(TransportErrorCode::crypto(48)),
+            Some(RejectReason::WrongKey)
+        );
+        assert_eq!(
+            refusal_from_alert(TransportErrorCode::crypto(42)),
+            Some(RejectReason::WrongCluster)
+        );
         assert_eq!(refusal_from_alert(TransportErrorCode::INTERNAL_ERROR), None);
     }
 }

@@ -59,12 +59,18 @@ impl GuestList {
         until: Instant,
         on_admission: OnAdmission,
     ) -> Result<Invitation, InviteError> {
-        let TrustSource::Keys(ring) = &self.trust else { return Err(InviteError::NoKey) };
+        let TrustSource::Keys(ring) = &self.trust else {
+            return Err(InviteError::NoKey);
+        };
         if self.open.len() >= INVITATIONS_MAX {
             return Err(InviteError::Full);
         }
         let invitation = Invitation::generate(address, ring.issuing())?;
-        self.open.push(OpenInvitation { secret_hash: sha256(invitation.secret.as_slice()), until, on_admission });
+        self.open.push(OpenInvitation {
+            secret_hash: sha256(invitation.secret.as_slice()),
+            until,
+            on_admission,
+        });
         Ok(invitation)
     }
 
@@ -76,16 +82,29 @@ impl GuestList {
     pub(super) fn admit(&self, request: &[u8], seen_at: IpAddr) -> Option<Admission> {
         let (secret, id) = request.split_at_checked(SECRET_BYTES)?;
         let (hash, id) = (sha256(secret), std::str::from_utf8(id).ok()?.parse().ok()?);
-        let invitation = self.open.iter().find(|of| of.secret_hash == hash && sys::now() < of.until)?;
-        let TrustSource::Keys(ring) = &self.trust else { return None };
-        let keys = ring.trusted().flat_map(|key| [key.to_text().to_string(), "\n".to_owned()]).collect();
-        Some(Admission { keys, details: (invitation.on_admission)(&id, seen_at) })
+        let invitation = self
+            .open
+            .iter()
+            .find(|of| of.secret_hash == hash && sys::now() < of.until)?;
+        let TrustSource::Keys(ring) = &self.trust else {
+            return None;
+        };
+        let keys = ring
+            .trusted()
+            .flat_map(|key| [key.to_text().to_string(), "\n".to_owned()])
+            .collect();
+        Some(Admission {
+            keys,
+            details: (invitation.on_admission)(&id, seen_at),
+        })
     }
 }
 
 /// Returns true if a connection was made to present an invitation.
 pub(super) fn is_guest(connection: &Connection) -> bool {
-    let handshake = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
+    let handshake = connection
+        .handshake_data()
+        .and_then(|data| data.downcast::<HandshakeData>().ok());
     handshake.is_some_and(|handshake| handshake.protocol.as_deref() == Some(INVITATION_ALPN))
 }
 
@@ -95,7 +114,9 @@ pub(super) async fn serve_guest(connection: &Connection, admit: impl FnOnce(&[u8
         let (mut to, mut from) = connection.accept_bi().await.ok()?;
         let request = Zeroizing::new(from.read_to_end(SECRET_BYTES + ID_BYTES_MAX).await.ok()?);
         let admission = admit(&request, connection.remote_address().ip().to_canonical())?;
-        to.write_all(&Zeroizing::new(serde_json::to_vec(&admission).ok()?)).await.ok()?;
+        to.write_all(&Zeroizing::new(serde_json::to_vec(&admission).ok()?))
+            .await
+            .ok()?;
         to.finish().ok()?;
         // The machine closes the connection once it has read the response.
         Some(connection.closed().await)

@@ -64,8 +64,13 @@ enum GreetingError {
 
 impl From<ConnectionError> for GreetingError {
     fn from(error: ConnectionError) -> Self {
-        close::refusal_from_error(&error)
-            .map_or(Self::Silent, |(reason, by_other)| Self::Refused(DialRefusal { reason, by_other, peer: None }))
+        close::refusal_from_error(&error).map_or(Self::Silent, |(reason, by_other)| {
+            Self::Refused(DialRefusal {
+                reason,
+                by_other,
+                peer: None,
+            })
+        })
     }
 }
 
@@ -75,14 +80,24 @@ pub(super) async fn dial_and_transfer_messages(shared: Arc<QuicState>, token: Co
     let (connection, hello) = match greeting.unwrap_or(Err(GreetingError::Silent)) {
         Ok(greeted) => greeted,
         Err(failed) => {
-            let refused = if let GreetingError::Refused(refused) = failed { Some(refused) } else { None };
+            let refused = if let GreetingError::Refused(refused) = failed {
+                Some(refused)
+            } else {
+                None
+            };
             shared.update(|core| core.machine.on_connect_failed(token, refused, sys::now()));
             return;
         }
     };
     let peer_connection = shared.register(token, &connection);
     let is_named = shared.certificate_matches(&connection, &hello);
-    let newcomer = NewConnection { token, side: ConnectionSide::Dialed, remote: address, hello, is_named };
+    let newcomer = NewConnection {
+        token,
+        side: ConnectionSide::Dialed,
+        remote: address,
+        hello,
+        is_named,
+    };
     match shared.request_verdict(newcomer).await {
         Some(ConnectionVerdict::Accept) => transfer::transfer_messages(&shared, token, &peer_connection).await,
         Some(ConnectionVerdict::Reject(reason)) => {
@@ -102,16 +117,26 @@ async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection,
         .endpoint
         .connect_with(dialing.config.clone(), address, &dialing.trust.cluster_name.to_str())
         .map_err(|_| GreetingError::Silent)?;
-    let connection = timeout(shared.timing.idle, connecting).await.map_err(|_| GreetingError::Silent)??;
+    let connection = timeout(shared.timing.idle, connecting)
+        .await
+        .map_err(|_| GreetingError::Silent)??;
     match exchange_hello(&connection, &own).await {
         Some(Ok(HelloResponse::Welcome(hello))) => Ok((connection, hello)),
         Some(Ok(HelloResponse::Refused { reason, by })) => {
             connection.close(close::GOODBYE, b"refused");
-            Err(GreetingError::Refused(DialRefusal { reason, by_other: true, peer: Some(by) }))
+            Err(GreetingError::Refused(DialRefusal {
+                reason,
+                by_other: true,
+                peer: Some(by),
+            }))
         }
         Some(Err(())) => {
             connection.close(close::close_code(RejectReason::Malformed), b"answer");
-            Err(GreetingError::Refused(DialRefusal { reason: RejectReason::Malformed, by_other: false, peer: None }))
+            Err(GreetingError::Refused(DialRefusal {
+                reason: RejectReason::Malformed,
+                by_other: false,
+                peer: None,
+            }))
         }
         // The other side has verified the certificate by now.
         None => Err(connection.closed().await.into()),
@@ -188,12 +213,18 @@ async fn accept_and_read_hello(
         return Err(GreetingError::Silent);
     }
     let (response_stream, mut from) = connection.accept_bi().await?;
-    let Some(message) = read_message(&mut from).await else { return Err(connection.closed().await.into()) };
+    let Some(message) = read_message(&mut from).await else {
+        return Err(connection.closed().await.into());
+    };
     match message.and_then(|message| Hello::decode(&message).map_err(drop)) {
         Ok(hello) => Ok((connection, response_stream, hello)),
         Err(()) => {
             connection.close(close::close_code(RejectReason::Malformed), b"hello");
-            Err(GreetingError::Refused(DialRefusal { reason: RejectReason::Malformed, by_other: false, peer: None }))
+            Err(GreetingError::Refused(DialRefusal {
+                reason: RejectReason::Malformed,
+                by_other: false,
+                peer: None,
+            }))
         }
     }
 }
@@ -209,7 +240,13 @@ async fn respond_and_transfer_messages(
     let peer_connection = shared.register(token, &connection);
     let is_named = shared.certificate_matches(&connection, &hello);
     let remote = canonical(connection.remote_address());
-    let newcomer = NewConnection { token, side: ConnectionSide::Accepted, remote, hello, is_named };
+    let newcomer = NewConnection {
+        token,
+        side: ConnectionSide::Accepted,
+        remote,
+        hello,
+        is_named,
+    };
     match shared.request_verdict(newcomer).await {
         Some(ConnectionVerdict::Accept) => {
             let welcome = HelloResponse::Welcome(shared.lock().machine.own_hello().clone());
@@ -221,7 +258,10 @@ async fn respond_and_transfer_messages(
             let by = shared.lock().machine.own_hello().id.clone();
             // The rejected peer closes the connection once it has read the reason.
             let rejection = async {
-                if send_hello_response(&mut response_stream, &HelloResponse::Refused { reason, by }).await.is_ok() {
+                if send_hello_response(&mut response_stream, &HelloResponse::Refused { reason, by })
+                    .await
+                    .is_ok()
+                {
                     connection.closed().await;
                 }
             };
@@ -234,7 +274,9 @@ async fn respond_and_transfer_messages(
 }
 
 async fn send_hello_response(to: &mut SendStream, response: &HelloResponse) -> Result<(), quinn::WriteError> {
-    let message = response.encode().expect("the bounds of ids and software leave room: model::limits asserts it");
+    let message = response
+        .encode()
+        .expect("the bounds of ids and software leave room: model::limits asserts it");
     to.write_all(&message).await?;
     // This cannot fail, because the stream was not finished before.
     let _ = to.finish();

@@ -74,10 +74,20 @@ pub struct QuicLink {
 impl QuicLink {
     /// Binds the port and accepts peers from now on. It must be called in a runtime, on which all tasks then run.
     pub fn start(settings: &LinkSettings) -> Result<(Self, Inboxes), LinkStartError> {
-        let LinkSettings { own, listen, advertise, trust: source, timing, protocols } = settings;
+        let LinkSettings {
+            own,
+            listen,
+            advertise,
+            trust: source,
+            timing,
+            protocols,
+        } = settings;
         let trust = PeerTlsConfig::new(source, *protocols, &own.cluster, &own.id)?;
         let (client, server) = endpoint::quic_configs(&trust, *timing)?;
-        let bind_error = |error| LinkStartError::Bind { address: *listen, error };
+        let bind_error = |error| LinkStartError::Bind {
+            address: *listen,
+            error,
+        };
         let socket = endpoint::bind(*listen).map_err(bind_error)?;
         let endpoint = endpoint::open(socket, &source.derive_reset_secret(&own.id), server).map_err(bind_error)?;
         let address = endpoint.local_addr().map_err(bind_error)?;
@@ -93,7 +103,10 @@ impl QuicLink {
             core: Mutex::new(QuicCore::new(own)),
             endpoint,
             client: ArcSwap::from_pointee(DialConfig { config: client, trust }),
-            guests: Mutex::new(GuestList { trust: source.clone(), open: Vec::new() }),
+            guests: Mutex::new(GuestList {
+                trust: source.clone(),
+                open: Vec::new(),
+            }),
             inbox_senders,
             timing: *timing,
             protocols: *protocols,
@@ -103,7 +116,14 @@ impl QuicLink {
         let mut tasks = JoinSet::new();
         tasks.spawn(handshake::accept_connections(Arc::clone(&shared)));
         tasks.spawn(run_timers(Arc::clone(&shared)));
-        Ok((Self { shared, address, _tasks: tasks }, inboxes))
+        Ok((
+            Self {
+                shared,
+                address,
+                _tasks: tasks,
+            },
+            inboxes,
+        ))
     }
 
     /// Returns the listening address, with the actual port if the configured one is 0.
@@ -133,7 +153,9 @@ impl QuicLink {
         let shared = Arc::downgrade(&self.shared);
         self.shared.runtime.spawn(async move {
             sleep_until(until.into()).await;
-            shared.upgrade().inspect(|shared| _ = shared.close_invitations(|guests| guests.remove_expired(until)));
+            shared
+                .upgrade()
+                .inspect(|shared| _ = shared.close_invitations(|guests| guests.remove_expired(until)));
         });
         Ok(invitation)
     }
@@ -180,11 +202,15 @@ impl QuicLink {
     ) -> Result<Bytes, PeerRequestError> {
         let peer_connection = {
             let core = self.shared.lock();
-            core.machine.connection_to(&to).and_then(|token| core.connections.get(&token).cloned())
+            core.machine
+                .connection_to(&to)
+                .and_then(|token| core.connections.get(&token).cloned())
         };
         let peer_connection = peer_connection.ok_or(PeerRequestError::NotLinked)?;
         let response = peer_connection.send_request(&self.shared, request, timing);
-        timeout(limit, response).await.unwrap_or(Err(PeerRequestError::TimedOut))
+        timeout(limit, response)
+            .await
+            .unwrap_or(Err(PeerRequestError::TimedOut))
     }
 }
 
@@ -236,7 +262,8 @@ impl Link for QuicLink {
     }
 
     fn set_cluster_id(&self, cluster_id: ClusterId) {
-        self.shared.update(|core| core.machine.set_cluster_id(cluster_id, sys::now()));
+        self.shared
+            .update(|core| core.machine.set_cluster_id(cluster_id, sys::now()));
     }
 
     fn forget(&self, peer: &PeerId) {
@@ -254,7 +281,9 @@ impl Link for QuicLink {
 
 impl fmt::Debug for QuicLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QuicLink").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("QuicLink")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
     }
 }
 

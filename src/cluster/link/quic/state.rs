@@ -96,7 +96,8 @@ impl QuicState {
     fn execute_output(self: &Arc<Self>, core: &mut QuicCore, output: Output) {
         match output {
             Output::Dial { token, address } => {
-                self.runtime.spawn(handshake::dial_and_transfer_messages(Arc::clone(self), token, address));
+                self.runtime
+                    .spawn(handshake::dial_and_transfer_messages(Arc::clone(self), token, address));
             }
             Output::Ping { old, newcomer } => {
                 let old_connection = core.connections.get(&old).cloned();
@@ -121,8 +122,9 @@ impl QuicState {
             }
             Output::Close { token, reason } => {
                 if let Some(peer_connection) = core.connections.get(&token) {
-                    let (code, name) =
-                        reason.map_or((close::GOODBYE, "forgotten"), |why| (close::close_code(why), why.name()));
+                    let (code, name) = reason.map_or((close::GOODBYE, "forgotten"), |why| {
+                        (close::close_code(why), why.name())
+                    });
                     peer_connection.connection.close(code, name.as_bytes());
                 }
             }
@@ -176,29 +178,52 @@ impl QuicCore {
 fn log_event(event: &LinkEvent, log_limiter: &mut LogLimiter, now: Instant) {
     let suppressed = match event {
         LinkEvent::Up { peer, .. } | LinkEvent::Lost { peer, .. } | LinkEvent::RedialFailed { peer, .. } => {
-            let Some(suppressed) = log_limiter.admit_line(peer, now) else { return };
+            let Some(suppressed) = log_limiter.admit_line(peer, now) else {
+                return;
+            };
             // Omit the field if nothing was suppressed.
             (suppressed > 0).then_some(suppressed)
         }
         LinkEvent::Closed { .. } | LinkEvent::Refused { .. } | LinkEvent::Missed => None,
     };
     match event {
-        LinkEvent::Up { peer, incarnation, region, address } => {
+        LinkEvent::Up {
+            peer,
+            incarnation,
+            region,
+            address,
+        } => {
             tracing::info!(%peer, incarnation, %region, %address, suppressed, "Connected to a peer");
         }
-        LinkEvent::Lost { peer, incarnation, said_goodbye: true } => {
+        LinkEvent::Lost {
+            peer,
+            incarnation,
+            said_goodbye: true,
+        } => {
             tracing::info!(%peer, incarnation, suppressed, "A peer disconnected because it is stopping");
         }
-        LinkEvent::Lost { peer, incarnation, said_goodbye: false } => {
+        LinkEvent::Lost {
+            peer,
+            incarnation,
+            said_goodbye: false,
+        } => {
             tracing::warn!(%peer, incarnation, suppressed, "This peer lost the link to another one; reconnecting");
         }
         LinkEvent::RedialFailed { peer, incarnation } => {
             tracing::warn!(%peer, incarnation, suppressed, "A lost peer does not respond; still trying to reconnect");
         }
-        LinkEvent::Refused { reason, address, by_other: false } => {
+        LinkEvent::Refused {
+            reason,
+            address,
+            by_other: false,
+        } => {
             tracing::warn!(%reason, %address, "Rejected a connection with another peer: {}", reason.hint());
         }
-        LinkEvent::Refused { reason, address, by_other: true } => {
+        LinkEvent::Refused {
+            reason,
+            address,
+            by_other: true,
+        } => {
             tracing::warn!(%reason, %address, "Another peer rejected the connection with this one: {}", reason.hint());
         }
         // If the peer belongs to another cluster, its rejection is logged.
@@ -248,10 +273,18 @@ impl LogLimiter {
     /// if it may not.
     fn admit_line(&mut self, peer: &PeerId, now: Instant) -> Option<u64> {
         if !self.0.contains_key(peer) && self.0.len() >= PEERS_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, logged)| logged.since).map(|(id, _)| id.clone());
+            let oldest = self
+                .0
+                .iter()
+                .min_by_key(|(_, logged)| logged.since)
+                .map(|(id, _)| id.clone());
             oldest.and_then(|oldest| self.0.remove(&oldest));
         }
-        let logged = self.0.entry(peer.clone()).or_insert(LoggedLines { since: now, lines: 0, suppressed: 0 });
+        let logged = self.0.entry(peer.clone()).or_insert(LoggedLines {
+            since: now,
+            lines: 0,
+            suppressed: 0,
+        });
         if now.saturating_duration_since(logged.since) >= SPAN {
             (logged.since, logged.lines) = (now, 0);
         }
@@ -289,7 +322,10 @@ mod tests {
         let mut limiter = LogLimiter::default();
         for at in 0..10 * PEERS_MAX {
             let id = format!("p{at}").parse().unwrap();
-            assert_eq!(limiter.admit_line(&id, start + Duration::from_micros(at as u64)), Some(0));
+            assert_eq!(
+                limiter.admit_line(&id, start + Duration::from_micros(at as u64)),
+                Some(0)
+            );
         }
         assert_eq!(limiter.0.len(), PEERS_MAX);
     }

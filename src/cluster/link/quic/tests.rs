@@ -63,7 +63,10 @@ impl Machine {
         let (stop, is_stopped) = oneshot::channel();
         let (started, has_started) = mpsc::sync_channel(1);
         let thread = thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
             runtime.block_on(async {
                 let (link, inboxes) = QuicLink::start(&settings).unwrap();
                 let _ = started.send((Arc::new(link), inboxes));
@@ -71,7 +74,10 @@ impl Machine {
             });
         });
         let (link, inboxes) = has_started.recv().unwrap();
-        self.running.lock().unwrap().insert(link.address(), Process { stop, thread });
+        self.running
+            .lock()
+            .unwrap()
+            .insert(link.address(), Process { stop, thread });
         (link, inboxes)
     }
 }
@@ -100,7 +106,10 @@ tests_of! { tokio::test, Machine::new() }
 #[tokio::test]
 #[ignore = "system: measures time"]
 async fn closed_links_and_killed_peers_are_noticed_in_time() {
-    let machine = Machine { measures_time: true, ..Machine::new() };
+    let machine = Machine {
+        measures_time: true,
+        ..Machine::new()
+    };
     test_suite::a_closed_link_is_reported_at_once(&machine).await;
     test_suite::a_killed_peer_is_lost_within_the_idle_timeout(&machine).await;
 }
@@ -108,12 +117,22 @@ async fn closed_links_and_killed_peers_are_noticed_in_time() {
 #[tokio::test]
 async fn a_restart_is_detected_before_the_idle_timeout() {
     // The test would have failed long before this timeout ends.
-    let machine = Machine { timing: LinkTiming { idle: Duration::from_secs(120), ..TIMING }, ..Machine::new() };
+    let machine = Machine {
+        timing: LinkTiming {
+            idle: Duration::from_secs(120),
+            ..TIMING
+        },
+        ..Machine::new()
+    };
     let (mut ams, waw) = pair(&machine).await;
     let address = machine.kill(waw);
     let _waw = machine.start("waw", 2, Some(address));
     // The restarted peer responds to packets of the old connection with a reset.
-    ams.link.send(MessageTarget::Peer("waw".parse().unwrap()), Channel::Hint, Bytes::from_static(b"still there?"));
+    ams.link.send(
+        MessageTarget::Peer("waw".parse().unwrap()),
+        Channel::Hint,
+        Bytes::from_static(b"still there?"),
+    );
     assert_eq!(ams.expect_lost("waw").await, (1, false));
 }
 
@@ -122,7 +141,9 @@ async fn a_restart_is_detected_before_the_idle_timeout() {
 async fn peers_connect_within_200_ms() {
     let machine = Machine::new();
     let mut ams = machine.start("ams", 1, None);
-    let peers: Vec<Peer> = (0..20).map(|at| machine.start(&format!("peer-{at}"), 1, None)).collect();
+    let peers: Vec<Peer> = (0..20)
+        .map(|at| machine.start(&format!("peer-{at}"), 1, None))
+        .collect();
     let mut durations = Vec::new();
     for peer in &peers {
         let before = sys::now();
@@ -163,11 +184,18 @@ async fn start_slow_path(peers: [SocketAddr; 2], delay: Duration) -> [SocketAddr
 /// Each peer decides which of the two connections stays. The other one is closed a second later.
 #[tokio::test]
 async fn distant_peers_that_dial_each_other_keep_one_connection() {
-    let machine = Machine { timing: LinkTiming::WAN, ..Machine::new() };
+    let machine = Machine {
+        timing: LinkTiming::WAN,
+        ..Machine::new()
+    };
     let (mut ams, mut syd) = (machine.start("ams", 1, None), machine.start("syd", 1, None));
     let [to_syd, to_ams] = start_slow_path([ams.address, syd.address], Duration::from_millis(200)).await;
     for (peer, other) in [(&ams, to_syd), (&syd, to_ams)] {
-        peer.link.send(MessageTarget::Address(other), Channel::Gossip, Bytes::from_static(b"greeting"));
+        peer.link.send(
+            MessageTarget::Address(other),
+            Channel::Gossip,
+            Bytes::from_static(b"greeting"),
+        );
     }
     ams.expect_up("syd").await;
     syd.expect_up("ams").await;
@@ -181,7 +209,13 @@ async fn a_peer_with_another_key_is_rejected_and_both_report_it() {
     let (mut ams, mut waw) = (machine.start("ams", 1, None), other_machine.start("waw", 1, None));
     ams.send_greeting(&waw);
     for peer in [&mut ams, &mut waw] {
-        assert!(matches!(peer.next().await, LinkEvent::Refused { reason: RejectReason::WrongKey, .. }));
+        assert!(matches!(
+            peer.next().await,
+            LinkEvent::Refused {
+                reason: RejectReason::WrongKey,
+                ..
+            }
+        ));
         assert!(peer.link.known().counts.refused(RejectReason::WrongKey) >= 1);
         assert!(peer.link.known().peers.is_empty());
     }
@@ -204,7 +238,10 @@ fn certified_machines(valid_from: i32) -> [Machine; 2] {
             certificate: certificate.pem().into_bytes(),
             key: key.serialize_pem().into_bytes().into(),
         };
-        Machine { trust: TrustSource::Authority(files), ..Machine::new() }
+        Machine {
+            trust: TrustSource::Authority(files),
+            ..Machine::new()
+        }
     })
 }
 
@@ -224,7 +261,9 @@ async fn the_hint_for_a_certificate_that_is_not_valid_yet_names_the_clock() {
     ams.send_greeting(&waw);
     for peer in [&mut ams, &mut waw] {
         let event = peer.next().await;
-        let LinkEvent::Refused { reason, .. } = event else { panic!("{event:?}") };
+        let LinkEvent::Refused { reason, .. } = event else {
+            panic!("{event:?}")
+        };
         assert!(reason.hint().contains("clock"), "{reason}: {}", reason.hint());
     }
 }
@@ -232,11 +271,20 @@ async fn the_hint_for_a_certificate_that_is_not_valid_yet_names_the_clock() {
 #[tokio::test]
 async fn a_peer_with_another_cluster_name_is_rejected_and_both_report_it() {
     let ring = KeyRing::of(ClusterKey::generate().unwrap());
-    let (machine, other_machine) = (Machine::with_ring("prod", ring.clone()), Machine::with_ring("test", ring));
+    let (machine, other_machine) = (
+        Machine::with_ring("prod", ring.clone()),
+        Machine::with_ring("test", ring),
+    );
     let (mut ams, mut waw) = (machine.start("ams", 1, None), other_machine.start("waw", 1, None));
     ams.send_greeting(&waw);
     for peer in [&mut ams, &mut waw] {
-        assert!(matches!(peer.next().await, LinkEvent::Refused { reason: RejectReason::WrongCluster, .. }));
+        assert!(matches!(
+            peer.next().await,
+            LinkEvent::Refused {
+                reason: RejectReason::WrongCluster,
+                ..
+            }
+        ));
         assert!(peer.link.known().peers.is_empty());
     }
 }
@@ -249,7 +297,10 @@ async fn keys_can_be_rotated_without_losing_links() {
         TrustSource::Keys(KeyRing::parse(&text.join("\n")).unwrap())
     };
     // No link may be lost, even if this machine stalls for a second.
-    let machine = Machine { timing: LinkTiming::WAN, ..Machine::with_ring("prod", KeyRing::of(old.clone())) };
+    let machine = Machine {
+        timing: LinkTiming::WAN,
+        ..Machine::with_ring("prod", KeyRing::of(old.clone()))
+    };
     let mut peers: Vec<(Arc<QuicLink>, Peer)> = ["ams", "fra", "waw"]
         .map(|id| {
             let (link, inboxes) = machine.start_link(id, 1, None);
@@ -260,11 +311,18 @@ async fn keys_can_be_rotated_without_losing_links() {
         let [(_, a), (_, b)] = peers.get_disjoint_mut([a, b]).unwrap();
         test_suite::link(a, b).await;
     }
-    for (step, keys) in [[&old, &new].as_slice(), &[&new, &old], &[&new]].into_iter().enumerate() {
+    for (step, keys) in [[&old, &new].as_slice(), &[&new, &old], &[&new]]
+        .into_iter()
+        .enumerate()
+    {
         for at in 0..3 {
             peers[at].0.set_trust(&ring(keys)).unwrap();
             // All peers accept a new peer, also those with the previous keys.
-            let newcomers = Machine { trust: ring(keys), timing: LinkTiming::WAN, ..Machine::new() };
+            let newcomers = Machine {
+                trust: ring(keys),
+                timing: LinkTiming::WAN,
+                ..Machine::new()
+            };
             let mut newcomer = newcomers.start(&format!("new-{step}-{at}"), 1, None);
             for (_, peer) in &mut peers {
                 newcomer.send_greeting(peer);
@@ -281,10 +339,24 @@ async fn keys_can_be_rotated_without_losing_links() {
     let outdated = Machine::with_ring("prod", KeyRing::of(old));
     let mut outdated = outdated.start("outdated", 1, None);
     outdated.send_greeting(&peers[0].1);
-    assert!(matches!(outdated.next().await, LinkEvent::Refused { reason: RejectReason::WrongKey, .. }));
+    assert!(matches!(
+        outdated.next().await,
+        LinkEvent::Refused {
+            reason: RejectReason::WrongKey,
+            ..
+        }
+    ));
     for (_, peer) in &mut peers {
         assert_eq!(peer.link.known().counts.losses, 0);
-        assert_eq!(peer.link.known().peers.iter().filter(|peer| peer.state == LinkState::Up).count(), 2);
+        assert_eq!(
+            peer.link
+                .known()
+                .peers
+                .iter()
+                .filter(|peer| peer.state == LinkState::Up)
+                .count(),
+            2
+        );
     }
 }
 
@@ -302,12 +374,20 @@ impl RogueClient {
         let (client, server) = endpoint::quic_configs(&trust, TIMING).unwrap();
         let socket = endpoint::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let endpoint = endpoint::open(socket, &machine.trust.derive_reset_secret(&id), server).unwrap();
-        Self { endpoint, client, trust }
+        Self {
+            endpoint,
+            client,
+            trust,
+        }
     }
 
     async fn connect(&self, to: &Peer) -> Connection {
         let name = self.trust.cluster_name.to_str();
-        self.endpoint.connect_with(self.client.clone(), to.address, &name).unwrap().await.unwrap()
+        self.endpoint
+            .connect_with(self.client.clone(), to.address, &name)
+            .unwrap()
+            .await
+            .unwrap()
     }
 
     fn hello(&self, id: &str) -> Hello {
@@ -336,14 +416,26 @@ async fn an_id_that_is_not_in_the_certificate_is_rejected() {
     let mut ams = machine.start("ams", 1, None);
     let rogue = RogueClient::new(&machine, "rogue");
     let connection = rogue.connect(&ams).await;
-    let response = rogue.send_and_receive(&connection, &rogue.hello("waw").encode().unwrap()).await;
-    let rejected = crate::wire::HelloResponse::Refused { reason: RejectReason::WrongId, by: ams.id.clone() };
+    let response = rogue
+        .send_and_receive(&connection, &rogue.hello("waw").encode().unwrap())
+        .await;
+    let rejected = crate::wire::HelloResponse::Refused {
+        reason: RejectReason::WrongId,
+        by: ams.id.clone(),
+    };
     assert_eq!(crate::wire::HelloResponse::decode(&response), Ok(rejected));
     let ConnectionError::ApplicationClosed(close) = connection.closed().await else {
         panic!("the peer must close the connection")
     };
     assert_eq!(close.error_code, close::close_code(RejectReason::WrongId));
-    assert!(matches!(ams.next().await, LinkEvent::Refused { reason: RejectReason::WrongId, by_other: false, .. }));
+    assert!(matches!(
+        ams.next().await,
+        LinkEvent::Refused {
+            reason: RejectReason::WrongId,
+            by_other: false,
+            ..
+        }
+    ));
     assert!(ams.link.known().peers.is_empty());
 }
 
@@ -356,9 +448,19 @@ async fn an_invalid_hello_closes_the_connection() {
     let mut stream = connection.open_uni().await.unwrap();
     stream.write_all(b"\x01early").await.unwrap();
     stream.finish().unwrap();
-    assert_eq!(rogue.send_and_receive(&connection, &[0xff; 4 * HELLO_BYTES_MAX]).await, b"");
+    assert_eq!(
+        rogue.send_and_receive(&connection, &[0xff; 4 * HELLO_BYTES_MAX]).await,
+        b""
+    );
     connection.closed().await;
-    assert!(matches!(ams.next().await, LinkEvent::Refused { reason: RejectReason::Malformed, by_other: false, .. }));
+    assert!(matches!(
+        ams.next().await,
+        LinkEvent::Refused {
+            reason: RejectReason::Malformed,
+            by_other: false,
+            ..
+        }
+    ));
     assert!(ams.inboxes.gossip.try_recv().is_err());
 }
 
@@ -378,21 +480,38 @@ async fn invalid_packets_and_streams_do_not_affect_links() {
 
     let rogue = RogueClient::new(&machine, "rogue");
     let connection = rogue.connect(&ams).await;
-    let response = rogue.send_and_receive(&connection, &rogue.hello("rogue").encode().unwrap()).await;
-    assert!(matches!(crate::wire::HelloResponse::decode(&response), Ok(crate::wire::HelloResponse::Welcome(_))));
+    let response = rogue
+        .send_and_receive(&connection, &rogue.hello("rogue").encode().unwrap())
+        .await;
+    assert!(matches!(
+        crate::wire::HelloResponse::decode(&response),
+        Ok(crate::wire::HelloResponse::Welcome(_))
+    ));
     ams.expect_up("rogue").await;
     for at in 0..1_000_usize {
         // Send to unknown channels and to the request channel, send oversized messages, and reset streams.
         let mut stream = connection.open_uni().await.unwrap();
         let number = [0, 3, 9, 255, 2][at % 5];
-        let length = if number == 2 { Channel::Hint.bytes_max() + 1 } else { rng.below(2_000) };
+        let length = if number == 2 {
+            Channel::Hint.bytes_max() + 1
+        } else {
+            rng.below(2_000)
+        };
         let _ = stream.write_all(&[number]).await;
         let _ = stream.write_all(&vec![(rng.bits() & 0xff) as u8; length]).await;
-        let _ = if rng.below(3) == 0 { stream.reset(VarInt::from_u32(9)) } else { stream.finish() };
+        let _ = if rng.below(3) == 0 {
+            stream.reset(VarInt::from_u32(9))
+        } else {
+            stream.finish()
+        };
     }
 
     // The existing link still works.
-    waw.link.send(MessageTarget::Peer(ams.id.clone()), Channel::Hint, Bytes::from_static(b"well?"));
+    waw.link.send(
+        MessageTarget::Peer(ams.id.clone()),
+        Channel::Hint,
+        Bytes::from_static(b"well?"),
+    );
     let received = loop {
         let received = ams.next_message(Channel::Hint).await;
         if received.from == waw.id {
@@ -403,7 +522,11 @@ async fn invalid_packets_and_streams_do_not_affect_links() {
     assert_eq!((ams.events.try_next(), waw.events.try_next()), (None, None));
     let counts = ams.link.known().counts;
     assert_eq!(counts.losses, 0);
-    assert_eq!(counts.refusals, [0; RejectReason::ALL.len()], "invalid datagrams are not counted as rejections");
+    assert_eq!(
+        counts.refusals,
+        [0; RejectReason::ALL.len()],
+        "invalid datagrams are not counted as rejections"
+    );
     assert!(counts.of(Channel::Hint).oversized > 0);
     assert!(ams.inboxes.gossip.try_recv().is_err());
 }
@@ -425,7 +548,10 @@ async fn an_unavailable_port_or_invalid_address_is_an_error() {
         timing: TIMING,
         protocols: Protocols::OWN,
     };
-    assert!(matches!(QuicLink::start(&settings(ams.address)), Err(LinkStartError::Bind { .. })));
+    assert!(matches!(
+        QuicLink::start(&settings(ams.address)),
+        Err(LinkStartError::Bind { .. })
+    ));
     let error = QuicLink::start(&settings("0.0.0.0:0".parse().unwrap())).unwrap_err();
     assert!(
         matches!(error, LinkStartError::Advertise(_)) && error.to_string().contains("cluster.advertise"),

@@ -76,7 +76,9 @@ impl QuicConnection {
 
     /// Sends a ping, and returns whether the other peer responds. The caller must set a timeout.
     pub(super) async fn ping(&self) -> bool {
-        let Ok((mut to, mut from)) = self.connection.open_bi().await else { return false };
+        let Ok((mut to, mut from)) = self.connection.open_bi().await else {
+            return false;
+        };
         if to.write_all(&[PING]).await.is_err() || to.finish().is_err() {
             return false;
         }
@@ -102,10 +104,12 @@ impl QuicConnection {
         };
         let _permit = self.requests.acquire().await.map_err(|_| PeerRequestError::Lost)?;
         let (mut to, mut from) = self.connection.open_bi().await.map_err(|_| PeerRequestError::Lost)?;
-        write_message(&mut to, (Channel::Query, 0), request).await.map_err(|error| match error {
-            WriteError::Stopped(_) => PeerRequestError::NotTaken,
-            _ => PeerRequestError::Lost,
-        })?;
+        write_message(&mut to, (Channel::Query, 0), request)
+            .await
+            .map_err(|error| match error {
+                WriteError::Stopped(_) => PeerRequestError::NotTaken,
+                _ => PeerRequestError::Lost,
+            })?;
         shared.update_counts(Channel::Query, |counts| {
             counts.sent += 1;
             counts.bytes_sent += length as u64;
@@ -133,7 +137,12 @@ pub(super) async fn transfer_messages(
 ) {
     let mut tasks = JoinSet::new();
     for channel in Channel::ONE_WAY {
-        tasks.spawn(write_messages(Arc::clone(shared), token, Arc::clone(peer_connection), channel));
+        tasks.spawn(write_messages(
+            Arc::clone(shared),
+            token,
+            Arc::clone(peer_connection),
+            channel,
+        ));
     }
     tasks.spawn(read_messages(Arc::clone(shared), token, Arc::clone(peer_connection)));
     tasks.spawn(read_requests(Arc::clone(shared), token, Arc::clone(peer_connection)));
@@ -150,7 +159,10 @@ pub(super) async fn transfer_messages(
             connection.closed().await
         }
     };
-    shared.update(|core| core.machine.on_connection_closed(token, close::close_cause(&why), sys::now()));
+    shared.update(|core| {
+        core.machine
+            .on_connection_closed(token, close::close_cause(&why), sys::now())
+    });
 }
 
 /// Waits until nothing has arrived for the idle timeout.
@@ -216,7 +228,10 @@ struct MessageStream {
 
 impl MessageStream {
     fn new(stream: SendStream) -> Self {
-        Self { stream, is_whole: false }
+        Self {
+            stream,
+            is_whole: false,
+        }
     }
 
     async fn write_message(&mut self, (channel, behind): (Channel, i32), bytes: Bytes) -> Result<(), WriteError> {
@@ -272,7 +287,11 @@ async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream
     let read = timeout(2 * channel.timeout(), async {
         // Many large messages at once could use much memory for one peer. This never fails, because the semaphore is
         // never closed.
-        let _permit = if max > LARGE_BYTES { large.acquire().await.ok() } else { None };
+        let _permit = if max > LARGE_BYTES {
+            large.acquire().await.ok()
+        } else {
+            None
+        };
         stream.read_to_end(max).await
     });
     let bytes = match read.await {
@@ -291,9 +310,16 @@ async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream
         }
     };
     let mut core = shared.lock();
-    let Some((from, address)) = core.machine.peer_of_connection(token) else { return };
+    let Some((from, address)) = core.machine.peer_of_connection(token) else {
+        return;
+    };
     let length = bytes.len() as u64;
-    let is_delivered = shared.inbox_senders.deliver_message(ReceivedMessage { from, address, channel, bytes });
+    let is_delivered = shared.inbox_senders.deliver_message(ReceivedMessage {
+        from,
+        address,
+        channel,
+        bytes,
+    });
     let counts = &mut core.machine.counts_mut().channels[channel as usize];
     counts.received += 1;
     counts.bytes_received += length;
@@ -354,14 +380,18 @@ async fn read_request(
         }
     };
     let length = bytes.len() as u64;
-    let Some((sender, _)) = shared.lock().machine.peer_of_connection(token) else { return };
+    let Some((sender, _)) = shared.lock().machine.peer_of_connection(token) else {
+        return;
+    };
     let response = shared.inbox_senders.deliver_request(sender, bytes);
     shared.update_counts(Channel::Query, |counts| {
         counts.received += 1;
         counts.bytes_received += length;
         counts.untaken += u64::from(response.is_none());
     });
-    let Some(response) = response else { return refuse(&mut to, &mut from, close::DROPPED) };
+    let Some(response) = response else {
+        return refuse(&mut to, &mut from, close::DROPPED);
+    };
     // A sender that no longer waits stops the stream, so the response is not needed.
     let is_canceled = to.stopped();
     let response = tokio::select! {

@@ -56,10 +56,20 @@ fn hellos() -> Vec<Sample> {
         software: "evenkeel 0.1.0".parse().unwrap(),
     };
     let advertised = AdvertisedAddress::new("192.0.2.7:7941".parse().unwrap()).unwrap();
-    let new = Hello { advertised, cluster_id: None, ..full.clone() };
+    let new = Hello {
+        advertised,
+        cluster_id: None,
+        ..full.clone()
+    };
     let answer = |name: &str, answer| Sample::bytes(name, answer, HelloResponse::encode, HelloResponse::decode);
     let refused = RejectReason::ALL.map(|reason| {
-        answer(&format!("hello_answer/refused/{}", reason.name()), HelloResponse::Refused { reason, by: peer("waw-3") })
+        answer(
+            &format!("hello_answer/refused/{}", reason.name()),
+            HelloResponse::Refused {
+                reason,
+                by: peer("waw-3"),
+            },
+        )
     });
     let mut samples = vec![
         Sample::bytes("hello/of_a_cluster", full.clone(), Hello::encode, Hello::decode),
@@ -72,8 +82,16 @@ fn hellos() -> Vec<Sample> {
 
 fn elections() -> Vec<Sample> {
     let (run_id, number, campaign_term) = (0x11, 0x22, term(0x33));
-    let newest = EntryId { stamp: term(0x44), revision: revision(0x55) };
-    let vote = |result| Message::VoteResponse { run_id, phase: VotePhase::Vote, campaign_term, result };
+    let newest = EntryId {
+        stamp: term(0x44),
+        revision: revision(0x55),
+    };
+    let vote = |result| Message::VoteResponse {
+        run_id,
+        phase: VotePhase::Vote,
+        campaign_term,
+        result,
+    };
     let messages = [
         ("hail", Message::StatusRequest { run_id }),
         (
@@ -96,8 +114,24 @@ fn elections() -> Vec<Sample> {
                 min_timeout: min_timeout(1_500),
             }),
         ),
-        ("ask/pre_vote", Message::VoteRequest { run_id, phase: VotePhase::PreVote, campaign_term, newest }),
-        ("ask/vote", Message::VoteRequest { run_id, phase: VotePhase::Vote, campaign_term, newest }),
+        (
+            "ask/pre_vote",
+            Message::VoteRequest {
+                run_id,
+                phase: VotePhase::PreVote,
+                campaign_term,
+                newest,
+            },
+        ),
+        (
+            "ask/vote",
+            Message::VoteRequest {
+                run_id,
+                phase: VotePhase::Vote,
+                campaign_term,
+                newest,
+            },
+        ),
         ("answer/granted", vote(VoteResult::Granted)),
         ("answer/held", vote(VoteResult::Held { for_ms: 250 })),
         ("answer/refused", vote(VoteResult::Refused)),
@@ -123,19 +157,61 @@ fn elections() -> Vec<Sample> {
         ),
         (
             "beat/without_values",
-            Message::Heartbeat { run_id, number, min_timeout: min_timeout(300), proposed: None, committed: None },
+            Message::Heartbeat {
+                run_id,
+                number,
+                min_timeout: min_timeout(300),
+                proposed: None,
+                committed: None,
+            },
         ),
-        ("beaten/whole", Message::HeartbeatResponse { run_id, number, memory: BallotMemory::Whole, accepted: newest }),
-        ("beaten/lost", Message::HeartbeatResponse { run_id, number, memory: BallotMemory::Lost, accepted: newest }),
+        (
+            "beaten/whole",
+            Message::HeartbeatResponse {
+                run_id,
+                number,
+                memory: BallotMemory::Whole,
+                accepted: newest,
+            },
+        ),
+        (
+            "beaten/lost",
+            Message::HeartbeatResponse {
+                run_id,
+                number,
+                memory: BallotMemory::Lost,
+                accepted: newest,
+            },
+        ),
         ("resign", Message::Resign),
     ];
     let sample = |(name, content)| {
         let (cluster, electors): (_, Option<ElectorsHash>) = (Some(ClusterId([0xc1; 16])), Some(electors().hash()));
-        let message = ElectionMessage { cluster, electors, term: term(0x77), content };
-        Sample::bytes(format!("election/{name}"), message, ElectionMessage::encode, ElectionMessage::decode)
+        let message = ElectionMessage {
+            cluster,
+            electors,
+            term: term(0x77),
+            content,
+        };
+        Sample::bytes(
+            format!("election/{name}"),
+            message,
+            ElectionMessage::encode,
+            ElectionMessage::decode,
+        )
     };
-    let alone = ElectionMessage { cluster: None, electors: None, term: term(1), content: Message::Resign };
-    let alone = Sample::bytes("election/of_no_cluster", alone, ElectionMessage::encode, ElectionMessage::decode);
+    let alone = ElectionMessage {
+        cluster: None,
+        electors: None,
+        term: term(1),
+        content: Message::Resign,
+    };
+    let alone = Sample::bytes(
+        "election/of_no_cluster",
+        alone,
+        ElectionMessage::encode,
+        ElectionMessage::decode,
+    );
     messages.into_iter().map(sample).chain([alone]).collect()
 }
 
@@ -146,7 +222,10 @@ fn queries() -> Vec<Sample> {
         ("desired", Query::Desired([0xcd; 16])),
         ("write", Query::Write(json(r#"{"a":1}"#))),
         ("electors/add", Query::Electors(ElectorsChange::Add(peer("ams-1")))),
-        ("electors/remove", Query::Electors(ElectorsChange::Remove(peer("fra-2")))),
+        (
+            "electors/remove",
+            Query::Electors(ElectorsChange::Remove(peer("fra-2"))),
+        ),
         ("drain", Query::Drain("web-1".parse().unwrap())),
         ("order", Query::Order(json(r#"{"b":2}"#))),
         ("operate", Query::Operate(json(r#"{"c":3}"#))),
@@ -165,13 +244,26 @@ fn queries() -> Vec<Sample> {
         ("discovery", Query::Discovery(json(r#"{"m":13}"#))),
         ("limits", Query::Limits(vec![1, 0, 0])),
         ("check_address", Query::CheckAddress(json(r#"{"n":14}"#))),
-        ("relay", Query::Relay { from: peer("ams-1"), to: peer("fra-2"), query: vec![0, 5, 8] }),
+        (
+            "relay",
+            Query::Relay {
+                from: peer("ams-1"),
+                to: peer("fra-2"),
+                query: vec![0, 5, 8],
+            },
+        ),
         ("path", Query::Path(json(r#"{"o":15}"#))),
         ("requests", Query::Requests(json(r#"{"p":16}"#))),
         ("counters", Query::Counters(json(r#"{"q":17}"#))),
     ];
-    let drain =
-        DrainStatus { begun: revision(0x12), passed_ms: 0x34, left: DrainProgress { in_flight: 0x56, cut: 0x78 } };
+    let drain = DrainStatus {
+        begun: revision(0x12),
+        passed_ms: 0x34,
+        left: DrainProgress {
+            in_flight: 0x56,
+            cut: 0x78,
+        },
+    };
     let answers = [
         ("bytes", QueryResponse::Bytes(Some(vec![1, 2, 3]))),
         ("bytes/none", QueryResponse::Bytes(None)),
@@ -181,29 +273,66 @@ fn queries() -> Vec<Sample> {
     ];
     let query = |(name, query)| Sample::bytes(format!("query/{name}"), query, Query::encode, Query::decode);
     let answer = |(name, answer)| {
-        Sample::bytes(format!("query_answer/{name}"), answer, QueryResponse::encode, QueryResponse::decode)
+        Sample::bytes(
+            format!("query_answer/{name}"),
+            answer,
+            QueryResponse::encode,
+            QueryResponse::decode,
+        )
     };
-    queries.into_iter().map(query).chain(answers.into_iter().map(answer)).collect()
+    queries
+        .into_iter()
+        .map(query)
+        .chain(answers.into_iter().map(answer))
+        .collect()
 }
 
 fn path_messages() -> Vec<Sample> {
-    let entry = PathEnd { id: peer("ams-1"), incarnation: 0x11 };
-    let carrier = PathEnd { id: peer("fra-2"), incarnation: 0x22 };
-    let offer = [(NodeKey::from_bytes([1, 2, 3, 4, 5, 6]), true), (NodeKey::from_bytes([7; 6]), false)];
+    let entry = PathEnd {
+        id: peer("ams-1"),
+        incarnation: 0x11,
+    };
+    let carrier = PathEnd {
+        id: peer("fra-2"),
+        incarnation: 0x22,
+    };
+    let offer = [
+        (NodeKey::from_bytes([1, 2, 3, 4, 5, 6]), true),
+        (NodeKey::from_bytes([7; 6]), false),
+    ];
     let messages = [
         ("path/hello", PathMessage::Hello { entry, carrier }),
         ("path/offer", PathMessage::Offer(offer.into())),
-        ("path/credit", PathMessage::Credit { stream: 0x11, read: 0x22, limit: 0x3344 }),
-        ("path/broken", PathMessage::Broken { stream: 0x11, after: 0x22 }),
+        (
+            "path/credit",
+            PathMessage::Credit {
+                stream: 0x11,
+                read: 0x22,
+                limit: 0x3344,
+            },
+        ),
+        (
+            "path/broken",
+            PathMessage::Broken {
+                stream: 0x11,
+                after: 0x22,
+            },
+        ),
         ("path/unused", PathMessage::Unused),
     ];
 
-    messages.map(|(name, message)| Sample::bytes(name, message, PathMessage::encode, PathMessage::decode)).into()
+    messages
+        .map(|(name, message)| Sample::bytes(name, message, PathMessage::encode, PathMessage::decode))
+        .into()
 }
 
 fn others() -> Vec<Sample> {
     let nodes: [NodeId; 2] = ["web-1", "shop.eu_2"].map(|id| id.parse().unwrap());
-    let part = SpeedMessage::Part { test: 0x11, number: 0x22, filler: vec![7, 8, 9] };
+    let part = SpeedMessage::Part {
+        test: 0x11,
+        number: 0x22,
+        filler: vec![7, 8, 9],
+    };
     vec![
         Sample::bytes(
             "hint",
@@ -220,7 +349,10 @@ fn others() -> Vec<Sample> {
         Sample::bytes("speed/part", part, SpeedMessage::encode, SpeedMessage::decode),
         Sample::bytes(
             "speed/heard",
-            SpeedMessage::Heard { test: 0x11, number: 0x22 },
+            SpeedMessage::Heard {
+                test: 0x11,
+                number: 0x22,
+            },
             SpeedMessage::encode,
             SpeedMessage::decode,
         ),
@@ -229,7 +361,9 @@ fn others() -> Vec<Sample> {
 
 #[test]
 fn messages_are_encoded_like_in_released_versions() {
-    let samples: Vec<Sample> =
-        [hellos(), elections(), queries(), path_messages(), others()].into_iter().flatten().collect();
+    let samples: Vec<Sample> = [hellos(), elections(), queries(), path_messages(), others()]
+        .into_iter()
+        .flatten()
+        .collect();
     check(concat!(env!("CARGO_MANIFEST_DIR"), "/wire/released"), &samples, &[]);
 }

@@ -142,11 +142,20 @@ impl Held {
     /// address by now, so this one listens before it announces anything.
     fn inherit(now: Now) -> Self {
         let announced = Some(now.at + RENEWAL_INTERVAL);
-        Self { is_contested: false, is_confirmed: true, announced, ..Self::new(MoveCause::Restart, now) }
+        Self {
+            is_contested: false,
+            is_confirmed: true,
+            announced,
+            ..Self::new(MoveCause::Restart, now)
+        }
     }
 
     fn begin_handover(&mut self, to: &PeerId, cause: MoveCause, now: Instant) {
-        let handover = Handover { to: to.clone(), cause, is_offered: false };
+        let handover = Handover {
+            to: to.clone(),
+            cause,
+            is_offered: false,
+        };
         self.handover = Some((handover, now + CLOSE_FOR));
     }
 }
@@ -177,7 +186,11 @@ impl AddressMachine {
     }
 
     fn held(&self) -> Option<&Held> {
-        if let Stage::Held(held) = &self.stage { Some(held) } else { None }
+        if let Stage::Held(held) = &self.stage {
+            Some(held)
+        } else {
+            None
+        }
     }
 
     pub(super) fn is_handing_over(&self) -> bool {
@@ -186,7 +199,11 @@ impl AddressMachine {
 
     /// Returns true if new connections wait for the next holder. A command takes too long for that.
     pub(super) fn is_paused(&self, now: Instant) -> bool {
-        !self.has_command() && self.held().and_then(|held| held.handover.as_ref()).is_some_and(|(_, at)| now >= *at)
+        !self.has_command()
+            && self
+                .held()
+                .and_then(|held| held.handover.as_ref())
+                .is_some_and(|(_, at)| now >= *at)
     }
 
     pub(super) fn is_released(&self) -> bool {
@@ -204,8 +221,14 @@ impl AddressMachine {
     }
 
     fn obstacle(&self) -> Option<HoldError> {
-        let of_command = self.held().and_then(|held| held.reroute_failure.as_ref()).map(|(obstacle, _)| obstacle);
-        self.own_obstacle().or(of_command).cloned().or(self.stranger.map(|(hardware, _)| HoldError::Stranger(hardware)))
+        let of_command = self
+            .held()
+            .and_then(|held| held.reroute_failure.as_ref())
+            .map(|(obstacle, _)| obstacle);
+        self.own_obstacle()
+            .or(of_command)
+            .cloned()
+            .or(self.stranger.map(|(hardware, _)| HoldError::Stranger(hardware)))
     }
 
     pub(super) fn claim(&self) -> Claim {
@@ -232,7 +255,10 @@ impl AddressMachine {
     pub(super) fn problems(&self, now: Instant) -> impl Iterator<Item = Problem> {
         let is_free = matches!(self.stage, Stage::Free { since, .. } if now > since + FREE_MAX);
         let of_obstacle = self.obstacle().map(|obstacle| obstacle.to_problem(self.ip()));
-        is_free.then(|| obstacle::not_held(self.ip())).into_iter().chain(of_obstacle)
+        is_free
+            .then(|| obstacle::not_held(self.ip()))
+            .into_iter()
+            .chain(of_obstacle)
     }
 
     pub(super) fn set_service(&mut self, service: Service) {
@@ -291,7 +317,9 @@ impl AddressMachine {
         now: Instant,
     ) -> Result<PeerId, MoveError> {
         let own = self.claim();
-        let Stage::Held(held) = &mut self.stage else { return Err(MoveError::NotHeld) };
+        let Stage::Held(held) = &mut self.stage else {
+            return Err(MoveError::NotHeld);
+        };
         if held.handover.is_some() || self.is_routing {
             return Err(MoveError::Busy);
         }
@@ -327,10 +355,18 @@ impl AddressMachine {
 
     /// Returns true if the address is lost, or if another holder has a higher priority.
     fn must_release(&self, around: &Surroundings<'_>) -> bool {
-        let has_expired = self.held().and_then(|held| held.renewed).is_some_and(|at| around.now.at >= at + LIFETIME);
+        let has_expired = self
+            .held()
+            .and_then(|held| held.renewed)
+            .is_some_and(|at| around.now.at >= at + LIFETIME);
         let own = self.claim().priority(around.peers.own);
-        let rivals = around.peers.other_claims(self.ip()).filter(|(_, claim)| claim.is_routed());
-        let mut rivals = rivals.map(|(peer, claim)| claim.priority(peer)).chain(self.announced.map(|(of, _)| of));
+        let rivals = around
+            .peers
+            .other_claims(self.ip())
+            .filter(|(_, claim)| claim.is_routed());
+        let mut rivals = rivals
+            .map(|(peer, claim)| claim.priority(peer))
+            .chain(self.announced.map(|(of, _)| of));
         // The winner routes the address again when the loser has released it, so no command may end after that.
         self.own_obstacle().is_some() || !self.is_routing && (has_expired || rivals.any(|rival| rival > own))
     }
@@ -340,10 +376,18 @@ impl AddressMachine {
         let (address, peers, now) = (self.ip(), &around.peers, around.now.at);
         let can_take = self.claim().usable_pools.is_some() && !self.is_routing;
         let terms = peers.other_claims(address).map(|(_, claim)| claim.term);
-        self.term = terms.chain(self.announced.map(|(priority, _)| priority.term)).fold(self.term, u32::max);
+        self.term = terms
+            .chain(self.announced.map(|(priority, _)| priority.term))
+            .fold(self.term, u32::max);
         let mut is_reported = false;
-        for (claim, holding) in peers.other_claims(address).filter_map(|(_, of)| Some((of, of.holding.as_ref()?))) {
-            let offer = holding.handover.as_ref().filter(|handover| handover.is_offered && handover.to == *peers.own);
+        for (claim, holding) in peers
+            .other_claims(address)
+            .filter_map(|(_, of)| Some((of, of.holding.as_ref()?)))
+        {
+            let offer = holding
+                .handover
+                .as_ref()
+                .filter(|handover| handover.is_offered && handover.to == *peers.own);
             if let Some(offer) = offer.filter(|_| can_take && claim.term == self.term) {
                 return Some(offer.cause);
             }
@@ -353,8 +397,18 @@ impl AddressMachine {
         let fitness = self.claim().priority(peers.own).fitness;
         let is_fitter = can_take && !is_reported && self.announced.is_some_and(|(holder, _)| holder.fitness < fitness);
         self.fitter_since = self.fitter_since.or(Some(now)).filter(|_| is_fitter);
-        let turn = || if peers.choose_taker(address) == Some(peers.own) { Duration::ZERO } else { TAKER_WAIT_MAX };
-        if self.fitter_since.take_if(|since| now >= *since + BETTER_FOR + turn()).is_some() {
+        let turn = || {
+            if peers.choose_taker(address) == Some(peers.own) {
+                Duration::ZERO
+            } else {
+                TAKER_WAIT_MAX
+            }
+        };
+        if self
+            .fitter_since
+            .take_if(|since| now >= *since + BETTER_FOR + turn())
+            .is_some()
+        {
             return Some(MoveCause::Nodes);
         }
         if is_reported || self.announced.is_some() {
@@ -366,7 +420,11 @@ impl AddressMachine {
             return None;
         }
         let Stage::Free { since, probes, probed } = &mut self.stage else {
-            self.stage = Stage::Free { since: now, probes: 0, probed: now };
+            self.stage = Stage::Free {
+                since: now,
+                probes: 0,
+                probed: now,
+            };
             return self.wait_for_turn(around, effects);
         };
         let is_chosen = peers.choose_taker(address) == Some(peers.own) || now >= *since + TAKER_WAIT_MAX;
@@ -374,7 +432,11 @@ impl AddressMachine {
             *probes = 0;
         } else if *probes == 0 || now >= *probed + PROBE_INTERVAL {
             if *probes == PROBES {
-                return Some(if self.term == 0 { MoveCause::Start } else { MoveCause::Failure });
+                return Some(if self.term == 0 {
+                    MoveCause::Start
+                } else {
+                    MoveCause::Failure
+                });
             }
             (*probes, *probed) = (*probes + 1, now);
             effects.operations.push((address, KernelOperation::Probe));
@@ -396,7 +458,9 @@ impl AddressMachine {
             }
             return;
         }
-        let Some((to, cause)) = peers.choose_successor(&own).filter(|_| around.may_hand_over && !self.is_routing)
+        let Some((to, cause)) = peers
+            .choose_successor(&own)
+            .filter(|_| around.may_hand_over && !self.is_routing)
         else {
             held.better_since = None;
             return;
@@ -416,19 +480,33 @@ impl AddressMachine {
             effects.operations.push((address, KernelOperation::Set));
         }
         let is_rival = |holding: &Holding| holding.handover.as_ref().is_none_or(|of| of.to != *peers.own);
-        let has_rival = peers.other_claims(address).any(|(_, claim)| claim.holding.as_ref().is_some_and(is_rival));
+        let has_rival = peers
+            .other_claims(address)
+            .any(|(_, claim)| claim.holding.as_ref().is_some_and(is_rival));
         // Others may know a later term whose holder is gone, or one of an earlier process of this peer. A living holder
         // has time to show up first, because with its term this peer could win against it.
-        let latest = peers.other_claims(address).map(|(_, claim)| claim.term).fold(self.term, u32::max);
-        held.behind_since = held.behind_since.or(Some(now)).filter(|_| latest > self.term && !has_rival);
+        let latest = peers
+            .other_claims(address)
+            .map(|(_, claim)| claim.term)
+            .fold(self.term, u32::max);
+        held.behind_since = held
+            .behind_since
+            .or(Some(now))
+            .filter(|_| latest > self.term && !has_rival);
         if held.behind_since.is_some_and(|since| now >= since + TAKER_WAIT_MAX) {
             held.is_contested |= held.cause != MoveCause::Restart || self.term > 1;
             self.term = latest;
         }
-        held.is_contested |= has_rival || held.reroute_failure.take_if(|(_, at)| now >= *at + OBSTACLE_FOR).is_some();
+        held.is_contested |= has_rival
+            || held
+                .reroute_failure
+                .take_if(|(_, at)| now >= *at + OBSTACLE_FOR)
+                .is_some();
         if held.is_contested && !has_rival && !self.is_routing {
             (held.is_contested, held.announced, held.announces_until) = (false, None, now + ANNOUNCE_FOR);
-            effects.commands.extend(self.settings.command.clone().map(|command| (address, command)));
+            effects
+                .commands
+                .extend(self.settings.command.clone().map(|command| (address, command)));
             self.is_routing = self.settings.command.is_some();
         }
         if (now < held.announces_until || !around.is_heard) && is_due(held.announced) {
@@ -437,7 +515,9 @@ impl AddressMachine {
                 // This one may be lost too, and a peer that had the clients meanwhile may have forgotten that.
                 held.announces_until = held.announces_until.max(now + 2 * RENEWAL_INTERVAL);
             }
-            effects.operations.push((address, KernelOperation::Announce(self.claim().priority(peers.own))));
+            effects
+                .operations
+                .push((address, KernelOperation::Announce(self.claim().priority(peers.own))));
         }
     }
 }

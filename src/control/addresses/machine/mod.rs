@@ -90,13 +90,22 @@ impl PeerMachine {
     pub(super) fn new(own: PeerId, addresses: &[FloatingAddress], is_alone: bool, now: Instant) -> Self {
         let addresses = addresses.iter().cloned().map(AddressMachine::new).collect();
         let takes_from = if is_alone { now } else { now + START_WAIT };
-        Self { own, addresses, peers: BTreeMap::new(), phase: PeerPhase::Starting, takes_from }
+        Self {
+            own,
+            addresses,
+            peers: BTreeMap::new(),
+            phase: PeerPhase::Starting,
+            takes_from,
+        }
     }
 
     /// Returns the report of this peer.
     pub(super) fn report(&self) -> AddressReport {
         let claims = self.addresses.iter().map(AddressMachine::claim).collect();
-        AddressReport { is_restarting: self.phase == PeerPhase::Restarting, claims }
+        AddressReport {
+            is_restarting: self.phase == PeerPhase::Restarting,
+            claims,
+        }
     }
 
     /// Returns the peers with which this one shares an address, living or not.
@@ -106,7 +115,9 @@ impl PeerMachine {
 
     /// Stores the report of another peer. Returns true if it has changed.
     pub(super) fn on_report(&mut self, peer: PeerId, mut report: AddressReport, now: Instant) -> bool {
-        report.claims.retain(|claim| self.addresses.iter().any(|own| own.ip() == claim.address));
+        report
+            .claims
+            .retain(|claim| self.addresses.iter().any(|own| own.ip() == claim.address));
         let is_new = self.peers.remove(&peer).is_none_or(|(before, _)| before != report);
         if !report.claims.is_empty() && self.peers.len() < PEERS_MAX {
             self.peers.insert(peer, (report, now));
@@ -119,7 +130,10 @@ impl PeerMachine {
         // The kernel of a peer that was killed or is frozen goes on answering until the address expires.
         if let KernelObservation::Frame(sighting) = &observation
             && sighting.priority.is_none()
-            && self.peers.values().any(|(report, _)| report.claims.iter().any(|of| of.hardware == Some(sighting.from)))
+            && self
+                .peers
+                .values()
+                .any(|(report, _)| report.claims.iter().any(|of| of.hardware == Some(sighting.from)))
         {
             return;
         }
@@ -143,11 +157,19 @@ impl PeerMachine {
         now: Instant,
     ) -> Result<PeerId, MoveError> {
         let own = self.report();
-        let machine = self.addresses.iter_mut().find(|machine| machine.ip() == address).ok_or(MoveError::NotHeld)?;
+        let machine = self
+            .addresses
+            .iter_mut()
+            .find(|machine| machine.ip() == address)
+            .ok_or(MoveError::NotHeld)?;
         if self.phase != PeerPhase::Running {
             return Err(MoveError::Busy);
         }
-        machine.begin_move(&living_peers((&self.own, &own), &self.peers, |_| SILENCE_MAX, now), to, now)
+        machine.begin_move(
+            &living_peers((&self.own, &own), &self.peers, |_| SILENCE_MAX, now),
+            to,
+            now,
+        )
     }
 
     /// Does the work that is due. The function `service` describes this peer at an address.
@@ -166,7 +188,11 @@ impl PeerMachine {
                 true => RESTART_SILENCE_MAX,
                 false => SILENCE_MAX,
             };
-            let mut sharing = self.peers.values().filter(|(report, _)| report.claim(machine.ip()).is_some()).peekable();
+            let mut sharing = self
+                .peers
+                .values()
+                .filter(|(report, _)| report.claim(machine.ip()).is_some())
+                .peekable();
             let surroundings = Surroundings {
                 is_heard: sharing.peek().is_some() && sharing.all(|(_, at)| now.at < *at + LATE_AFTER),
                 peers: living_peers((&self.own, &own), &self.peers, silence_max, now.at),
@@ -183,8 +209,18 @@ impl PeerMachine {
     pub(super) fn vacating(&self, now: Instant) -> Vacating {
         Vacating {
             closes_connections: self.addresses.iter().any(AddressMachine::is_handing_over),
-            paused: self.addresses.iter().filter(|of| of.is_paused(now)).map(AddressMachine::ip).collect(),
-            moved: self.addresses.iter().filter(|of| of.is_released()).map(AddressMachine::ip).collect(),
+            paused: self
+                .addresses
+                .iter()
+                .filter(|of| of.is_paused(now))
+                .map(AddressMachine::ip)
+                .collect(),
+            moved: self
+                .addresses
+                .iter()
+                .filter(|of| of.is_released())
+                .map(AddressMachine::ip)
+                .collect(),
         }
     }
 
@@ -195,7 +231,10 @@ impl PeerMachine {
 
     /// Returns the faults that concern the addresses of this peer.
     pub(super) fn problems(&self, now: Instant) -> Vec<Problem> {
-        self.addresses.iter().flat_map(|machine| machine.problems(now)).collect()
+        self.addresses
+            .iter()
+            .flat_map(|machine| machine.problems(now))
+            .collect()
     }
 }
 
@@ -205,6 +244,11 @@ fn living_peers<'a>(
     silence_max: impl Fn(&AddressReport) -> Duration,
     now: Instant,
 ) -> LivingPeers<'a> {
-    let living = others.iter().filter(|(_, (report, at))| now < *at + silence_max(report));
-    LivingPeers { own: own.0, reports: living.map(|(peer, (report, _))| (peer, report)).chain([own]).collect() }
+    let living = others
+        .iter()
+        .filter(|(_, (report, at))| now < *at + silence_max(report));
+    LivingPeers {
+        own: own.0,
+        reports: living.map(|(peer, (report, _))| (peer, report)).chain([own]).collect(),
+    }
 }

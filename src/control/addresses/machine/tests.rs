@@ -96,7 +96,10 @@ impl Network {
                 Thaw(peer) => self.peers[peer].is_frozen = false,
                 CutLink(peer) => self.peers[peer].is_unlinked = true,
                 Unplug(peer) => (self.peers[peer].is_unlinked, self.peers[peer].is_unplugged) = (true, true),
-                Heal => self.peers.iter_mut().for_each(|of| (of.is_unlinked, of.is_unplugged) = (false, false)),
+                Heal => self
+                    .peers
+                    .iter_mut()
+                    .for_each(|of| (of.is_unlinked, of.is_unplugged) = (false, false)),
                 Pools(peer, pools) => self.peers[peer].pools = pools,
                 Move(to) => assert_eq!(self.begin_move(Some(to)), Ok(id(to))),
                 FailCommand(peer) => self.peers[peer].fails_command = true,
@@ -109,11 +112,18 @@ impl Network {
 
     fn start(&mut self, index: usize) {
         let (prefer, peer) = (self.preferred == Some(index), &mut self.peers[index]);
-        let addresses: Vec<_> = self.addresses.iter().map(|of| FloatingAddress { prefer, ..of.clone() }).collect();
+        let addresses: Vec<_> = self
+            .addresses
+            .iter()
+            .map(|of| FloatingAddress { prefer, ..of.clone() })
+            .collect();
         let mut machine = PeerMachine::new(id(index), &addresses, false, self.now.at);
         for of in &addresses {
             let has_address = peer.interface.contains_key(&of.ip());
-            let interface = KernelObservation::Interface { hardware: Some(hardware(index)), has_address };
+            let interface = KernelObservation::Interface {
+                hardware: Some(hardware(index)),
+                has_address,
+            };
             machine.on_observation(of.ip(), interface, self.now);
         }
         (peer.machine, peer.pools, peer.frames) = (Some(machine), Some(1), Vec::new());
@@ -131,7 +141,9 @@ impl Network {
         for index in 0..self.peers.len() {
             let peer = &mut self.peers[index];
             peer.interface.retain(|_, renewed| now.at < *renewed + LIFETIME);
-            let Some(machine) = peer.machine.as_mut().filter(|_| !peer.is_frozen) else { continue };
+            let Some(machine) = peer.machine.as_mut().filter(|_| !peer.is_frozen) else {
+                continue;
+            };
             for (address, sighting) in peer.frames.drain(..) {
                 machine.on_observation(address, KernelObservation::Frame(sighting), now);
             }
@@ -141,13 +153,33 @@ impl Network {
                 machine.on_routed(address, if is_done { Ok(()) } else { Err("denied".to_owned()) }, now.at);
             }
             peer.connections += u64::from(!peer.is_unplugged && self.routes.values().any(|to| *to == index));
-            let service = Service { usable_pools: peer.pools, connections: peer.connections };
+            let service = Service {
+                usable_pools: peer.pools,
+                connections: peer.connections,
+            };
             let effects = machine.advance(PeerPhase::Running, |_| service, now);
-            peer.commands.extend(effects.commands.iter().map(|(address, _)| (*address, now.at + COMMAND_TIME)));
+            peer.commands.extend(
+                effects
+                    .commands
+                    .iter()
+                    .map(|(address, _)| (*address, now.at + COMMAND_TIME)),
+            );
             let (report, is_linked) = (machine.report(), !peer.is_unlinked);
-            effects.operations.into_iter().for_each(|(address, operation)| self.operate(index, address, operation));
-            for (_, other) in self.peers.iter_mut().enumerate().filter(|(other, _)| *other != index && is_linked) {
-                if let Some(machine) = other.machine.as_mut().filter(|_| !other.is_unlinked && !other.is_frozen) {
+            effects
+                .operations
+                .into_iter()
+                .for_each(|(address, operation)| self.operate(index, address, operation));
+            for (_, other) in self
+                .peers
+                .iter_mut()
+                .enumerate()
+                .filter(|(other, _)| *other != index && is_linked)
+            {
+                if let Some(machine) = other
+                    .machine
+                    .as_mut()
+                    .filter(|_| !other.is_unlinked && !other.is_frozen)
+                {
                     machine.on_report(id(index), report.clone(), now.at);
                 }
             }
@@ -156,20 +188,34 @@ impl Network {
 
     fn operate(&mut self, index: usize, address: IpAddr, operation: KernelOperation) {
         let sends_frames = self.addresses[0].command.is_none() && !self.peers[index].is_unplugged;
-        let others: Vec<usize> = (0..3).filter(|other| *other != index && !self.peers[*other].is_unplugged).collect();
+        let others: Vec<usize> = (0..3)
+            .filter(|other| *other != index && !self.peers[*other].is_unplugged)
+            .collect();
         match operation {
             KernelOperation::Set => drop(self.peers[index].interface.insert(address, self.now.at)),
             KernelOperation::Remove => drop(self.peers[index].interface.remove(&address)),
             KernelOperation::Probe if sends_frames => {
-                let kernels = others.into_iter().filter(|other| self.peers[*other].interface.contains_key(&address));
-                let answers: Vec<_> = kernels.map(hardware).chain(self.has_stranger.then_some(STRANGER)).collect();
-                let frames = answers.into_iter().map(|from| (address, FrameSighting { from, priority: None }));
+                let kernels = others
+                    .into_iter()
+                    .filter(|other| self.peers[*other].interface.contains_key(&address));
+                let answers: Vec<_> = kernels
+                    .map(hardware)
+                    .chain(self.has_stranger.then_some(STRANGER))
+                    .collect();
+                let frames = answers
+                    .into_iter()
+                    .map(|from| (address, FrameSighting { from, priority: None }));
                 self.peers[index].frames.extend(frames);
             }
             KernelOperation::Announce(priority) if sends_frames => {
                 self.routes.insert(address, index);
-                let sighting = FrameSighting { from: hardware(index), priority: Some(priority) };
-                others.into_iter().for_each(|other| self.peers[other].frames.push((address, sighting)));
+                let sighting = FrameSighting {
+                    from: hardware(index),
+                    priority: Some(priority),
+                };
+                others
+                    .into_iter()
+                    .for_each(|other| self.peers[other].frames.push((address, sighting)));
             }
             KernelOperation::Probe | KernelOperation::Announce(_) => {}
         }
@@ -179,10 +225,15 @@ impl Network {
     fn holders(&self) -> Vec<(usize, MoveCause)> {
         let mut all = Vec::new();
         for address in self.addresses.iter().map(FloatingAddress::ip) {
-            let running = self.peers.iter().enumerate().filter(|(_, peer)| !peer.is_frozen && !peer.is_unplugged);
+            let running = self
+                .peers
+                .iter()
+                .enumerate()
+                .filter(|(_, peer)| !peer.is_frozen && !peer.is_unplugged);
             let claims = running.filter_map(|(index, peer)| Some((index, peer.machine.as_ref()?.report())));
-            let holders: Vec<_> =
-                claims.filter_map(|(index, of)| Some((index, of.claim(address)?.holding.as_ref()?.cause))).collect();
+            let holders: Vec<_> = claims
+                .filter_map(|(index, of)| Some((index, of.claim(address)?.holding.as_ref()?.cause)))
+                .collect();
             let is_reached = |(index, _): &(usize, MoveCause)| self.routes.get(&address) == Some(index);
             assert!(holders.iter().all(is_reached), "{holders:?} after {:?}", self.changes);
             all.extend(holders);
@@ -200,11 +251,17 @@ fn one_peer_holds_the_address_after_each_change() {
         (&[Kill(0), Wait(850)], (1, MoveCause::Failure)),
         (&[Kill(0), Kill(1), Wait(850)], (2, MoveCause::Failure)),
         (&[Kill(0), Wait(9_000), Start(0), Wait(9_000)], (1, MoveCause::Failure)),
-        (&[Kill(0), Wait(5_000), Start(0), Wait(200), Kill(1), Wait(850)], (0, MoveCause::Failure)),
+        (
+            &[Kill(0), Wait(5_000), Start(0), Wait(200), Kill(1), Wait(850)],
+            (0, MoveCause::Failure),
+        ),
         // The new process finds the address of the killed one, and takes no clients from the new holder.
         (&[Kill(0), Wait(1_000), Start(0), Wait(50)], (1, MoveCause::Failure)),
         (&[Kill(0), Wait(300), Start(0), Wait(9_000)], (0, MoveCause::Restart)),
-        (&[Kill(0), Start(0), Wait(3_000), Move(2), Wait(2_200)], (2, MoveCause::Operator)),
+        (
+            &[Kill(0), Start(0), Wait(3_000), Move(2), Wait(2_200)],
+            (2, MoveCause::Operator),
+        ),
         (&[Freeze(0), Wait(400), Thaw(0), Wait(9_000)], (0, MoveCause::Start)),
         (&[Freeze(0), Wait(1_000), Thaw(0), Wait(50)], (1, MoveCause::Failure)),
         (&[Freeze(0), Wait(5_000), Thaw(0), Wait(50)], (1, MoveCause::Failure)),
@@ -212,26 +269,81 @@ fn one_peer_holds_the_address_after_each_change() {
         (&[CutLink(0), Wait(20_000)], (0, MoveCause::Start)),
         (&[CutLink(0), Wait(5_000), Kill(0), Wait(850)], (1, MoveCause::Failure)),
         (&[Unplug(0), Wait(5_000), Heal, Wait(100)], (1, MoveCause::Failure)),
-        (&[Unplug(0), Wait(5_000), Heal, CutLink(0), Wait(550)], (1, MoveCause::Failure)),
+        (
+            &[Unplug(0), Wait(5_000), Heal, CutLink(0), Wait(550)],
+            (1, MoveCause::Failure),
+        ),
         // The old holder hears only the third peer, which knows the term of the new one.
-        (&[Unplug(0), Wait(5_000), Heal, CutLink(1), Wait(3_000)], (1, MoveCause::Failure)),
-        (&[Move(1), Wait(3_000), Unplug(1), Wait(5_000), Heal, CutLink(0), Wait(3_000)], (0, MoveCause::Failure)),
+        (
+            &[Unplug(0), Wait(5_000), Heal, CutLink(1), Wait(3_000)],
+            (1, MoveCause::Failure),
+        ),
+        (
+            &[
+                Move(1),
+                Wait(3_000),
+                Unplug(1),
+                Wait(5_000),
+                Heal,
+                CutLink(0),
+                Wait(3_000),
+            ],
+            (0, MoveCause::Failure),
+        ),
         // No living peer knows that another one had the clients.
-        (&[Unplug(0), Wait(5_000), Kill(1), Kill(2), Wait(3_100), Start(1), Heal, Wait(500)], (0, MoveCause::Start)),
+        (
+            &[
+                Unplug(0),
+                Wait(5_000),
+                Kill(1),
+                Kill(2),
+                Wait(3_100),
+                Start(1),
+                Heal,
+                Wait(500),
+            ],
+            (0, MoveCause::Start),
+        ),
         (&[Unplug(1), Wait(1_500), Heal, Wait(100)], (0, MoveCause::Start)),
         (&[Unplug(2), Wait(1_500), Heal, Wait(100)], (0, MoveCause::Start)),
-        (&[Unplug(1), Pools(1, Some(0)), Wait(5_000), Heal, Wait(100)], (0, MoveCause::Start)),
+        (
+            &[Unplug(1), Pools(1, Some(0)), Wait(5_000), Heal, Wait(100)],
+            (0, MoveCause::Start),
+        ),
         (&[Pools(0, None), Wait(2_200)], (1, MoveCause::Shutdown)),
-        (&[Pools(0, None), Wait(1_500), Kill(1), Wait(3_000)], (2, MoveCause::Shutdown)),
-        (&[Pools(0, Some(0)), Wait(4_200), Pools(0, Some(1)), Wait(9_000)], (1, MoveCause::Nodes)),
-        (&[Pools(0, Some(0)), Wait(1_500), Pools(1, Some(0)), Pools(2, Some(0)), Wait(9_000)], (0, MoveCause::Start)),
+        (
+            &[Pools(0, None), Wait(1_500), Kill(1), Wait(3_000)],
+            (2, MoveCause::Shutdown),
+        ),
+        (
+            &[Pools(0, Some(0)), Wait(4_200), Pools(0, Some(1)), Wait(9_000)],
+            (1, MoveCause::Nodes),
+        ),
+        (
+            &[
+                Pools(0, Some(0)),
+                Wait(1_500),
+                Pools(1, Some(0)),
+                Pools(2, Some(0)),
+                Wait(9_000),
+            ],
+            (0, MoveCause::Start),
+        ),
         (&[Pools(1, Some(0)), Kill(0), Wait(850)], (2, MoveCause::Failure)),
     ] {
         let mut network = Network::new(1, None, None);
         network.apply(&START_ALL).apply(changes);
         let is_inherited = matches!(changes, [.., Start(0), Wait(50)]);
-        assert_eq!(network.routes.values().collect::<Vec<_>>(), [&expected.0], "{changes:?}");
-        assert_eq!(network.apply(&[Wait(if is_inherited { 500 } else { 0 })]).holders(), [expected], "{changes:?}");
+        assert_eq!(
+            network.routes.values().collect::<Vec<_>>(),
+            [&expected.0],
+            "{changes:?}"
+        );
+        assert_eq!(
+            network.apply(&[Wait(if is_inherited { 500 } else { 0 })]).holders(),
+            [expected],
+            "{changes:?}"
+        );
     }
 }
 
@@ -243,12 +355,25 @@ fn a_command_routes_the_address_to_its_last_holder() {
         (&[FailCommand(1), Kill(0), Wait(7_500)], (2, MoveCause::Failure)),
         (&[Move(2), Wait(5_500)], (2, MoveCause::Operator)),
         (&[FailCommand(2), Move(2), Wait(9_000)], (0, MoveCause::Start)),
-        (&[FailCommand(0), FailCommand(2), Move(2), Wait(30_000)], (0, MoveCause::Start)),
-        (&[CutLink(1), Wait(5_000), Pools(1, Some(0)), Heal, Wait(4_500)], (0, MoveCause::Start)),
-        (&[CutLink(1), Wait(2_000), Pools(1, Some(0)), Heal, Wait(6_000)], (0, MoveCause::Start)),
+        (
+            &[FailCommand(0), FailCommand(2), Move(2), Wait(30_000)],
+            (0, MoveCause::Start),
+        ),
+        (
+            &[CutLink(1), Wait(5_000), Pools(1, Some(0)), Heal, Wait(4_500)],
+            (0, MoveCause::Start),
+        ),
+        (
+            &[CutLink(1), Wait(2_000), Pools(1, Some(0)), Heal, Wait(6_000)],
+            (0, MoveCause::Start),
+        ),
     ] {
         let mut network = Network::new(1, Some("route"), None);
-        assert_eq!(network.apply(&START_ALL).apply(changes).holders(), [expected], "{changes:?}");
+        assert_eq!(
+            network.apply(&START_ALL).apply(changes).holders(),
+            [expected],
+            "{changes:?}"
+        );
     }
 }
 
@@ -277,19 +402,36 @@ fn an_address_returns_to_the_preferred_peer_and_cannot_be_moved_away() {
     network.apply(&[Kill(2), Wait(5_000), Pools(1, Some(0)), Wait(100)]);
     assert_eq!(network.begin_move(Some(2)), Err(MoveError::Unfit(id(2))));
     assert_eq!(network.begin_move(None), Err(MoveError::NoSuccessor));
-    assert_eq!(network.apply(&[Start(2), Wait(4_500)]).holders(), [(2, MoveCause::Prefer)]);
+    assert_eq!(
+        network.apply(&[Start(2), Wait(4_500)]).holders(),
+        [(2, MoveCause::Prefer)]
+    );
 }
 
 #[test]
 fn the_address_of_a_stranger_is_taken_only_when_it_has_gone() {
     let mut network = Network::new(1, None, None);
-    assert_eq!(network.apply(&[Stranger(true)]).apply(&START_ALL).apply(&[Wait(20_000)]).holders(), []);
+    assert_eq!(
+        network
+            .apply(&[Stranger(true)])
+            .apply(&START_ALL)
+            .apply(&[Wait(20_000)])
+            .holders(),
+        []
+    );
     for machine in network.peers.iter().filter_map(|peer| peer.machine.as_ref()) {
         let address = network.addresses[0].ip();
-        let expected =
-            [crate::addresses::obstacle::not_held(address), HoldError::Stranger(STRANGER).to_problem(address)];
+        let expected = [
+            crate::addresses::obstacle::not_held(address),
+            HoldError::Stranger(STRANGER).to_problem(address),
+        ];
         assert_eq!(machine.problems(network.now.at), expected);
     }
     assert_eq!(network.apply(&[Stranger(false), Wait(1_500)]).holders().len(), 1);
-    assert!(network.peers.iter().all(|peer| peer.machine.as_ref().unwrap().problems(network.now.at).is_empty()));
+    assert!(
+        network
+            .peers
+            .iter()
+            .all(|peer| peer.machine.as_ref().unwrap().problems(network.now.at).is_empty())
+    );
 }

@@ -87,7 +87,10 @@ const ROWS: [NodeCondition; 6] = [
             let of_places = limits.connections_percent.map(|percent| places * percent / 100.0);
             // No single peer has more connections than all together, and the total is cheaper to read.
             let fullest = over_or_near_maximum(sum, of_places).and_then(|_| {
-                over_or_near_maximum(Some(f64::from(inputs.view.highest_in_flight_at_one_peer(node))), of_places)
+                over_or_near_maximum(
+                    Some(f64::from(inputs.view.highest_in_flight_at_one_peer(node))),
+                    of_places,
+                )
             });
             let is_over = |found: &(f64, LimitPosition)| found.1 == LimitPosition::Over;
             all.filter(is_over).or(fullest.filter(is_over)).or(all).or(fullest)
@@ -107,7 +110,10 @@ const ROWS: [NodeCondition; 6] = [
     NodeCondition {
         condition: AlertCondition::Latency,
         sees: |node, policy, _| {
-            over_or_near_maximum(node.latency.map(|latency| latency.as_secs_f64() * 1e3), policy.limits.latency_ms)
+            over_or_near_maximum(
+                node.latency.map(|latency| latency.as_secs_f64() * 1e3),
+                policy.limits.latency_ms,
+            )
         },
         lasts: |policy| policy.lasts_for,
     },
@@ -119,7 +125,9 @@ const ROWS: [NodeCondition; 6] = [
             let pool = &inputs.view.node(&node.node.id)?.0.pool;
             pool.speed_test.as_ref()?;
             let speed = (inputs.speed_of)(&node.node);
-            let measured = speed.into_iter().flat_map(|speed| [speed.download_mbps, speed.upload_mbps]);
+            let measured = speed
+                .into_iter()
+                .flat_map(|speed| [speed.download_mbps, speed.upload_mbps]);
             // If the test measured nothing, or none was made since the measuring peer started, the alert stays as it
             // is.
             let slowest = measured.flatten().reduce(f64::min);
@@ -145,13 +153,21 @@ fn has_speed_alert(node: &NodeView, pool: &Pool, inputs: &AlertInputs<'_>) -> bo
         pool: Some(pool.name.clone()),
         region: node.node.region.clone(),
     };
-    let alert = inputs.managed.alerts.get(&subject.to_string()).filter(|alert| alert.cleared_ms.is_none());
+    let alert = inputs
+        .managed
+        .alerts
+        .get(&subject.to_string())
+        .filter(|alert| alert.cleared_ms.is_none());
     alert.is_some_and(|alert| alert.alert.of.iter().any(|affected| affected == node.node.id.as_str()))
 }
 
 fn over_or_near_maximum(value: Option<f64>, maximum: Option<f64>) -> Option<(f64, LimitPosition)> {
     let (value, maximum) = (value?, maximum?);
-    let position = if value > maximum { LimitPosition::Over } else { LimitPosition::Near };
+    let position = if value > maximum {
+        LimitPosition::Over
+    } else {
+        LimitPosition::Near
+    };
     (value > maximum * BAND).then_some((value, position))
 }
 
@@ -166,7 +182,11 @@ pub(super) fn counts_all_peers(value: f64, limit: Option<f64>) -> bool {
 /// minimum to the best value, because 10 % more than the minimum may be impossible.
 fn under_or_near_minimum(value: f64, minimum: Option<f64>, best: f64) -> Option<(f64, LimitPosition)> {
     let minimum = minimum?;
-    let position = if value < minimum { LimitPosition::Over } else { LimitPosition::Near };
+    let position = if value < minimum {
+        LimitPosition::Over
+    } else {
+        LimitPosition::Near
+    };
     (value < (minimum / BAND).min((minimum + best) / 2.0)).then_some((value, position))
 }
 
@@ -180,8 +200,14 @@ pub(super) fn evaluate_conditions(inputs: &AlertInputs<'_>) -> Vec<ObservedCondi
     }
     keep_nodes_with_unknown_speed(&mut observed);
     evaluate_cluster(inputs, &mut observed);
-    let active = inputs.managed.alerts.values().filter(|alert| alert.cleared_ms.is_none());
-    let unknown = active.map(|alert| &alert.alert).filter(|alert| is_end_unknown(alert, inputs));
+    let active = inputs
+        .managed
+        .alerts
+        .values()
+        .filter(|alert| alert.cleared_ms.is_none());
+    let unknown = active
+        .map(|alert| &alert.alert)
+        .filter(|alert| is_end_unknown(alert, inputs));
     observed.extend(unknown.map(|alert| ObservedCondition {
         subject: alert.subject.clone(),
         affected: String::new(),
@@ -205,7 +231,10 @@ fn is_end_unknown(alert: &Alert, inputs: &AlertInputs<'_>) -> bool {
         | AlertCondition::CertificateLate
         | AlertCondition::DiscoveryFailing => {
             inputs.cluster_report.is_none()
-                || inputs.lost.iter().any(|peer| alert.of.iter().any(|of| of == peer.as_str()))
+                || inputs
+                    .lost
+                    .iter()
+                    .any(|peer| alert.of.iter().any(|of| of == peer.as_str()))
         }
         _ => false,
     }
@@ -214,8 +243,9 @@ fn is_end_unknown(alert: &Alert, inputs: &AlertInputs<'_>) -> bool {
 /// Keeps nodes whose speed is unknown in an alert that another node keeps active. Otherwise the alert would no longer
 /// count them.
 fn keep_nodes_with_unknown_speed(observed: &mut [ObservedCondition]) {
-    let slow =
-        observed.iter().filter(|observed| observed.is_over && observed.subject.condition == AlertCondition::Speed);
+    let slow = observed
+        .iter()
+        .filter(|observed| observed.is_over && observed.subject.condition == AlertCondition::Speed);
     let slow: BTreeSet<AlertSubject> = slow.map(|observed| observed.subject.clone()).collect();
     for observed in observed.iter_mut().filter(|observed| observed.value.is_none()) {
         observed.is_over |= slow.contains(&observed.subject);
@@ -225,12 +255,23 @@ fn keep_nodes_with_unknown_speed(observed: &mut [ObservedCondition]) {
 /// Returns whether an active alert is about this node, or was. Only then does a value close to its limit continue the
 /// alert. Otherwise, a node that is always close to the limit would keep the alert about another one active forever.
 fn is_affected(node: &NodeView, subject: &AlertSubject, inputs: &AlertInputs<'_>) -> bool {
-    let active = inputs.managed.alerts.values().filter(|managed| managed.cleared_ms.is_none());
-    active.filter(|managed| managed.alert.subject == *subject).any(|ManagedAlert { alert, named, .. }| {
-        // Alerts about many nodes do not name all of them.
-        let names_all = alert.of.len() == alert.count as usize;
-        !names_all || alert.of.iter().chain(named).any(|affected| affected == node.node.id.as_str())
-    })
+    let active = inputs
+        .managed
+        .alerts
+        .values()
+        .filter(|managed| managed.cleared_ms.is_none());
+    active
+        .filter(|managed| managed.alert.subject == *subject)
+        .any(|ManagedAlert { alert, named, .. }| {
+            // Alerts about many nodes do not name all of them.
+            let names_all = alert.of.len() == alert.count as usize;
+            !names_all
+                || alert
+                    .of
+                    .iter()
+                    .chain(named)
+                    .any(|affected| affected == node.node.id.as_str())
+        })
 }
 
 fn evaluate_nodes(
@@ -259,14 +300,20 @@ fn evaluate_nodes(
         observed.push(of_pool(AlertCondition::PoolDown, String::new()));
     } else if let Some(timeout) = first_start_timeout(pool) {
         let lasts = policy.down_for.max(timeout);
-        observed.push(ObservedCondition { lasts, ..of_pool(AlertCondition::PoolDown, String::new()) });
+        observed.push(ObservedCondition {
+            lasts,
+            ..of_pool(AlertCondition::PoolDown, String::new())
+        });
     }
     if is_used && lacks_primary(pool) {
         // Other alerts explain it if all nodes are down or several accept writes. But an active alert does not end
         // before there is a primary again.
         let is_explained = is_down || !pool.rival_primaries().is_empty();
         let is_over = !is_explained && needs_primary(pool, inputs);
-        observed.push(ObservedCondition { is_over, ..of_pool(AlertCondition::NoPrimary, String::new()) });
+        observed.push(ObservedCondition {
+            is_over,
+            ..of_pool(AlertCondition::NoPrimary, String::new())
+        });
     }
     for node in pool.nodes.iter().filter(|node| is_enabled(node)) {
         let region = node.node.region.as_ref();
@@ -283,21 +330,36 @@ fn evaluate_nodes(
             observed.push(down(affected()));
             continue;
         }
-        let instances = pool.instances.of(node).filter(|instance| instance.state.verdict == Verdict::Down);
+        let instances = pool
+            .instances
+            .of(node)
+            .filter(|instance| instance.state.verdict == Verdict::Down);
         let addresses = instances.filter_map(NodeView::instance_address);
         observed.extend(addresses.map(|address| down(format_address_name(&node.node.id, address))));
         for row in &ROWS {
-            let Some((value, position)) = (row.sees)(node, policy, inputs) else { continue };
+            let Some((value, position)) = (row.sees)(node, policy, inputs) else {
+                continue;
+            };
             let subject = subject(row.condition, region);
             if position != LimitPosition::Near || is_affected(node, &subject, inputs) {
                 let (is_over, lasts) = (position == LimitPosition::Over, (row.lasts)(policy));
                 let value = (position != LimitPosition::Unknown).then_some(value);
-                observed.push(ObservedCondition { subject, affected: affected(), value, is_over, lasts });
+                observed.push(ObservedCondition {
+                    subject,
+                    affected: affected(),
+                    value,
+                    is_over,
+                    lasts,
+                });
             }
         }
     }
     let rivals = pool.rival_primaries();
-    observed.extend(rivals.iter().map(|node| of_pool(AlertCondition::RivalPrimaries, node.node.id.to_string())));
+    observed.extend(
+        rivals
+            .iter()
+            .map(|node| of_pool(AlertCondition::RivalPrimaries, node.node.id.to_string())),
+    );
 }
 
 /// Returns how long scaling may take to start the first node of a pool; `None` if the pool has nodes or needs none.
@@ -329,13 +391,26 @@ fn evaluate_traffic(
     observed: &mut Vec<ObservedCondition>,
 ) {
     let name = &pool.pool.name;
-    let Some(pool_traffic) = inputs.cluster_report.and_then(|cluster_report| cluster_report.pools.get(name)) else {
+    let Some(pool_traffic) = inputs
+        .cluster_report
+        .and_then(|cluster_report| cluster_report.pools.get(name))
+    else {
         return;
     };
     let mut observe = |condition, region: Option<&RegionName>, (value, position): (f64, LimitPosition)| {
-        let subject = AlertSubject { condition, pool: Some(name.clone()), region: region.cloned() };
+        let subject = AlertSubject {
+            condition,
+            pool: Some(name.clone()),
+            region: region.cloned(),
+        };
         let (affected, is_over) = (String::new(), position == LimitPosition::Over);
-        observed.push(ObservedCondition { subject, affected, value: Some(value), is_over, lasts: Duration::ZERO });
+        observed.push(ObservedCondition {
+            subject,
+            affected,
+            value: Some(value),
+            is_over,
+            lasts: Duration::ZERO,
+        });
     };
     for (region, share) in error_shares(pool, pool_traffic) {
         if let Some(position) = over_or_near_maximum(Some(share.percent), policy.limits.errors_percent) {
@@ -374,13 +449,22 @@ pub(super) fn error_shares<'a>(
     }
     // Clients that no node could take got an error too, but the nodes of no region caused it.
     let tries = pool_traffic.regions.values().map(|traffic| traffic.tries).sum::<u64>() + pool_traffic.turned_away;
-    let rejected = Traffic { tries, errors: pool_traffic.turned_away };
+    let rejected = Traffic {
+        tries,
+        errors: pool_traffic.turned_away,
+    };
     let responses = by_region.into_iter().map(|(region, traffic)| (region, traffic, false));
     let mut shares: BTreeMap<Option<&RegionName>, ErrorShare> = BTreeMap::new();
     for (region, traffic, are_rejections) in responses.chain([(None, rejected, true)]) {
         let percent = traffic.error_percent();
         if traffic.errors >= ERRORS_MIN && shares.get(&region).is_none_or(|share| share.percent < percent) {
-            shares.insert(region, ErrorShare { percent, are_rejections });
+            shares.insert(
+                region,
+                ErrorShare {
+                    percent,
+                    are_rejections,
+                },
+            );
         }
     }
     shares
@@ -389,26 +473,57 @@ pub(super) fn error_shares<'a>(
 /// Evaluates the conditions that do not belong to a pool.
 fn evaluate_cluster(inputs: &AlertInputs<'_>, observed: &mut Vec<ObservedCondition>) {
     let policy = inputs.catalog.alerts(None);
-    let subject = |condition| AlertSubject { condition, pool: None, region: None };
+    let subject = |condition| AlertSubject {
+        condition,
+        pool: None,
+        region: None,
+    };
     let mut observe = |condition, affected: String, lasts| {
-        observed.push(ObservedCondition { subject: subject(condition), affected, value: None, is_over: true, lasts });
+        observed.push(ObservedCondition {
+            subject: subject(condition),
+            affected,
+            value: None,
+            is_over: true,
+            lasts,
+        });
     };
     for peer in inputs.lost {
         observe(AlertCondition::PeerLost, peer.to_string(), policy.down_for);
     }
-    for peer in inputs.cluster_report.iter().flat_map(|cluster_report| &cluster_report.history_failing) {
+    for peer in inputs
+        .cluster_report
+        .iter()
+        .flat_map(|cluster_report| &cluster_report.history_failing)
+    {
         observe(AlertCondition::HistoryFailing, peer.to_string(), policy.down_for);
     }
-    for peer in inputs.cluster_report.iter().flat_map(|cluster_report| cluster_report.expiring_certificates.keys()) {
+    for peer in inputs
+        .cluster_report
+        .iter()
+        .flat_map(|cluster_report| cluster_report.expiring_certificates.keys())
+    {
         observe(AlertCondition::CertificateExpiring, peer.to_string(), policy.down_for);
     }
-    for name in inputs.cluster_report.iter().flat_map(|cluster_report| cluster_report.late_certificates.keys()) {
+    for name in inputs
+        .cluster_report
+        .iter()
+        .flat_map(|cluster_report| cluster_report.late_certificates.keys())
+    {
         observe(AlertCondition::CertificateLate, name.clone(), policy.down_for);
     }
-    for peer in inputs.cluster_report.iter().flat_map(|cluster_report| cluster_report.failing_sources.keys()) {
+    for peer in inputs
+        .cluster_report
+        .iter()
+        .flat_map(|cluster_report| cluster_report.failing_sources.keys())
+    {
         observe(AlertCondition::DiscoveryFailing, peer.to_string(), Duration::ZERO);
     }
-    for intent in inputs.managed.intents.values().filter(|intent| intent.step == PlanStep::Abandoned) {
+    for intent in inputs
+        .managed
+        .intents
+        .values()
+        .filter(|intent| intent.step == PlanStep::Abandoned)
+    {
         observe(AlertCondition::PlanAbandoned, intent.node.to_string(), Duration::ZERO);
     }
     for (node, container) in &inputs.managed.containers {
@@ -427,7 +542,11 @@ pub(super) fn build_alert(subject: &AlertSubject, mut affected: Vec<Affected>, i
         let order = a.unwrap_or(unknown).total_cmp(&b.unwrap_or(unknown));
         if is_less_worse { order } else { order.reverse() }
     });
-    let names = affected.iter().map(|(name, _)| name).filter(|name| !name.is_empty()).take(ALERT_NAMES_MAX);
+    let names = affected
+        .iter()
+        .map(|(name, _)| name)
+        .filter(|name| !name.is_empty())
+        .take(ALERT_NAMES_MAX);
     Alert {
         subject: subject.clone(),
         level: subject.condition.level(),

@@ -51,7 +51,8 @@ impl MessageFormat {
     /// Returns the body of one message with several notices, for a service that resolves alerts that are not sent
     /// again. `None`: the service remembers alerts until they are resolved.
     pub(super) fn body_of_repeated_alerts(&self, notices: &[Notice], context: MessageContext<'_>) -> Option<Vec<u8>> {
-        self.needs_repeated_alerts().then(|| alertmanager::format_alerts(notices, context).to_string().into_bytes())
+        self.needs_repeated_alerts()
+            .then(|| alertmanager::format_alerts(notices, context).to_string().into_bytes())
     }
 
     /// Returns whether the service resolves alerts that are not sent again, so that active alerts must be repeated.

@@ -15,7 +15,12 @@ pub(super) fn format_message(notice: &Notice) -> Value {
     facts.extend(subject.pool.as_ref().map(|pool| format!("pool {pool}")));
     facts.extend(subject.region.as_ref().map(|region| format!("region {region}")));
     facts.push(format!("since {}", notice.raised_at));
-    facts.extend(notice.cleared_at.as_ref().map(|cleared_at| format!("until {cleared_at}")));
+    facts.extend(
+        notice
+            .cleared_at
+            .as_ref()
+            .map(|cleared_at| format!("until {cleared_at}")),
+    );
     let summary = escape_mrkdwn(&truncate(&notice.shown_summary(), TEXT_CHARS_MAX));
     json!({
         "text": escape_mrkdwn(&truncate(&notice.shown_text(), TEXT_CHARS_MAX)),

@@ -24,7 +24,9 @@ pub(super) fn format_message(notice: &Notice) -> Value {
         ("Since", Some(notice.raised_at.as_str())),
         ("Until", notice.cleared_at.as_deref()),
     ];
-    let facts = facts.into_iter().filter_map(|(title, value)| Some(json!({ "title": title, "value": value? })));
+    let facts = facts
+        .into_iter()
+        .filter_map(|(title, value)| Some(json!({ "title": title, "value": value? })));
     let summary = escape_markdown(&truncate(&notice.shown_summary(), TEXT_CHARS_MAX));
     json!({
         "type": "message",
@@ -49,5 +51,12 @@ pub(super) fn format_message(notice: &Notice) -> Value {
 
 /// Escapes a text for the Markdown of cards, so that names cannot add links or emphasis.
 fn escape_markdown(text: &str) -> String {
-    text.chars().flat_map(|c| matches!(c, '\\' | '*' | '[' | ']').then_some('\\').into_iter().chain([c])).collect()
+    text.chars()
+        .flat_map(|c| {
+            matches!(c, '\\' | '*' | '[' | ']')
+                .then_some('\\')
+                .into_iter()
+                .chain([c])
+        })
+        .collect()
 }

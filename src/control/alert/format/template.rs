@@ -63,22 +63,70 @@ pub enum BodyTemplateError {
 }
 
 const PLACEHOLDERS: [Placeholder; 16] = [
-    Placeholder { name: "text", value: |notice, _| notice.shown_text() },
-    Placeholder { name: "summary", value: |notice, _| notice.shown_summary() },
-    Placeholder { name: "state", value: |notice, _| notice.state.name().to_owned() },
-    Placeholder { name: "status", value: |notice, _| status_name(notice.state).to_owned() },
-    Placeholder { name: "level", value: |notice, _| notice.alert.level.name().to_owned() },
-    Placeholder { name: "condition", value: |notice, _| notice.alert.subject.condition.name().to_owned() },
-    Placeholder { name: "pool", value: |notice, _| format_optional(notice.alert.subject.pool.as_ref()) },
-    Placeholder { name: "region", value: |notice, _| format_optional(notice.alert.subject.region.as_ref()) },
-    Placeholder { name: "of", value: |notice, _| notice.alert.of.join(", ") },
-    Placeholder { name: "count", value: |notice, _| notice.alert.count.to_string() },
-    Placeholder { name: "value", value: |notice, _| format_optional(notice.alert.value.as_ref()) },
-    Placeholder { name: "raised_at", value: |notice, _| notice.raised_at.clone() },
-    Placeholder { name: "cleared_at", value: |notice, _| notice.cleared_at.clone().unwrap_or_default() },
-    Placeholder { name: "key", value: |notice, context| alert_key(&notice.alert.subject, context.cluster) },
-    Placeholder { name: "cluster", value: |_, context| context.cluster.to_owned() },
-    Placeholder { name: "peer", value: |notice, _| notice.peer.to_string() },
+    Placeholder {
+        name: "text",
+        value: |notice, _| notice.shown_text(),
+    },
+    Placeholder {
+        name: "summary",
+        value: |notice, _| notice.shown_summary(),
+    },
+    Placeholder {
+        name: "state",
+        value: |notice, _| notice.state.name().to_owned(),
+    },
+    Placeholder {
+        name: "status",
+        value: |notice, _| status_name(notice.state).to_owned(),
+    },
+    Placeholder {
+        name: "level",
+        value: |notice, _| notice.alert.level.name().to_owned(),
+    },
+    Placeholder {
+        name: "condition",
+        value: |notice, _| notice.alert.subject.condition.name().to_owned(),
+    },
+    Placeholder {
+        name: "pool",
+        value: |notice, _| format_optional(notice.alert.subject.pool.as_ref()),
+    },
+    Placeholder {
+        name: "region",
+        value: |notice, _| format_optional(notice.alert.subject.region.as_ref()),
+    },
+    Placeholder {
+        name: "of",
+        value: |notice, _| notice.alert.of.join(", "),
+    },
+    Placeholder {
+        name: "count",
+        value: |notice, _| notice.alert.count.to_string(),
+    },
+    Placeholder {
+        name: "value",
+        value: |notice, _| format_optional(notice.alert.value.as_ref()),
+    },
+    Placeholder {
+        name: "raised_at",
+        value: |notice, _| notice.raised_at.clone(),
+    },
+    Placeholder {
+        name: "cleared_at",
+        value: |notice, _| notice.cleared_at.clone().unwrap_or_default(),
+    },
+    Placeholder {
+        name: "key",
+        value: |notice, context| alert_key(&notice.alert.subject, context.cluster),
+    },
+    Placeholder {
+        name: "cluster",
+        value: |_, context| context.cluster.to_owned(),
+    },
+    Placeholder {
+        name: "peer",
+        value: |notice, _| notice.peer.to_string(),
+    },
 ];
 
 /// Returns the state in the terms of other alerting systems.
@@ -125,11 +173,18 @@ impl BodyTemplate {
             "count" | "value" => "1".to_owned(),
             _ => "a \"b\" \\".to_owned(),
         };
-        let least =
-            |placeholder: &Placeholder| if placeholder.name == "count" { "1".to_owned() } else { String::new() };
+        let least = |placeholder: &Placeholder| {
+            if placeholder.name == "count" {
+                "1".to_owned()
+            } else {
+                String::new()
+            }
+        };
         for body in [self.render_with(full), self.render_with(least)] {
-            serde_json::from_str::<serde::de::IgnoredAny>(&body)
-                .map_err(|error| BodyTemplateError::NotJson { line: error.line(), column: error.column() })?;
+            serde_json::from_str::<serde::de::IgnoredAny>(&body).map_err(|error| BodyTemplateError::NotJson {
+                line: error.line(),
+                column: error.column(),
+            })?;
         }
         Ok(())
     }

@@ -8,7 +8,10 @@ use serde_json::{Value, json};
 use super::*;
 use crate::alert::NoticeState;
 
-const CONTEXT: MessageContext<'static> = MessageContext { cluster: "shop", now_ms: 1_795_277_804_000 };
+const CONTEXT: MessageContext<'static> = MessageContext {
+    cluster: "shop",
+    now_ms: 1_795_277_804_000,
+};
 
 fn notice(state: NoticeState, summary: &str) -> Notice {
     let alert = json!({
@@ -17,7 +20,13 @@ fn notice(state: NoticeState, summary: &str) -> Notice {
     });
     let raised_ms = 1_795_277_700_000;
     let cleared_ms = (state == NoticeState::Cleared).then_some(1_795_277_760_000);
-    Notice::new(&serde_json::from_value(alert).unwrap(), "42-2", raised_ms, cleared_ms, &"ams-1".parse().unwrap())
+    Notice::new(
+        &serde_json::from_value(alert).unwrap(),
+        "42-2",
+        raised_ms,
+        cleared_ms,
+        &"ams-1".parse().unwrap(),
+    )
 }
 
 fn body(format: &MessageFormat, notice: &Notice) -> Value {
@@ -42,15 +51,22 @@ fn fields(value: &Value) -> BTreeSet<String> {
 fn assert_documented(body: &Value, required: &[&str], optional: &[&str]) {
     let fields = fields(body);
     let missing: Vec<_> = required.iter().filter(|field| !fields.contains(**field)).collect();
-    let unknown: Vec<_> =
-        fields.iter().filter(|field| !required.iter().chain(optional).any(|documented| documented == field)).collect();
-    assert!(missing.is_empty() && unknown.is_empty(), "missing: {missing:?}; unknown: {unknown:?}; {body:#}");
+    let unknown: Vec<_> = fields
+        .iter()
+        .filter(|field| !required.iter().chain(optional).any(|documented| documented == field))
+        .collect();
+    assert!(
+        missing.is_empty() && unknown.is_empty(),
+        "missing: {missing:?}; unknown: {unknown:?}; {body:#}"
+    );
 }
 
 /// Existing receivers parse this object, and may compare it byte by byte.
 #[test]
 fn the_default_body_never_changes() {
-    let sent = MessageFormat::default().body(&notice(NoticeState::Cleared, "2 nodes"), CONTEXT).unwrap();
+    let sent = MessageFormat::default()
+        .body(&notice(NoticeState::Cleared, "2 nodes"), CONTEXT)
+        .unwrap();
     let expected = r#"{"id":"node_down:web:eu-42-2-cleared","state":"cleared","text":"over after 1 min: 2 nodes","condition":"node_down","pool":"web","region":"eu","level":"critical","of":["web-1","web-2"],"count":2,"value":2.5,"summary":"2 nodes","raised_at":"2026-11-21T16:15:00Z","cleared_at":"2026-11-21T16:16:00Z","peer":"ams-1"}"#;
     assert_eq!(String::from_utf8(sent).unwrap(), expected);
 }
@@ -60,19 +76,38 @@ fn the_default_body_never_changes() {
 #[test]
 fn slack_messages_escape_markup_and_truncate_long_text() {
     let body = body(&MessageFormat::Slack, &notice(NoticeState::Raised, "<!channel> & more"));
-    let block_fields =
-        ["blocks.type", "blocks.text.type", "blocks.text.text", "blocks.elements.type", "blocks.elements.text"];
-    let optional = ["blocks", "blocks.text", "blocks.elements", "blocks.text.verbatim", "blocks.elements.verbatim"];
+    let block_fields = [
+        "blocks.type",
+        "blocks.text.type",
+        "blocks.text.text",
+        "blocks.elements.type",
+        "blocks.elements.text",
+    ];
+    let optional = [
+        "blocks",
+        "blocks.text",
+        "blocks.elements",
+        "blocks.text.verbatim",
+        "blocks.elements.verbatim",
+    ];
     assert_documented(&body, &["text"], &[&block_fields[..], &optional].concat());
     assert_eq!(body["text"], "critical: &lt;!channel&gt; &amp; more");
-    assert_eq!(body["blocks"][0]["text"]["text"], "*critical*\n&lt;!channel&gt; &amp; more");
+    assert_eq!(
+        body["blocks"][0]["text"]["text"],
+        "*critical*\n&lt;!channel&gt; &amp; more"
+    );
     assert_eq!(
         body["blocks"][1]["elements"][0]["text"],
         "node_down | pool web | region eu | since 2026-11-21T16:15:00Z"
     );
     let long = slack::format_message(&notice(NoticeState::Raised, &"&".repeat(9_000)));
     assert!(long["blocks"][0]["text"]["text"].as_str().unwrap().len() <= 3_000);
-    assert!(long["blocks"][0]["text"]["text"].as_str().unwrap().starts_with("*critical*\n&amp;"));
+    assert!(
+        long["blocks"][0]["text"]["text"]
+            .as_str()
+            .unwrap()
+            .starts_with("*critical*\n&amp;")
+    );
 }
 
 /// PagerDuty needs no text: it marks the incident as resolved.
@@ -82,7 +117,10 @@ fn messages_about_the_end_of_an_alert_do_not_describe_an_active_problem() {
     let end = "nodes web-1, web-2 of pool web in eu are up again, or no longer in use";
     let slack = body(&MessageFormat::Slack, &notice);
     assert_eq!(slack["text"], format!("Resolved after 1 min: {end}"));
-    assert_eq!(slack["blocks"][0]["text"]["text"], format!("*Resolved after 1 min*\n{end}"));
+    assert_eq!(
+        slack["blocks"][0]["text"]["text"],
+        format!("*Resolved after 1 min*\n{end}")
+    );
     let teams = body(&MessageFormat::Teams, &notice);
     let content = &teams["attachments"][0]["content"];
     assert_eq!(content["fallbackText"], format!("Resolved after 1 min: {end}"));
@@ -91,9 +129,15 @@ fn messages_about_the_end_of_an_alert_do_not_describe_an_active_problem() {
         (&json!("Resolved after 1 min"), &json!(end))
     );
     let alertmanager = body(&MessageFormat::Alertmanager, &notice);
-    assert_eq!(alertmanager[0]["annotations"]["summary"], format!("Resolved after 1 min: {end}"));
+    assert_eq!(
+        alertmanager[0]["annotations"]["summary"],
+        format!("Resolved after 1 min: {end}")
+    );
     let template = MessageFormat::Template(r#"["{{text}}", "{{summary}}"]"#.parse().unwrap());
-    assert_eq!(body(&template, &notice), json!([format!("Resolved after 1 min: {end}"), end]));
+    assert_eq!(
+        body(&template, &notice),
+        json!([format!("Resolved after 1 min: {end}"), end])
+    );
 }
 
 /// <https://learn.microsoft.com/en-us/microsoftteams/platform/webhooks-and-connectors/how-to/connectors-using> has the
@@ -128,13 +172,28 @@ fn teams_messages_are_adaptive_cards() {
     assert_documented(&body, &required, &optional.each_ref().map(String::as_str));
     let attachment = &body["attachments"][0];
     assert_eq!(
-        (&body["type"], &attachment["contentType"], &attachment["content"]["type"]),
-        (&json!("message"), &json!("application/vnd.microsoft.card.adaptive"), &json!("AdaptiveCard"))
+        (
+            &body["type"],
+            &attachment["contentType"],
+            &attachment["content"]["type"]
+        ),
+        (
+            &json!("message"),
+            &json!("application/vnd.microsoft.card.adaptive"),
+            &json!("AdaptiveCard")
+        )
     );
-    assert_eq!(attachment["content"]["body"][1]["text"], r"\[a\](b) \*c\*", "markup in a name is escaped");
+    assert_eq!(
+        attachment["content"]["body"][1]["text"], r"\[a\](b) \*c\*",
+        "markup in a name is escaped"
+    );
     assert_eq!(attachment["content"]["body"][0]["text"], "Critical");
-    let facts: Vec<_> =
-        attachment["content"]["body"][2]["facts"].as_array().unwrap().iter().map(|fact| &fact["value"]).collect();
+    let facts: Vec<_> = attachment["content"]["body"][2]["facts"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|fact| &fact["value"])
+        .collect();
     assert_eq!(facts, ["node_down", "web", "eu", "2026-11-21T16:15:00Z"]);
     assert!(
         MessageFormat::Teams
@@ -145,23 +204,46 @@ fn teams_messages_are_adaptive_cards() {
 /// <https://developer.pagerduty.com/docs/events-api-v2/trigger-events/>
 #[test]
 fn pagerduty_trigger_and_resolve_have_the_same_dedup_key() {
-    let format = MessageFormat::PagerDuty { routing_key: "r0ut1ng".into() };
+    let format = MessageFormat::PagerDuty {
+        routing_key: "r0ut1ng".into(),
+    };
     let trigger = body(&format, &notice(NoticeState::Raised, &"x".repeat(2_000)));
-    let required = ["routing_key", "event_action", "payload", "payload.summary", "payload.source", "payload.severity"];
-    let optional = ["dedup_key", "client", "payload.timestamp", "payload.component", "payload.group", "payload.class"];
+    let required = [
+        "routing_key",
+        "event_action",
+        "payload",
+        "payload.summary",
+        "payload.source",
+        "payload.severity",
+    ];
+    let optional = [
+        "dedup_key",
+        "client",
+        "payload.timestamp",
+        "payload.component",
+        "payload.group",
+        "payload.class",
+    ];
     // `custom_details` may have any fields.
     let details = ["", ".of", ".count", ".value", ".peer"].map(|field| format!("payload.custom_details{field}"));
     let optional = [&optional[..], &details.each_ref().map(String::as_str)].concat();
     assert_documented(&trigger, &required, &optional);
     assert_eq!(trigger["payload"]["summary"].as_str().unwrap().chars().count(), 1_024);
-    assert_eq!((&trigger["event_action"], &trigger["payload"]["severity"]), (&json!("trigger"), &json!("critical")));
+    assert_eq!(
+        (&trigger["event_action"], &trigger["payload"]["severity"]),
+        (&json!("trigger"), &json!("critical"))
+    );
     let resolve = body(&format, &notice(NoticeState::Cleared, "2 nodes"));
     let expected = json!({ "routing_key": "r0ut1ng", "event_action": "resolve", "dedup_key": "shop/node_down:web:eu" });
     assert_eq!(resolve, expected);
     assert_eq!(trigger["dedup_key"], resolve["dedup_key"]);
     // PagerDuty accepts keys of up to 255 characters.
     let name = "a".repeat(evenkeel_core::model::bounds::ID_BYTES_MAX);
-    let longest = AlertCondition::ALL.map(AlertCondition::name).into_iter().max_by_key(|name| name.len()).unwrap();
+    let longest = AlertCondition::ALL
+        .map(AlertCondition::name)
+        .into_iter()
+        .max_by_key(|name| name.len())
+        .unwrap();
     assert!(format!("{name}/{longest}:{name}:{name}").len() <= 255);
 }
 
@@ -179,10 +261,18 @@ fn alertmanager_alerts_keep_their_labels_until_they_end() {
         }]),
         "the alert expires in five minutes, unless it is sent again"
     );
-    let notices = [notice(NoticeState::Cleared, "1 node"), notice(NoticeState::Raised, "2 nodes")];
-    let repeated = MessageFormat::Alertmanager.body_of_repeated_alerts(&notices, CONTEXT).unwrap();
+    let notices = [
+        notice(NoticeState::Cleared, "1 node"),
+        notice(NoticeState::Raised, "2 nodes"),
+    ];
+    let repeated = MessageFormat::Alertmanager
+        .body_of_repeated_alerts(&notices, CONTEXT)
+        .unwrap();
     let repeated: Value = serde_json::from_slice(&repeated).unwrap();
-    assert_eq!((&repeated[0]["labels"], &repeated[1]), (&raised[0]["labels"], &raised[0]));
+    assert_eq!(
+        (&repeated[0]["labels"], &repeated[1]),
+        (&raised[0]["labels"], &raised[0])
+    );
     assert_eq!(repeated[0]["endsAt"], "2026-11-21T16:16:00Z");
     assert_eq!(MessageFormat::Slack.body_of_repeated_alerts(&notices, CONTEXT), None);
 }
@@ -192,12 +282,21 @@ fn alertmanager_alerts_keep_their_labels_until_they_end() {
 fn alertmanager_alerts_never_begin_in_the_future() {
     let times = |state| {
         // The clock was two hours ahead when the alert began.
-        let notice = Notice { raised_at: "2026-11-21T18:15:00Z".to_owned(), ..notice(state, "2 nodes") };
+        let notice = Notice {
+            raised_at: "2026-11-21T18:15:00Z".to_owned(),
+            ..notice(state, "2 nodes")
+        };
         let body = body(&MessageFormat::Alertmanager, &notice);
         [body[0]["startsAt"].clone(), body[0]["endsAt"].clone()]
     };
-    assert_eq!(times(NoticeState::Raised), ["2026-11-21T16:16:44Z", "2026-11-21T16:21:44Z"]);
-    assert_eq!(times(NoticeState::Cleared), ["2026-11-21T16:16:00Z", "2026-11-21T16:16:00Z"]);
+    assert_eq!(
+        times(NoticeState::Raised),
+        ["2026-11-21T16:16:44Z", "2026-11-21T16:21:44Z"]
+    );
+    assert_eq!(
+        times(NoticeState::Cleared),
+        ["2026-11-21T16:16:00Z", "2026-11-21T16:16:00Z"]
+    );
 }
 
 #[test]
@@ -208,22 +307,39 @@ fn template_placeholders_are_replaced_and_escaped() {
     let summary = "\"}, \\ \n {{peer}} ä";
     let raised = body(&format, &notice(NoticeState::Raised, summary));
     let title = format!("firing: {summary}");
-    assert_eq!(raised, json!({ "title": title, "n": 2, "key": "shop/node_down:web:eu", "at": "" }));
+    assert_eq!(
+        raised,
+        json!({ "title": title, "n": 2, "key": "shop/node_down:web:eu", "at": "" })
+    );
     let cleared = body(&format, &notice(NoticeState::Cleared, summary));
-    assert_eq!((&cleared["key"], &cleared["at"]), (&raised["key"], &json!("2026-11-21T16:16:00Z")));
+    assert_eq!(
+        (&cleared["key"], &cleared["at"]),
+        (&raised["key"], &json!("2026-11-21T16:16:00Z"))
+    );
 }
 
 #[test]
 fn invalid_templates_are_rejected() {
     for (template, message) in [
         ("{{text", "a placeholder that begins with {{ has no closing }}"),
-        ("{\"a\": \"{{sumary}}\"}", "unknown placeholder {{sumary}}; did you mean {{summary}}?"),
+        (
+            "{\"a\": \"{{sumary}}\"}",
+            "unknown placeholder {{sumary}}; did you mean {{summary}}?",
+        ),
         ("{\"a\": \"{{moon}}\"}", "unknown placeholder {{moon}}"),
     ] {
-        assert_eq!(template.parse::<BodyTemplate>().unwrap_err().to_string(), message, "{template}");
+        assert_eq!(
+            template.parse::<BodyTemplate>().unwrap_err().to_string(),
+            message,
+            "{template}"
+        );
     }
     // The last one is rejected because not every alert has a value.
-    for (template, column) in [("text={{text}}", 2), ("{\"a\": {{pool}}}", 7), ("{\"a\": {{value}}}", 7)] {
+    for (template, column) in [
+        ("text={{text}}", 2),
+        ("{\"a\": {{pool}}}", 7),
+        ("{\"a\": {{value}}}", 7),
+    ] {
         let error = template.parse::<BodyTemplate>().unwrap_err();
         assert_eq!(error, BodyTemplateError::NotJson { line: 1, column }, "{template}");
         let expected =
@@ -239,5 +355,11 @@ fn tokens_and_passwords_in_a_body_are_secrets() {
     assert_eq!(MessageFormat::Template(template).secrets(), ["a1b2c3d4e5"]);
     let template: BodyTemplate = r#"{"text": "{{text}}", "password": "c0rrect-horse!"}"#.parse().unwrap();
     assert_eq!(MessageFormat::Template(template).secrets(), ["c0rrect-horse!"]);
-    assert_eq!(MessageFormat::PagerDuty { routing_key: "r0ut1ng".into() }.secrets(), ["r0ut1ng"]);
+    assert_eq!(
+        MessageFormat::PagerDuty {
+            routing_key: "r0ut1ng".into()
+        }
+        .secrets(),
+        ["r0ut1ng"]
+    );
 }

@@ -59,14 +59,21 @@ impl AlertRunner {
     /// Sends the notifications that are due, each to its receiver.
     pub(super) fn send_due_notifications(&mut self, step: &mut AlertStep) {
         let now = step.now;
-        let of_cluster = if self.leader_tasks.is_some() { self.committed.clone() } else { ManagedAlerts::new() };
+        let of_cluster = if self.leader_tasks.is_some() {
+            self.committed.clone()
+        } else {
+            ManagedAlerts::new()
+        };
         let (applied, now_ms) = (Arc::clone(&self.applied), sys::wall_now_ms());
         self.contacted.retain(|(name, begun, _)| {
             let alerts = [&of_cluster, &self.own];
-            alerts.iter().any(|alerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun))
+            alerts
+                .iter()
+                .any(|alerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun))
         });
         let all = of_cluster.iter().chain(&self.own);
-        self.done.retain(|due| is_still_due(&self.committed, due) || is_still_due(&self.own, due));
+        self.done
+            .retain(|due| is_still_due(&self.committed, due) || is_still_due(&self.own, due));
         let due: Vec<(DueNotification, Notice)> = all
             .flat_map(|(name, managed)| {
                 let cleared = managed.cleared_ms.is_some();
@@ -88,23 +95,36 @@ impl AlertRunner {
                     }
                     Notice::new(&alert, &begun, managed.at_ms, managed.cleared_ms, &self.context.own.id)
                 };
-                let receivers =
-                    managed.untold.iter().filter(move |receiver| is_sent_now(managed, receiver, notify, is_silenced));
+                let receivers = managed
+                    .untold
+                    .iter()
+                    .filter(move |receiver| is_sent_now(managed, receiver, notify, is_silenced));
                 receivers.map(move |receiver| (due(receiver), notice()))
             })
             .filter(|(due, _)| !self.done.contains(due) && !self.on_their_way.contains(due))
             .collect();
-        self.tries.retain(|tried, _| due.iter().any(|(due, _)| due == tried) || self.on_their_way.contains(tried));
+        self.tries
+            .retain(|tried, _| due.iter().any(|(due, _)| due == tried) || self.on_their_way.contains(tried));
         self.failed_senders.retain(|receiver, _| {
-            due.iter().map(|(due, _)| due).chain(&self.on_their_way).any(|due| due.receiver == *receiver)
+            due.iter()
+                .map(|(due, _)| due)
+                .chain(&self.on_their_way)
+                .any(|due| due.receiver == *receiver)
         });
         for (due, notice) in due {
             // A receiver that gets the end of an alert before its begin would take them for two alerts.
-            if self.on_their_way.iter().any(|other| (&other.name, &other.receiver) == (&due.name, &due.receiver)) {
+            if self
+                .on_their_way
+                .iter()
+                .any(|other| (&other.name, &other.receiver) == (&due.name, &due.receiver))
+            {
                 continue;
             }
-            let tries =
-                self.tries.entry(due.clone()).or_insert(RetryState { since: now, pause: PAUSE_MIN, again_at: now });
+            let tries = self.tries.entry(due.clone()).or_insert(RetryState {
+                since: now,
+                pause: PAUSE_MIN,
+                again_at: now,
+            });
             let failed_senders = &self.failed_senders;
             let is_sent_here =
                 |receiver: &ReceiverName| self.handle.notifier.has(receiver) && !failed_senders.contains_key(receiver);
@@ -112,7 +132,8 @@ impl AlertRunner {
                 continue;
             }
             if !due.cleared {
-                self.contacted.insert((due.name.clone(), due.begun, due.receiver.clone()));
+                self.contacted
+                    .insert((due.name.clone(), due.begun, due.receiver.clone()));
             }
             self.on_their_way.insert(due.clone());
             let failed = failed_senders.get(&due.receiver).cloned();
@@ -173,15 +194,38 @@ pub(super) fn record_notifications(
     alerts: &ManagedAlerts,
 ) -> Vec<AlertChange> {
     let notified = done.iter().filter(|due| is_still_due(alerts, due)).map(|due| {
-        let DueNotification { name, begun, cleared, told_of, updates, receiver } = due.clone();
-        AlertChange::Told { name, begun, cleared, told_of, updates, receivers: vec![receiver] }
+        let DueNotification {
+            name,
+            begun,
+            cleared,
+            told_of,
+            updates,
+            receiver,
+        } = due.clone();
+        AlertChange::Told {
+            name,
+            begun,
+            cleared,
+            told_of,
+            updates,
+            receivers: vec![receiver],
+        }
     });
     let unrecorded = changes.iter().filter_map(|change| {
-        let AlertChange::Clear { name, begun, .. } = change else { return None };
+        let AlertChange::Clear { name, begun, .. } = change else {
+            return None;
+        };
         let alert = alerts.get(name).filter(|alert| alert.begun == *begun)?;
         let receivers = Some(possibly_notified(contacted, name, alert)).filter(|receivers| !receivers.is_empty())?;
         let (name, told_of, updates) = (name.clone(), alert.told_of, alert.updates);
-        Some(AlertChange::Told { name, begun: *begun, cleared: false, told_of, updates, receivers })
+        Some(AlertChange::Told {
+            name,
+            begun: *begun,
+            cleared: false,
+            told_of,
+            updates,
+            receivers,
+        })
     });
     notified.chain(unrecorded).collect()
 }
@@ -193,8 +237,14 @@ pub(super) fn possibly_notified(
     name: &str,
     alert: &ManagedAlert,
 ) -> Vec<ReceiverName> {
-    let contacted = contacted.iter().filter(|(of, begun, _)| of == name && *begun == alert.begun);
-    contacted.map(|(.., receiver)| receiver).filter(|receiver| alert.untold.contains(receiver)).cloned().collect()
+    let contacted = contacted
+        .iter()
+        .filter(|(of, begun, _)| of == name && *begun == alert.begun);
+    contacted
+        .map(|(.., receiver)| receiver)
+        .filter(|receiver| alert.untold.contains(receiver))
+        .cloned()
+        .collect()
 }
 
 /// Returns whether another notification can be sent to this receiver now. `is_sent_here` returns whether this peer
@@ -236,19 +286,32 @@ mod tests {
 
     #[test]
     fn the_end_of_a_silenced_alert_is_sent_at_once_to_receivers_that_know_the_alert() {
-        let (mut alert, notify) =
-            (managed_alert(), ["chat", "pager"].map(|name| name.parse::<ReceiverName>().unwrap()));
+        let (mut alert, notify) = (
+            managed_alert(),
+            ["chat", "pager"].map(|name| name.parse::<ReceiverName>().unwrap()),
+        );
         let sent = |alert: &ManagedAlert, is_silenced: bool| {
-            let receivers = alert.untold.iter().filter(|receiver| is_sent_now(alert, receiver, &notify, is_silenced));
-            receivers.map(|receiver| receiver.as_str().to_owned()).collect::<Vec<_>>()
+            let receivers = alert
+                .untold
+                .iter()
+                .filter(|receiver| is_sent_now(alert, receiver, &notify, is_silenced));
+            receivers
+                .map(|receiver| receiver.as_str().to_owned())
+                .collect::<Vec<_>>()
         };
-        assert_eq!((sent(&alert, false), sent(&alert, true)), (vec!["chat".to_owned()], Vec::new()));
+        assert_eq!(
+            (sent(&alert, false), sent(&alert, true)),
+            (vec!["chat".to_owned()], Vec::new())
+        );
         alert.end(60_000, &notify, true);
         assert_eq!(sent(&alert, true), ["pager"]);
         // The silence began after the end of the alert, and before `chat` was notified.
         let mut alert = managed_alert();
         alert.end(60_000, &notify, false);
-        assert_eq!((sent(&alert, false).len(), sent(&alert, true)), (2, vec!["pager".to_owned()]));
+        assert_eq!(
+            (sent(&alert, false).len(), sent(&alert, true)),
+            (2, vec!["pager".to_owned()])
+        );
     }
 
     #[test]
@@ -256,17 +319,31 @@ mod tests {
         let (name, chat) = ("node_down:web".to_owned(), "chat".parse::<ReceiverName>().unwrap());
         let contacted = BTreeSet::from([(name.clone(), 7, chat.clone())]);
         let alerts = ManagedAlerts::from([(name.clone(), managed_alert())]);
-        let clear = |begun: u64| [AlertChange::Clear { name: name.clone(), begun, notify: vec![chat.clone()] }];
+        let clear = |begun: u64| {
+            [AlertChange::Clear {
+                name: name.clone(),
+                begun,
+                notify: vec![chat.clone()],
+            }]
+        };
         let recorded = |contacted: &BTreeSet<ContactedReceiver>, changes: &[AlertChange]| {
             let mut changes = record_notifications(&BTreeSet::new(), contacted, changes, &alerts).into_iter();
             changes.next().map(|change| match change {
-                AlertChange::Told { cleared: false, receivers, .. } => receivers,
+                AlertChange::Told {
+                    cleared: false,
+                    receivers,
+                    ..
+                } => receivers,
                 other => panic!("{other:?}"),
             })
         };
         assert_eq!(recorded(&contacted, &[]), None, "the alert is still active");
         assert_eq!(recorded(&contacted, &clear(6)), None, "an earlier alert has ended");
-        assert_eq!(recorded(&BTreeSet::new(), &clear(7)), None, "no message was sent to the receiver");
+        assert_eq!(
+            recorded(&BTreeSet::new(), &clear(7)),
+            None,
+            "no message was sent to the receiver"
+        );
         let receivers = recorded(&contacted, &clear(7)).unwrap();
         let mut alert = managed_alert();
         alert.record_notified(&receivers);
@@ -284,7 +361,11 @@ mod tests {
     #[test]
     fn a_receiver_that_was_unreachable_for_hours_still_learns_of_an_active_alert() {
         let since = sys::now();
-        let tries = RetryState { since, pause: PAUSE_MAX, again_at: since };
+        let tries = RetryState {
+            since,
+            pause: PAUSE_MAX,
+            again_at: since,
+        };
         let is_given_up = |cleared: bool, minutes: u64| {
             let due = DueNotification {
                 name: "node_down:web".to_owned(),
@@ -297,7 +378,10 @@ mod tests {
             tries.is_given_up(&due, since + Duration::from_secs(60 * minutes))
         };
         assert_eq!([59, 60, 600].map(|minutes| is_given_up(false, minutes)), [false; 3]);
-        assert_eq!([59, 60, 600].map(|minutes| is_given_up(true, minutes)), [false, true, true]);
+        assert_eq!(
+            [59, 60, 600].map(|minutes| is_given_up(true, minutes)),
+            [false, true, true]
+        );
     }
 
     /// Returns the notifications that are sent at the same time if each of these receivers has to get 100.

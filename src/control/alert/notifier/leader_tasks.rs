@@ -35,13 +35,23 @@ pub(super) struct LeaderTasks {
 impl LeaderTasks {
     pub(super) fn new(term: Term, now: Instant) -> Self {
         let (traffic, remedied) = Default::default();
-        Self { term, since: now, traffic, awaited_reports: 0, next_reports_at: now, is_writing: false, remedied }
+        Self {
+            term,
+            since: now,
+            traffic,
+            awaited_reports: 0,
+            next_reports_at: now,
+            is_writing: false,
+            remedied,
+        }
     }
 
     /// Records the response of a peer to the request for its report.
     pub(super) fn add_report(&mut self, peer: &PeerId, report: Option<PeerStatusReport>, now: Instant) {
         self.awaited_reports -= 1;
-        report.into_iter().for_each(|report| self.traffic.add_report(peer, report, now));
+        report
+            .into_iter()
+            .for_each(|report| self.traffic.add_report(peer, report, now));
     }
 }
 
@@ -49,9 +59,17 @@ impl AlertRunner {
     /// Requests the status reports of all peers.
     pub(super) fn request_status_reports(&mut self, step: &mut AlertStep) {
         let (members, now) = (Arc::clone(&step.state.members), step.now);
-        let Some(leader) = self.leader_tasks.as_mut().filter(|leader| leader.next_reports_at <= now) else { return };
+        let Some(leader) = self
+            .leader_tasks
+            .as_mut()
+            .filter(|leader| leader.next_reports_at <= now)
+        else {
+            return;
+        };
         leader.next_reports_at = now + REPORT_INTERVAL;
-        leader.traffic.add_report(&self.context.own.id, self.handle.status_report(), now);
+        leader
+            .traffic
+            .add_report(&self.context.own.id, self.handle.status_report(), now);
         leader.traffic.retain_members(|peer| members.contains(peer));
         if leader.awaited_reports > 0 {
             return;
@@ -70,19 +88,28 @@ impl AlertRunner {
         alerts: &ManagedAlerts,
         step: &mut AlertStep,
     ) {
-        let Some(leader_tasks) = &mut self.leader_tasks else { return };
+        let Some(leader_tasks) = &mut self.leader_tasks else {
+            return;
+        };
         // Notifications that were sent come first, because the end of a silenced alert is sent only to receivers that
         // were notified of its begin.
         let mut alerting = record_notifications(&self.done, &self.contacted, &changes, alerts);
         alerting.extend(changes);
         leader_tasks.remedied.retain(|(name, begun), _| {
-            alerts.get(name).is_some_and(|alert| alert.begun == *begun && alert.remedy.is_some())
+            alerts
+                .get(name)
+                .is_some_and(|alert| alert.begun == *begun && alert.remedy.is_some())
         });
         let over = leader_tasks.remedied.iter().filter(|(_, is_over)| **is_over);
-        alerting.extend(over.map(|((name, begun), _)| AlertChange::Remedied { name: name.clone(), begun: *begun }));
+        alerting.extend(over.map(|((name, begun), _)| AlertChange::Remedied {
+            name: name.clone(),
+            begun: *begun,
+        }));
         for (name, managed) in alerts {
             let key = (name.clone(), managed.begun);
-            let Some(remedy) = managed.remedy.filter(|_| !leader_tasks.remedied.contains_key(&key)) else { continue };
+            let Some(remedy) = managed.remedy.filter(|_| !leader_tasks.remedied.contains_key(&key)) else {
+                continue;
+            };
             leader_tasks.remedied.insert(key.clone(), false);
             let doing = start_remedy(self.handle.failover.clone(), remedy, managed.alert.clone());
             step.spawn_as_leader(async move {
@@ -97,7 +124,12 @@ impl AlertRunner {
             let (catalog, term) = (self.handle.failover.catalog().clone(), leader_tasks.term);
             leader_tasks.is_writing = true;
             step.spawn_as_leader(async move {
-                AlertEvent::Written(catalog.write_as_leader(CatalogChange::Alert(alerting), term).await.map(drop))
+                AlertEvent::Written(
+                    catalog
+                        .write_as_leader(CatalogChange::Alert(alerting), term)
+                        .await
+                        .map(drop),
+                )
             });
         }
     }
@@ -116,8 +148,10 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
         // The alert itself switches the strategy.
         Remedy::SwitchStrategy => return Ok("another strategy".to_owned()),
         Remedy::Scale => {
-            let region =
-                subject.region.clone().or_else(|| busiest_region(&catalog.context().view.load(), pool.as_str()));
+            let region = subject
+                .region
+                .clone()
+                .or_else(|| busiest_region(&catalog.context().view.load(), pool.as_str()));
             OperationAction::Scale {
                 pool: pool.clone(),
                 region: region.ok_or("the pool of the alert has no node")?,
@@ -125,21 +159,38 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
             }
         }
         Remedy::Failover => {
-            let node = alert.of.first().and_then(|node| node.parse().ok()).ok_or("the alert names no node")?;
-            OperationAction::Move { node, to: None, mode: None, ignores_limits: false }
+            let node = alert
+                .of
+                .first()
+                .and_then(|node| node.parse().ok())
+                .ok_or("the alert names no node")?;
+            OperationAction::Move {
+                node,
+                to: None,
+                mode: None,
+                ignores_limits: false,
+            }
         }
     };
     let by = format!("alert {subject}");
     let evidence = Some(format!("{by}: {}", alert.summary));
-    let operation = ManualOperation { what: action, by, evidence };
+    let operation = ManualOperation {
+        what: action,
+        by,
+        evidence,
+    };
     loop {
         let refused = match failover.operate(operation.clone()).await {
             OperationResponse::Planned { intent, node, .. } => return Ok(format!("plan {intent} of node {node}")),
             OperationResponse::Resolved { intent } => return Ok(format!("plan {intent}")),
             OperationResponse::Refused(refused) => refused,
         };
-        let is_needed =
-            || catalog.applied().managed().is_some_and(|managed| is_still_needed(&operation.what, alert, managed));
+        let is_needed = || {
+            catalog
+                .applied()
+                .managed()
+                .is_some_and(|managed| is_still_needed(&operation.what, alert, managed))
+        };
         if !refused.is_region_busy() || !is_needed() {
             return Err(refused.to_string());
         }
@@ -150,7 +201,10 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
 /// Returns whether a remedy has to wait for the plan in its region: the alert is active, and the plan does something
 /// else. For example, it starts a node of another pool.
 fn is_still_needed(action: &OperationAction, alert: &Alert, managed: &ManagedState) -> bool {
-    let active = managed.alerts.get(&alert.subject.to_string()).filter(|alert| alert.cleared_ms.is_none());
+    let active = managed
+        .alerts
+        .get(&alert.subject.to_string())
+        .filter(|alert| alert.cleared_ms.is_none());
     let is_same = |plan: &Intent| match action {
         OperationAction::Scale { pool, region, .. } => {
             (plan.plan, &plan.pool, &plan.region) == (PlanKind::Start, pool, region)
@@ -187,13 +241,28 @@ mod tests {
             let alert: Alert = serde_json::from_value(alert).unwrap();
             is_still_needed(remedy, &alert, &serde_json::from_value(managed).unwrap())
         };
-        let scale = OperationAction::Scale { pool: "aar".parse().unwrap(), region: "dk".parse().unwrap(), up: true };
+        let scale = OperationAction::Scale {
+            pool: "aar".parse().unwrap(),
+            region: "dk".parse().unwrap(),
+            up: true,
+        };
         assert!(is_needed(&scale, ("start", "cph-i7", "cph"), None));
         assert!(is_needed(&scale, ("move", "aar-1", "aar"), None));
-        assert!(!is_needed(&scale, ("start", "aar-i7", "aar"), None), "the plan starts the node that the alert needs");
-        assert!(!is_needed(&scale, ("start", "cph-i7", "cph"), Some(9)), "the alert has ended");
+        assert!(
+            !is_needed(&scale, ("start", "aar-i7", "aar"), None),
+            "the plan starts the node that the alert needs"
+        );
+        assert!(
+            !is_needed(&scale, ("start", "cph-i7", "cph"), Some(9)),
+            "the alert has ended"
+        );
         let node = "aar-1".parse().unwrap();
-        let failover = OperationAction::Move { node, to: None, mode: None, ignores_limits: false };
+        let failover = OperationAction::Move {
+            node,
+            to: None,
+            mode: None,
+            ignores_limits: false,
+        };
         assert!(is_needed(&failover, ("move", "aar-2", "aar"), None));
         assert!(!is_needed(&failover, ("move", "aar-1", "aar"), None));
     }

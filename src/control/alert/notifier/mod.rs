@@ -201,7 +201,10 @@ fn pause_after(took: Duration) -> Duration {
 }
 
 fn committed_alerts(applied: &AppliedCatalog) -> ManagedAlerts {
-    applied.managed().map(|managed| managed.alerts.clone()).unwrap_or_default()
+    applied
+        .managed()
+        .map(|managed| managed.alerts.clone())
+        .unwrap_or_default()
 }
 
 impl AlertRunner {
@@ -217,14 +220,19 @@ impl AlertRunner {
     /// Sends the notifications that are due, and plans the next evaluation.
     fn finish_round(&mut self, step: &mut AlertStep) {
         self.send_due_notifications(step);
-        self.evaluate_at = self.pause_end(step.now).max(self.evaluated_at + self.context.view.load().pass_interval());
+        self.evaluate_at = self
+            .pause_end(step.now)
+            .max(self.evaluated_at + self.context.view.load().pass_interval());
     }
 
     /// Requests the current values of active alerts if another peer leads, because only the leader knows the traffic of
     /// all peers.
     fn request_leader_alerts(&mut self, step: &mut AlertStep) {
         let is_any_active = self.committed.values().any(|alert| alert.cleared_ms.is_none());
-        if let Some(leader) = step.state.leader().filter(|leader| is_any_active && **leader != self.context.own.id)
+        if let Some(leader) = step
+            .state
+            .leader()
+            .filter(|leader| is_any_active && **leader != self.context.own.id)
             && self.leader_alerts_at.take_if(|at| *at <= step.now).is_some()
         {
             let (report, committed) = (self.handle.request_report(leader), self.committed.clone());
@@ -263,18 +271,28 @@ impl AlertRunner {
         }
         let (lost, view) = (state.lost_peers(now), self.context.view.load());
         // A peer that is cut off from the others sees the nodes differently, so its timers do not count later.
-        let is_cut_off = state.election.is_cut_off(&self.context.own.id, |peer| !lost.contains(peer), now);
+        let is_cut_off = state
+            .election
+            .is_cut_off(&self.context.own.id, |peer| !lost.contains(peer), now);
         if is_cut_off {
             self.machine = AlertMachine::default();
         }
-        let CatalogSource::Committed { body, .. } = &state.applied.source else { return };
+        let CatalogSource::Committed { body, .. } = &state.applied.source else {
+            return;
+        };
         // Some nodes can never be checked. After a while, the timers run all the same.
-        let since = self.leader_tasks.as_ref().map_or(self.started_at, |leader| leader.since);
+        let since = self
+            .leader_tasks
+            .as_ref()
+            .map_or(self.started_at, |leader| leader.since);
         // A leader that lags would raise the same alerts again.
         if state.lags() || !view.is_settled(now.saturating_duration_since(since)) {
             return;
         }
-        let cluster_report = self.leader_tasks.as_mut().map(|leader| leader.traffic.cluster_report(now));
+        let cluster_report = self
+            .leader_tasks
+            .as_mut()
+            .map(|leader| leader.traffic.cluster_report(now));
         let (mut machine, body, term) = (std::mem::take(&mut self.machine), Arc::clone(body), self.term());
         self.is_evaluating = true;
         step.compute(move || {
@@ -285,15 +303,32 @@ impl AlertRunner {
                 cluster_report: cluster_report.as_ref(),
                 speed_of: &|node| state.speed_of(node).map(|(_, speed)| speed),
                 lost: &lost,
-                now: Now { at: now, ms: sys::wall_now_ms() },
+                now: Now {
+                    at: now,
+                    ms: sys::wall_now_ms(),
+                },
             };
             let result = evaluate(&mut machine, &inputs);
             let machine = if is_cut_off { AlertMachine::default() } else { machine };
-            AlertEvent::Evaluated(Box::new(Evaluated { machine, result, body, term }))
+            AlertEvent::Evaluated(Box::new(Evaluated {
+                machine,
+                result,
+                body,
+                term,
+            }))
         });
     }
 
-    fn apply_evaluation(&mut self, Evaluated { machine, result, body, term }: Evaluated, step: &mut AlertStep) {
+    fn apply_evaluation(
+        &mut self,
+        Evaluated {
+            machine,
+            result,
+            body,
+            term,
+        }: Evaluated,
+        step: &mut AlertStep,
+    ) {
         (self.machine, self.is_evaluating) = (machine, false);
         let alerts = &body.managed.alerts;
         // The other peers get the current values of alerts from the leader.
@@ -309,7 +344,10 @@ impl AlertRunner {
 /// Returns the event for the end of an alert. Its summary begins with "resolved", because programs may show the summary
 /// alone.
 fn resolved_event(alert: &Alert) -> EventKind {
-    EventKind::AlertCleared(Alert { summary: format!("resolved: {}", summarize_end(alert)), ..alert.clone() })
+    EventKind::AlertCleared(Alert {
+        summary: format!("resolved: {}", summarize_end(alert)),
+        ..alert.clone()
+    })
 }
 
 /// Returns the events for the changes of alerts between two catalogs. Their ids are the same on every peer.
@@ -324,7 +362,13 @@ fn events_between(before: &ManagedAlerts, after: &ManagedAlerts, own: &PeerId, n
     for (name, alert) in after {
         let previous = before.get(name).filter(|previous| previous.begun == alert.begun);
         if previous.is_none() {
-            events.push(event(name, alert, "raised", alert.at_ms, EventKind::AlertRaised(alert.alert.clone())));
+            events.push(event(
+                name,
+                alert,
+                "raised",
+                alert.at_ms,
+                EventKind::AlertRaised(alert.alert.clone()),
+            ));
         }
         if let Some(cleared_ms) = alert.cleared_ms
             && previous.is_none_or(|previous| previous.cleared_ms.is_none())
@@ -348,7 +392,11 @@ mod tests {
     #[test]
     fn alerts_of_a_large_catalog_are_committed_less_often() {
         for (took_ms, pause_ms) in [(0, 0), (8, 200), (100, 2_500), (2_000, 5_000)] {
-            assert_eq!(pause_after(Duration::from_millis(took_ms)), Duration::from_millis(pause_ms), "{took_ms} ms");
+            assert_eq!(
+                pause_after(Duration::from_millis(took_ms)),
+                Duration::from_millis(pause_ms),
+                "{took_ms} ms"
+            );
         }
     }
 }

@@ -54,7 +54,8 @@ impl AlertRunner {
             }
             _ => {}
         }
-        self.own.retain(|_, alert| alert.cleared_ms.is_none() || !alert.untold.is_empty());
+        self.own
+            .retain(|_, alert| alert.cleared_ms.is_none() || !alert.untold.is_empty());
         if self.own != before {
             self.handle.own.send_replace(Arc::new(self.own.clone()));
         }
@@ -83,13 +84,24 @@ fn end_alert(alert: &mut ManagedAlert, applied: &AppliedCatalog, now_ms: u64) {
 }
 
 fn no_leader_alert(state: &State, now: Instant) -> Alert {
-    let subject = AlertSubject { condition: AlertCondition::NoLeader, pool: None, region: None };
+    let subject = AlertSubject {
+        condition: AlertCondition::NoLeader,
+        pool: None,
+        region: None,
+    };
     let of: Vec<String> = state.lost_peers(now).iter().map(ToString::to_string).collect();
     Alert {
         level: subject.condition.level(),
         count: u32::try_from(of.len()).unwrap_or(u32::MAX),
         value: None,
-        summary: no_leader(state, Now { at: now, ms: sys::wall_now_ms() }).summary(),
+        summary: no_leader(
+            state,
+            Now {
+                at: now,
+                ms: sys::wall_now_ms(),
+            },
+        )
+        .summary(),
         of,
         subject,
     }
@@ -109,17 +121,32 @@ mod tests {
         let alert = json!({ "alert": alert, "begun": 1, "at_ms": 1, "told": told, "untold": untold });
         let mut alert: ManagedAlert = serde_json::from_value(alert).unwrap();
         let silences = json!({ "s1": { "until_ms": silenced_until_ms, "at_ms": 1, "by": "ada" } });
-        let managed = ManagedState { silences: serde_json::from_value(silences).unwrap(), ..ManagedState::default() };
-        let body = CatalogBody { managed, ..CatalogBody::default() };
+        let managed = ManagedState {
+            silences: serde_json::from_value(silences).unwrap(),
+            ..ManagedState::default()
+        };
+        let body = CatalogBody {
+            managed,
+            ..CatalogBody::default()
+        };
         let notify = notify.iter().map(|receiver| receiver.parse().unwrap()).collect();
-        let alerts = Arc::new(AlertPolicy { notify, ..AlertPolicy::default() });
+        let alerts = Arc::new(AlertPolicy {
+            notify,
+            ..AlertPolicy::default()
+        });
         let applied = AppliedCatalog {
             source: CatalogSource::Committed {
                 revision: Revision::new(1).unwrap(),
                 etag: Etag::of(&body.desired),
                 body: Arc::new(body),
             },
-            catalog: Arc::new(Catalog::of(CatalogParts { alerts, ..CatalogParts::default() }).unwrap()),
+            catalog: Arc::new(
+                Catalog::of(CatalogParts {
+                    alerts,
+                    ..CatalogParts::default()
+                })
+                .unwrap(),
+            ),
             warnings: Arc::default(),
             behind: None,
         };
@@ -133,7 +160,10 @@ mod tests {
         let receivers = ["chat", "pager"].map(|receiver| receiver.parse::<ReceiverName>().unwrap());
         let silenced = 3_600_000;
         assert!(notified_of_end(&[], &["chat", "pager"], &["chat", "pager"], silenced).is_empty());
-        assert_eq!(notified_of_end(&["pager"], &["chat"], &["chat", "pager"], silenced), receivers[1..]);
+        assert_eq!(
+            notified_of_end(&["pager"], &["chat"], &["chat", "pager"], silenced),
+            receivers[1..]
+        );
         assert_eq!(notified_of_end(&["pager"], &["chat"], &["chat", "pager"], 0), receivers);
     }
 

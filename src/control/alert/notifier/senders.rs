@@ -39,7 +39,11 @@ pub(super) async fn deliver_notice(
     notice: Notice,
 ) -> Result<(), DeliveryError> {
     let members = Arc::clone(&handle.context().state.load().members);
-    let request = NoticeRequest { receiver: receiver.clone(), notice, wants_reply: false };
+    let request = NoticeRequest {
+        receiver: receiver.clone(),
+        notice,
+        wants_reply: false,
+    };
     for sender in list_senders(&members, failed) {
         let sent = if sender == members.own().id {
             if !handle.notifier.has(receiver) {
@@ -67,7 +71,10 @@ fn list_senders(members: &Members, failed: Option<&PeerId>) -> Vec<PeerId> {
     let own = members.own();
     let mut senders: Vec<&Member> = members.iter().collect();
     senders.sort_by_key(|member| (member.id != own.id, member.region == own.region));
-    let next = senders.iter().position(|member| Some(&member.id) == failed).map_or(0, |at| at + 1);
+    let next = senders
+        .iter()
+        .position(|member| Some(&member.id) == failed)
+        .map_or(0, |at| at + 1);
     senders.rotate_left(next);
     senders.into_iter().map(|member| member.id.clone()).collect()
 }
@@ -78,13 +85,25 @@ mod tests {
 
     #[test]
     fn each_try_begins_with_the_next_peer_and_other_regions_come_first() {
-        let member = |id: &str, region: &str| Member { id: id.parse().unwrap(), region: region.parse().unwrap() };
-        let others = [member("ams-1", "eu"), member("ams-3", "eu"), member("nyc-1", "us"), member("sgp-1", "ap")];
+        let member = |id: &str, region: &str| Member {
+            id: id.parse().unwrap(),
+            region: region.parse().unwrap(),
+        };
+        let others = [
+            member("ams-1", "eu"),
+            member("ams-3", "eu"),
+            member("nyc-1", "us"),
+            member("sgp-1", "ap"),
+        ];
         let members = Members::new(member("ams-2", "eu"), others);
         let senders = |failed: Option<&str>| {
             let failed: Option<PeerId> = failed.map(|peer| peer.parse().unwrap());
             let senders = list_senders(&members, failed.as_ref());
-            senders.iter().map(|peer| peer.as_str().to_owned()).collect::<Vec<_>>().join(" ")
+            senders
+                .iter()
+                .map(|peer| peer.as_str().to_owned())
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         assert_eq!(senders(None), "ams-2 nyc-1 sgp-1 ams-1 ams-3");
         assert_eq!(senders(Some("ams-2")), "nyc-1 sgp-1 ams-1 ams-3 ams-2");

@@ -18,11 +18,15 @@ pub(super) type Affected = (String, Option<f64>);
 /// Describes a problem from the nodes or peers that are affected now, the worst first.
 pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
     let limits = &inputs.catalog.alerts(subject.pool.as_ref()).limits;
-    let (place, names) =
-        (describe_place(subject), join_names(affected.iter().map(|(name, _)| name.as_str()), affected.len()));
+    let (place, names) = (
+        describe_place(subject),
+        join_names(affected.iter().map(|(name, _)| name.as_str()), affected.len()),
+    );
     let first = affected.first().map(|(name, _)| name.as_str()).unwrap_or_default();
     let value = affected.first().and_then(|(_, value)| *value);
-    let value = value.map(|value| round_value(value, measured_limit(subject, inputs)).to_string()).unwrap_or_default();
+    let value = value
+        .map(|value| round_value(value, measured_limit(subject, inputs)).to_string())
+        .unwrap_or_default();
     let limit = |limit: Option<f64>| limit.map(|limit| limit.to_string()).unwrap_or_default();
     let all_names = || affected.iter().map(|(name, _)| name.clone()).collect();
     let pool = subject.pool.as_ref().and_then(|pool| inputs.view.pool(pool));
@@ -52,7 +56,10 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
         AlertCondition::PlanAbandoned => describe_abandoned_plan(first, affected.len(), inputs),
         AlertCondition::DuplicateNode => {
             let of_node = |(name, _): &Affected| inputs.managed.containers.get(name.as_str());
-            let former = affected.iter().filter_map(of_node).flat_map(|container| container.former.keys());
+            let former = affected
+                .iter()
+                .filter_map(of_node)
+                .flat_map(|container| container.former.keys());
             let peers: BTreeSet<&str> = former.map(PeerId::as_str).collect();
             format!(
                 "Node {names} may run on two machines: {} did not respond during a move, and has not stopped the old \
@@ -62,21 +69,31 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
         }
         AlertCondition::PeerLost => problems::peers_missing(all_names()).summary(),
         AlertCondition::HistoryFailing => {
-            let (peers, folders) =
-                if affected.len() == 1 { ("Peer", "its data folder") } else { ("Peers", "their data folders") };
+            let (peers, folders) = if affected.len() == 1 {
+                ("Peer", "its data folder")
+            } else {
+                ("Peers", "their data folders")
+            };
             format!("{peers} {names} cannot write history to disk. Check the free space and permissions of {folders}.")
         }
         AlertCondition::CertificateExpiring => describe_certificates(affected, inputs),
         AlertCondition::CertificateLate => {
-            let cause = inputs.cluster_report.and_then(|report| report.late_certificates.get(first));
+            let cause = inputs
+                .cluster_report
+                .and_then(|report| report.late_certificates.get(first));
             format!(
                 "Orders of certificates fail: {names}. {}",
                 cause.map_or("Run `evenkeel certificates`.", String::as_str)
             )
         }
         AlertCondition::DiscoveryFailing => {
-            let cause = inputs.cluster_report.and_then(|report| report.failing_sources.get(first));
-            format!("Discovery fails at {names}. {}", cause.map_or("Run `evenkeel health` there.", String::as_str))
+            let cause = inputs
+                .cluster_report
+                .and_then(|report| report.failing_sources.get(first));
+            format!(
+                "Discovery fails at {names}. {}",
+                cause.map_or("Run `evenkeel health` there.", String::as_str)
+            )
         }
         AlertCondition::NoLeader | AlertCondition::Test | AlertCondition::Unknown => {
             subject.condition.name().to_owned()
@@ -88,17 +105,33 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
 /// Describes nodes that are down, and nodes of which only some addresses are down.
 fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &[Affected]) -> String {
     let names: BTreeSet<&str> = affected.iter().map(|(name, _)| name.as_str()).collect();
-    let nodes: Vec<&NodeView> =
-        pool.nodes.iter().map(|node| &**node).filter(|node| names.contains(node.node.id.as_str())).collect();
+    let nodes: Vec<&NodeView> = pool
+        .nodes
+        .iter()
+        .map(|node| &**node)
+        .filter(|node| names.contains(node.node.id.as_str()))
+        .collect();
     let is_named = |machine: &&NodeView| {
-        let name = machine.instance_address().map(|address| format_address_name(&machine.node.id, address));
+        let name = machine
+            .instance_address()
+            .map(|address| format_address_name(&machine.node.id, address));
         name.is_some_and(|name| names.contains(name.as_str()))
     };
-    let addresses: Vec<&NodeView> = pool.instances.iter().map(|machine| &**machine).filter(is_named).collect();
+    let addresses: Vec<&NodeView> = pool
+        .instances
+        .iter()
+        .map(|machine| &**machine)
+        .filter(is_named)
+        .collect();
     // The result of a check may quote the node or a command, so it is not sent to receivers or kept in the catalog.
     let nodes = (!nodes.is_empty()).then(|| problems::nodes_down(pool, region, &nodes, |_| String::new()));
     let addresses = (!addresses.is_empty()).then(|| problems::addresses_down(pool, region, &addresses));
-    nodes.iter().chain(&addresses).map(Problem::summary).collect::<Vec<_>>().join(" ")
+    nodes
+        .iter()
+        .chain(&addresses)
+        .map(Problem::summary)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Describes nodes by their measured values and the limit.
@@ -108,12 +141,18 @@ fn describe_measurements(subject: &AlertSubject, affected: &[Affected], inputs: 
     let describe = |what: &str, unit: &str, bound: (&str, Option<f64>), advice: &str| {
         let values = describe_values(affected, |value| format!("{}{unit}", round_value(value, bound.1)));
         let (name, bound) = (bound.0, bound.1.map(|bound| bound.to_string()).unwrap_or_default());
-        format!("{}: {what} is {values}; the {name} is {bound}{unit}. {advice}", describe_nodes(subject, affected))
+        format!(
+            "{}: {what} is {values}; the {name} is {bound}{unit}. {advice}",
+            describe_nodes(subject, affected)
+        )
     };
     match subject.condition {
-        AlertCondition::Cpu => {
-            describe("CPU usage", " %", ("limit", limits.cpu_percent), "Check what uses the CPU, or add nodes.")
-        }
+        AlertCondition::Cpu => describe(
+            "CPU usage",
+            " %",
+            ("limit", limits.cpu_percent),
+            "Check what uses the CPU, or add nodes.",
+        ),
         AlertCondition::Memory => {
             let advice = "Check what uses the memory, or raise `memory_mb` in `[alerts]`.";
             describe("memory usage", " MB", ("limit", limits.memory_mb), advice)
@@ -122,16 +161,23 @@ fn describe_measurements(subject: &AlertSubject, affected: &[Affected], inputs: 
             let advice = format!("Check the network: `evenkeel check-node {first}`.");
             describe("latency", " ms", ("limit", limits.latency_ms), &advice)
         }
-        AlertCondition::Speed => {
-            describe("measured speed", " Mbit/s", ("minimum", limits.speed_mbps), "Check the network connection.")
-        }
+        AlertCondition::Speed => describe(
+            "measured speed",
+            " Mbit/s",
+            ("minimum", limits.speed_mbps),
+            "Check the network connection.",
+        ),
         AlertCondition::HealthScore => {
             let advice = "To see latency and load, run `evenkeel nodes`.";
             describe("health score", "", ("minimum", limits.health_score), advice)
         }
         _ => {
             let values = describe_values(affected, |value| {
-                let source = if counts_all_peers(value, limits.connections) { "" } else { " from one peer" };
+                let source = if counts_all_peers(value, limits.connections) {
+                    ""
+                } else {
+                    " from one peer"
+                };
                 format!("{}{source}", format_count(value, "connection"))
             });
             let limits = describe_connection_limits(subject, first, inputs);
@@ -198,8 +244,15 @@ pub(super) fn summarize_end(alert: &Alert) -> String {
 
 /// Returns `pool web in eu-west`, or `pool web` without a region.
 fn describe_place(subject: &AlertSubject) -> String {
-    let pool = subject.pool.as_ref().map(|pool| format!("pool {pool}")).unwrap_or_default();
-    subject.region.as_ref().map_or_else(|| pool.clone(), |region| format!("{pool} in {region}"))
+    let pool = subject
+        .pool
+        .as_ref()
+        .map(|pool| format!("pool {pool}"))
+        .unwrap_or_default();
+    subject
+        .region
+        .as_ref()
+        .map_or_else(|| pool.clone(), |region| format!("{pool} in {region}"))
 }
 
 /// Returns `node web-1 of pool web`, or `3 nodes of pool web`.
@@ -217,7 +270,9 @@ fn describe_values(affected: &[Affected], format: impl Fn(f64) -> String) -> Str
     if let [(_, of_node)] = affected {
         return value(*of_node);
     }
-    let shown = affected.iter().map(|(node, of_node)| format!("{} ({node})", value(*of_node)));
+    let shown = affected
+        .iter()
+        .map(|(node, of_node)| format!("{} ({node})", value(*of_node)));
     join_names(shown, affected.len())
 }
 
@@ -247,14 +302,23 @@ pub(super) fn round_value(value: f64, limit: Option<f64>) -> f64 {
 /// Returns the nodes of the alert's pool that are supposed to serve traffic, in all regions.
 fn enabled_nodes<'a>(subject: &AlertSubject, inputs: &AlertInputs<'a>) -> impl Iterator<Item = &'a NodeView> {
     let pool = subject.pool.as_ref().and_then(|pool| inputs.view.pool(pool));
-    pool.into_iter().flat_map(|pool| &pool.nodes).map(|node| &**node).filter(|node| is_enabled(node))
+    pool.into_iter()
+        .flat_map(|pool| &pool.nodes)
+        .map(|node| &**node)
+        .filter(|node| is_enabled(node))
 }
 
 /// Describes the limits of `connections` alerts for a node, as they apply to its `max_connections`.
 fn describe_connection_limits(subject: &AlertSubject, node: &str, inputs: &AlertInputs<'_>) -> String {
     let limits = &inputs.catalog.alerts(subject.pool.as_ref()).limits;
-    let node = node.parse().ok().and_then(|node| inputs.view.node(&node)).map(|(_, node)| node.node.max_connections);
-    let of_all = limits.connections.map(|limit| format!("{limit} from all peers together"));
+    let node = node
+        .parse()
+        .ok()
+        .and_then(|node| inputs.view.node(&node))
+        .map(|(_, node)| node.node.max_connections);
+    let of_all = limits
+        .connections
+        .map(|limit| format!("{limit} from all peers together"));
     let of_one = limits.connections_percent.zip(node).map(|(percent, places)| {
         let limit = (f64::from(places.get()) * percent / 100.0).floor();
         format!("{limit} from one peer ({percent} % of `max_connections`)")
@@ -266,8 +330,10 @@ fn describe_connection_limits(subject: &AlertSubject, node: &str, inputs: &Alert
 fn reports_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> bool {
     let pool = subject.pool.as_ref();
     let traffic = pool.and_then(|pool| inputs.cluster_report?.pools.get(pool));
-    let shares =
-        pool.and_then(|pool| inputs.view.pool(pool)).zip(traffic).map(|(pool, traffic)| error_shares(pool, traffic));
+    let shares = pool
+        .and_then(|pool| inputs.view.pool(pool))
+        .zip(traffic)
+        .map(|(pool, traffic)| error_shares(pool, traffic));
     let share = shares.and_then(|shares| shares.get(&None::<&RegionName>).copied());
     subject.region.is_none() && share.is_none_or(|share| share.are_rejections)
 }
@@ -276,10 +342,20 @@ fn reports_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> bool 
 fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> String {
     let pool = subject.pool.as_ref();
     let traffic = pool.and_then(|pool| inputs.cluster_report?.pools.get(pool));
-    let RejectionCauses { over_capacity, queue_full, queue_timeout, no_primary } =
-        traffic.map(|traffic| traffic.turned_away_by).unwrap_or_default();
-    let Some(view) = pool.and_then(|pool| inputs.view.pool(pool)) else { return String::new() };
-    let Pool { queue, queue_timeout: timeout, .. } = &*view.pool;
+    let RejectionCauses {
+        over_capacity,
+        queue_full,
+        queue_timeout,
+        no_primary,
+    } = traffic.map(|traffic| traffic.turned_away_by).unwrap_or_default();
+    let Some(view) = pool.and_then(|pool| inputs.view.pool(pool)) else {
+        return String::new();
+    };
+    let Pool {
+        queue,
+        queue_timeout: timeout,
+        ..
+    } = &*view.pool;
     let mut nodes = enabled_nodes(subject, inputs);
     let are_full = match (nodes.next(), nodes.next()) {
         (Some(only), None) => format!("its only node {} has reached `max_connections`", only.node.id),
@@ -323,25 +399,44 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
 
 /// Explains rejections because of the `capacity` of the regions in which a pool has nodes.
 fn explain_capacity(pool: &PoolView, inputs: &AlertInputs<'_>) -> String {
-    let regions: BTreeSet<&RegionName> = pool.nodes.iter().map(|node| inputs.view.region_of(&node.node)).collect();
+    let regions: BTreeSet<&RegionName> = pool
+        .nodes
+        .iter()
+        .map(|node| inputs.view.region_of(&node.node))
+        .collect();
     let limits = regions.into_iter().filter_map(|region| {
         let capacity = inputs.view.regions().get(region)?.capacity?;
-        Some(format!("{region} ({} per second)", format_count(capacity.0.get(), "request")))
+        Some(format!(
+            "{region} ({} per second)",
+            format_count(capacity.0.get(), "request")
+        ))
     });
     let limits: Vec<String> = limits.collect();
     let names = join_names(limits.iter().map(String::as_str), limits.len());
-    let have = if limits.len() == 1 { "region has reached its" } else { "regions have reached their" };
+    let have = if limits.len() == 1 {
+        "region has reached its"
+    } else {
+        "regions have reached their"
+    };
     format!("the {have} `capacity`: {names}. Raise it if the nodes can take more, or add nodes first.")
 }
 
 /// Describes a plan whose executor does not respond, and how to close it.
 fn describe_abandoned_plan(node: &str, count: usize, inputs: &AlertInputs<'_>) -> String {
-    let mut plans = inputs.managed.intents.iter().filter(|(_, plan)| plan.step == PlanStep::Abandoned);
+    let mut plans = inputs
+        .managed
+        .intents
+        .iter()
+        .filter(|(_, plan)| plan.step == PlanStep::Abandoned);
     let plan = plans.find(|(_, plan)| plan.node.as_str() == node);
     let peer = plan.and_then(|(_, plan)| plan.executor.as_ref());
     let peer = peer.map_or_else(|| "its peer".to_owned(), |peer| format!("peer {peer}"));
     let id = plan.map_or_else(|| "PLAN".to_owned(), |(id, _)| id.to_string());
-    let more = if count > 1 { format!(" ({} more: see `evenkeel failover`)", count - 1) } else { String::new() };
+    let more = if count > 1 {
+        format!(" ({} more: see `evenkeel failover`)", count - 1)
+    } else {
+        String::new()
+    };
     format!(
         "A move, start or stop of node {node} is stuck, because {peer} does not respond{more}. Start {peer}, or check \
             the node yourself and run `evenkeel failover resolve {id}`."
@@ -351,11 +446,21 @@ fn describe_abandoned_plan(node: &str, count: usize, inputs: &AlertInputs<'_>) -
 /// Describes the certificates of peers that have expired or expire soon.
 fn describe_certificates(affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
     let describe_peer = |(peer, _): &Affected| {
-        let reports = inputs.cluster_report.iter().flat_map(|report| &report.expiring_certificates);
-        let certificates = reports.filter(|(id, _)| id.as_str() == peer).flat_map(|(_, certificates)| certificates);
-        let ends: Vec<String> =
-            certificates.map(|(purpose, end_ms)| format!("{purpose}, {}", format_time(*end_ms))).collect();
-        if ends.is_empty() { format!("peer {peer}") } else { format!("peer {peer} ({})", ends.join("; ")) }
+        let reports = inputs
+            .cluster_report
+            .iter()
+            .flat_map(|report| &report.expiring_certificates);
+        let certificates = reports
+            .filter(|(id, _)| id.as_str() == peer)
+            .flat_map(|(_, certificates)| certificates);
+        let ends: Vec<String> = certificates
+            .map(|(purpose, end_ms)| format!("{purpose}, {}", format_time(*end_ms)))
+            .collect();
+        if ends.is_empty() {
+            format!("peer {peer}")
+        } else {
+            format!("peer {peer} ({})", ends.join("; "))
+        }
     };
     format!(
         "Certificates have expired or expire soon: {}. Replace their files, or import new ones. No restart is needed.",

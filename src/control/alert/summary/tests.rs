@@ -16,14 +16,22 @@ fn catalog(regions: &[Option<&str>], queue: u32) -> Catalog {
         region: region.map(|region| region.parse().unwrap()),
         ..Node::new(format!("web-{at}").parse().unwrap(), "192.0.2.1:80".parse().unwrap())
     };
-    let pool =
-        Pool { nodes: regions.iter().enumerate().map(node).collect(), queue, ..Pool::new("web".parse().unwrap()) };
+    let pool = Pool {
+        nodes: regions.iter().enumerate().map(node).collect(),
+        queue,
+        ..Pool::new("web".parse().unwrap())
+    };
     let region = |(name, capacity): (&str, u32)| Region {
         capacity: NonZeroU32::new(capacity).map(Capacity),
         ..Region::new(name.parse().unwrap())
     };
     let regions = [("eu", 1_000), ("us", 1), ("jp", 0)].map(region).into();
-    Catalog::of(CatalogParts { pools: vec![pool], regions, ..CatalogParts::default() }).unwrap()
+    Catalog::of(CatalogParts {
+        pools: vec![pool],
+        regions,
+        ..CatalogParts::default()
+    })
+    .unwrap()
 }
 
 fn subject(condition: AlertCondition, region: Option<&str>) -> AlertSubject {
@@ -39,7 +47,11 @@ fn subject(condition: AlertCondition, region: Option<&str>) -> AlertSubject {
             | AlertCondition::NoLeader
     );
     let region = region.map(|region| region.parse().unwrap());
-    AlertSubject { condition, pool: is_of_pool.then(|| "web".parse().unwrap()), region }
+    AlertSubject {
+        condition,
+        pool: is_of_pool.then(|| "web".parse().unwrap()),
+        region,
+    }
 }
 
 #[test]
@@ -47,10 +59,17 @@ fn each_summary_says_what_happened_to_what_and_what_to_do() {
     let now = sys::now();
     let summary = |nodes: usize, condition, affected: &[(&str, f64)]| {
         let catalog = catalog(&vec![None; nodes], 9);
-        let affected = affected.iter().map(|(name, value)| ((*name).to_owned(), Some(*value))).collect();
-        with_inputs(&view_of_outage(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
-            build_alert(&subject(condition, None), affected, inputs).summary
-        })
+        let affected = affected
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), Some(*value)))
+            .collect();
+        with_inputs(
+            &view_of_outage(&catalog, now),
+            &catalog,
+            &ClusterReport::default(),
+            now,
+            |inputs| build_alert(&subject(condition, None), affected, inputs).summary,
+        )
     };
     let two = [("web-0", 7.0), ("web-1", 9.04)];
     let four = [("web-0", 95.0), ("web-1", 81.0), ("web-2", 93.46), ("web-3", 82.0)];
@@ -151,17 +170,43 @@ fn a_value_over_its_limit_is_never_shown_as_equal_to_it() {
     let (now, catalog) = (sys::now(), catalog(&[None], 9));
     let shown = |condition, value: f64| {
         let affected = vec![("web-0".to_owned(), Some(value))];
-        with_inputs(&first_view_of(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
-            let alert = build_alert(&subject(condition, Some("eu")), affected, inputs);
-            (alert.value, alert.summary)
-        })
+        with_inputs(
+            &first_view_of(&catalog, now),
+            &catalog,
+            &ClusterReport::default(),
+            now,
+            |inputs| {
+                let alert = build_alert(&subject(condition, Some("eu")), affected, inputs);
+                (alert.value, alert.summary)
+            },
+        )
     };
     for (condition, measured, value, expected) in [
         // 104 errors in 10,000 responses.
-        (AlertCondition::Errors, 1.04, 1.04, "1.04 % of the responses of pool web in eu are errors"),
-        (AlertCondition::Errors, 1.14, 1.1, "1.1 % of the responses of pool web in eu are errors"),
-        (AlertCondition::Cpu, 80.04, 80.04, "Node web-0 of pool web in eu: CPU usage is 80.04 %; the limit is 80 %."),
-        (AlertCondition::HealthScore, 69.996, 69.996, "Node web-0 of pool web in eu: health score is 69.996; the"),
+        (
+            AlertCondition::Errors,
+            1.04,
+            1.04,
+            "1.04 % of the responses of pool web in eu are errors",
+        ),
+        (
+            AlertCondition::Errors,
+            1.14,
+            1.1,
+            "1.1 % of the responses of pool web in eu are errors",
+        ),
+        (
+            AlertCondition::Cpu,
+            80.04,
+            80.04,
+            "Node web-0 of pool web in eu: CPU usage is 80.04 %; the limit is 80 %.",
+        ),
+        (
+            AlertCondition::HealthScore,
+            69.996,
+            69.996,
+            "Node web-0 of pool web in eu: health score is 69.996; the",
+        ),
     ] {
         let (shown_value, summary) = shown(condition, measured);
         assert_eq!(shown_value, Some(value));
@@ -183,7 +228,11 @@ fn the_end_of_an_alert_is_never_described_as_an_active_problem() {
         summarize_end(&alert)
     };
     for (condition, names, expected) in [
-        (AlertCondition::NodeDown, &["web-0"][..], "node web-0 of pool web is up again, or no longer in use"),
+        (
+            AlertCondition::NodeDown,
+            &["web-0"][..],
+            "node web-0 of pool web is up again, or no longer in use",
+        ),
         (
             AlertCondition::NodeDown,
             &["web-0", "web-1"],
@@ -195,7 +244,11 @@ fn the_end_of_an_alert_is_never_described_as_an_active_problem() {
             &["web-0"],
             "the memory usage of node web-0 of pool web is below the limit again, or no longer checked",
         ),
-        (AlertCondition::PeerLost, &["p1"], "peer p1 is back, or was removed from the cluster"),
+        (
+            AlertCondition::PeerLost,
+            &["p1"],
+            "peer p1 is back, or was removed from the cluster",
+        ),
         (
             AlertCondition::PeerLost,
             &["p1", "p2", "p3", "p4", "p5"],
@@ -206,7 +259,9 @@ fn the_end_of_an_alert_is_never_described_as_an_active_problem() {
     }
     for condition in AlertCondition::ALL {
         let text = end(condition, &["a", "b"]);
-        let is_clear = ["again", "no longer", "ended", "are back"].iter().any(|words| text.contains(words));
+        let is_clear = ["again", "no longer", "ended", "are back"]
+            .iter()
+            .any(|words| text.contains(words));
         assert!(is_clear && !text.contains("it burns"), "{condition:?}: {text}");
     }
 }
@@ -215,14 +270,30 @@ fn the_end_of_an_alert_is_never_described_as_an_active_problem() {
 fn the_alert_about_a_pool_without_working_nodes_names_a_drained_one() {
     let now = sys::now();
     let mut pool = Pool::new("web".parse().unwrap());
-    pool.nodes = ["web-0", "web-1"].map(|id| Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap())).into();
-    pool.nodes[1].admin = AdminState::Draining { begun: Revision::ZERO, timeout: None };
+    pool.nodes = ["web-0", "web-1"]
+        .map(|id| Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap()))
+        .into();
+    pool.nodes[1].admin = AdminState::Draining {
+        begun: Revision::ZERO,
+        timeout: None,
+    };
     let catalog = Catalog::new(vec![pool]).unwrap();
     let summary = |managed: &ManagedState| {
-        with_inputs(&first_view_of(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
-            let inputs = AlertInputs { managed, ..*inputs };
-            build_alert(&subject(AlertCondition::PoolDown, None), vec![(String::new(), None)], &inputs).summary
-        })
+        with_inputs(
+            &first_view_of(&catalog, now),
+            &catalog,
+            &ClusterReport::default(),
+            now,
+            |inputs| {
+                let inputs = AlertInputs { managed, ..*inputs };
+                build_alert(
+                    &subject(AlertCondition::PoolDown, None),
+                    vec![(String::new(), None)],
+                    &inputs,
+                )
+                .summary
+            },
+        )
     };
     let of_operator = summary(&ManagedState::default());
     let expected = "Unavailable: web-0. To see why, run `evenkeel check-node web-0`. Node web-1 is drained. To use it again, \
@@ -232,7 +303,10 @@ fn the_alert_about_a_pool_without_working_nodes_names_a_drained_one() {
         "plan": "stop", "node": "web-1", "pool": "web", "region": "eu", "step": "drain", "trigger": "forced",
     });
     let of_plan = summary(&serde_json::from_value(json!({ "intents": { "i42": plan } })).unwrap());
-    assert!(of_plan.ends_with("To see why, run `evenkeel check-node web-0`."), "{of_plan}");
+    assert!(
+        of_plan.ends_with("To see why, run `evenkeel check-node web-0`."),
+        "{of_plan}"
+    );
 }
 
 /// Clients are rejected for different reasons, each of which needs another remedy.
@@ -241,10 +315,25 @@ fn rejections_are_explained_by_their_most_frequent_cause() {
     let now = sys::now();
     let summary = |regions: &[Option<&str>], queue: u32, turned_away_by: RejectionCauses| {
         let catalog = catalog(regions, queue);
-        let pools = [("web".parse().unwrap(), PoolTraffic { turned_away_by, ..PoolTraffic::default() })].into();
-        let report = ClusterReport { pools, ..ClusterReport::default() };
+        let pools = [(
+            "web".parse().unwrap(),
+            PoolTraffic {
+                turned_away_by,
+                ..PoolTraffic::default()
+            },
+        )]
+        .into();
+        let report = ClusterReport {
+            pools,
+            ..ClusterReport::default()
+        };
         with_inputs(&first_view_of(&catalog, now), &catalog, &report, now, |inputs| {
-            build_alert(&subject(AlertCondition::Errors, None), vec![(String::new(), Some(97.0))], inputs).summary
+            build_alert(
+                &subject(AlertCondition::Errors, None),
+                vec![(String::new(), Some(97.0))],
+                inputs,
+            )
+            .summary
         })
     };
     let none = RejectionCauses::default();
@@ -258,31 +347,50 @@ fn rejections_are_explained_by_their_most_frequent_cause() {
         (
             &[None, None],
             1,
-            RejectionCauses { queue_full: 6, queue_timeout: 5, ..none },
+            RejectionCauses {
+                queue_full: 6,
+                queue_timeout: 5,
+                ..none
+            },
             "Main cause: all of its nodes that may serve these requests have reached `max_connections`, and its queue \
                 is full (1 request).",
         ),
         (
             &[None, None],
             8,
-            RejectionCauses { queue_full: 6, queue_timeout: 7, ..none },
+            RejectionCauses {
+                queue_full: 6,
+                queue_timeout: 7,
+                ..none
+            },
             "Main cause: all of its nodes that may serve these requests have reached `max_connections`, and clients \
                 waited in the queue for longer than `queue_timeout` (5 s).",
         ),
         (
             &[Some("eu"), Some("jp")],
             8,
-            RejectionCauses { over_capacity: 9, ..none },
+            RejectionCauses {
+                over_capacity: 9,
+                ..none
+            },
             "Cause: the region has reached its `capacity`: eu (1000 requests per second).",
         ),
         (
             &[Some("eu"), Some("us"), Some("us")],
             8,
-            RejectionCauses { over_capacity: 9, ..none },
+            RejectionCauses {
+                over_capacity: 9,
+                ..none
+            },
             "Cause: the regions have reached their `capacity`: eu (1000 requests per second), us (1 request per \
                 second).",
         ),
-        (&[None], 8, RejectionCauses { no_primary: 9, ..none }, "Cause: it has no PostgreSQL primary"),
+        (
+            &[None],
+            8,
+            RejectionCauses { no_primary: 9, ..none },
+            "Cause: it has no PostgreSQL primary",
+        ),
         (&[None], 8, none, "No node or region had room for them."),
     ] {
         let summary = summary(regions, queue, causes);
@@ -301,10 +409,24 @@ fn a_stuck_plan_is_reported_with_its_peer_and_the_command_that_closes_it() {
         "trigger": "forced",
     });
     let managed: ManagedState = serde_json::from_value(json!({ "intents": { "i42": plan } })).unwrap();
-    let summary = with_inputs(&first_view_of(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
-        let inputs = AlertInputs { managed: &managed, ..*inputs };
-        build_alert(&subject(AlertCondition::PlanAbandoned, None), vec![("web-0".to_owned(), None)], &inputs).summary
-    });
+    let summary = with_inputs(
+        &first_view_of(&catalog, now),
+        &catalog,
+        &ClusterReport::default(),
+        now,
+        |inputs| {
+            let inputs = AlertInputs {
+                managed: &managed,
+                ..*inputs
+            };
+            build_alert(
+                &subject(AlertCondition::PlanAbandoned, None),
+                vec![("web-0".to_owned(), None)],
+                &inputs,
+            )
+            .summary
+        },
+    );
     assert_eq!(
         summary,
         "A move, start or stop of node web-0 is stuck, because peer ams-1 does not respond. Start peer ams-1, or check \
@@ -319,12 +441,23 @@ fn a_node_that_runs_twice_is_reported_once_its_former_peer_is_back() {
         let container =
             json!({ "address": "192.0.2.1:80", "executor": "ams-1", "driver": "vm", "former": { former: "vm" } });
         let managed: ManagedState = serde_json::from_value(json!({ "containers": { "web-0": container } })).unwrap();
-        with_inputs(&first_view_of(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
-            let inputs = AlertInputs { managed: &managed, ..*inputs };
-            let subject = subject(AlertCondition::DuplicateNode, None);
-            let observed = evaluate_conditions(&inputs).into_iter().find(|observed| observed.subject == subject)?;
-            Some(build_alert(&subject, vec![(observed.affected, None)], &inputs).summary)
-        })
+        with_inputs(
+            &first_view_of(&catalog, now),
+            &catalog,
+            &ClusterReport::default(),
+            now,
+            |inputs| {
+                let inputs = AlertInputs {
+                    managed: &managed,
+                    ..*inputs
+                };
+                let subject = subject(AlertCondition::DuplicateNode, None);
+                let observed = evaluate_conditions(&inputs)
+                    .into_iter()
+                    .find(|observed| observed.subject == subject)?;
+                Some(build_alert(&subject, vec![(observed.affected, None)], &inputs).summary)
+            },
+        )
     };
     assert_eq!(summary("fra-1"), None, "this peer is still away");
     let expected = "Node web-0 may run on two machines: own did not respond during a move, and has not stopped the old copy \

@@ -12,5 +12,9 @@ fn released_entries_of_certificates_keep_their_keys() {
         ("binding", rewrite::<AccountBinding>),
         ("challenges", rewrite::<Vec<Challenge>>),
     ];
-    check(concat!(env!("CARGO_MANIFEST_DIR"), "/certificates/released"), &[], &json);
+    check(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/certificates/released"),
+        &[],
+        &json,
+    );
 }

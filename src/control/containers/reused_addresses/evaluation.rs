@@ -79,7 +79,9 @@ impl KnownContainers<'_> {
             let has_driver = scaling.is_some() || failover.as_ref().is_some_and(|policy| policy.by.driver().is_some());
             // The address of a carried node means another machine here. Its carrier looks after it.
             for node in pool.nodes.iter().filter(|node| !node.node.is_carried) {
-                let Some(address) = node.node.address.literal() else { continue };
+                let Some(address) = node.node.address.literal() else {
+                    continue;
+                };
                 let id = &node.node.id;
                 let connection = self.connections.take_history(node.key);
                 let mut has_moved = false;
@@ -108,7 +110,9 @@ impl KnownContainers<'_> {
                 // A disabled node gets no requests. When it is enabled again, its container has to be located first.
                 let is_disabled = node.node.admin == AdminState::Disabled;
                 let Some(record) = record.filter(|_| !is_identified && !is_disabled) else {
-                    findings.problems.extend(is_gone.then_some((node.key, AddressProblem::ContainerGone)));
+                    findings
+                        .problems
+                        .extend(is_gone.then_some((node.key, AddressProblem::ContainerGone)));
                     continue;
                 };
                 recorded.insert(node.key);
@@ -124,13 +128,19 @@ impl KnownContainers<'_> {
                 }
                 if !is_valid {
                     let is_awaited = self.is_starting && memory.is_unknown(node.key);
-                    findings.problems.insert(node.key, problem_of(record, is_gone, is_awaited));
+                    findings
+                        .problems
+                        .insert(node.key, problem_of(record, is_gone, is_awaited));
                 }
             }
         }
         memory.retain(|node| recorded.contains(node));
         located.sort_unstable();
-        findings.report.located = located.into_iter().take(LOCATED_CONTAINERS_MAX).map(|(_, node)| node).collect();
+        findings.report.located = located
+            .into_iter()
+            .take(LOCATED_CONTAINERS_MAX)
+            .map(|(_, node)| node)
+            .collect();
         findings
     }
 
@@ -158,7 +168,10 @@ impl KnownContainers<'_> {
 
 /// Returns why the address of a node that runs in a container must not be used.
 fn problem_of(record: &NodeContainer, is_gone: bool, is_awaited: bool) -> AddressProblem {
-    let driver = || ContainerDriver { executor: record.executor.clone(), driver: record.driver.clone() };
+    let driver = || ContainerDriver {
+        executor: record.executor.clone(),
+        driver: record.driver.clone(),
+    };
     match is_gone {
         true => AddressProblem::ContainerGone,
         false if is_awaited => AddressProblem::Awaited(driver()),
@@ -197,12 +210,23 @@ mod tests {
         }
 
         fn with_failover(failover: Option<FailoverPolicy>) -> Self {
-            let mut pool = Pool { failover, ..Pool::new("exits".parse().unwrap()) };
+            let mut pool = Pool {
+                failover,
+                ..Pool::new("exits".parse().unwrap())
+            };
             for (id, address) in [("fr", FR), ("de", DE), ("jp", "10.0.0.2:8000")] {
-                pool.nodes.push(Node::new(id.parse().unwrap(), address.parse().unwrap()));
+                pool.nodes
+                    .push(Node::new(id.parse().unwrap(), address.parse().unwrap()));
             }
-            let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
-            let view = view::first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), sys::now());
+            let own = Member {
+                id: "own".parse().unwrap(),
+                region: RegionName::default(),
+            };
+            let view = view::first_view(
+                &Catalog::new(vec![pool]).unwrap(),
+                Arc::new(Members::alone(own)),
+                sys::now(),
+            );
             Self {
                 view,
                 memory: LocatedContainers::default(),
@@ -219,10 +243,18 @@ mod tests {
                 let (executor, driver) = ("ams-1".parse().unwrap(), "exits".parse().unwrap());
                 (
                     id.parse().unwrap(),
-                    NodeContainer { address: address.to_owned(), executor, driver, former: BTreeMap::new() },
+                    NodeContainer {
+                        address: address.to_owned(),
+                        executor,
+                        driver,
+                        former: BTreeMap::new(),
+                    },
                 )
             };
-            Self { recorded: [("fr", FR), ("de", DE)].map(record).into(), ..Self::new() }
+            Self {
+                recorded: [("fr", FR), ("de", DE)].map(record).into(),
+                ..Self::new()
+            }
         }
 
         fn key(&self, id: &str) -> NodeKey {
@@ -234,9 +266,21 @@ mod tests {
         }
 
         fn evaluate(&mut self, now: Instant) -> AddressFindings {
-            let Self { own, recorded, connections, is_starting, .. } = self;
+            let Self {
+                own,
+                recorded,
+                connections,
+                is_starting,
+                ..
+            } = self;
             let reported = self.reported.clone();
-            let known = KnownContainers { own, reported, recorded, connections, is_starting: *is_starting };
+            let known = KnownContainers {
+                own,
+                reported,
+                recorded,
+                connections,
+                is_starting: *is_starting,
+            };
             known.find_address_problems(&self.view, &mut self.memory, now)
         }
 
@@ -253,7 +297,10 @@ mod tests {
     fn located_containers(all: &[(&str, &str)], located_at: Option<Instant>) -> ContainerLocations {
         let located = |(node, at): &(&str, &str)| ContainerLocation {
             node: node.parse().unwrap(),
-            location: ContainerAddresses { networks: Vec::new(), published: vec![at.parse().unwrap()] },
+            location: ContainerAddresses {
+                networks: Vec::new(),
+                published: vec![at.parse().unwrap()],
+            },
             before: Vec::new(),
             shares_network: false,
             is_current: true,
@@ -292,20 +339,34 @@ mod tests {
         assert_eq!(findings.report.unchanged, peer.keys(&["fr", "de"]));
         assert_eq!(
             findings.watched,
-            [(peer.key("fr"), FR.parse().unwrap()), (peer.key("de"), DE.parse().unwrap())].into()
+            [
+                (peer.key("fr"), FR.parse().unwrap()),
+                (peer.key("de"), DE.parse().unwrap())
+            ]
+            .into()
         );
 
         peer.view.node(&"fr".parse().unwrap()).unwrap().1.live.suspect();
         let findings = peer.evaluate(at(61));
-        assert!(matches!(findings.problems[&peer.key("fr")], AddressProblem::Unconfirmed(_)));
+        assert!(matches!(
+            findings.problems[&peer.key("fr")],
+            AddressProblem::Unconfirmed(_)
+        ));
         assert_eq!(findings.report.unchanged, peer.keys(&["de"]));
         peer.view.node(&"fr".parse().unwrap()).unwrap().1.live.clear_suspicion();
-        assert_eq!(peer.excluded(at(9_999)), peer.keys(&["fr"]), "another container may respond");
+        assert_eq!(
+            peer.excluded(at(9_999)),
+            peer.keys(&["fr"]),
+            "another container may respond"
+        );
 
         peer.reported.located = peer.keys(&["fr", "de"]);
         assert!(peer.excluded(at(10_000)).is_empty());
         // A report that the container is gone stays valid without the peer that sent it.
-        peer.reported = ContainerReport { gone: peer.keys(&["de"]), ..ContainerReport::default() };
+        peer.reported = ContainerReport {
+            gone: peer.keys(&["de"]),
+            ..ContainerReport::default()
+        };
         assert_eq!(peer.excluded(at(10_100)), peer.keys(&["de"]));
         peer.reported = ContainerReport::default();
         assert_eq!(peer.excluded(at(10_200)), peer.keys(&["de"]));
@@ -320,28 +381,45 @@ mod tests {
         assert_eq!((findings.problems.len(), findings.watched.len()), (0, 2));
 
         // The listener is closed at once, so connections are refused.
-        let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let closed = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .unwrap()
+            .local_addr()
+            .unwrap();
         let fr = peer.key("fr");
         peer.connections.set_nodes(&[(fr, closed)].into());
         peer.connections.wait_for_possible_restart().await;
         let findings = peer.evaluate(sys::now());
         assert_eq!(findings.problems.keys().collect::<Vec<_>>(), [&fr]);
-        assert_eq!(findings.report.gone, [fr].into(), "other peers must not use the address either");
+        assert_eq!(
+            findings.report.gone,
+            [fr].into(),
+            "other peers must not use the address either"
+        );
         peer.connections.set_nodes(&BTreeMap::new());
         peer.own = located();
         assert!(peer.excluded(sys::now()).is_empty());
 
         // The driver finds only one of them, at the address of the other.
-        for (by, excluded) in [(FailoverDriver::Static, &[][..]), (FailoverDriver::Driver(name), &["fr"])] {
-            peer = Peer::with_failover(Some(FailoverPolicy { by, ..FailoverPolicy::default() }));
+        for (by, excluded) in [
+            (FailoverDriver::Static, &[][..]),
+            (FailoverDriver::Driver(name), &["fr"]),
+        ] {
+            peer = Peer::with_failover(Some(FailoverPolicy {
+                by,
+                ..FailoverPolicy::default()
+            }));
             peer.own = located_containers(&[("de", FR)], Some(sys::now()));
             assert_eq!(peer.excluded(sys::now()), peer.keys(excluded));
 
             // In another private region, the same address is another machine.
             let mut pool = Pool::clone(&peer.view.pools().next().unwrap().pool);
             pool.nodes[0].is_carried = true;
-            peer.view =
-                view::first_view(&Catalog::new(vec![pool]).unwrap(), Arc::clone(peer.view.members()), sys::now());
+            peer.view = view::first_view(
+                &Catalog::new(vec![pool]).unwrap(),
+                Arc::clone(peer.view.members()),
+                sys::now(),
+            );
             assert_eq!(peer.excluded(sys::now()), BTreeSet::new());
         }
     }
@@ -352,27 +430,58 @@ mod tests {
         peer.is_starting = true;
         let findings = peer.evaluate(now);
         assert_eq!(findings.problems.len(), 2);
-        assert!(findings.problems.values().all(|problem| matches!(problem, AddressProblem::Awaited(_))));
+        assert!(
+            findings
+                .problems
+                .values()
+                .all(|problem| matches!(problem, AddressProblem::Awaited(_)))
+        );
         assert!(findings.watched.is_empty() && findings.report == ContainerReport::default());
 
         // Another peer has seen no restart since the driver stopped.
         peer.reported.unchanged = peer.keys(&["fr"]);
         assert_eq!(peer.excluded(now), peer.keys(&["de"]));
-        assert_eq!(peer.evaluate(now).report.unchanged, BTreeSet::new(), "it only repeats the other peer");
+        assert_eq!(
+            peer.evaluate(now).report.unchanged,
+            BTreeSet::new(),
+            "it only repeats the other peer"
+        );
         peer.own = containers(&[("de", DE)]);
         assert_eq!(peer.excluded(now), BTreeSet::new());
 
         peer.view.node(&"fr".parse().unwrap()).unwrap().1.live.suspect();
         let problem = peer.evaluate(now).problems.remove(&peer.key("fr"));
-        assert!(matches!(problem, Some(AddressProblem::Unconfirmed(_))), "this peer saw a sign of a restart itself");
+        assert!(
+            matches!(problem, Some(AddressProblem::Unconfirmed(_))),
+            "this peer saw a sign of a restart itself"
+        );
     }
 
     #[test]
     fn only_living_peers_locate_containers() {
-        let (a, b, c) = (NodeKey::from_bytes([1; 6]), NodeKey::from_bytes([2; 6]), NodeKey::from_bytes([3; 6]));
-        let living = ContainerReport { gone: [b].into(), located: [a, b].into(), unchanged: [b, c].into() };
-        let dead = ContainerReport { gone: [a].into(), located: [c].into(), unchanged: [a].into() };
+        let (a, b, c) = (
+            NodeKey::from_bytes([1; 6]),
+            NodeKey::from_bytes([2; 6]),
+            NodeKey::from_bytes([3; 6]),
+        );
+        let living = ContainerReport {
+            gone: [b].into(),
+            located: [a, b].into(),
+            unchanged: [b, c].into(),
+        };
+        let dead = ContainerReport {
+            gone: [a].into(),
+            located: [c].into(),
+            unchanged: [a].into(),
+        };
         let merged = merge_reports([&living].into_iter(), [&living, &dead].into_iter());
-        assert_eq!(merged, ContainerReport { gone: [a, b].into(), located: [a].into(), unchanged: [c].into() });
+        assert_eq!(
+            merged,
+            ContainerReport {
+                gone: [a, b].into(),
+                located: [a].into(),
+                unchanged: [c].into()
+            }
+        );
     }
 }

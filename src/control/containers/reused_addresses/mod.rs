@@ -54,8 +54,13 @@ pub fn address_problems_child(
     executor: Executor,
     saved: Arc<BTreeMap<NodeId, NodeContainer>>,
 ) -> (watch::Receiver<AddressProblems>, ChildSpec) {
-    let sources =
-        AddressSources { executor, context: context.clone(), saved, memory: Arc::default(), started: sys::now() };
+    let sources = AddressSources {
+        executor,
+        context: context.clone(),
+        saved,
+        memory: Arc::default(),
+        started: sys::now(),
+    };
     // No request and no check may use an address before the first comparison.
     let first = sources.mark_address_problems(
         &ContainerLocations::default(),
@@ -64,13 +69,17 @@ pub fn address_problems_child(
         &BTreeMap::new(),
     );
     let (problems, problems_seen) = watch::channel(Arc::new(first.problems));
-    let child = ChildSpec::task("container-addresses", (sources, problems), |(sources, problems)| async move {
-        let (containers, locations) = watch::channel(Arc::default());
-        tokio::select! {
-            () = sources.executor.watch_containers(&containers) => {}
-            () = watch_address_problems(&sources, locations, &problems) => {}
-        }
-    });
+    let child = ChildSpec::task(
+        "container-addresses",
+        (sources, problems),
+        |(sources, problems)| async move {
+            let (containers, locations) = watch::channel(Arc::default());
+            tokio::select! {
+                () = sources.executor.watch_containers(&containers) => {}
+                () = watch_address_problems(&sources, locations, &problems) => {}
+            }
+        },
+    );
     (problems_seen, child)
 }
 
@@ -88,7 +97,10 @@ impl AddressSources {
         let known = KnownContainers {
             own,
             reported,
-            recorded: state.applied.managed().map_or(&*self.saved, |managed| &managed.containers),
+            recorded: state
+                .applied
+                .managed()
+                .map_or(&*self.saved, |managed| &managed.containers),
             connections,
             is_starting: now.saturating_duration_since(self.started) < START_TIME,
         };
@@ -103,7 +115,8 @@ impl AddressSources {
         for node in view.pools().flat_map(|pool| &pool.nodes) {
             let problem = findings.problems.get(&node.key);
             node.live.set_address_stale(problem.is_some());
-            node.live.set_address_unconfirmed(problem.is_some_and(|problem| *problem != AddressProblem::ContainerGone));
+            node.live
+                .set_address_unconfirmed(problem.is_some_and(|problem| *problem != AddressProblem::ContainerGone));
         }
         findings
     }
@@ -131,7 +144,12 @@ async fn watch_address_problems(
         let own = Arc::clone(&containers.borrow_and_update());
         let before = Arc::clone(&problems.borrow());
         let findings = sources.mark_address_problems(&own, reports, &connections, &before);
-        let AddressFindings { problems: found, report, watched, is_location_outdated } = findings;
+        let AddressFindings {
+            problems: found,
+            report,
+            watched,
+            is_location_outdated,
+        } = findings;
         connections.set_nodes(&watched);
         if is_location_outdated {
             sources.executor.locate_nodes_soon();

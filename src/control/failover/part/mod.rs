@@ -131,7 +131,10 @@ impl Part for Failover {
 
     fn advance(&mut self, step: &mut FailoverStep) -> Option<Instant> {
         let (state, now) = (Arc::clone(&step.state), step.now);
-        for request in self.reports.refresh(self.report_interval(&state), &state.members, &self.runner.handle, now) {
+        for request in self
+            .reports
+            .refresh(self.report_interval(&state), &state.members, &self.runner.handle, now)
+        {
             step.spawn(async { FailoverEvent::Reported(request.await) });
         }
         let Some(leading) = &mut self.leading else {
@@ -143,7 +146,9 @@ impl Part for Failover {
             leading.evaluate_at = now + EVALUATION_INTERVAL;
         }
         // Nothing is begun for an operator who has given up.
-        leading.waiting.retain(|(ticket, _)| leading.tickets.get(ticket).is_some_and(|reply| !reply.is_closed()));
+        leading
+            .waiting
+            .retain(|(ticket, _)| leading.tickets.get(ticket).is_some_and(|reply| !reply.is_closed()));
         if self.reports.has_asked(&state.members) {
             for (ticket, operation) in std::mem::take(&mut leading.waiting) {
                 self.run_machine(Some(Input::Operate { ticket, operation }), step);
@@ -220,10 +225,17 @@ impl Failover {
                 (false, false) => REPORT_SELDOM,
             });
         }
-        let is_elector =
-            state.election.electors.as_ref().is_some_and(|electors| electors.contains(&self.context.own.id));
-        let has_timers =
-            self.applied.catalog.pools().iter().any(|pool| pool.failover.is_some() || pool.scaling.is_some());
+        let is_elector = state
+            .election
+            .electors
+            .as_ref()
+            .is_some_and(|electors| electors.contains(&self.context.own.id));
+        let has_timers = self
+            .applied
+            .catalog
+            .pools()
+            .iter()
+            .any(|pool| pool.failover.is_some() || pool.scaling.is_some());
         (is_elector && has_timers).then_some(REPORT_FOLLOWING)
     }
 
@@ -241,7 +253,10 @@ impl Failover {
         if !self.has_work() {
             return;
         }
-        if state.election.is_cut_off(&self.context.own.id, |peer| state.members.contains(peer), now) {
+        if state
+            .election
+            .is_cut_off(&self.context.own.id, |peer| state.members.contains(peer), now)
+        {
             // Without contact to the others, this peer has a different view of nodes and regions.
             self.machine = Machine::default();
         } else if let Some(facts) = self.facts(state, &self.context.view.load()) {
@@ -277,7 +292,9 @@ impl Failover {
             return;
         }
         let view = self.context.view.load();
-        let (Some(facts), Some(leading)) = (self.facts(&state, &view), &mut self.leading) else { return };
+        let (Some(facts), Some(leading)) = (self.facts(&state, &view), &mut self.leading) else {
+            return;
+        };
         let facts = Facts {
             term: leading.term,
             executors: executor_facts(&self.reports.latest, &state.members),
@@ -296,7 +313,12 @@ impl Failover {
                     self.rejections_recorded += 1;
                     let (own, at_ms) = (self.context.own.id.clone(), facts.wall_now_ms);
                     let id = format!("{own}-{}-{}", facts.term, self.rejections_recorded);
-                    self.context.events.push(Event { id, at_ms, peer: own, happened });
+                    self.context.events.push(Event {
+                        id,
+                        at_ms,
+                        peer: own,
+                        happened,
+                    });
                 }
                 Output::Reply { ticket, answered } => {
                     if let Some(reply) = leading.tickets.remove(&ticket) {
@@ -315,7 +337,9 @@ impl Failover {
 
 /// Returns whether traffic is returning to a region after a shift.
 fn is_traffic_returning(applied: &AppliedCatalog) -> bool {
-    applied.managed().is_some_and(|managed| managed.shifts.values().any(|shift| shift.is_returning))
+    applied
+        .managed()
+        .is_some_and(|managed| managed.shifts.values().any(|shift| shift.is_returning))
 }
 
 /// Returns whether the catalog has anything that a leader must watch: pools with failover or scaling, several
@@ -324,8 +348,13 @@ fn needs_leader(applied: &AppliedCatalog) -> bool {
     let catalog = &applied.catalog;
     let mut regions = catalog.nodes().map(|(_, node)| &node.region);
     let first = regions.next();
-    applied.managed().is_some_and(|managed| !managed.intents.is_empty() || !managed.shifts.is_empty())
-        || catalog.pools().iter().any(|pool| pool.failover.is_some() || pool.scaling.is_some())
+    applied
+        .managed()
+        .is_some_and(|managed| !managed.intents.is_empty() || !managed.shifts.is_empty())
+        || catalog
+            .pools()
+            .iter()
+            .any(|pool| pool.failover.is_some() || pool.scaling.is_some())
         || catalog.regions().iter().any(|region| region.drill.is_some())
         || regions.any(|region| Some(region) != first)
 }
@@ -339,18 +368,36 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
         let (view, region) = (&handle.context().view, &handle.context().own.region);
         let mut catalogs = view.catalogs();
         loop {
-            let asleep: Vec<_> = view.load().pools().filter(|pool| pool.pool.is_asleep()).cloned().collect();
+            let asleep: Vec<_> = view
+                .load()
+                .pools()
+                .filter(|pool| pool.pool.is_asleep())
+                .cloned()
+                .collect();
             let mut requests = JoinSet::new();
             for pool in asleep.iter().filter(|pool| pool.live.is_wanted.swap(false, Relaxed)) {
-                let what = OperationAction::Wake { pool: pool.pool.name.clone(), region: region.clone() };
+                let what = OperationAction::Wake {
+                    pool: pool.pool.name.clone(),
+                    region: region.clone(),
+                };
                 let handle = handle.clone();
                 // After a refusal, the waiting requests ask again.
                 requests.spawn(async move {
-                    handle.operate(ManualOperation { what, by: String::new(), evidence: None }).await
+                    handle
+                        .operate(ManualOperation {
+                            what,
+                            by: String::new(),
+                            evidence: None,
+                        })
+                        .await
                 });
             }
             requests.join_all().await;
-            if asleep.is_empty() { next_change(&mut catalogs).await } else { sleep(WAKE_INTERVAL).await }
+            if asleep.is_empty() {
+                next_change(&mut catalogs).await
+            } else {
+                sleep(WAKE_INTERVAL).await
+            }
         }
     })
 }

@@ -40,7 +40,14 @@ pub(super) struct PeerReports {
 impl PeerReports {
     pub(super) fn new(now: Instant) -> Self {
         let (latest, tally, asked) = Default::default();
-        Self { latest, tally, round: 0, asked, awaited: 0, request_at: now }
+        Self {
+            latest,
+            tally,
+            round: 0,
+            asked,
+            awaited: 0,
+            request_at: now,
+        }
     }
 
     /// Requests the next reports at this time, if they were not due earlier.
@@ -56,7 +63,9 @@ impl PeerReports {
 
     /// Returns whether every member has been asked for its report. Until then, its drivers may be unknown.
     pub(super) fn has_asked(&self, members: &Members) -> bool {
-        members.iter().all(|member| self.asked.contains(&member.id) || self.latest.contains_key(&member.id))
+        members
+            .iter()
+            .all(|member| self.asked.contains(&member.id) || self.latest.contains_key(&member.id))
     }
 
     /// Drops outdated reports, and returns a request to every peer if that is due. `interval`: the time between two
@@ -68,7 +77,8 @@ impl PeerReports {
         handle: &FailoverHandle,
         now: Instant,
     ) -> Vec<impl Future<Output = ReportResponse> + use<>> {
-        self.latest.retain(|_, (at, _)| now.saturating_duration_since(*at) < REPORT_COUNTS_FOR);
+        self.latest
+            .retain(|_, (at, _)| now.saturating_duration_since(*at) < REPORT_COUNTS_FOR);
         self.tally.retain_peers(|peer| self.latest.contains_key(peer));
         self.asked.retain(|peer| members.contains(peer));
         let is_due = self.request_at <= now || !self.has_asked(members);
@@ -78,7 +88,13 @@ impl PeerReports {
         (self.request_at, self.awaited) = (now + interval, members.iter().count());
         let requests = members.iter().map(|member| {
             let (handle, peer, round) = (handle.clone(), member.id.clone(), self.round);
-            async move { ReportResponse { round, report: handle.request_report(&peer).await, peer } }
+            async move {
+                ReportResponse {
+                    round,
+                    report: handle.request_report(&peer).await,
+                    peer,
+                }
+            }
         });
         requests.collect()
     }
@@ -98,6 +114,8 @@ impl PeerReports {
 
     /// Returns whether a driver of any peer is known.
     pub(super) fn has_drivers(&self) -> bool {
-        self.latest.values().any(|(_, report)| !report.executor.drivers.is_empty())
+        self.latest
+            .values()
+            .any(|(_, report)| !report.executor.drivers.is_empty())
     }
 }

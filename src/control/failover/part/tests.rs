@@ -41,18 +41,33 @@ impl Driver for BusyDriver {
 
 /// Starts the failover of a peer that applies this catalog and has the driver `vpn`.
 async fn start(desired: serde_json::Value) -> (PeerContext, FailoverHandle, Supervisor) {
-    let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+    let own = Member {
+        id: "ams-1".parse().unwrap(),
+        region: RegionName::default(),
+    };
     let body = CatalogBody::first(serde_json::from_value(desired).unwrap(), &own.id, 0);
     let catalog = Arc::new(body.resolve().unwrap().catalog);
-    let source =
-        CatalogSource::Committed { revision: Revision::new(1).unwrap(), etag: body.etag(), body: Arc::new(body) };
-    let (context, _) = PeerContext::new(own, AppliedCatalog { source, catalog, ..AppliedCatalog::default() });
+    let source = CatalogSource::Committed {
+        revision: Revision::new(1).unwrap(),
+        etag: body.etag(),
+        body: Arc::new(body),
+    };
+    let (context, _) = PeerContext::new(
+        own,
+        AppliedCatalog {
+            source,
+            catalog,
+            ..AppliedCatalog::default()
+        },
+    );
     let folder = tempfile::tempdir().unwrap();
     let (catalog, _) = CatalogHandle::new(&context, CatalogSetup::in_folder(folder.path(), mpsc::channel(1).0));
     let drivers = [("vpn".parse().unwrap(), Arc::new(BusyDriver) as Arc<dyn Driver>)].into();
     let executor = Executor::new(drivers, folder.path().join("driver"), Rng::from_seed(1));
     let (handle, child) = failover_child(&catalog, executor, ClientConfigs::trusting([]).unwrap().into());
-    let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
+    let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1))
+        .await
+        .unwrap();
     supervisor.add(child).await.unwrap();
     (context, handle, supervisor)
 }
@@ -79,9 +94,21 @@ async fn a_new_leader_knows_how_long_a_driver_has_reported_a_high_load() {
         });
         events.collect::<Vec<_>>()
     };
-    elect(&context, Leadership::Other { leader: "fra-1".parse().unwrap(), term: Term::new(1).unwrap() });
+    elect(
+        &context,
+        Leadership::Other {
+            leader: "fra-1".parse().unwrap(),
+            term: Term::new(1).unwrap(),
+        },
+    );
     sleep(Duration::from_secs(200)).await;
-    elect(&context, Leadership::Own { term: Term::new(2).unwrap(), first: false });
+    elect(
+        &context,
+        Leadership::Own {
+            term: Term::new(2).unwrap(),
+            first: false,
+        },
+    );
     sleep(Duration::from_secs(90)).await;
     assert_eq!(refused_moves(), [""; 0], "the load was not high for 300 s yet");
     // There is no other server, so the move that is due is refused.
@@ -99,7 +126,14 @@ async fn a_speed_test_moves_no_node_after_its_pool_has_lost_them() {
             pool["speed_test"] = json!({ "way": "socks5", "endpoints": ["https://www.example.com"] });
         }
         let (context, _, supervisor) = start(json!({ "pool": [pool] })).await;
-        let node = context.view.load().node(&"us-1".parse().unwrap()).unwrap().1.node.clone();
+        let node = context
+            .view
+            .load()
+            .node(&"us-1".parse().unwrap())
+            .unwrap()
+            .1
+            .node
+            .clone();
         let speed = NodeSpeed {
             at_s: 1,
             latency_ms: None,
@@ -107,9 +141,20 @@ async fn a_speed_test_moves_no_node_after_its_pool_has_lost_them() {
             upload_mbps: None,
             reaches_endpoints: Some(false),
         };
-        let speeds = [(NodeKey::of_placement(&node.id, &node.address, node.server.as_ref()), speed)];
-        context.state.update(|state| state.report.speeds = Arc::new(speeds.into()));
-        elect(&context, Leadership::Own { term: Term::new(1).unwrap(), first: false });
+        let speeds = [(
+            NodeKey::of_placement(&node.id, &node.address, node.server.as_ref()),
+            speed,
+        )];
+        context
+            .state
+            .update(|state| state.report.speeds = Arc::new(speeds.into()));
+        elect(
+            &context,
+            Leadership::Own {
+                term: Term::new(1).unwrap(),
+                first: false,
+            },
+        );
         let events = &context.events;
         sleep(Duration::from_secs(40)).await;
         // There is no other server, so a move is refused.
@@ -128,9 +173,26 @@ async fn a_new_leader_asks_for_the_drivers_before_it_answers_an_operator() {
     let pool = json!({ "name": "exits", "failover": { "driver": "vpn" }, "node": [node] });
     let server = json!({ "id": "spare", "region": "us", "address": "192.0.2.2" });
     let (context, handle, supervisor) = start(json!({ "pool": [pool], "server": [server] })).await;
-    elect(&context, Leadership::Own { term: Term::new(1).unwrap(), first: false });
-    let what = OperationAction::Move { node: "us-1".parse().unwrap(), to: None, mode: None, ignores_limits: true };
-    let response = handle.operate_as_leader(ManualOperation { what, by: String::new(), evidence: None }).await;
+    elect(
+        &context,
+        Leadership::Own {
+            term: Term::new(1).unwrap(),
+            first: false,
+        },
+    );
+    let what = OperationAction::Move {
+        node: "us-1".parse().unwrap(),
+        to: None,
+        mode: None,
+        ignores_limits: true,
+    };
+    let response = handle
+        .operate_as_leader(ManualOperation {
+            what,
+            by: String::new(),
+            evidence: None,
+        })
+        .await;
     // The driver is known, so the leader gets as far as the servers. No election confirms it to those that check them.
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = &response else {
         panic!("{response:?}")

@@ -13,12 +13,22 @@ fn released_operations_and_reports_keep_their_keys() {
         mode: Some(FailoverMode::Graceful),
         ignores_limits: true,
     };
-    let operation =
-        Sample::json("operation/move/graceful", ManualOperation { what, by: "ada".to_owned(), evidence: None });
+    let operation = Sample::json(
+        "operation/move/graceful",
+        ManualOperation {
+            what,
+            by: "ada".to_owned(),
+            evidence: None,
+        },
+    );
     let json: &[(&str, Rewrite)] = &[
         ("operation", rewrite::<ManualOperation>),
         ("answer", rewrite::<OperationResponse>),
         ("report", rewrite::<PeerReport>),
     ];
-    check(concat!(env!("CARGO_MANIFEST_DIR"), "/failover/released"), &[operation], json);
+    check(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/failover/released"),
+        &[operation],
+        json,
+    );
 }

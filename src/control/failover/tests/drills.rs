@@ -55,7 +55,10 @@ fn run_with_traffic(world: &mut World, seconds: u64, errors: (u64, u64)) {
 fn wait_for_drill(world: &mut World) {
     world.until("a drill runs", |world| !world.body.managed.shifts.is_empty());
     let (region, shift) = world.body.managed.shifts.first_key_value().unwrap();
-    assert_eq!((region.as_str(), shift.kind, shift.stays_percent), ("us", ShiftKind::Drill, 90));
+    assert_eq!(
+        (region.as_str(), shift.kind, shift.stays_percent),
+        ("us", ShiftKind::Drill, 90)
+    );
 }
 
 #[test]
@@ -71,9 +74,14 @@ fn a_scheduled_drill_starts_on_time_ends_and_reports() {
     assert_eq!(outcomes(&world), []);
     run_with_traffic(&mut world, 2, (1, 1));
     assert!(world.body.managed.shifts.is_empty());
-    let [drill] = &ended_drills(&world)[..] else { panic!("{:?}", ended_drills(&world)) };
+    let [drill] = &ended_drills(&world)[..] else {
+        panic!("{:?}", ended_drills(&world))
+    };
     assert_eq!(drill.outcome, DrillOutcome::Passed, "{drill:?}");
-    assert!(drill.counts.answers_elsewhere > 29_000 && drill.counts.errors_elsewhere > 290, "{drill:?}");
+    assert!(
+        drill.counts.answers_elsewhere > 29_000 && drill.counts.errors_elsewhere > 290,
+        "{drill:?}"
+    );
     // The drill runs once a night.
     for _ in 0..23 {
         world.pass(Duration::from_secs(3_600));
@@ -88,10 +96,15 @@ fn the_removal_of_a_region_does_not_reduce_the_counts_of_a_drill() {
     let mut world = start_world(&json!({ "at": "22:30", "percent": 10, "for": "5m" }));
     run_with_traffic(&mut world, 100, (1, 1));
     wait_for_drill(&mut world);
-    let name = ResourceName { kind: ResourceKind::Node, id: "ap-1".to_owned() };
+    let name = ResourceName {
+        kind: ResourceKind::Node,
+        id: "ap-1".to_owned(),
+    };
     world.write(CatalogChange::Delete { name }).unwrap();
     run_with_traffic(&mut world, 301, (1, 1));
-    let [drill] = &ended_drills(&world)[..] else { panic!("{:?}", ended_drills(&world)) };
+    let [drill] = &ended_drills(&world)[..] else {
+        panic!("{:?}", ended_drills(&world))
+    };
     assert!(drill.counts.answers_elsewhere > 29_000, "{drill:?}");
 }
 
@@ -100,12 +113,17 @@ fn a_region_that_returns_during_a_drill_does_not_add_its_earlier_traffic() {
     let mut world = start_world(&json!({ "at": "22:30", "percent": 10, "for": "5m" }));
     run_with_traffic(&mut world, 100, (1, 1));
     let desired = world.body.desired.clone();
-    let name = ResourceName { kind: ResourceKind::Node, id: "ap-1".to_owned() };
+    let name = ResourceName {
+        kind: ResourceKind::Node,
+        id: "ap-1".to_owned(),
+    };
     world.write(CatalogChange::Delete { name }).unwrap();
     wait_for_drill(&mut world);
     world.write(CatalogChange::Apply { desired }).unwrap();
     run_with_traffic(&mut world, 301, (1, 1));
-    let [drill] = &ended_drills(&world)[..] else { panic!("{:?}", ended_drills(&world)) };
+    let [drill] = &ended_drills(&world)[..] else {
+        panic!("{:?}", ended_drills(&world))
+    };
     assert!((58_000..61_000).contains(&drill.counts.answers_elsewhere), "{drill:?}");
 }
 
@@ -127,7 +145,10 @@ fn a_drill_stops_when_other_regions_have_more_errors() {
     assert_eq!(outcomes(&world), [DrillOutcome::Stopped]);
     assert!(world.body.managed.shifts.is_empty());
     let why = &ended_drills(&world)[0].why;
-    assert!(why.contains("the other regions had more errors") && why.contains("in other regions"), "{why}");
+    assert!(
+        why.contains("the other regions had more errors") && why.contains("in other regions"),
+        "{why}"
+    );
     world.run(Duration::from_secs(3_600));
     assert_eq!(outcomes(&world).len(), 1, "the drill ran again in the same night");
 }
@@ -142,14 +163,21 @@ fn a_drill_stops_when_any_region_is_lost() {
     ] {
         let mut world = start_world(&nightly_drill());
         wait_for_drill(&mut world);
-        world.dead.extend(dead_addresses.iter().map(|address| (*address).to_owned()));
+        world
+            .dead
+            .extend(dead_addresses.iter().map(|address| (*address).to_owned()));
         world.run(Duration::from_secs(1));
         match shifted {
             Some(shifted) => {
                 assert_eq!(outcomes(&world), [DrillOutcome::Stopped], "{dead_addresses:?}");
                 world.run(Duration::from_secs(20));
-                let shifts: Vec<_> =
-                    world.body.managed.shifts.iter().map(|(name, shift)| (name.as_str(), shift.kind)).collect();
+                let shifts: Vec<_> = world
+                    .body
+                    .managed
+                    .shifts
+                    .iter()
+                    .map(|(name, shift)| (name.as_str(), shift.kind))
+                    .collect();
                 assert_eq!(shifts, [(shifted, ShiftKind::Lost)], "{dead_addresses:?}");
             }
             None => assert_eq!(outcomes(&world), [], "a region with half of its nodes is not lost"),
@@ -171,7 +199,9 @@ fn a_blocked_drill_starts_late_or_is_skipped_with_the_reason() {
     let mut skipped = start_world(&nightly_drill());
     skipped.dead.insert("192.0.2.3:80".to_owned());
     skipped.run(Duration::from_secs(1_000 + 905));
-    let [drill] = &ended_drills(&skipped)[..] else { panic!("{:?}", ended_drills(&skipped)) };
+    let [drill] = &ended_drills(&skipped)[..] else {
+        panic!("{:?}", ended_drills(&skipped))
+    };
     assert_eq!(drill.outcome, DrillOutcome::Skipped);
     assert!(drill.why.contains("region \"eu\""), "{}", drill.why);
     assert!(drill.begun.is_none() && drill.by.is_empty());
@@ -184,7 +214,14 @@ fn a_blocked_drill_starts_late_or_is_skipped_with_the_reason() {
 
 /// Waits for the start of a drill, with or without other shifts.
 fn wait_for_any_drill(world: &mut World) {
-    world.until("a drill runs", |world| world.body.managed.shifts.values().any(|shift| shift.kind == ShiftKind::Drill));
+    world.until("a drill runs", |world| {
+        world
+            .body
+            .managed
+            .shifts
+            .values()
+            .any(|shift| shift.kind == ShiftKind::Drill)
+    });
 }
 
 #[test]
@@ -224,7 +261,12 @@ fn an_operator_can_start_and_stop_a_drill() {
         assert!(error.contains("1 to 50"), "{error}");
     }
     world.write(manual_drill("us", 50)).unwrap();
-    world.write(CatalogChange::Shift(ShiftChange::End { region: "us".parse().unwrap(), begun: None })).unwrap();
+    world
+        .write(CatalogChange::Shift(ShiftChange::End {
+            region: "us".parse().unwrap(),
+            begun: None,
+        }))
+        .unwrap();
     let drills = ended_drills(&world);
     assert_eq!(drills[1].outcome, DrillOutcome::Stopped);
     assert!(drills[1].why.contains("operator"), "{}", drills[1].why);
@@ -245,7 +287,10 @@ fn an_operator_shift_replaces_a_drill() {
     world.write(CatalogChange::Shift(begin)).unwrap();
     world.run(Duration::from_secs(10));
     assert_eq!(outcomes(&world), [DrillOutcome::Stopped]);
-    assert_eq!(world.body.managed.shifts.first_key_value().unwrap().1.kind, ShiftKind::Operator);
+    assert_eq!(
+        world.body.managed.shifts.first_key_value().unwrap().1.kind,
+        ShiftKind::Operator
+    );
 }
 
 #[test]
@@ -262,7 +307,12 @@ fn a_manual_drill_that_outlasts_the_next_scheduled_one_is_reported() {
     world.write(CatalogChange::Drill(manual_drill)).unwrap();
     run_with_traffic(&mut world, 1_900, (0, 0));
     assert_eq!(outcomes(&world), []);
-    world.write(CatalogChange::Shift(ShiftChange::End { region: "us".parse().unwrap(), begun: None })).unwrap();
+    world
+        .write(CatalogChange::Shift(ShiftChange::End {
+            region: "us".parse().unwrap(),
+            begun: None,
+        }))
+        .unwrap();
     run_with_traffic(&mut world, 10, (0, 0));
     assert_eq!(outcomes(&world), [DrillOutcome::Stopped]);
 }

@@ -59,13 +59,24 @@ impl Exits {
             "server": servers.collect::<Vec<Value>>(),
         }));
         let (failed, failures, unserved) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        Self { world, rng: Rng::from_seed(seed), failed, failures, unserved }
+        Self {
+            world,
+            rng: Rng::from_seed(seed),
+            failed,
+            failures,
+            unserved,
+        }
     }
 
     /// Returns the nodes of a country, each with its address.
     fn nodes_of(&self, country: &str) -> Vec<(String, String)> {
         let ids = self.world.node_ids().into_iter();
-        let server = |id: &str| self.world.server(id).map(|server| server.to_string()).unwrap_or_default();
+        let server = |id: &str| {
+            self.world
+                .server(id)
+                .map(|server| server.to_string())
+                .unwrap_or_default()
+        };
         let of_country = ids.filter(|id| server(id).starts_with(country));
         of_country.map(|id| (id.clone(), self.world.address(&id))).collect()
     }
@@ -75,7 +86,11 @@ impl Exits {
     }
 
     fn fail(&mut self, address: String, lasts: Duration, is_deaf: bool) {
-        let addresses = if is_deaf { &mut self.world.deaf } else { &mut self.world.dead };
+        let addresses = if is_deaf {
+            &mut self.world.deaf
+        } else {
+            &mut self.world.dead
+        };
         addresses.insert(address.clone());
         self.failed.push((self.world.now + lasts, address));
     }
@@ -98,8 +113,9 @@ impl Exits {
 
     fn step(&mut self) {
         let now = self.world.now;
-        let (over, failed): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.failed).into_iter().partition(|(until, _)| *until <= now);
+        let (over, failed): (Vec<_>, Vec<_>) = std::mem::take(&mut self.failed)
+            .into_iter()
+            .partition(|(until, _)| *until <= now);
         self.failed = failed;
         for (_, address) in over {
             if self.failed.iter().all(|(_, failed)| *failed != address) {
@@ -112,20 +128,29 @@ impl Exits {
             let (working, failed): (Vec<_>, Vec<_>) =
                 nodes.into_iter().partition(|(_, address)| self.is_working(address));
             let share = connections / u32::try_from(working.len().max(1)).expect("a few nodes");
-            self.world.connections.extend(working.iter().map(|(id, _)| (id.clone(), share)));
+            self.world
+                .connections
+                .extend(working.iter().map(|(id, _)| (id.clone(), share)));
             self.world.connections.extend(failed.into_iter().map(|(id, _)| (id, 0)));
             if !working.is_empty() {
                 self.unserved.remove(country);
                 continue;
             }
             let since = *self.unserved.entry(country).or_insert(now);
-            assert!(now - since <= UNSERVED_MAX, "{country} has no exit for {:?}", now - since);
+            assert!(
+                now - since <= UNSERVED_MAX,
+                "{country} has no exit for {:?}",
+                now - since
+            );
         }
         self.world.pass(STEP - TICK_INTERVAL);
         self.world.look();
         for id in self.world.node_ids() {
             let (server, country) = (self.world.server(&id).expect("a server"), self.country_of(&id));
-            assert!(server.as_str().starts_with(&country), "{id} of {country} is on {server}");
+            assert!(
+                server.as_str().starts_with(&country),
+                "{id} of {country} is on {server}"
+            );
         }
     }
 
@@ -133,8 +158,16 @@ impl Exits {
     fn country_of(&self, id: &str) -> String {
         let managed = &self.world.body.managed;
         let started = managed.started.get(id).map(|started| &started.region);
-        let starting = || managed.intents.values().find(|intent| intent.node.as_str() == id).map(|plan| &plan.region);
-        started.or_else(starting).map_or_else(|| id[..2].to_owned(), ToString::to_string)
+        let starting = || {
+            managed
+                .intents
+                .values()
+                .find(|intent| intent.node.as_str() == id)
+                .map(|plan| &plan.region)
+        };
+        started
+            .or_else(starting)
+            .map_or_else(|| id[..2].to_owned(), ToString::to_string)
     }
 }
 
@@ -153,7 +186,8 @@ fn every_country_keeps_its_own_exits_through_many_faults() {
                 }
                 if exits.rng.below(1_200) == 0 {
                     let all = exits.world.node_ids();
-                    all.iter().for_each(|id| exits.fail(exits.world.address(id), CONTAINER_RESTARTS_FOR, false));
+                    all.iter()
+                        .for_each(|id| exits.fail(exits.world.address(id), CONTAINER_RESTARTS_FOR, false));
                 }
             }
             if exits.world.now - begin > Duration::from_secs(hours * 3_600) {
@@ -172,8 +206,15 @@ fn assert_plans(exits: &Exits) {
     let count = |action| exits.world.hand.starts.keys().filter(|(_, of)| *of == action).count();
     assert_eq!((count(DriverAction::Start), count(DriverAction::Stop)), (2, 0));
     let moves = |id: &str| {
-        let effects = exits.world.hand.effects.iter().filter(|effect| effect.action == DriverAction::Switch);
-        let plans = effects.filter(|effect| effect.node.id.as_str() == id).map(|effect| effect.intent);
+        let effects = exits
+            .world
+            .hand
+            .effects
+            .iter()
+            .filter(|effect| effect.action == DriverAction::Switch);
+        let plans = effects
+            .filter(|effect| effect.node.id.as_str() == id)
+            .map(|effect| effect.intent);
         plans.collect::<BTreeSet<_>>().len()
     };
     for id in exits.world.node_ids() {

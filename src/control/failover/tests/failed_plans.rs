@@ -23,16 +23,25 @@ fn start_world_with_failing_rollback() -> World {
 fn a_failed_rollback_is_retried_for_ten_minutes() {
     let mut world = start_world_with_failing_rollback();
     world.until("the rollback starts", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Undo)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Undo)
     });
     world.run(Duration::from_secs(30));
     assert_eq!(outcomes(&world), []);
     world.hand.failing.clear();
-    world.until("the plan is rolled back", |world| outcomes(world) == [PlanOutcome::RolledBack]);
+    world.until("the plan is rolled back", |world| {
+        outcomes(world) == [PlanOutcome::RolledBack]
+    });
 
     // A rollback that keeps failing is given up, and the plan has failed.
     let mut world = start_world_with_failing_rollback();
-    world.until("the plan is abandoned", |world| outcomes(world) == [PlanOutcome::Failed]);
+    world.until("the plan is abandoned", |world| {
+        outcomes(world) == [PlanOutcome::Failed]
+    });
     let attempt = &world.body.managed.attempts[0];
     assert!(attempt.ended_ms - attempt.intent.at_ms() >= 600_000);
 }
@@ -41,7 +50,12 @@ fn a_failed_rollback_is_retried_for_ten_minutes() {
 fn leader_changes_do_not_extend_a_failed_rollback() {
     let mut world = start_world_with_failing_rollback();
     world.until("the rollback starts", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Undo)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Undo)
     });
     for _ in 0..4 {
         assert_eq!(outcomes(&world), []);
@@ -57,12 +71,21 @@ fn an_executor_without_a_fence_learns_that_an_action_may_have_started() {
     world.hand.slow = u32::MAX;
     world.dead.insert("192.0.2.1:80".to_owned());
     world.until("the executor runs the plan", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Act)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Act)
     });
     world.run(Duration::from_secs(2));
     (world.hand.slow, world.hand.has_no_fence) = (0, true);
     world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::Done]);
-    let switches = world.hand.effects.iter().filter(|effect| effect.action == DriverAction::Switch);
+    let switches = world
+        .hand
+        .effects
+        .iter()
+        .filter(|effect| effect.action == DriverAction::Switch);
     assert_eq!(switches.map(|effect| effect.again).collect::<Vec<_>>(), [true]);
     // An executor that has not started an action does not get the flag.
     let mut world = start_world(&json!({ "driver": "vpn" }));
@@ -78,7 +101,12 @@ fn a_plan_of_a_silent_executor_is_abandoned_then_resumed_or_resolved() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.slow = u32::MAX;
     world.until("the executor runs the plan", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Act)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Act)
     });
     world.hand.is_silent = true;
     world.run(Duration::from_secs(590));
@@ -87,9 +115,12 @@ fn a_plan_of_a_silent_executor_is_abandoned_then_resumed_or_resolved() {
     world.run(Duration::from_secs(30));
     assert_eq!(step(&world), PlanStep::Abandoned);
     let id = *world.body.managed.intents.keys().next().unwrap();
-    let OperationResponse::Refused(OperationError::Against { constraint, .. }) =
-        world.operate(OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true })
-    else {
+    let OperationResponse::Refused(OperationError::Against { constraint, .. }) = world.operate(OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: true,
+    }) else {
         panic!()
     };
     assert_eq!(constraint, "abandoned");
@@ -102,14 +133,27 @@ fn a_plan_of_a_silent_executor_is_abandoned_then_resumed_or_resolved() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.slow = u32::MAX;
     world.until("the executor runs the plan", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Act)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Act)
     });
     world.hand.is_silent = true;
     world.until("the plan is abandoned", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Abandoned)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Abandoned)
     });
     let id = *world.body.managed.intents.keys().next().unwrap();
-    assert_eq!(world.operate(OperationAction::Resolve { intent: id }), OperationResponse::Resolved { intent: id });
+    assert_eq!(
+        world.operate(OperationAction::Resolve { intent: id }),
+        OperationResponse::Resolved { intent: id }
+    );
     assert_eq!(outcomes(&world), [PlanOutcome::Resolved]);
 }
 
@@ -117,12 +161,25 @@ fn a_plan_of_a_silent_executor_is_abandoned_then_resumed_or_resolved() {
 fn a_move_that_ends_while_its_node_drains_does_not_count() {
     let mut world = start_world(&json!({ "driver": "vpn", "mode": "graceful" }));
     world.connections.insert("us-1".to_owned(), 1);
-    let move_action = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
-    let OperationResponse::Planned { intent, .. } = world.operate(move_action) else { panic!() };
+    let move_action = OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
+    let OperationResponse::Planned { intent, .. } = world.operate(move_action) else {
+        panic!()
+    };
     world.hand.is_silent = true;
-    assert_eq!(world.operate(OperationAction::Resolve { intent }), OperationResponse::Resolved { intent });
+    assert_eq!(
+        world.operate(OperationAction::Resolve { intent }),
+        OperationResponse::Resolved { intent }
+    );
     assert_eq!(outcomes(&world), [PlanOutcome::Resolved]);
-    assert!(world.body.managed.nodes[&node("us-1")].moves_ms.is_empty(), "the node was not touched");
+    assert!(
+        world.body.managed.nodes[&node("us-1")].moves_ms.is_empty(),
+        "the node was not touched"
+    );
 }
 
 #[test]
@@ -131,11 +188,20 @@ fn a_plan_that_its_executor_always_rejects_is_resumed_less_and_less_often() {
     world.dead.insert("192.0.2.1:80".to_owned());
     // The executor has orders of a later term, because the cluster was founded again.
     world.hand.highest = 1_000;
-    let is_abandoned =
-        |world: &World| world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Abandoned);
+    let is_abandoned = |world: &World| {
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Abandoned)
+    };
     world.until("the plan is abandoned", is_abandoned);
     world.run(Duration::from_secs(25));
-    assert!(is_abandoned(&world), "there is no time for an alert, and for other plans in the region");
+    assert!(
+        is_abandoned(&world),
+        "there is no time for an alert, and for other plans in the region"
+    );
     world.run(Duration::from_secs(7_200));
     let steps = &world.body.managed.intents.values().next().unwrap().steps;
     assert!(steps.len() < 18, "{} steps", steps.len());
@@ -147,7 +213,12 @@ fn start_world_without_executor() -> World {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.slow = u32::MAX;
     world.until("the executor runs the plan", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Act)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Act)
     });
     (world.hand.is_silent, world.hand.has_sibling, world.hand.slow) = (true, true, 0);
     world
@@ -168,17 +239,26 @@ fn another_peer_moves_a_node_whose_peer_failed_during_a_move() {
 #[test]
 fn an_abandoned_move_does_not_end_while_an_operator_drains_the_node() {
     let mut world = start_world_without_executor();
-    world.write(CatalogChange::Drain { node: node("us-1"), timeout_ms: None }).unwrap();
+    world
+        .write(CatalogChange::Drain {
+            node: node("us-1"),
+            timeout_ms: None,
+        })
+        .unwrap();
     world.run(Duration::from_secs(900));
     assert_eq!(outcomes(&world), [], "no other peer would move the node");
     world.write(CatalogChange::Undrain { node: node("us-1") }).unwrap();
-    world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::Resolved, PlanOutcome::Done]);
+    world.until("the node is moved", |world| {
+        outcomes(world) == [PlanOutcome::Resolved, PlanOutcome::Done]
+    });
 }
 
 #[test]
 fn only_one_abandoned_plan_of_a_region_resumes_at_a_time() {
     let mut world = start_world(&json!({ "driver": "vpn" }));
-    world.dead.extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
+    world
+        .dead
+        .extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
     // The executor rejects the plans of both nodes.
     world.hand.highest = 1_000;
     world.until("both plans are abandoned", |world| {
@@ -190,9 +270,17 @@ fn only_one_abandoned_plan_of_a_region_resumes_at_a_time() {
     world.pass(Duration::from_secs(600));
     world.elect();
     world.look();
-    let running = world.body.managed.intents.values().filter(|intent| intent.is_under_way()).count();
+    let running = world
+        .body
+        .managed
+        .intents
+        .values()
+        .filter(|intent| intent.is_under_way())
+        .count();
     assert_eq!(running, 1);
-    world.until("both nodes are moved", |world| outcomes(world) == [PlanOutcome::Done; 2]);
+    world.until("both nodes are moved", |world| {
+        outcomes(world) == [PlanOutcome::Done; 2]
+    });
 }
 
 #[test]
@@ -201,7 +289,14 @@ fn a_silent_plan_is_abandoned_despite_leader_changes_and_can_be_resolved_early()
         let mut world = start_world(&json!({ "driver": "vpn" }));
         world.dead.insert("192.0.2.1:80".to_owned());
         world.hand.slow = u32::MAX;
-        let is_acting = |world: &World| world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Act);
+        let is_acting = |world: &World| {
+            world
+                .body
+                .managed
+                .intents
+                .values()
+                .any(|intent| intent.step == PlanStep::Act)
+        };
         world.until("the executor runs the plan", is_acting);
         world.run(Duration::from_secs(1));
         world.hand.is_silent = true;
@@ -212,12 +307,22 @@ fn a_silent_plan_is_abandoned_despite_leader_changes_and_can_be_resolved_early()
         world.elect();
         world.run(Duration::from_secs(30));
     }
-    assert!(world.body.managed.intents.values().all(|intent| intent.step == PlanStep::Abandoned));
+    assert!(
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .all(|intent| intent.step == PlanStep::Abandoned)
+    );
 
     let mut world = with_silent_executor();
     world.run(Duration::from_secs(10));
     let id = *world.body.managed.intents.keys().next().unwrap();
-    assert_eq!(world.operate(OperationAction::Resolve { intent: id }), OperationResponse::Resolved { intent: id });
+    assert_eq!(
+        world.operate(OperationAction::Resolve { intent: id }),
+        OperationResponse::Resolved { intent: id }
+    );
     assert_eq!(outcomes(&world), [PlanOutcome::Resolved]);
 
     let mut world = with_silent_executor();
@@ -228,7 +333,10 @@ fn a_silent_plan_is_abandoned_despite_leader_changes_and_can_be_resolved_early()
     else {
         panic!()
     };
-    assert_eq!(constraint, "under_way", "a plan of a responsive executor cannot be resolved");
+    assert_eq!(
+        constraint, "under_way",
+        "a plan of a responsive executor cannot be resolved"
+    );
 }
 
 #[test]
@@ -274,14 +382,27 @@ fn resolving_an_abandoned_finish_keeps_the_node_on_its_new_server() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.failing.insert(DriverAction::Finish);
     world.until("the last step begins", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Finish)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Finish)
     });
     world.hand.is_silent = true;
     world.until("the plan is abandoned", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Abandoned)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Abandoned)
     });
     assert_eq!(world.address("us-1"), "192.0.2.3:80");
     let id = *world.body.managed.intents.keys().next().unwrap();
-    assert_eq!(world.operate(OperationAction::Resolve { intent: id }), OperationResponse::Resolved { intent: id });
+    assert_eq!(
+        world.operate(OperationAction::Resolve { intent: id }),
+        OperationResponse::Resolved { intent: id }
+    );
     assert_eq!(world.address("us-1"), "192.0.2.3:80");
 }

@@ -23,7 +23,9 @@ fn start_fleet(failover: &Value) -> World {
         let (name, server_id) = (format!("r{region}"), format!("r{region}-{server}"));
         json!({ "id": id, "address": address(region, server), "region": name, "server": server_id })
     };
-    let exits: Vec<Value> = (0..REGIONS).map(|region| node(&format!("exit-{region}"), region, 1)).collect();
+    let exits: Vec<Value> = (0..REGIONS)
+        .map(|region| node(&format!("exit-{region}"), region, 1))
+        .collect();
     let servers = (0..REGIONS).flat_map(|region| {
         let count = if region == 0 { 3 } else { 2 };
         (1..=count).map(move |server| {
@@ -52,7 +54,10 @@ fn move_others(world: &mut World) {
     });
     let attempts = &world.body.managed.attempts;
     assert_eq!(attempts.len(), ATTEMPTS_MAX);
-    assert!(attempts.iter().all(|attempt| attempt.intent.region.as_str() != "r0"), "the first region is still listed");
+    assert!(
+        attempts.iter().all(|attempt| attempt.intent.region.as_str() != "r0"),
+        "the first region is still listed"
+    );
 }
 
 #[test]
@@ -65,21 +70,41 @@ fn a_failed_server_stays_the_last_choice_after_many_other_plans() {
     move_others(&mut world);
     assert_eq!(world.body.managed.earlier.servers["r0-1"].count, 1);
     world.deaf.insert(address(0, 2));
-    world.until("the node is moved again", |world| world.address("exit-0") != address(0, 2));
-    assert_eq!(world.server("exit-0").unwrap().as_str(), "r0-3", "the node returned to the server that failed");
+    world.until("the node is moved again", |world| {
+        world.address("exit-0") != address(0, 2)
+    });
+    assert_eq!(
+        world.server("exit-0").unwrap().as_str(),
+        "r0-3",
+        "the node returned to the server that failed"
+    );
 }
 
 #[test]
 fn a_failed_start_and_a_failed_move_are_remembered_after_many_other_plans() {
     let mut world = start_fleet(&json!({ "driver": "vpn", "verify_timeout": "2s", "cooldown": "600s" }));
-    let starts = |world: &World| world.hand.starts.keys().filter(|(_, action)| *action == DriverAction::Start).count();
+    let starts = |world: &World| {
+        world
+            .hand
+            .starts
+            .keys()
+            .filter(|(_, action)| *action == DriverAction::Start)
+            .count()
+    };
     world.hand.failing.insert(DriverAction::Start);
     world.connections.insert("exit-0".to_owned(), 60);
     world.until("a start fails", |world| world.body.managed.attempts.len() == 1);
-    let move_node = || OperationAction::Move { node: node("exit-0"), to: None, mode: None, ignores_limits: false };
+    let move_node = || OperationAction::Move {
+        node: node("exit-0"),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
     world.deaf.extend([address(0, 2), address(0, 3)]);
     assert!(matches!(world.operate(move_node()), OperationResponse::Planned { .. }));
-    world.until("the move is rolled back", |world| world.body.managed.attempts.len() == 2);
+    world.until("the move is rolled back", |world| {
+        world.body.managed.attempts.len() == 2
+    });
     assert_eq!(world.body.managed.attempts[1].outcome, PlanOutcome::RolledBack);
     move_others(&mut world);
 

@@ -23,7 +23,9 @@ fn start_world_with_lost_node(scaling: &Value) -> (World, String) {
         }],
     }));
     assert!(matches!(world.operate(scale_up()), OperationResponse::Planned { .. }));
-    world.until("a second node runs", |world| world.node_ids().len() == 2 && world.body.managed.intents.is_empty());
+    world.until("a second node runs", |world| {
+        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+    });
     let lost = world.node_ids()[1].clone();
     world.dead.insert(world.address(&lost));
     (world.hand.is_silent, world.hand.has_sibling) = (true, true);
@@ -31,7 +33,11 @@ fn start_world_with_lost_node(scaling: &Value) -> (World, String) {
 }
 
 fn scale_up() -> OperationAction {
-    OperationAction::Scale { pool: "exits".parse().unwrap(), region: "us".parse().unwrap(), up: true }
+    OperationAction::Scale {
+        pool: "exits".parse().unwrap(),
+        region: "us".parse().unwrap(),
+        up: true,
+    }
 }
 
 /// Returns the ended plans, each with the peer that carried it out.
@@ -39,7 +45,11 @@ fn plans(world: &World) -> Vec<String> {
     let attempts = world.body.managed.attempts.iter();
     let described = attempts.map(|attempt| {
         assert_eq!(attempt.outcome, PlanOutcome::Done);
-        format!("{} {}", attempt.intent.plan.name(), attempt.intent.executor.as_ref().unwrap())
+        format!(
+            "{} {}",
+            attempt.intent.plan.name(),
+            attempt.intent.executor.as_ref().unwrap()
+        )
     });
     described.collect()
 }
@@ -48,9 +58,15 @@ fn plans(world: &World) -> Vec<String> {
 fn assert_settled(world: &mut World, expected: &[&str]) {
     assert_eq!(plans(world), expected);
     for connections in [70, 30] {
-        world.connections.extend(world.node_ids().into_iter().map(|id| (id, connections)));
+        world
+            .connections
+            .extend(world.node_ids().into_iter().map(|id| (id, connections)));
         world.run(HOUR);
-        assert_eq!(plans(world), expected, "nodes are started and stopped in turn at {connections} connections");
+        assert_eq!(
+            plans(world),
+            expected,
+            "nodes are started and stopped in turn at {connections} connections"
+        );
     }
     assert_eq!((world.node_ids().len(), world.node_ids()[0].as_str()), (2, "us-1"));
 }
@@ -62,7 +78,9 @@ fn another_peer_replaces_a_lost_node_until_the_first_one_returns() {
         world.connections.insert("us-1".to_owned(), 70);
         world.run(Duration::from_secs(59));
         assert_eq!(plans(&world), ["start ams-1"], "the node may restart");
-        world.until("another peer has started a node", |world| plans(world) == ["start ams-1", "start fra-1"]);
+        world.until("another peer has started a node", |world| {
+            plans(world) == ["start ams-1", "start fra-1"]
+        });
         world.run(HOUR);
         assert_eq!(world.node_ids().len(), 3);
 
@@ -92,7 +110,9 @@ fn a_lost_node_does_not_count_toward_min_nodes_or_prevent_stops() {
     let scaling = json!({ "driver": "vpn", "regions": ["us"], "min_nodes": 2, "max_nodes": 3 });
     let (mut world, lost) = start_world_with_lost_node(&scaling);
     world.connections.insert("us-1".to_owned(), 20);
-    world.until("another peer has started a node", |world| plans(world) == ["start ams-1", "start fra-1"]);
+    world.until("another peer has started a node", |world| {
+        plans(world) == ["start ams-1", "start fra-1"]
+    });
     world.connections.insert("us-1".to_owned(), 0);
     world.run(HOUR);
     assert_eq!(plans(&world).len(), 2, "min_nodes are left");
@@ -100,8 +120,14 @@ fn a_lost_node_does_not_count_toward_min_nodes_or_prevent_stops() {
     let mut desired = world.body.desired.clone();
     desired["pool"][0]["scaling"]["min_nodes"] = json!(1);
     world.write(CatalogChange::Apply { desired }).unwrap();
-    world.until("the new node is stopped", |world| plans(world).last().unwrap() == "stop fra-1");
-    assert_eq!(world.node_ids(), ["us-1", lost.as_str()], "only the peer of the lost node can stop it");
+    world.until("the new node is stopped", |world| {
+        plans(world).last().unwrap() == "stop fra-1"
+    });
+    assert_eq!(
+        world.node_ids(),
+        ["us-1", lost.as_str()],
+        "only the peer of the lost node can stop it"
+    );
     world.run(HOUR);
     assert_eq!(plans(&world).len(), 3);
     world.hand.is_silent = false;
@@ -114,7 +140,11 @@ fn operators_and_alerts_can_replace_a_lost_node() {
         let scaling = json!({ "driver": "vpn", "max_nodes": 2, "enabled": false });
         let (mut world, _) = start_world_with_lost_node(&scaling);
         let start = |world: &mut World| {
-            let operation = ManualOperation { what: scale_up(), by: "operator".to_owned(), evidence: evidence.clone() };
+            let operation = ManualOperation {
+                what: scale_up(),
+                by: "operator".to_owned(),
+                evidence: evidence.clone(),
+            };
             world.ask_operation(operation);
             world.replies.pop().expect("a response")
         };
@@ -124,8 +154,13 @@ fn operators_and_alerts_can_replace_a_lost_node() {
         assert_eq!(constraint, "max_nodes");
         world.run(Duration::from_secs(75));
         assert!(matches!(start(&mut world), OperationResponse::Planned { .. }));
-        world.until("another peer has started a node", |world| plans(world) == ["start ams-1", "start fra-1"]);
-        assert!(matches!(start(&mut world), OperationResponse::Refused(_)), "the region has two working nodes");
+        world.until("another peer has started a node", |world| {
+            plans(world) == ["start ams-1", "start fra-1"]
+        });
+        assert!(
+            matches!(start(&mut world), OperationResponse::Refused(_)),
+            "the region has two working nodes"
+        );
     }
 }
 
@@ -135,7 +170,9 @@ fn nodes_above_a_lowered_maximum_are_drained_one_by_one() {
     world.hand.is_silent = false;
     world.dead.clear();
     assert!(matches!(world.operate(scale_up()), OperationResponse::Planned { .. }));
-    world.until("three nodes run", |world| world.node_ids().len() == 3 && world.body.managed.intents.is_empty());
+    world.until("three nodes run", |world| {
+        world.node_ids().len() == 3 && world.body.managed.intents.is_empty()
+    });
     let mut desired = world.body.desired.clone();
     desired["pool"][0]["scaling"]["max_nodes"] = json!(1);
     world.write(CatalogChange::Apply { desired }).unwrap();
@@ -153,9 +190,16 @@ fn a_new_leader_keeps_the_node_that_replaced_a_lost_one() {
             json!({ "driver": "vpn", "regions": ["us"], "min_nodes": 2, "max_nodes": 2, "cooldown_in": "5s" });
         let (mut world, lost) = start_world_with_lost_node(&scaling);
         if is_drained {
-            world.write(CatalogChange::Drain { node: node(&lost), timeout_ms: None }).unwrap();
+            world
+                .write(CatalogChange::Drain {
+                    node: node(&lost),
+                    timeout_ms: None,
+                })
+                .unwrap();
         }
-        world.until("another peer has started a node", |world| plans(world) == ["start ams-1", "start fra-1"]);
+        world.until("another peer has started a node", |world| {
+            plans(world) == ["start ams-1", "start fra-1"]
+        });
         world.run(Duration::from_secs(60));
         world.elect();
         world.run(HOUR);
@@ -167,15 +211,30 @@ fn a_new_leader_keeps_the_node_that_replaced_a_lost_one() {
 fn an_operator_can_remove_a_node_whose_machine_is_gone_for_good() {
     let (mut world, lost) = start_world_with_lost_node(&json!({ "driver": "vpn", "max_nodes": 2 }));
     let forget = |id: &str| OperationAction::Forget { node: node(id) };
-    assert!(matches!(world.operate(forget("us-1")), OperationResponse::Refused(OperationError::NotFound { .. })));
+    assert!(matches!(
+        world.operate(forget("us-1")),
+        OperationResponse::Refused(OperationError::NotFound { .. })
+    ));
     world.run(Duration::from_secs(20));
-    assert!(matches!(world.operate(forget(&lost)), OperationResponse::Planned { .. }));
+    assert!(matches!(
+        world.operate(forget(&lost)),
+        OperationResponse::Planned { .. }
+    ));
     world.until("the node is removed", |world| world.node_ids() == ["us-1"]);
     assert_eq!(plans(&world).last().unwrap(), "stop ams-1");
-    assert!(!world.hand.effects.iter().any(|effect| effect.action == DriverAction::Stop), "no driver gets a command");
+    assert!(
+        !world
+            .hand
+            .effects
+            .iter()
+            .any(|effect| effect.action == DriverAction::Stop),
+        "no driver gets a command"
+    );
 
     assert!(matches!(world.operate(scale_up()), OperationResponse::Planned { .. }));
-    world.until("a node runs", |world| world.node_ids().len() == 2 && world.body.managed.intents.is_empty());
+    world.until("a node runs", |world| {
+        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+    });
     let running = world.node_ids()[1].clone();
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = world.operate(forget(&running)) else {
         panic!("a working node was removed");

@@ -29,17 +29,31 @@ pub(super) fn start_world(failover: &Value) -> World {
 }
 
 pub(super) fn outcomes(world: &World) -> Vec<PlanOutcome> {
-    world.body.managed.attempts.iter().map(|attempt| attempt.outcome).collect()
+    world
+        .body
+        .managed
+        .attempts
+        .iter()
+        .map(|attempt| attempt.outcome)
+        .collect()
 }
 
 #[test]
 fn a_node_of_a_dead_server_moves_to_the_best_reachable_server() {
     let mut world = start_world(&json!({}));
     world.run(Duration::from_secs(10));
-    assert_eq!(world.revision, 1, "the leader changed the catalog although every node is healthy");
-    world.dead.extend(["192.0.2.1:80".to_owned(), "192.0.2.3:80".to_owned()]);
+    assert_eq!(
+        world.revision, 1,
+        "the leader changed the catalog although every node is healthy"
+    );
+    world
+        .dead
+        .extend(["192.0.2.1:80".to_owned(), "192.0.2.3:80".to_owned()]);
     world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::Done]);
-    assert_eq!((world.address("us-1").as_str(), world.server("us-1").unwrap().as_str()), ("192.0.2.4:80", "s-4"));
+    assert_eq!(
+        (world.address("us-1").as_str(), world.server("us-1").unwrap().as_str()),
+        ("192.0.2.4:80", "s-4")
+    );
     let attempt = &world.body.managed.attempts[0];
     let found: Vec<(&str, &str)> = attempt
         .intent
@@ -48,7 +62,10 @@ fn a_node_of_a_dead_server_moves_to_the_best_reachable_server() {
         .map(|candidate| (candidate.server.as_str(), candidate.found.as_str()))
         .collect();
     assert_eq!(found.len(), 4, "{found:?}");
-    assert!(found.contains(&("s-3", "refused")) && found.contains(&("s-4", "chosen: connected")), "{found:?}");
+    assert!(
+        found.contains(&("s-3", "refused")) && found.contains(&("s-4", "chosen: connected")),
+        "{found:?}"
+    );
     assert_eq!(attempt.intent.trigger, "verdict_down");
     let kinds: Vec<&str> = world.events.iter().map(|event| event.happened.kind()).collect();
     assert_eq!(kinds, ["plan_begun", "plan_ended"]);
@@ -78,22 +95,42 @@ fn a_moved_node_follows_later_changes_of_its_server() {
     // Without a port of the server, the node has its own one.
     for (address, expected) in [("192.0.2.33:8080", "192.0.2.33:8080"), ("192.0.2.33", "192.0.2.33:80")] {
         desired["server"][2]["address"] = json!(address);
-        world.write(CatalogChange::Apply { desired: desired.clone() }).unwrap();
-        assert_eq!(world.address("us-1"), expected, "another server may have the old address now");
+        world
+            .write(CatalogChange::Apply {
+                desired: desired.clone(),
+            })
+            .unwrap();
+        assert_eq!(
+            world.address("us-1"),
+            expected,
+            "another server may have the old address now"
+        );
     }
     desired["server"][2]["region"] = json!("uk");
     world.write(CatalogChange::Apply { desired }).unwrap();
-    assert_eq!(world.address("us-1"), "192.0.2.1:80", "the node is on a server of another region");
+    assert_eq!(
+        world.address("us-1"),
+        "192.0.2.1:80",
+        "the node is on a server of another region"
+    );
 }
 
 #[test]
 fn moves_are_limited_by_hourly_count_and_cooldown() {
     let mut world = start_world(&json!({ "cooldown": "0s" }));
     let request_move = |world: &mut World, ignores_limits| {
-        world.operate(OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits })
+        world.operate(OperationAction::Move {
+            node: node("us-1"),
+            to: None,
+            mode: None,
+            ignores_limits,
+        })
     };
     for number in 1..=3 {
-        assert!(matches!(request_move(&mut world, false), OperationResponse::Planned { .. }));
+        assert!(matches!(
+            request_move(&mut world, false),
+            OperationResponse::Planned { .. }
+        ));
         world.until("the node is moved", |world| outcomes(world).len() == number);
         world.run(Duration::from_secs(60));
     }
@@ -103,7 +140,10 @@ fn moves_are_limited_by_hourly_count_and_cooldown() {
         panic!()
     };
     assert_eq!(constraint, "moves_per_hour");
-    assert!(reason.contains("3 times in the last hour, and 3 are allowed; possible again in 34"), "{reason}");
+    assert!(
+        reason.contains("3 times in the last hour, and 3 are allowed; possible again in 34"),
+        "{reason}"
+    );
     assert!(
         matches!(request_move(&mut world, true), OperationResponse::Planned { .. }),
         "an operator may ignore the limits"
@@ -115,7 +155,10 @@ fn moves_are_limited_by_hourly_count_and_cooldown() {
     );
 
     let mut world = start_world(&json!({}));
-    assert!(matches!(request_move(&mut world, false), OperationResponse::Planned { .. }));
+    assert!(matches!(
+        request_move(&mut world, false),
+        OperationResponse::Planned { .. }
+    ));
     world.until("the node is moved", |world| outcomes(world).len() == 1);
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = request_move(&mut world, false) else {
         panic!()
@@ -138,7 +181,9 @@ fn a_rolled_back_move_is_reported_as_rolled_back() {
     // The server accepts connections, so its probe succeeds, but it never responds.
     world.deaf.insert("192.0.2.4:80".to_owned());
     assert!(matches!(request_move(&mut world), OperationResponse::Planned { .. }));
-    world.until("the move is rolled back", |world| outcomes(world) == [PlanOutcome::RolledBack]);
+    world.until("the move is rolled back", |world| {
+        outcomes(world) == [PlanOutcome::RolledBack]
+    });
     let OperationResponse::Refused(OperationError::Against { constraint, reason, .. }) = request_move(&mut world)
     else {
         panic!()
@@ -153,7 +198,9 @@ fn a_rolled_back_move_is_reported_as_rolled_back() {
     world.run(Duration::from_secs(300));
     assert!(matches!(request_move(&mut world), OperationResponse::Planned { .. }));
     world.until("the node is moved", |world| outcomes(world).len() == 2);
-    let OperationResponse::Refused(OperationError::Against { reason, .. }) = request_move(&mut world) else { panic!() };
+    let OperationResponse::Refused(OperationError::Against { reason, .. }) = request_move(&mut world) else {
+        panic!()
+    };
     assert!(reason.starts_with("the node was moved "), "{reason}");
 }
 
@@ -163,14 +210,27 @@ fn a_move_rolls_back_early_when_the_new_container_exits() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.ended.insert("192.0.2.3:80".to_owned());
     world.until("the move is being verified", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Verify)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Verify)
     });
     world.run(Duration::from_secs(4));
-    assert_eq!(outcomes(&world), [], "the plan did not wait for a restart of the container");
+    assert_eq!(
+        outcomes(&world),
+        [],
+        "the plan did not wait for a restart of the container"
+    );
     world.run(Duration::from_secs(4));
     assert_eq!(outcomes(&world), [PlanOutcome::RolledBack]);
     let reported = world.happened.iter().map(ToString::to_string).collect::<String>();
-    let ended = world.events.iter().map(|event| event.happened.to_string()).collect::<String>();
+    let ended = world
+        .events
+        .iter()
+        .map(|event| event.happened.to_string())
+        .collect::<String>();
     assert!((reported + &ended).contains("has exited"));
 }
 
@@ -179,10 +239,19 @@ fn a_plan_requested_by_an_alert_names_the_alert() {
     let mut world = start_world(&json!({}));
     let evidence = "alert memory:exits:us: us-1 uses 900 MB";
     for evidence in [Some(evidence), None] {
-        let action = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true };
+        let action = OperationAction::Move {
+            node: node("us-1"),
+            to: None,
+            mode: None,
+            ignores_limits: true,
+        };
         let by = evidence.map_or("ada", |_| "alert memory:exits:us").to_owned();
         let before = outcomes(&world).len();
-        world.ask_operation(ManualOperation { what: action, by, evidence: evidence.map(str::to_owned) });
+        world.ask_operation(ManualOperation {
+            what: action,
+            by,
+            evidence: evidence.map(str::to_owned),
+        });
         world.until("the node is moved", |world| outcomes(world).len() > before);
     }
     let reported: Vec<&str> = (world.events.iter())
@@ -197,10 +266,24 @@ fn a_plan_requested_by_an_alert_names_the_alert() {
 #[test]
 fn only_an_operator_moves_a_drained_node() {
     let mut world = start_world(&json!({}));
-    world.write(CatalogChange::Drain { node: node("us-1"), timeout_ms: None }).unwrap();
-    let what = || OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
+    world
+        .write(CatalogChange::Drain {
+            node: node("us-1"),
+            timeout_ms: None,
+        })
+        .unwrap();
+    let what = || OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
     let evidence = Some("alert latency:exits:us: us-1".to_owned());
-    world.ask_operation(ManualOperation { what: what(), by: "alert latency:exits:us".to_owned(), evidence });
+    world.ask_operation(ManualOperation {
+        what: what(),
+        by: "alert latency:exits:us".to_owned(),
+        evidence,
+    });
     let Some(OperationResponse::Refused(OperationError::Against { constraint, .. })) = world.replies.pop() else {
         panic!()
     };
@@ -215,7 +298,14 @@ fn a_second_move_waits_for_the_cooldown_and_is_reported_once() {
     world.until("the node is moved", |world| outcomes(world).len() == 1);
     world.dead.insert("192.0.2.3:80".to_owned());
     world.run(Duration::from_secs(120));
-    assert_eq!(world.refusals().iter().map(|(constraint, _)| constraint.as_str()).collect::<Vec<_>>(), ["cooldown"]);
+    assert_eq!(
+        world
+            .refusals()
+            .iter()
+            .map(|(constraint, _)| constraint.as_str())
+            .collect::<Vec<_>>(),
+        ["cooldown"]
+    );
     world.until("the node is moved again", |world| outcomes(world).len() == 2);
     assert_eq!(world.address("us-1"), "192.0.2.4:80");
 }
@@ -225,7 +315,9 @@ fn a_failed_switch_or_verification_is_rolled_back() {
     let mut world = start_world(&json!({ "driver": "vpn", "verify_timeout": "10s" }));
     world.hand.failing.insert(DriverAction::Switch);
     world.dead.insert("192.0.2.1:80".to_owned());
-    world.until("the plan is rolled back", |world| outcomes(world) == [PlanOutcome::RolledBack]);
+    world.until("the plan is rolled back", |world| {
+        outcomes(world) == [PlanOutcome::RolledBack]
+    });
     assert_eq!(world.address("us-1"), "192.0.2.1:80");
     let attempt = &world.body.managed.attempts[0];
     assert_eq!(attempt.intent.failure.as_deref(), Some("the driver failed"));
@@ -235,10 +327,17 @@ fn a_failed_switch_or_verification_is_rolled_back() {
     let mut world = start_world(&json!({ "driver": "vpn", "verify_timeout": "10s" }));
     world.dead.insert("192.0.2.1:80".to_owned());
     world.deaf.insert("192.0.2.3:80".to_owned());
-    world.until("the plan is rolled back", |world| outcomes(world) == [PlanOutcome::RolledBack]);
+    world.until("the plan is rolled back", |world| {
+        outcomes(world) == [PlanOutcome::RolledBack]
+    });
     let attempt = &world.body.managed.attempts[0];
     assert!(
-        attempt.intent.failure.as_ref().unwrap().contains("not up at 192.0.2.3:80 within 10 s: refused"),
+        attempt
+            .intent
+            .failure
+            .as_ref()
+            .unwrap()
+            .contains("not up at 192.0.2.3:80 within 10 s: refused"),
         "{attempt:?}"
     );
     assert_eq!(world.address("us-1"), "192.0.2.1:80");
@@ -265,7 +364,12 @@ fn a_node_still_uses_tls_after_a_driver_has_moved_it_or_moved_it_back() {
             world.deaf.insert("https://192.0.2.3:80".to_owned());
         }
         let to = Some("s-3".parse().unwrap());
-        let move_action = OperationAction::Move { node: node("us-1"), to, mode: None, ignores_limits: true };
+        let move_action = OperationAction::Move {
+            node: node("us-1"),
+            to,
+            mode: None,
+            ignores_limits: true,
+        };
         assert!(matches!(world.operate(move_action), OperationResponse::Planned { .. }));
         world.until("the plan ends", |world| outcomes(world).len() == 1);
         assert_eq!(world.address("us-1"), expected);
@@ -274,25 +378,54 @@ fn a_node_still_uses_tls_after_a_driver_has_moved_it_or_moved_it_back() {
 
 #[test]
 fn a_graceful_move_waits_for_connections_until_the_drain_timeout() {
-    let move_action = || OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
+    let move_action = || OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
     let graceful = json!({ "mode": "graceful", "drain_timeout": "30s", "driver": "vpn" });
     let mut world = start_world(&graceful);
     world.connections.insert("us-1".to_owned(), 2);
-    assert!(matches!(world.operate(move_action()), OperationResponse::Planned { .. }));
+    assert!(matches!(
+        world.operate(move_action()),
+        OperationResponse::Planned { .. }
+    ));
     world.run(Duration::from_secs(20));
     let intent = world.body.managed.intents.values().next().unwrap();
     assert_eq!(intent.step, PlanStep::Drain);
     let catalog = world.body.resolve().unwrap().catalog;
-    assert_eq!(catalog.nodes().find(|(_, of)| of.id == node("us-1")).unwrap().1.admin.name(), "draining");
+    assert_eq!(
+        catalog
+            .nodes()
+            .find(|(_, of)| of.id == node("us-1"))
+            .unwrap()
+            .1
+            .admin
+            .name(),
+        "draining"
+    );
     assert!(world.hand.starts.is_empty());
     world.connections.clear();
     world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::Done]);
     let catalog = world.body.resolve().unwrap().catalog;
-    assert_eq!(catalog.nodes().find(|(_, of)| of.id == node("us-1")).unwrap().1.admin.name(), "enabled");
+    assert_eq!(
+        catalog
+            .nodes()
+            .find(|(_, of)| of.id == node("us-1"))
+            .unwrap()
+            .1
+            .admin
+            .name(),
+        "enabled"
+    );
 
     let mut world = start_world(&graceful);
     world.connections.insert("us-1".to_owned(), 2);
-    assert!(matches!(world.operate(move_action()), OperationResponse::Planned { .. }));
+    assert!(matches!(
+        world.operate(move_action()),
+        OperationResponse::Planned { .. }
+    ));
     world.run(Duration::from_secs(29));
     assert!(world.hand.starts.is_empty());
     world.run(Duration::from_secs(5));
@@ -303,7 +436,12 @@ fn a_graceful_move_waits_for_connections_until_the_drain_timeout() {
 fn a_leader_change_does_not_extend_a_long_drain() {
     let mut world = start_world(&json!({ "mode": "graceful", "drain_timeout": "1h", "driver": "vpn" }));
     world.connections.insert("us-1".to_owned(), 2);
-    let move_action = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
+    let move_action = OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
     assert!(matches!(world.operate(move_action), OperationResponse::Planned { .. }));
     world.run(Duration::from_secs(3_000));
     world.elect();
@@ -320,7 +458,9 @@ fn a_node_that_recovers_while_draining_is_not_moved() {
     world.connections.insert("us-1".to_owned(), 1);
     world.until("the node drains", |world| !world.body.managed.intents.is_empty());
     world.dead.clear();
-    world.until("the plan is canceled", |world| outcomes(world) == [PlanOutcome::Cancelled]);
+    world.until("the plan is canceled", |world| {
+        outcomes(world) == [PlanOutcome::Cancelled]
+    });
     assert!(world.hand.starts.is_empty());
 }
 
@@ -328,18 +468,32 @@ fn a_node_that_recovers_while_draining_is_not_moved() {
 fn a_region_runs_one_plan_at_a_time() {
     let mut world = start_world(&json!({ "driver": "vpn" }));
     world.hand.slow = 20;
-    world.dead.extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
+    world
+        .dead
+        .extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
     let mut most_plans = 0;
     for _ in 0..400 {
         world.look();
         most_plans = most_plans.max(world.body.managed.intents.len());
     }
     assert_eq!((most_plans, outcomes(&world).len()), (1, 2));
-    assert_eq!(world.refusals(), [], "a plan that waits for another one is not reported");
+    assert_eq!(
+        world.refusals(),
+        [],
+        "a plan that waits for another one is not reported"
+    );
     // An operator gets the reason.
     world.hand.slow = 20;
-    let move_action = |id: &str| OperationAction::Move { node: node(id), to: None, mode: None, ignores_limits: true };
-    assert!(matches!(world.operate(move_action("us-1")), OperationResponse::Planned { .. }));
+    let move_action = |id: &str| OperationAction::Move {
+        node: node(id),
+        to: None,
+        mode: None,
+        ignores_limits: true,
+    };
+    assert!(matches!(
+        world.operate(move_action("us-1")),
+        OperationResponse::Planned { .. }
+    ));
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = world.operate(move_action("us-2"))
     else {
         panic!()
@@ -347,8 +501,14 @@ fn a_region_runs_one_plan_at_a_time() {
     assert_eq!(constraint, "one_plan_in_a_region");
     // The remedy of an alert is requested again and again, so its rejection is no event.
     let (refusals, by) = (world.refusals().len(), "alert cpu:exits:us".to_owned());
-    world.ask_operation(ManualOperation { what: move_action("us-2"), evidence: Some(by.clone()), by });
-    let Some(OperationResponse::Refused(refused)) = world.replies.last() else { panic!() };
+    world.ask_operation(ManualOperation {
+        what: move_action("us-2"),
+        evidence: Some(by.clone()),
+        by,
+    });
+    let Some(OperationResponse::Refused(refused)) = world.replies.last() else {
+        panic!()
+    };
     assert!(refused.is_region_busy(), "{refused}");
     assert_eq!(world.refusals().len(), refusals);
 }
@@ -360,7 +520,12 @@ fn a_plan_rolls_back_without_its_servers_and_is_canceled_by_a_blacklist() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.deaf.insert("192.0.2.3:80".to_owned());
     world.until("the executor runs the plan", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Act)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Act)
     });
     let mut desired = world.body.desired.clone();
     desired["server"] = json!([]);
@@ -368,8 +533,15 @@ fn a_plan_rolls_back_without_its_servers_and_is_canceled_by_a_blacklist() {
         node.as_object_mut().unwrap().remove("server");
     }
     world.write(CatalogChange::Apply { desired }).unwrap();
-    world.until("the plan is rolled back", |world| outcomes(world) == [PlanOutcome::RolledBack]);
-    let undo = world.hand.effects.iter().find(|effect| effect.action == DriverAction::Undo).unwrap();
+    world.until("the plan is rolled back", |world| {
+        outcomes(world) == [PlanOutcome::RolledBack]
+    });
+    let undo = world
+        .hand
+        .effects
+        .iter()
+        .find(|effect| effect.action == DriverAction::Undo)
+        .unwrap();
     let address_of =
         |server: &Option<evenkeel_driver::EffectServer>| server.as_ref().map(|server| server.address.clone());
     assert_eq!(
@@ -379,12 +551,30 @@ fn a_plan_rolls_back_without_its_servers_and_is_canceled_by_a_blacklist() {
 
     let mut world = start_world(&json!({ "driver": "vpn", "mode": "graceful", "cooldown": "0s" }));
     world.connections.insert("us-1".to_owned(), 1);
-    let move_action = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
-    let OperationResponse::Planned { to: Some(to), .. } = world.operate(move_action) else { panic!() };
-    world.write(CatalogChange::Blacklist { server: to, duration_ms: None, reason: String::new() }).unwrap();
-    world.until("the plan is canceled", |world| outcomes(world) == [PlanOutcome::Cancelled]);
+    let move_action = OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
+    let OperationResponse::Planned { to: Some(to), .. } = world.operate(move_action) else {
+        panic!()
+    };
+    world
+        .write(CatalogChange::Blacklist {
+            server: to,
+            duration_ms: None,
+            reason: String::new(),
+        })
+        .unwrap();
+    world.until("the plan is canceled", |world| {
+        outcomes(world) == [PlanOutcome::Cancelled]
+    });
     assert!(world.hand.starts.is_empty());
-    assert!(world.body.managed.nodes[&node("us-1")].moves_ms.is_empty(), "a canceled plan does not count as a move");
+    assert!(
+        world.body.managed.nodes[&node("us-1")].moves_ms.is_empty(),
+        "a canceled plan does not count as a move"
+    );
 }
 
 #[test]
@@ -439,19 +629,35 @@ fn nodes_that_have_swapped_their_addresses_get_the_new_ones() {
     let mut world = World::new(&json!({
         "pool": [{ "name": "exits", "node": [{ "id": "fr", "address": fr }, { "id": "de", "address": de }] }],
     }));
-    let only_at =
-        |address: &str| ContainerAddresses { networks: Vec::new(), published: vec![address.parse().unwrap()] };
+    let only_at = |address: &str| ContainerAddresses {
+        networks: Vec::new(),
+        published: vec![address.parse().unwrap()],
+    };
     world.containers = [("fr".to_owned(), only_at(de)), ("de".to_owned(), only_at(fr))].into();
     world.run(Duration::from_secs(5));
-    assert_eq!((world.address("fr").as_str(), world.address("de").as_str(), world.revision), (de, fr, 2));
+    assert_eq!(
+        (
+            world.address("fr").as_str(),
+            world.address("de").as_str(),
+            world.revision
+        ),
+        (de, fr, 2)
+    );
 }
 
 #[test]
 fn a_node_follows_its_container_to_a_new_address_in_its_network() {
     let mut world = start_world(&json!({ "driver": "vpn" }));
     let container_at = |ip: &str| {
-        let network = NetworkAddress { ip: ip.parse().unwrap(), prefix: 24, gateway: "192.0.2.254".parse().ok() };
-        ContainerAddresses { networks: vec![network], published: Vec::new() }
+        let network = NetworkAddress {
+            ip: ip.parse().unwrap(),
+            prefix: 24,
+            gateway: "192.0.2.254".parse().ok(),
+        };
+        ContainerAddresses {
+            networks: vec![network],
+            published: Vec::new(),
+        }
     };
     let before = world.address("us-1");
     world.containers.insert("us-1".to_owned(), container_at("192.0.2.1"));
@@ -465,10 +671,17 @@ fn a_node_follows_its_container_to_a_new_address_in_its_network() {
     world.containers.insert("us-1".to_owned(), container_at("192.0.2.77"));
     world.run(Duration::from_secs(5));
     assert_eq!((world.address("us-1"), world.revision), ("192.0.2.77:80".to_owned(), 2));
-    assert_eq!(world.server("us-1"), Some("s-1".parse().unwrap()), "the node left its server");
+    assert_eq!(
+        world.server("us-1"),
+        Some("s-1".parse().unwrap()),
+        "the node left its server"
+    );
     world.containers.insert("us-1".to_owned(), container_at("198.51.100.1"));
     world.run(Duration::from_secs(5));
-    assert_eq!(world.revision, 2, "the node got an address outside of the networks of its container");
+    assert_eq!(
+        world.revision, 2,
+        "the node got an address outside of the networks of its container"
+    );
 }
 
 #[test]

@@ -40,12 +40,25 @@ fn a_peer_of_another_region_starts_no_node_without_a_server() {
     let mut world = start_world_without_servers();
     world.run(Duration::from_secs(60));
     let refusals = world.refusals();
-    let [(constraint, reason)] = &refusals[..] else { panic!("{refusals:?}") };
+    let [(constraint, reason)] = &refusals[..] else {
+        panic!("{refusals:?}")
+    };
     assert_eq!(constraint, "executor_in_region");
-    assert!(reason.starts_with("region \"us\" has no [[server]], and all peers with a working driver"), "{reason}");
+    assert!(
+        reason.starts_with("region \"us\" has no [[server]], and all peers with a working driver"),
+        "{reason}"
+    );
     for evidence in [None, Some("too many connections".to_owned())] {
-        let what = OperationAction::Scale { pool: "exits".parse().unwrap(), region: "us".parse().unwrap(), up: true };
-        world.ask_operation(ManualOperation { what, by: String::new(), evidence });
+        let what = OperationAction::Scale {
+            pool: "exits".parse().unwrap(),
+            region: "us".parse().unwrap(),
+            up: true,
+        };
+        world.ask_operation(ManualOperation {
+            what,
+            by: String::new(),
+            evidence,
+        });
         let Some(OperationResponse::Refused(OperationError::Against { constraint, .. })) = world.replies.pop() else {
             panic!("a peer in Singapore starts a node for the US")
         };
@@ -54,7 +67,9 @@ fn a_peer_of_another_region_starts_no_node_without_a_server() {
     assert!(world.hand.starts.is_empty());
 
     world.executor_region = "us".parse().unwrap();
-    world.until("a peer of the region starts a node", |world| world.body.managed.started.len() == 1);
+    world.until("a peer of the region starts a node", |world| {
+        world.body.managed.started.len() == 1
+    });
 }
 
 #[test]
@@ -76,7 +91,10 @@ fn a_driver_that_considers_the_region_starts_nodes_of_all_regions() {
 fn a_peer_of_another_region_starts_a_node_that_uses_a_server() {
     let mut world = start_world_without_servers();
     let mut desired = world.body.desired.clone();
-    desired.insert("server".to_owned(), json!([{ "id": "s-1", "region": "us", "address": "192.0.2.9:80" }]));
+    desired.insert(
+        "server".to_owned(),
+        json!([{ "id": "s-1", "region": "us", "address": "192.0.2.9:80" }]),
+    );
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.until("a node is started", |world| world.body.managed.started.len() == 1);
     let started = world.body.managed.started.values().next().unwrap();
@@ -88,7 +106,10 @@ fn start_world_with_moved_node() -> World {
     let mut world = start_world(&json!({ "driver": "vpn", "cooldown": "0s" }));
     world.dead.insert("192.0.2.1:80".to_owned());
     world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::Done]);
-    assert_eq!((world.server("us-1").unwrap().as_str(), region(&world, "us-1").as_str()), ("s-3", "us"));
+    assert_eq!(
+        (world.server("us-1").unwrap().as_str(), region(&world, "us-1").as_str()),
+        ("s-3", "us")
+    );
     world
 }
 
@@ -96,11 +117,23 @@ fn start_world_with_moved_node() -> World {
 fn a_moved_node_returns_from_a_server_that_users_put_in_another_region() {
     let mut world = start_world_with_moved_node();
     set_server_region(&mut world, 2, "uk");
-    assert_eq!(region(&world, "us-1"), "uk", "the requests of the node leave from there");
-    world.until("the node is moved again", |world| outcomes(world) == [PlanOutcome::Done; 2]);
-    assert_eq!((world.server("us-1").unwrap().as_str(), region(&world, "us-1").as_str()), ("s-4", "us"));
+    assert_eq!(
+        region(&world, "us-1"),
+        "uk",
+        "the requests of the node leave from there"
+    );
+    world.until("the node is moved again", |world| {
+        outcomes(world) == [PlanOutcome::Done; 2]
+    });
+    assert_eq!(
+        (world.server("us-1").unwrap().as_str(), region(&world, "us-1").as_str()),
+        ("s-4", "us")
+    );
     let intent = &world.body.managed.attempts[1].intent;
-    assert_eq!((intent.trigger.as_str(), intent.evidence.as_str()), ("server_region", MISPLACED));
+    assert_eq!(
+        (intent.trigger.as_str(), intent.evidence.as_str()),
+        ("server_region", MISPLACED)
+    );
 }
 
 #[test]
@@ -108,13 +141,21 @@ fn a_moved_node_serves_the_region_of_its_server_while_its_own_region_has_no_othe
     let mut world = start_world_with_moved_node();
     for server in ["s-1", "s-2", "s-4"] {
         let server = server.parse().unwrap();
-        world.write(CatalogChange::Blacklist { server, duration_ms: None, reason: String::new() }).unwrap();
+        world
+            .write(CatalogChange::Blacklist {
+                server,
+                duration_ms: None,
+                reason: String::new(),
+            })
+            .unwrap();
     }
     set_server_region(&mut world, 2, "uk");
     world.run(Duration::from_secs(60));
     assert_eq!(region(&world, "us-1"), "uk");
     let refused = world.happened.iter().find_map(|happened| match happened {
-        EventKind::PlanRefused { constraint, evidence, .. } => Some((constraint.as_str(), evidence.as_str())),
+        EventKind::PlanRefused {
+            constraint, evidence, ..
+        } => Some((constraint.as_str(), evidence.as_str())),
         _ => None,
     });
     assert_eq!(refused, Some(("candidates", MISPLACED)));
@@ -135,7 +176,13 @@ fn start_world_with_started_node() -> (World, String) {
     }));
     world.until("a node is started", |world| world.body.managed.started.len() == 1);
     let started = world.node_ids().remove(0);
-    assert_eq!((world.server(&started).unwrap().as_str(), region(&world, &started).as_str()), ("s-1", "us"));
+    assert_eq!(
+        (
+            world.server(&started).unwrap().as_str(),
+            region(&world, &started).as_str()
+        ),
+        ("s-1", "us")
+    );
     (world, started)
 }
 
@@ -143,13 +190,27 @@ fn start_world_with_started_node() -> (World, String) {
 fn a_started_node_is_replaced_if_users_put_its_server_in_another_region() {
     let (mut world, first) = start_world_with_started_node();
     set_server_region(&mut world, 0, "uk");
-    assert_eq!(region(&world, &first), "uk", "the requests of the node leave from there");
-    world.until("the node is replaced", |world| outcomes(world) == [PlanOutcome::Done; 3]);
+    assert_eq!(
+        region(&world, &first),
+        "uk",
+        "the requests of the node leave from there"
+    );
+    world.until("the node is replaced", |world| {
+        outcomes(world) == [PlanOutcome::Done; 3]
+    });
     let plans = world.body.managed.attempts.iter().map(|attempt| &attempt.intent);
-    let plans: Vec<(&str, &str)> = plans.map(|intent| (intent.plan.name(), intent.region.as_str())).collect();
+    let plans: Vec<(&str, &str)> = plans
+        .map(|intent| (intent.plan.name(), intent.region.as_str()))
+        .collect();
     assert_eq!(plans, [("start", "us"), ("stop", "uk"), ("start", "us")]);
     let second = world.node_ids().remove(0);
-    assert_eq!((world.server(&second).unwrap().as_str(), region(&world, &second).as_str()), ("s-2", "us"));
+    assert_eq!(
+        (
+            world.server(&second).unwrap().as_str(),
+            region(&world, &second).as_str()
+        ),
+        ("s-2", "us")
+    );
 }
 
 #[test]
@@ -163,5 +224,8 @@ fn a_started_node_stays_if_users_rename_its_region() {
     world.write(CatalogChange::Apply { desired }).unwrap();
     assert_eq!(region(&world, &started), "us-east");
     world.run(Duration::from_secs(120));
-    assert_eq!((outcomes(&world), world.node_ids()), (vec![PlanOutcome::Done], vec![started]));
+    assert_eq!(
+        (outcomes(&world), world.node_ids()),
+        (vec![PlanOutcome::Done], vec![started])
+    );
 }

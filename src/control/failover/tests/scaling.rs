@@ -54,13 +54,22 @@ fn scaling_follows_the_connections_per_node() {
     world.run(Duration::from_secs(299));
     assert_eq!(world.node_ids().len(), 3);
     world.until("a node drains", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Drain)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Drain)
     });
     let intent = world.body.managed.intents.values().next().unwrap();
     assert_eq!(intent.node.as_str(), last, "the node that was started last stops first");
     world.run(Duration::from_secs(30));
     assert!(
-        !world.hand.starts.keys().any(|(_, action)| *action == DriverAction::Stop),
+        !world
+            .hand
+            .starts
+            .keys()
+            .any(|(_, action)| *action == DriverAction::Stop),
         "a node with connections was stopped"
     );
     set_connections(&mut world, 0);
@@ -69,7 +78,11 @@ fn scaling_follows_the_connections_per_node() {
     world.run(Duration::from_secs(1_000));
     assert_eq!(world.node_ids(), ["us-1"], "a configured node was stopped");
     for (action, count) in [(DriverAction::Start, 2), (DriverAction::Stop, 2)] {
-        assert_eq!(world.hand.starts.keys().filter(|(_, of)| *of == action).count(), count, "{action}");
+        assert_eq!(
+            world.hand.starts.keys().filter(|(_, of)| *of == action).count(),
+            count,
+            "{action}"
+        );
     }
 }
 
@@ -82,10 +95,19 @@ fn scaling_in_does_not_cause_scaling_out() {
     world.until("a second node runs", |world| world.node_ids().len() == 2);
     set_connections(&mut world, 35);
     world.run(Duration::from_secs(600));
-    assert_eq!(world.node_ids().len(), 2, "the remaining node would have 70 connections");
+    assert_eq!(
+        world.node_ids().len(),
+        2,
+        "the remaining node would have 70 connections"
+    );
     set_connections(&mut world, 22);
     world.until("a node drains", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Drain)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Drain)
     });
 }
 
@@ -106,7 +128,12 @@ fn scaling_by_memory_does_not_oscillate() {
     assert_eq!(world.node_ids().len(), 2, "the remaining node would use 430 MB");
     set_total(&mut world, 350.0);
     world.until("a node drains", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Drain)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Drain)
     });
 }
 
@@ -121,10 +148,19 @@ fn scaling_in_does_not_raise_an_alert_that_scales_out() {
     world.until("a second node runs", |world| world.node_ids().len() == 2);
     set_connections(&mut world, 20);
     world.run(Duration::from_secs(600));
-    assert_eq!(world.node_ids().len(), 2, "the remaining node would have 40 connections, and the alert starts at 30");
+    assert_eq!(
+        world.node_ids().len(),
+        2,
+        "the remaining node would have 40 connections, and the alert starts at 30"
+    );
     set_connections(&mut world, 13);
     world.until("a node drains", |world| {
-        world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Drain)
+        world
+            .body
+            .managed
+            .intents
+            .values()
+            .any(|intent| intent.step == PlanStep::Drain)
     });
 }
 
@@ -167,15 +203,29 @@ fn a_failed_start_is_rolled_back_and_doubles_the_cooldown() {
         set_connections(&mut world, 60);
         world.look();
     }
-    let outcomes: Vec<PlanOutcome> = world.body.managed.attempts.iter().map(|attempt| attempt.outcome).collect();
+    let outcomes: Vec<PlanOutcome> = world
+        .body
+        .managed
+        .attempts
+        .iter()
+        .map(|attempt| attempt.outcome)
+        .collect();
     assert_eq!(outcomes, [PlanOutcome::RolledBack]);
     assert_eq!(world.node_ids().len(), 1);
     world.run(Duration::from_secs(105));
-    assert_eq!(world.body.managed.attempts.len(), 1, "the first failure doubles the cooldown of one minute");
+    assert_eq!(
+        world.body.managed.attempts.len(),
+        1,
+        "the first failure doubles the cooldown of one minute"
+    );
     world.run(Duration::from_secs(10));
     assert_eq!(world.body.managed.attempts.len(), 2);
     world.run(Duration::from_secs(230));
-    assert_eq!(world.body.managed.attempts.len(), 2, "the second failure doubles the cooldown again");
+    assert_eq!(
+        world.body.managed.attempts.len(),
+        2,
+        "the second failure doubles the cooldown again"
+    );
     world.run(Duration::from_secs(20));
     assert_eq!(world.body.managed.attempts.len(), 3);
 }
@@ -189,12 +239,28 @@ fn scaling_in_waits_until_a_failed_node_is_moved() {
     }
     assert_eq!(world.node_ids().len(), 2);
     set_connections(&mut world, 0);
-    world.dead.extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
+    world
+        .dead
+        .extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
     world.run(Duration::from_secs(900));
-    assert!(!world.hand.starts.keys().any(|(_, action)| *action == DriverAction::Stop));
+    assert!(
+        !world
+            .hand
+            .starts
+            .keys()
+            .any(|(_, action)| *action == DriverAction::Stop)
+    );
     world.dead.remove("192.0.2.2:80");
-    world.until("a node is moved and another one stopped", |world| world.node_ids().len() == 1);
-    let plans: Vec<&str> = world.body.managed.attempts.iter().map(|attempt| attempt.intent.plan.name()).collect();
+    world.until("a node is moved and another one stopped", |world| {
+        world.node_ids().len() == 1
+    });
+    let plans: Vec<&str> = world
+        .body
+        .managed
+        .attempts
+        .iter()
+        .map(|attempt| attempt.intent.plan.name())
+        .collect();
     assert_eq!(plans, ["start", "move", "stop"]);
 }
 
@@ -217,7 +283,11 @@ fn target_tracking_scales_out_and_ignores_small_deviations() {
 fn an_operator_can_scale_within_the_limits() {
     let mut world = start_world(&json!({ "driver": "vpn", "max_nodes": 2, "enabled": false }));
     let scale = |world: &mut World, up| {
-        world.operate(OperationAction::Scale { pool: "exits".parse().unwrap(), region: "us".parse().unwrap(), up })
+        world.operate(OperationAction::Scale {
+            pool: "exits".parse().unwrap(),
+            region: "us".parse().unwrap(),
+            up,
+        })
     };
     let constraint = |response| match response {
         OperationResponse::Refused(OperationError::Against { constraint, .. }) => constraint,
@@ -225,7 +295,9 @@ fn an_operator_can_scale_within_the_limits() {
     };
     assert_eq!(constraint(scale(&mut world, false)), "started");
     assert!(matches!(scale(&mut world, true), OperationResponse::Planned { .. }));
-    world.until("the new node runs", |world| world.node_ids().len() == 2 && world.body.managed.intents.is_empty());
+    world.until("the new node runs", |world| {
+        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+    });
     assert_eq!(constraint(scale(&mut world, true)), "max_nodes");
     assert!(matches!(scale(&mut world, false), OperationResponse::Planned { .. }));
     world.until("the new node is stopped", |world| world.node_ids().len() == 1);
@@ -236,7 +308,9 @@ fn a_started_node_uses_tls_like_the_others() {
     let mut catalog = catalog(&json!({ "driver": "vpn", "min_nodes": 2 }));
     catalog["pool"][0]["node"][0]["address"] = json!("https://192.0.2.1:443");
     let mut world = World::new(&catalog);
-    world.until("a second node runs", |world| world.node_ids().len() == 2 && world.body.managed.intents.is_empty());
+    world.until("a second node runs", |world| {
+        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+    });
     let address = world.address(&world.node_ids()[1]);
     assert!(address.starts_with("https://198.51.100."), "{address}");
 }
@@ -245,7 +319,10 @@ fn a_started_node_uses_tls_like_the_others() {
 fn a_pool_starts_no_node_in_a_region_of_another_pool() {
     let mut catalog = catalog(&json!({ "driver": "vpn" }));
     let swedish = json!({ "id": "se-1", "address": "192.0.2.8:80", "region": "se", "server": "s-8" });
-    catalog["pool"].as_array_mut().unwrap().push(json!({ "name": "nordics", "node": [swedish] }));
+    catalog["pool"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({ "name": "nordics", "node": [swedish] }));
     for (id, address) in [("s-8", "192.0.2.8:80"), ("s-9", "192.0.2.9:80")] {
         let server = json!({ "id": id, "region": "se", "address": address });
         catalog["server"].as_array_mut().unwrap().push(server);
@@ -263,8 +340,14 @@ fn a_pool_starts_no_node_in_a_region_of_another_pool() {
         };
         assert_eq!(constraint, expected, "{pool} in {region}");
     }
-    let OperationResponse::Planned { to, .. } = world.operate(up("exits", "us")) else { panic!() };
-    assert_eq!(to.unwrap().as_str(), "s-2", "a node starts only on a server of its own region");
+    let OperationResponse::Planned { to, .. } = world.operate(up("exits", "us")) else {
+        panic!()
+    };
+    assert_eq!(
+        to.unwrap().as_str(),
+        "s-2",
+        "a node starts only on a server of its own region"
+    );
 }
 
 /// A world with one configured node and one started node.
@@ -280,7 +363,12 @@ fn start_scaled_world(scaling: &Value) -> World {
 }
 
 fn count_stops(world: &World) -> usize {
-    world.hand.starts.keys().filter(|(_, action)| *action == DriverAction::Stop).count()
+    world
+        .hand
+        .starts
+        .keys()
+        .filter(|(_, action)| *action == DriverAction::Stop)
+        .count()
 }
 
 #[test]
@@ -298,7 +386,12 @@ fn a_shifted_region_is_not_scaled_in() {
     set_connections(&mut world, 0);
     world.run(Duration::from_secs(1_800));
     assert_eq!(count_stops(&world), 0);
-    world.write(CatalogChange::Shift(ShiftChange::End { region: "us".parse().unwrap(), begun: None })).unwrap();
+    world
+        .write(CatalogChange::Shift(ShiftChange::End {
+            region: "us".parse().unwrap(),
+            begun: None,
+        }))
+        .unwrap();
     world.run(Duration::from_secs(290));
     assert_eq!(count_stops(&world), 0, "the load must be low for 300 s");
     world.until("the started node is stopped", |world| world.node_ids().len() == 1);
@@ -313,14 +406,32 @@ fn only_the_peer_that_runs_a_node_stops_it() {
     assert!(world.body.managed.intents.is_empty() && world.node_ids().len() == 2);
     assert_eq!(world.refusals().last().unwrap().0, "owner");
     let id = world.node_ids()[1].parse().unwrap();
-    let move_action = OperationAction::Move { node: id, to: None, mode: None, ignores_limits: true };
+    let move_action = OperationAction::Move {
+        node: id,
+        to: None,
+        mode: None,
+        ignores_limits: true,
+    };
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = world.operate(move_action) else {
         panic!()
     };
     assert_eq!(constraint, "owner", "a move by another peer would run the node twice");
     world.hand.is_silent = false;
     world.until("the node is stopped", |world| world.node_ids().len() == 1);
-    assert_eq!(world.body.managed.attempts.last().unwrap().intent.executor.as_ref().unwrap().as_str(), "ams-1");
+    assert_eq!(
+        world
+            .body
+            .managed
+            .attempts
+            .last()
+            .unwrap()
+            .intent
+            .executor
+            .as_ref()
+            .unwrap()
+            .as_str(),
+        "ams-1"
+    );
 }
 
 #[test]
@@ -338,7 +449,10 @@ fn started_nodes_stop_when_their_pool_or_its_scaling_is_removed() {
         assert_eq!(world.body.managed.started.len(), 1);
         world.until("the node is stopped", |world| world.body.managed.started.is_empty());
         let attempt = world.body.managed.attempts.last().unwrap();
-        assert_eq!((attempt.intent.trigger.as_str(), attempt.outcome), ("orphaned", PlanOutcome::Done));
+        assert_eq!(
+            (attempt.intent.trigger.as_str(), attempt.outcome),
+            ("orphaned", PlanOutcome::Done)
+        );
         assert_eq!(count_stops(&world), 1);
         assert_eq!(world.node_ids().len(), usize::from(!is_gone));
     }
@@ -363,8 +477,15 @@ fn a_moved_node_of_a_removed_pool_is_stopped_where_it_runs() {
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.until("the node is stopped", |world| world.body.managed.started.is_empty());
     let intent = &world.body.managed.attempts.last().unwrap().intent;
-    assert_eq!(intent.executor.as_ref().unwrap().as_str(), "fra-1", "the first peer does not run the node any more");
-    assert_eq!((intent.from_address.as_ref(), intent.from.as_ref().unwrap().as_str()), (Some(&address), "s-1"));
+    assert_eq!(
+        intent.executor.as_ref().unwrap().as_str(),
+        "fra-1",
+        "the first peer does not run the node any more"
+    );
+    assert_eq!(
+        (intent.from_address.as_ref(), intent.from.as_ref().unwrap().as_str()),
+        (Some(&address), "s-1")
+    );
 }
 
 #[test]
@@ -390,7 +511,11 @@ fn an_operator_can_stop_a_node_whose_region_is_no_longer_scaled() {
     desired["pool"][0].as_object_mut().unwrap().remove("node");
     world.write(CatalogChange::Apply { desired }).unwrap();
     assert_eq!(world.node_ids().len(), 1);
-    let stop = OperationAction::Scale { pool: "exits".parse().unwrap(), region: "us".parse().unwrap(), up: false };
+    let stop = OperationAction::Scale {
+        pool: "exits".parse().unwrap(),
+        region: "us".parse().unwrap(),
+        up: false,
+    };
     assert!(matches!(world.operate(stop), OperationResponse::Planned { .. }));
     world.until("the node is stopped", |world| world.body.managed.started.is_empty());
 }
@@ -404,7 +529,10 @@ fn the_driver_that_started_a_node_stops_it_after_the_pool_got_another_one() {
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.until("the node is stopped", |world| world.node_ids().len() == 1);
     let intent = &world.body.managed.attempts.last().unwrap().intent;
-    assert_eq!((intent.driver.as_ref().unwrap().as_str(), count_stops(&world)), ("vpn", 1));
+    assert_eq!(
+        (intent.driver.as_ref().unwrap().as_str(), count_stops(&world)),
+        ("vpn", 1)
+    );
 }
 
 #[test]
@@ -421,7 +549,10 @@ fn a_failed_stop_leaves_the_region_to_other_plans_for_an_hour() {
         world.until("the stop has failed", |world| ended_plans(world) == ["start", "stop"]);
         assert_eq!(world.body.managed.attempts[1].outcome, PlanOutcome::Failed);
         world.run(Duration::from_secs(3_500));
-        assert!(world.body.managed.intents.is_empty() && ended_plans(&world).len() == 2, "orphaned: {is_orphaned}");
+        assert!(
+            world.body.managed.intents.is_empty() && ended_plans(&world).len() == 2,
+            "orphaned: {is_orphaned}"
+        );
         world.hand.failing.clear();
         world.until("the node is stopped", |world| world.body.managed.started.is_empty());
     }
@@ -441,7 +572,11 @@ fn an_abandoned_start_counts_toward_the_limit_and_failed_nodes_stop_first() {
         world.look();
     }
     let intents: Vec<PlanStep> = world.body.managed.intents.values().map(|intent| intent.step).collect();
-    assert_eq!(intents, [PlanStep::Abandoned], "a replacement was started although the abandoned node may run");
+    assert_eq!(
+        intents,
+        [PlanStep::Abandoned],
+        "a replacement was started although the abandoned node may run"
+    );
 
     let mut world = start_world(&json!({ "driver": "vpn" }));
     for _ in 0..2_000 {
@@ -491,19 +626,37 @@ fn nodes_start_only_on_reachable_and_allowed_servers() {
     let started = world.body.managed.started.values().next().unwrap();
     assert_eq!(started.server.as_ref().unwrap().as_str(), "s-3");
     let candidates = &world.body.managed.attempts[0].intent.candidates;
-    assert!(candidates.iter().any(|of| of.server.as_str() == "s-2" && of.found == "refused"), "{candidates:?}");
+    assert!(
+        candidates
+            .iter()
+            .any(|of| of.server.as_str() == "s-2" && of.found == "refused"),
+        "{candidates:?}"
+    );
 
     let mut world = start_world(&json!({ "driver": "vpn" }));
     for server in ["s-1", "s-2"] {
         let server = server.parse().unwrap();
-        world.write(CatalogChange::Blacklist { server, duration_ms: None, reason: String::new() }).unwrap();
+        world
+            .write(CatalogChange::Blacklist {
+                server,
+                duration_ms: None,
+                reason: String::new(),
+            })
+            .unwrap();
     }
     for _ in 0..40 {
         set_connections(&mut world, 60);
         world.look();
     }
     assert_eq!(world.node_ids().len(), 1);
-    assert_eq!(world.refusals().iter().map(|(constraint, _)| constraint.as_str()).collect::<Vec<_>>(), ["candidates"]);
+    assert_eq!(
+        world
+            .refusals()
+            .iter()
+            .map(|(constraint, _)| constraint.as_str())
+            .collect::<Vec<_>>(),
+        ["candidates"]
+    );
 }
 
 /// A pool with two nodes at most. The started one is down for good, and the other one has too many connections.
@@ -511,7 +664,9 @@ fn start_world_with_dead_node() -> World {
     let mut catalog = catalog(&json!({ "driver": "vpn", "min_nodes": 2, "max_nodes": 2 }));
     catalog["pool"][0].as_object_mut().unwrap().remove("failover");
     let mut world = World::new(&catalog);
-    world.until("a second node runs", |world| world.node_ids().len() == 2 && world.body.managed.intents.is_empty());
+    world.until("a second node runs", |world| {
+        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+    });
     let address = world.address(&world.node_ids()[1]);
     world.dead.extend([address, "192.0.2.2:80".to_owned()]);
     world.connections.insert("us-1".to_owned(), 70);
@@ -519,7 +674,13 @@ fn start_world_with_dead_node() -> World {
 }
 
 fn ended_plans(world: &World) -> Vec<&str> {
-    world.body.managed.attempts.iter().map(|attempt| attempt.intent.plan.name()).collect()
+    world
+        .body
+        .managed
+        .attempts
+        .iter()
+        .map(|attempt| attempt.intent.plan.name())
+        .collect()
 }
 
 #[test]
@@ -528,10 +689,16 @@ fn a_node_that_is_down_for_good_makes_room_for_another_one() {
     let dead = world.node_ids()[1].clone();
     world.run(Duration::from_secs(59));
     assert_eq!(ended_plans(&world), ["start"], "the node may restart");
-    world.until("another node runs", |world| ended_plans(world) == ["start", "stop", "start"]);
+    world.until("another node runs", |world| {
+        ended_plans(world) == ["start", "stop", "start"]
+    });
     assert!(!world.node_ids().contains(&dead));
     let started = world.body.managed.started.values().next().unwrap();
-    assert_eq!(started.server.as_ref().unwrap().as_str(), "s-1", "the other server is dead");
+    assert_eq!(
+        started.server.as_ref().unwrap().as_str(),
+        "s-1",
+        "the other server is dead"
+    );
     set_connections(&mut world, 70);
     world.run(Duration::from_secs(3_600));
     assert_eq!(ended_plans(&world).len(), 3, "a node that works was replaced");
@@ -540,11 +707,39 @@ fn a_node_that_is_down_for_good_makes_room_for_another_one() {
 #[test]
 fn a_node_that_is_down_is_not_replaced_on_the_same_server() {
     let mut world = start_world_with_dead_node();
-    assert_eq!(world.body.managed.started.values().next().unwrap().server.as_ref().unwrap().as_str(), "s-2");
+    assert_eq!(
+        world
+            .body
+            .managed
+            .started
+            .values()
+            .next()
+            .unwrap()
+            .server
+            .as_ref()
+            .unwrap()
+            .as_str(),
+        "s-2"
+    );
     // The server accepts connections again, so its probe succeeds.
     world.dead.remove("192.0.2.2:80");
-    world.until("another node runs", |world| ended_plans(world) == ["start", "stop", "start"]);
-    assert_eq!(world.body.managed.started.values().next().unwrap().server.as_ref().unwrap().as_str(), "s-1");
+    world.until("another node runs", |world| {
+        ended_plans(world) == ["start", "stop", "start"]
+    });
+    assert_eq!(
+        world
+            .body
+            .managed
+            .started
+            .values()
+            .next()
+            .unwrap()
+            .server
+            .as_ref()
+            .unwrap()
+            .as_str(),
+        "s-1"
+    );
 }
 
 /// The write fails at once. If the leader tried again as soon as it knows that, it would do nothing else.
@@ -555,7 +750,9 @@ fn a_stop_that_makes_room_is_not_repeated_at_once_if_it_cannot_be_written() {
     world.run(Duration::from_secs(90));
     assert_eq!(ended_plans(&world), ["start"]);
     world.is_deposed = false;
-    world.until("another node runs", |world| ended_plans(world) == ["start", "stop", "start"]);
+    world.until("another node runs", |world| {
+        ended_plans(world) == ["start", "stop", "start"]
+    });
 }
 
 /// Scaling has started the only node of the region, which has no servers, so failover cannot move the node. While the
@@ -571,7 +768,11 @@ fn a_started_node_whose_container_has_ended_does_not_count_toward_min_nodes() {
         let first = world.address(&world.node_ids()[1]);
         world.dead.insert(first.clone());
         world.run(Duration::from_secs(600));
-        assert_eq!(ended_plans(&world), ["start"], "the node still runs, and may only be unreachable");
+        assert_eq!(
+            ended_plans(&world),
+            ["start"],
+            "the node still runs, and may only be unreachable"
+        );
         world.dead.clear();
         world.run(Duration::from_secs(1));
         assert_eq!(world.body.managed.shifts.len(), 1);
@@ -580,7 +781,10 @@ fn a_started_node_whose_container_has_ended_does_not_count_toward_min_nodes() {
         assert_eq!(ended_plans(&world), ["start"], "the node may restart");
         world.run(Duration::from_secs(30));
         let started = &world.body.managed.started;
-        assert!(started.values().any(|node| node.address != first), "the region has no working node: {started:?}");
+        assert!(
+            started.values().any(|node| node.address != first),
+            "the region has no working node: {started:?}"
+        );
         set_connections(&mut world, 0);
         world.run(Duration::from_secs(3_600));
         assert_eq!(ended_plans(&world), expected);
@@ -595,8 +799,12 @@ fn a_node_whose_container_has_ended_is_replaced_on_the_only_server_of_its_region
     let server = json!({ "id": "s-1", "region": "us", "address": "192.0.2.1:80" });
     let mut world = World::new(&json!({ "pool": [pool], "server": [server] }));
     world.until("a node runs", |world| ended_plans(world) == ["start"]);
-    world.ended.extend(world.body.managed.started.values().map(|node| node.address.clone()));
-    world.until("another node runs", |world| ended_plans(world) == ["start", "stop", "start"]);
+    world
+        .ended
+        .extend(world.body.managed.started.values().map(|node| node.address.clone()));
+    world.until("another node runs", |world| {
+        ended_plans(world) == ["start", "stop", "start"]
+    });
     let started = world.body.managed.started.values().next().unwrap();
     assert!(!world.ended.contains(&started.address), "{started:?}");
 }
@@ -612,9 +820,16 @@ fn a_node_whose_container_has_ended_is_replaced_while_all_other_servers_are_dead
     let mut world = World::new(&json!({ "pool": [pool], "server": servers }));
     world.until("a node runs", |world| ended_plans(world) == ["start"]);
     world.dead.insert("192.0.2.2:80".to_owned());
-    world.ended.extend(world.body.managed.started.values().map(|node| node.address.clone()));
+    world
+        .ended
+        .extend(world.body.managed.started.values().map(|node| node.address.clone()));
     world.until("another node runs", |world| ended_plans(world) == ["start"; 2]);
-    let mut running = world.body.managed.started.values().filter(|node| !world.ended.contains(&node.address));
+    let mut running = world
+        .body
+        .managed
+        .started
+        .values()
+        .filter(|node| !world.ended.contains(&node.address));
     assert_eq!(running.next().unwrap().server.as_ref().unwrap().as_str(), "s-1");
 }
 
@@ -624,13 +839,21 @@ fn nodes_whose_containers_have_ended_are_stopped_after_they_were_replaced() {
     let scaling = json!({ "driver": "vpn", "regions": ["us"], "min_nodes": 2, "max_nodes": 4 });
     let mut world = World::new(&json!({ "pool": [{ "name": "exits", "scaling": scaling }] }));
     world.until("two nodes run", |world| ended_plans(world) == ["start"; 2]);
-    world.ended.extend(world.body.managed.started.values().map(|node| node.address.clone()));
+    world
+        .ended
+        .extend(world.body.managed.started.values().map(|node| node.address.clone()));
     world.until("both nodes are replaced", |world| ended_plans(world) == ["start"; 4]);
-    assert!(world.body.managed.started_loads.is_empty(), "the load was not the reason for a start");
+    assert!(
+        world.body.managed.started_loads.is_empty(),
+        "the load was not the reason for a start"
+    );
     world.run(Duration::from_secs(3_600));
     assert_eq!(ended_plans(&world)[4..], ["stop"; 2]);
     let started = &world.body.managed.started;
-    assert!(started.values().all(|node| !world.ended.contains(&node.address)), "{started:?}");
+    assert!(
+        started.values().all(|node| !world.ended.contains(&node.address)),
+        "{started:?}"
+    );
 }
 
 #[test]
@@ -640,16 +863,30 @@ fn a_dead_node_that_cannot_be_stopped_does_not_block_its_region() {
     world.until("the stop has failed", |world| ended_plans(world) == ["start", "stop"]);
     assert_eq!(world.body.managed.attempts[1].outcome, PlanOutcome::Failed);
     world.run(Duration::from_secs(3_500));
-    assert!(world.body.managed.intents.is_empty() && ended_plans(&world).len() == 2, "the stop is repeated too soon");
+    assert!(
+        world.body.managed.intents.is_empty() && ended_plans(&world).len() == 2,
+        "the stop is repeated too soon"
+    );
     world.hand.failing.clear();
-    world.until("another node runs", |world| ended_plans(world) == ["start", "stop", "stop", "start"]);
+    world.until("another node runs", |world| {
+        ended_plans(world) == ["start", "stop", "stop", "start"]
+    });
 }
 
 /// Requests a move as the remedy of an alert, until the request is no longer rejected because the region is busy.
 fn run_failover_remedy(world: &mut World, id: &str) -> OperationResponse {
-    let what = OperationAction::Move { node: node(id), to: None, mode: None, ignores_limits: false };
+    let what = OperationAction::Move {
+        node: node(id),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
     let evidence = Some(format!("alert speed:exits:us: node {id} is slow"));
-    let operation = ManualOperation { what, by: "alert speed:exits:us".to_owned(), evidence };
+    let operation = ManualOperation {
+        what,
+        by: "alert speed:exits:us".to_owned(),
+        evidence,
+    };
     for _ in 0..30 {
         world.ask_operation(operation.clone());
         let response = world.replies.pop().expect("a response");
@@ -680,24 +917,40 @@ fn a_slow_only_node_stays_until_another_one_has_started() {
     };
     let plans = |world: &World| {
         let attempts = world.body.managed.attempts.iter();
-        attempts.map(|attempt| (attempt.intent.plan.name(), attempt.outcome)).collect::<Vec<_>>()
+        attempts
+            .map(|attempt| (attempt.intent.plan.name(), attempt.outcome))
+            .collect::<Vec<_>>()
     };
     let (start, stop, done) = ("start", "stop", PlanOutcome::Done);
 
     let mut world = only_started(3);
     let slow = world.node_ids()[0].clone();
     world.hand.slow = 20;
-    assert!(matches!(run_failover_remedy(&mut world, &slow), OperationResponse::Planned { .. }));
+    assert!(matches!(
+        run_failover_remedy(&mut world, &slow),
+        OperationResponse::Planned { .. }
+    ));
     world.run(Duration::from_secs(30));
     assert_eq!(plans(&world), [(start, done), (start, done), (stop, done)]);
-    assert!(world.node_ids().len() == 1 && world.node_ids()[0] != slow, "{:?}", world.node_ids());
+    assert!(
+        world.node_ids().len() == 1 && world.node_ids()[0] != slow,
+        "{:?}",
+        world.node_ids()
+    );
 
     let mut world = only_started(3);
     let slow = world.node_ids()[0].clone();
     world.hand.failing.insert(DriverAction::Start);
     let refused = run_failover_remedy(&mut world, &slow);
-    assert!(matches!(refused, OperationResponse::Refused(OperationError::Against { .. })), "{refused:?}");
-    assert_eq!((plans(&world).len(), world.node_ids()), (2, vec![slow]), "a failed start is not repeated");
+    assert!(
+        matches!(refused, OperationResponse::Refused(OperationError::Against { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(
+        (plans(&world).len(), world.node_ids()),
+        (2, vec![slow]),
+        "a failed start is not repeated"
+    );
 
     for mut world in [only_started(1), World::new(&without_scaling())] {
         let (slow, before) = (world.node_ids()[0].clone(), plans(&world).len());
@@ -709,7 +962,10 @@ fn a_slow_only_node_stays_until_another_one_has_started() {
         assert_eq!((constraint.as_str(), plans(&world).len()), ("only_node", before));
         // A node that is down interrupts nobody.
         world.dead.insert(world.address(&slow));
-        assert!(matches!(run_failover_remedy(&mut world, &slow), OperationResponse::Planned { .. }));
+        assert!(matches!(
+            run_failover_remedy(&mut world, &slow),
+            OperationResponse::Planned { .. }
+        ));
     }
 }
 
@@ -720,7 +976,10 @@ fn an_overloaded_only_node_moves() {
     let alert = json!({ "condition": "cpu", "level": "warning", "of": [&busy], "summary": "95 %" });
     let alerts = json!({ "cpu:exits:us": { "begun": 1, "at_ms": 1, "alert": alert } });
     world.body.managed.alerts = serde_json::from_value(alerts).unwrap();
-    assert!(matches!(run_failover_remedy(&mut world, &busy), OperationResponse::Planned { .. }));
+    assert!(matches!(
+        run_failover_remedy(&mut world, &busy),
+        OperationResponse::Planned { .. }
+    ));
 }
 
 fn without_scaling() -> Value {

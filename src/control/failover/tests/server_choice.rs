@@ -16,8 +16,17 @@ fn a_node_does_not_return_to_a_server_that_it_left_as_a_remedy() {
         let mut world = start_world(&json!({ "cooldown": "0s" }));
         let servers: Vec<String> = (1..=2)
             .map(|number| {
-                let what = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
-                world.ask_operation(ManualOperation { what, by: String::new(), evidence: evidence.map(str::to_owned) });
+                let what = OperationAction::Move {
+                    node: node("us-1"),
+                    to: None,
+                    mode: None,
+                    ignores_limits: false,
+                };
+                world.ask_operation(ManualOperation {
+                    what,
+                    by: String::new(),
+                    evidence: evidence.map(str::to_owned),
+                });
                 world.until("the node is moved", |world| outcomes(world).len() == number);
                 world.server("us-1").unwrap().to_string()
             })
@@ -25,29 +34,59 @@ fn a_node_does_not_return_to_a_server_that_it_left_as_a_remedy() {
         (servers, world.body.managed.attempts[0].intent.trigger.clone())
     };
     let (servers, trigger) = move_twice(Some("alert cpu:exits:us: us-1 uses 95 % of its CPU"));
-    assert_eq!((servers, trigger.as_str()), (["s-3", "s-4"].map(str::to_owned).into(), "remedy"));
+    assert_eq!(
+        (servers, trigger.as_str()),
+        (["s-3", "s-4"].map(str::to_owned).into(), "remedy")
+    );
     let (servers, trigger) = move_twice(None);
-    assert_eq!((servers, trigger.as_str()), (["s-3", "s-1"].map(str::to_owned).into(), "forced"));
+    assert_eq!(
+        (servers, trigger.as_str()),
+        (["s-3", "s-1"].map(str::to_owned).into(), "forced")
+    );
 }
 
 #[test]
 fn a_server_whose_probe_was_not_finished_is_not_reported_as_silent() {
     let mut world = start_world(&json!({}));
     world.slow.insert("192.0.2.4:80".to_owned());
-    let move_action = || OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true };
-    let OperationResponse::Planned { to, candidates, .. } = world.operate(move_action()) else { panic!() };
+    let move_action = || OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: true,
+    };
+    let OperationResponse::Planned { to, candidates, .. } = world.operate(move_action()) else {
+        panic!()
+    };
     assert_eq!(to.unwrap().as_str(), "s-3");
-    let found = |server: &str| candidates.iter().find(|of| of.server.as_str() == server).unwrap().found.clone();
-    assert_eq!(found("s-4"), "its probe was not finished, because a better server had responded");
+    let found = |server: &str| {
+        candidates
+            .iter()
+            .find(|of| of.server.as_str() == server)
+            .unwrap()
+            .found
+            .clone()
+    };
+    assert_eq!(
+        found("s-4"),
+        "its probe was not finished, because a better server had responded"
+    );
 
     // A server that refused the connection is reported as such.
     world.dead.extend(["192.0.2.1:80", "192.0.2.4:80"].map(str::to_owned));
     world.slow.clear();
     world.until("the first move ends", |world| outcomes(world).len() == 1);
     let response = world.operate(move_action());
-    let OperationResponse::Refused(OperationError::Against { reason, candidates, .. }) = response else { panic!() };
+    let OperationResponse::Refused(OperationError::Against { reason, candidates, .. }) = response else {
+        panic!()
+    };
     assert_eq!(reason, "no server responded");
-    assert!(candidates.iter().any(|of| of.server.as_str() == "s-4" && of.found == "refused"), "{candidates:?}");
+    assert!(
+        candidates
+            .iter()
+            .any(|of| of.server.as_str() == "s-4" && of.found == "refused"),
+        "{candidates:?}"
+    );
 }
 
 #[test]
@@ -58,7 +97,11 @@ fn a_server_that_leaves_the_region_during_its_probe_is_not_chosen() {
     world.change_during_probe = Some(CatalogChange::Apply { desired });
     world.dead.insert("192.0.2.1:80".to_owned());
     world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::Done]);
-    assert_eq!(world.server("us-1").unwrap().as_str(), "s-4", "server s-3 is in another region now");
+    assert_eq!(
+        world.server("us-1").unwrap().as_str(),
+        "s-4",
+        "server s-3 is in another region now"
+    );
 }
 
 #[test]
@@ -76,19 +119,33 @@ fn a_node_that_users_put_in_another_region_leaves_the_first_one() {
 
     let mut world = start_world(&json!({ "mode": "graceful", "driver": "vpn" }));
     world.connections.insert("us-1".to_owned(), 1);
-    let move_action = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
+    let move_action = OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: false,
+    };
     assert!(matches!(world.operate(move_action), OperationResponse::Planned { .. }));
     let change = to_uk(&world);
     world.write(change).unwrap();
-    world.until("the plan is canceled", |world| outcomes(world) == [PlanOutcome::Cancelled]);
-    assert!(world.hand.starts.is_empty(), "the node moved within the region that it has left");
+    world.until("the plan is canceled", |world| {
+        outcomes(world) == [PlanOutcome::Cancelled]
+    });
+    assert!(
+        world.hand.starts.is_empty(),
+        "the node moved within the region that it has left"
+    );
 }
 
 #[test]
 fn servers_that_failed_are_chosen_last() {
     let mut world = start_world(&json!({ "cooldown": "0s" }));
     // The servers accept connections, so their probes succeed, but they never respond.
-    for (failing, next) in [("192.0.2.1:80", "s-3"), ("192.0.2.3:80", "s-4"), ("192.0.2.4:80", "s-1")] {
+    for (failing, next) in [
+        ("192.0.2.1:80", "s-3"),
+        ("192.0.2.3:80", "s-4"),
+        ("192.0.2.4:80", "s-1"),
+    ] {
         if next == "s-1" {
             // All other servers have failed, so the first one is used again.
             world.deaf.remove("192.0.2.1:80");
@@ -144,18 +201,31 @@ fn a_blacklisted_server_is_not_chosen_until_the_entry_expires() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.run(Duration::from_secs(90));
     assert_eq!(world.address("us-1"), "192.0.2.1:80");
-    let EventKind::PlanRefused { constraint, candidates, .. } = &world.happened[0] else { panic!() };
-    assert_eq!(constraint, "candidates");
-    assert!(
-        candidates.iter().any(|candidate| candidate.server.as_str() == "s-3" && candidate.found == "blacklisted: slow"),
-        "{candidates:?}"
-    );
-    let OperationResponse::Refused(OperationError::Against { reason, .. }) =
-        world.operate(OperationAction::Move { node: node("us-1"), to: Some(s3()), mode: None, ignores_limits: true })
+    let EventKind::PlanRefused {
+        constraint, candidates, ..
+    } = &world.happened[0]
     else {
         panic!()
     };
-    assert!(reason.contains("s-3"), "the refusal names the blacklisted server: {reason}");
+    assert_eq!(constraint, "candidates");
+    assert!(
+        candidates
+            .iter()
+            .any(|candidate| candidate.server.as_str() == "s-3" && candidate.found == "blacklisted: slow"),
+        "{candidates:?}"
+    );
+    let OperationResponse::Refused(OperationError::Against { reason, .. }) = world.operate(OperationAction::Move {
+        node: node("us-1"),
+        to: Some(s3()),
+        mode: None,
+        ignores_limits: true,
+    }) else {
+        panic!()
+    };
+    assert!(
+        reason.contains("s-3"),
+        "the refusal names the blacklisted server: {reason}"
+    );
     world.until("the node is moved", |world| outcomes(world).len() == 1);
     assert_eq!(world.server("us-1").unwrap().as_str(), "s-3");
 }
@@ -171,8 +241,13 @@ fn servers_with_failed_plans_or_probes_are_chosen_last_even_if_empty() {
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.dead.insert("192.0.2.1:80".to_owned());
     world.deaf.insert("192.0.2.3:80".to_owned());
-    world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::RolledBack, PlanOutcome::Done]);
-    assert_eq!(world.body.managed.attempts[1].intent.to.as_ref().unwrap().as_str(), "s-2");
+    world.until("the node is moved", |world| {
+        outcomes(world) == [PlanOutcome::RolledBack, PlanOutcome::Done]
+    });
+    assert_eq!(
+        world.body.managed.attempts[1].intent.to.as_ref().unwrap().as_str(),
+        "s-2"
+    );
 
     // Three dead, empty servers do not prevent the probe of the fourth.
     let mut world = start_world(&json!({}));
@@ -184,8 +259,14 @@ fn servers_with_failed_plans_or_probes_are_chosen_last_even_if_empty() {
     }
     desired["pool"][0]["node"][1]["server"] = json!("s-4");
     world.write(CatalogChange::Apply { desired }).unwrap();
-    world.dead.extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned(), "192.0.2.3:80".to_owned()]);
-    world.until("the node is moved", |world| world.server("us-1").is_some_and(|server| server.as_str() == "s-4"));
+    world.dead.extend([
+        "192.0.2.1:80".to_owned(),
+        "192.0.2.2:80".to_owned(),
+        "192.0.2.3:80".to_owned(),
+    ]);
+    world.until("the node is moved", |world| {
+        world.server("us-1").is_some_and(|server| server.as_str() == "s-4")
+    });
 }
 
 #[test]
@@ -199,10 +280,16 @@ fn a_working_server_is_found_behind_many_dead_ones() {
         world.dead.insert(address);
     }
     world.dead.remove("10.0.0.100:80");
-    world.dead.extend(["192.0.2.1:80", "192.0.2.3:80", "192.0.2.4:80"].map(str::to_owned));
+    world
+        .dead
+        .extend(["192.0.2.1:80", "192.0.2.3:80", "192.0.2.4:80"].map(str::to_owned));
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.run(Duration::from_secs(900));
-    assert_eq!(world.server("us-1").unwrap().as_str(), "more-100", "only the first servers are probed again and again");
+    assert_eq!(
+        world.server("us-1").unwrap().as_str(),
+        "more-100",
+        "only the first servers are probed again and again"
+    );
 }
 
 #[test]
@@ -216,11 +303,23 @@ fn a_plan_lists_a_bounded_number_of_candidates() {
     }
     world.write(CatalogChange::Apply { desired }).unwrap();
     for number in 1..=3 {
-        let move_action = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true };
+        let move_action = OperationAction::Move {
+            node: node("us-1"),
+            to: None,
+            mode: None,
+            ignores_limits: true,
+        };
         assert!(matches!(world.operate(move_action), OperationResponse::Planned { .. }));
         world.until("the node is moved", |world| outcomes(world).len() == number);
     }
-    assert!(world.body.managed.attempts.iter().all(|attempt| attempt.intent.candidates.len() <= 24));
+    assert!(
+        world
+            .body
+            .managed
+            .attempts
+            .iter()
+            .all(|attempt| attempt.intent.candidates.len() <= 24)
+    );
 }
 
 #[test]
@@ -229,9 +328,17 @@ fn a_node_that_brings_its_load_along_tries_each_server_once() {
     let mut world = start_world(&failover);
     world.cpu.insert("us-1".to_owned(), 95.0);
     world.run(Duration::from_secs(1_800));
-    let left: Vec<String> =
-        world.body.managed.attempts.iter().map(|attempt| attempt.intent.from.as_ref().unwrap().to_string()).collect();
-    assert_eq!((left.join(" ").as_str(), world.server("us-1").unwrap().as_str()), ("s-1 s-3 s-4", "s-2"));
+    let left: Vec<String> = world
+        .body
+        .managed
+        .attempts
+        .iter()
+        .map(|attempt| attempt.intent.from.as_ref().unwrap().to_string())
+        .collect();
+    assert_eq!(
+        (left.join(" ").as_str(), world.server("us-1").unwrap().as_str()),
+        ("s-1 s-3 s-4", "s-2")
+    );
     // The load was low for some time, so the server may be the cause of the new one.
     world.cpu.insert("us-1".to_owned(), 10.0);
     world.run(Duration::from_secs(1_200));

@@ -101,18 +101,29 @@ fn errors_during_recovery_shift_the_region_again() {
         world.run(Duration::from_secs(1));
     }
     let events = shift_events(&world);
-    assert_eq!(events.last().map(|(change, stays, _)| (*change, *stays)), Some(("turned", 0)), "{events:?}");
+    assert_eq!(
+        events.last().map(|(change, stays, _)| (*change, *stays)),
+        Some(("turned", 0)),
+        "{events:?}"
+    );
     let shift = &world.body.managed.shifts[&"us".parse::<RegionName>().unwrap()];
     assert_eq!(shift.taken_back, 1);
     assert!(shift.why.contains("20.0 %"), "{}", shift.why);
     // An error rate that is the same in every region has no effect.
     world.run(Duration::from_secs(300));
     for second in 0..100_u64 {
-        world.traffic.insert("us".to_owned(), (180 + second * 20, 36 + second * 4));
-        world.traffic.insert("eu".to_owned(), (1_800 + second * 200, second * 40));
+        world
+            .traffic
+            .insert("us".to_owned(), (180 + second * 20, 36 + second * 4));
+        world
+            .traffic
+            .insert("eu".to_owned(), (1_800 + second * 200, second * 40));
         world.run(Duration::from_secs(1));
     }
-    assert_eq!(world.body.managed.shifts[&"us".parse::<RegionName>().unwrap()].taken_back, 1);
+    assert_eq!(
+        world.body.managed.shifts[&"us".parse::<RegionName>().unwrap()].taken_back,
+        1
+    );
     world.until("the shift ends", |world| world.body.managed.shifts.is_empty());
 }
 
@@ -129,7 +140,13 @@ fn a_second_outage_and_a_leader_change_continue_the_same_shift() {
     set_lost(&mut world, false);
     world.elect();
     world.until("the shift ends", |world| world.body.managed.shifts.is_empty());
-    assert_eq!(shift_events(&world).iter().filter(|(change, ..)| *change == "begun").count(), 1);
+    assert_eq!(
+        shift_events(&world)
+            .iter()
+            .filter(|(change, ..)| *change == "begun")
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -148,7 +165,10 @@ fn an_operator_shift_ends_on_time_and_in_steps() {
     assert_eq!(shift_events(&world).len(), 1);
     world.run(Duration::from_secs(300));
     let events = shift_events(&world);
-    assert_eq!(events.iter().map(|(_, stays, _)| *stays).collect::<Vec<_>>(), [0, 10, 25, 50, 100, 100]);
+    assert_eq!(
+        events.iter().map(|(_, stays, _)| *stays).collect::<Vec<_>>(),
+        [0, 10, 25, 50, 100, 100]
+    );
     assert!(world.body.managed.shifts.is_empty());
 }
 
@@ -168,7 +188,12 @@ fn draining_all_nodes_of_a_region_does_not_end_its_shift() {
     let mut world = start_world();
     world.write(operator_shift("us")).unwrap();
     for node in ["us-1", "us-2"] {
-        world.write(CatalogChange::Drain { node: node.parse().unwrap(), timeout_ms: None }).unwrap();
+        world
+            .write(CatalogChange::Drain {
+                node: node.parse().unwrap(),
+                timeout_ms: None,
+            })
+            .unwrap();
     }
     world.run(Duration::from_secs(60));
     assert_eq!(shift_events(&world), [("begun", 0, 0)]);
@@ -177,7 +202,12 @@ fn draining_all_nodes_of_a_region_does_not_end_its_shift() {
     set_lost(&mut world, true);
     world.run(Duration::from_secs(20));
     for node in ["us-1", "us-2"] {
-        world.write(CatalogChange::Drain { node: node.parse().unwrap(), timeout_ms: None }).unwrap();
+        world
+            .write(CatalogChange::Drain {
+                node: node.parse().unwrap(),
+                timeout_ms: None,
+            })
+            .unwrap();
     }
     world.run(Duration::from_secs(60));
     assert_eq!(shift_events(&world), [("begun", 0, 15)]);
@@ -214,7 +244,9 @@ fn nodes_without_a_region_count_toward_the_region_of_the_leader() {
         }],
     }));
     world.own_region = "us".parse().unwrap();
-    world.dead.extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
+    world
+        .dead
+        .extend(["192.0.2.1:80".to_owned(), "192.0.2.2:80".to_owned()]);
     world.run(Duration::from_secs(30));
     let shifted: Vec<&str> = world.body.managed.shifts.keys().map(RegionName::as_str).collect();
     assert_eq!(shifted, ["us", "xx"]);
@@ -232,8 +264,16 @@ fn a_lost_region_does_not_replace_an_operator_shift() {
         duration_ms: None,
         why: String::new(),
     };
-    assert!(world.write(CatalogChange::Shift(lost)).unwrap_err().contains("already shifted"));
-    assert_eq!(world.body.managed.shifts[&"us".parse::<RegionName>().unwrap()].kind, ShiftKind::Operator);
+    assert!(
+        world
+            .write(CatalogChange::Shift(lost))
+            .unwrap_err()
+            .contains("already shifted")
+    );
+    assert_eq!(
+        world.body.managed.shifts[&"us".parse::<RegionName>().unwrap()].kind,
+        ShiftKind::Operator
+    );
 }
 
 #[test]
@@ -252,7 +292,11 @@ fn a_new_leader_ignores_errors_from_before_its_election() {
         world.run(Duration::from_secs(1));
     }
     assert!(world.body.managed.shifts.is_empty(), "{:?}", shift_events(&world));
-    assert!(shift_events(&world).iter().skip(1).all(|(_, stays, _)| *stays > 0), "{:?}", shift_events(&world));
+    assert!(
+        shift_events(&world).iter().skip(1).all(|(_, stays, _)| *stays > 0),
+        "{:?}",
+        shift_events(&world)
+    );
 }
 
 #[test]
@@ -270,17 +314,32 @@ fn a_partial_shift_recovers_in_steps_and_becomes_full_if_the_region_is_lost() {
     };
     world.write(partial_shift(30)).unwrap();
     world.run(Duration::from_secs(600));
-    assert_eq!(shift_events(&world).iter().map(|(_, stays, _)| *stays).collect::<Vec<_>>(), [70, 100, 100]);
+    assert_eq!(
+        shift_events(&world)
+            .iter()
+            .map(|(_, stays, _)| *stays)
+            .collect::<Vec<_>>(),
+        [70, 100, 100]
+    );
 
     let mut world = start_world();
     world.write(partial_shift(30)).unwrap();
     set_lost(&mut world, true);
     world.run(Duration::from_secs(20));
-    assert_eq!(shift_events(&world).iter().map(|(_, stays, _)| *stays).collect::<Vec<_>>(), [70, 0]);
+    assert_eq!(
+        shift_events(&world)
+            .iter()
+            .map(|(_, stays, _)| *stays)
+            .collect::<Vec<_>>(),
+        [70, 0]
+    );
     set_lost(&mut world, false);
     world.run(Duration::from_secs(1_000));
     assert_eq!(
-        shift_events(&world).iter().map(|(_, stays, _)| *stays).collect::<Vec<_>>(),
+        shift_events(&world)
+            .iter()
+            .map(|(_, stays, _)| *stays)
+            .collect::<Vec<_>>(),
         [70, 0, 10, 25, 50, 100, 100]
     );
 
@@ -290,7 +349,13 @@ fn a_partial_shift_recovers_in_steps_and_becomes_full_if_the_region_is_lost() {
     world.run(Duration::from_secs(395));
     set_lost(&mut world, true);
     world.run(Duration::from_secs(20));
-    assert_eq!(shift_events(&world).iter().map(|(_, stays, _)| *stays).collect::<Vec<_>>(), [70, 0]);
+    assert_eq!(
+        shift_events(&world)
+            .iter()
+            .map(|(_, stays, _)| *stays)
+            .collect::<Vec<_>>(),
+        [70, 0]
+    );
 
     // A partial shift by an operator returns no traffic to a lost region.
     let mut world = start_world();
@@ -299,7 +364,11 @@ fn a_partial_shift_recovers_in_steps_and_becomes_full_if_the_region_is_lost() {
     world.write(partial_shift(30)).unwrap();
     assert_eq!(world.body.managed.shifts.first_key_value().unwrap().1.stays_percent, 0);
     let kinds: Vec<&str> = shift_events(&world).iter().map(|(kind, ..)| *kind).collect();
-    assert_eq!(kinds, ["begun", "begun"], "no event says that the lost region has its traffic back");
+    assert_eq!(
+        kinds,
+        ["begun", "begun"],
+        "no event says that the lost region has its traffic back"
+    );
 }
 
 /// Pool `exits` has nodes in region `us` only, so its clients cannot be served elsewhere.
@@ -323,7 +392,10 @@ fn a_region_can_be_shifted_if_a_pool_has_nodes_there_and_elsewhere() {
             .zip(regions)
             .map(|(number, region)| {
                 let id = format!("web-{number}").parse().unwrap();
-                Node { region: region.map(name), ..Node::new(id, "192.0.2.1:80".parse().unwrap()) }
+                Node {
+                    region: region.map(name),
+                    ..Node::new(id, "192.0.2.1:80".parse().unwrap())
+                }
             })
             .collect();
         pool
@@ -332,7 +404,10 @@ fn a_region_can_be_shifted_if_a_pool_has_nodes_there_and_elsewhere() {
     let can_shift = |pools: &[Pool], peers: &[&RegionName]| can_shift(&us, pools, &peers.iter().copied().collect());
     assert!(can_shift(&[pool(&[Some("us"), Some("eu")])], &[&us]));
     assert!(!can_shift(&[pool(&[Some("us"), Some("us")])], &[&us, &eu]));
-    assert!(!can_shift(&[pool(&[Some("us")]), pool(&[Some("eu")])], &[&us]), "each pool has only one region");
+    assert!(
+        !can_shift(&[pool(&[Some("us")]), pool(&[Some("eu")])], &[&us]),
+        "each pool has only one region"
+    );
     // A node without a region is in the region of each peer.
     assert!(!can_shift(&[pool(&[None, None])], &[&us, &eu]));
     assert!(!can_shift(&[pool(&[Some("us"), None])], &[&us]));
@@ -342,9 +417,12 @@ fn a_region_can_be_shifted_if_a_pool_has_nodes_there_and_elsewhere() {
 #[test]
 fn a_region_that_was_only_cut_off_gets_its_traffic_back_at_once() {
     // The outage lasts from second 10 to 50. The third report is from before it.
-    for (region, (from, to), ends_at) in
-        [("us", (0, 50), 50), ("us", (49, 50), 590), ("us", (0, 10), 590), ("eu", (0, 50), 590)]
-    {
+    for (region, (from, to), ends_at) in [
+        ("us", (0, 50), 50),
+        ("us", (49, 50), 590),
+        ("us", (0, 10), 590),
+        ("eu", (0, 50), 590),
+    ] {
         let mut world = start_world();
         let healthy = world.now + Duration::from_secs(from)..world.now + Duration::from_secs(to);
         world.run(Duration::from_secs(10));
@@ -354,6 +432,10 @@ fn a_region_that_was_only_cut_off_gets_its_traffic_back_at_once() {
         (world.executor_region, world.executor_region_healthy) = (region.parse().unwrap(), Some(healthy));
         world.run(Duration::from_secs(600));
         let events = shift_events(&world);
-        assert_eq!((events[0], events.last()), (("begun", 0, 25), Some(&("ended", 100, ends_at))), "{region} {to}");
+        assert_eq!(
+            (events[0], events.last()),
+            (("begun", 0, 25), Some(&("ended", 100, ends_at))),
+            "{region} {to}"
+        );
     }
 }

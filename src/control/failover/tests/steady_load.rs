@@ -44,16 +44,26 @@ impl Load {
     fn requests_in(self, period: Duration) -> u64 {
         let (Self::Requests(per_s) | Self::Clients(per_s)) = self;
         // A client connects again every ten minutes.
-        let per_s = if matches!(self, Self::Clients(_)) { per_s / 600.0 } else { per_s };
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a few thousand requests")]
+        let per_s = if matches!(self, Self::Clients(_)) {
+            per_s / 600.0
+        } else {
+            per_s
+        };
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a few thousand requests"
+        )]
         let count = (per_s * period.as_secs_f64()).round() as u64;
         count
     }
 
     /// Returns the values of each node if this many nodes share the load.
     fn share(self, nodes: usize) -> Measurements {
-        let usage =
-            |cpu: f64, memory_mb| ResourceUsage { cpu_percent: Some(cpu.min(100.0)), memory_mb: Some(memory_mb) };
+        let usage = |cpu: f64, memory_mb| ResourceUsage {
+            cpu_percent: Some(cpu.min(100.0)),
+            memory_mb: Some(memory_mb),
+        };
         match self {
             Self::Requests(per_s) => {
                 let utilization = per_s / 100.0 / nodes as f64;
@@ -95,14 +105,32 @@ struct TestAlert {
 impl TestAlert {
     fn new(condition: AlertCondition) -> Self {
         let (pool, region) = (Some("exits".parse().unwrap()), Some("us".parse().unwrap()));
-        Self { subject: AlertSubject { condition, pool, region }, since: None, begun: None }
+        Self {
+            subject: AlertSubject {
+                condition,
+                pool,
+                region,
+            },
+            since: None,
+            begun: None,
+        }
     }
 
     /// Raises or ends the alert. The remedy runs when it begins.
     fn update(&mut self, measured: &Measurements, policy: &AlertPolicy, world: &mut World) {
-        let AlertPolicy { limits, hot_for, lasts_for, clear_after, .. } = policy;
+        let AlertPolicy {
+            limits,
+            hot_for,
+            lasts_for,
+            clear_after,
+            ..
+        } = policy;
         let latency = Duration::from_secs_f64(measured.latency_ms / 1_000.0);
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a few hundred connections")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a few hundred connections"
+        )]
         let score = HealthScore::new(Some(latency), measured.usage).for_connections(measured.connections as u32);
         // Traffic is measured over a minute.
         let minute = &Duration::from_secs(60);
@@ -130,7 +158,11 @@ impl TestAlert {
             self.begun = if let Some(begun) = self.begun {
                 let name = self.subject.to_string();
                 world
-                    .write(CatalogChange::Alert(vec![AlertChange::Clear { name, begun, notify: Vec::new() }]))
+                    .write(CatalogChange::Alert(vec![AlertChange::Clear {
+                        name,
+                        begun,
+                        notify: Vec::new(),
+                    }]))
                     .unwrap();
                 None
             } else {
@@ -142,14 +174,30 @@ impl TestAlert {
     fn raise(&self, world: &mut World) -> u64 {
         let summary = "the limit is exceeded".to_owned();
         let (subject, level) = (self.subject.clone(), AlertLevel::Warning);
-        let alert = Alert { subject, level, of: Vec::new(), count: 1, value: None, summary };
+        let alert = Alert {
+            subject,
+            level,
+            of: Vec::new(),
+            count: 1,
+            value: None,
+            summary,
+        };
         let remedy = Some(Remedy::Scale);
-        let raised = AlertChange::Raise { alert, notify: Vec::new(), remedy, strategy: None };
+        let raised = AlertChange::Raise {
+            alert,
+            notify: Vec::new(),
+            remedy,
+            strategy: None,
+        };
         let begun = world.write(CatalogChange::Alert(vec![raised])).unwrap();
         let (pool, region) = ("exits".parse().unwrap(), "us".parse().unwrap());
         let what = OperationAction::Scale { pool, region, up: true };
         let by = format!("alert {}", self.subject);
-        world.ask_operation(ManualOperation { what, evidence: Some(by.clone()), by });
+        world.ask_operation(ManualOperation {
+            what,
+            evidence: Some(by.clone()),
+            by,
+        });
         begun
     }
 }
@@ -177,7 +225,14 @@ fn run_pool(
         "alerts": { "remedies": remedies },
         "node": [{ "id": "us-1", "address": "192.0.2.1:80", "region": "us" }],
     }] }));
-    let policy = Arc::clone(world.body.resolve().unwrap().catalog.alerts(Some(&"exits".parse().unwrap())));
+    let policy = Arc::clone(
+        world
+            .body
+            .resolve()
+            .unwrap()
+            .catalog
+            .alerts(Some(&"exits".parse().unwrap())),
+    );
     let mut alert = remedy.map(TestAlert::new);
     let begin = world.now;
     while world.now < begin + lasts {
@@ -185,8 +240,14 @@ fn run_pool(
         let ids = world.node_ids();
         let measured = load.share(ids.len());
         for id in ids {
-            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a few hundred connections")]
-            world.connections.insert(id.clone(), measured.connections.round() as u32);
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "a few hundred connections"
+            )]
+            world
+                .connections
+                .insert(id.clone(), measured.connections.round() as u32);
             world.cpu.insert(id.clone(), measured.usage.cpu_percent.unwrap());
             world.memory.insert(id, measured.usage.memory_mb.unwrap());
         }
@@ -203,19 +264,40 @@ fn run_pool(
         world.look();
     }
     let count = |action| world.hand.starts.keys().filter(|(_, of)| *of == action).count();
-    let remedies = world.body.managed.attempts.iter().filter(|attempt| attempt.intent.trigger == REMEDY);
-    PlanCounts { starts: count(DriverAction::Start), stops: count(DriverAction::Stop), remedies: remedies.count() }
+    let remedies = world
+        .body
+        .managed
+        .attempts
+        .iter()
+        .filter(|attempt| attempt.intent.trigger == REMEDY);
+    PlanCounts {
+        starts: count(DriverAction::Start),
+        stops: count(DriverAction::Stop),
+        remedies: remedies.count(),
+    }
 }
 
 /// Runs a pool at each of several constant loads, and checks that no node is stopped.
 fn assert_settles(scaling: &Value, remedy: Option<AlertCondition>) {
     let requests = [80.0, 90.0, 97.0, 120.0, 190.0, 250.0].map(Load::Requests);
     let clients = [13.0, 16.0, 18.0, 27.0, 55.0, 130.0].map(Load::Clients);
-    let loads = requests.into_iter().chain(clients).rev().step_by(evenkeel_testing::size(2, 1));
+    let loads = requests
+        .into_iter()
+        .chain(clients)
+        .rev()
+        .step_by(evenkeel_testing::size(2, 1));
     let lasts = Duration::from_secs(evenkeel_testing::size(3_600, 7_200));
-    let runs: Vec<(Load, PlanCounts)> = loads.map(|load| (load, run_pool(scaling, remedy, lasts, |_| load))).collect();
-    assert!(runs.iter().all(|(_, counts)| counts.stops == 0), "{scaling}, {remedy:?}: {runs:#?}");
-    assert!(runs.iter().any(|(_, counts)| counts.starts > 0), "{scaling}, {remedy:?}: no load was too high");
+    let runs: Vec<(Load, PlanCounts)> = loads
+        .map(|load| (load, run_pool(scaling, remedy, lasts, |_| load)))
+        .collect();
+    assert!(
+        runs.iter().all(|(_, counts)| counts.stops == 0),
+        "{scaling}, {remedy:?}: {runs:#?}"
+    );
+    assert!(
+        runs.iter().any(|(_, counts)| counts.starts > 0),
+        "{scaling}, {remedy:?}: no load was too high"
+    );
     let has_remedy = runs.iter().any(|(_, counts)| counts.remedies > 0);
     assert_eq!(has_remedy, remedy.is_some(), "{scaling}, {remedy:?}");
 }
@@ -252,7 +334,10 @@ fn a_pool_settles_with_the_remedy_of_each_alert() {
 
 #[test]
 fn additional_nodes_stop_when_the_load_has_fallen() {
-    for (low, high) in [(Load::Requests(30.0), Load::Requests(250.0)), (Load::Clients(5.0), Load::Clients(130.0))] {
+    for (low, high) in [
+        (Load::Requests(30.0), Load::Requests(250.0)),
+        (Load::Clients(5.0), Load::Clients(130.0)),
+    ] {
         for remedy in [None, Some(AlertCondition::ResponseTime)] {
             let is_high = |time: Duration| (600..2_400).contains(&time.as_secs());
             let load_at = |time| if is_high(time) { high } else { low };

@@ -69,13 +69,19 @@ fn assert_consistent(world: &World, leader_failure: (u32, bool), expected: PlanO
                 );
             }
             PlanOutcome::RolledBack => {
-                assert!(has(DriverAction::Undo) && !has(DriverAction::Finish), "{leader_failure:?}: {completed:?}");
+                assert!(
+                    has(DriverAction::Undo) && !has(DriverAction::Finish),
+                    "{leader_failure:?}: {completed:?}"
+                );
             }
             outcome => panic!("{leader_failure:?}: {outcome:?}"),
         }
         assert_eq!(attempt.outcome, expected, "{leader_failure:?}");
     }
-    let is_moved = managed.attempts.last().is_some_and(|attempt| attempt.outcome == PlanOutcome::Done);
+    let is_moved = managed
+        .attempts
+        .last()
+        .is_some_and(|attempt| attempt.outcome == PlanOutcome::Done);
     assert_eq!(world.address("us-1") != "192.0.2.1:80", is_moved, "{leader_failure:?}");
 }
 
@@ -84,7 +90,10 @@ fn each_action_runs_at_most_once_wherever_the_leader_fails() {
     let mut leader_failures = 0;
     for (inject_fault, expected) in [
         ((|_| ()) as fn(&mut World), PlanOutcome::Done),
-        (|world| _ = world.hand.failing.insert(DriverAction::Switch), PlanOutcome::RolledBack),
+        (
+            |world| _ = world.hand.failing.insert(DriverAction::Switch),
+            PlanOutcome::RolledBack,
+        ),
         (|world| world.hand.has_no_fence = true, PlanOutcome::Done),
     ] {
         let without_failure = run_move(None, inject_fault);
@@ -121,7 +130,12 @@ fn a_late_action_of_an_earlier_leader_is_rejected() {
         again: false,
     };
     // The new leader has moved the node again.
-    world.operate(OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true });
+    world.operate(OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: true,
+    });
     world.run(Duration::from_secs(10));
     assert_eq!(world.body.managed.attempts.len(), 2);
     assert!(matches!(world.ask(&effect(1)), Some(ExecutorResponse::Stale { .. })));
@@ -138,9 +152,20 @@ fn an_outage_of_all_peers_does_not_undo_a_move() {
         }
         world.write(CatalogChange::Apply { desired }).unwrap();
         world.deaf.insert(new_address.to_owned());
-        world.operate(OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true });
-        let is_verifying =
-            |world: &World| world.body.managed.intents.values().any(|intent| intent.step == PlanStep::Verify);
+        world.operate(OperationAction::Move {
+            node: node("us-1"),
+            to: None,
+            mode: None,
+            ignores_limits: true,
+        });
+        let is_verifying = |world: &World| {
+            world
+                .body
+                .managed
+                .intents
+                .values()
+                .any(|intent| intent.step == PlanStep::Verify)
+        };
         world.until("the node is verified", is_verifying);
         // The outage is longer than `verify_timeout`.
         world.pass(Duration::from_secs(600));
@@ -153,17 +178,28 @@ fn an_outage_of_all_peers_does_not_undo_a_move() {
             world.is_restarting = false;
         }
         world.until("the plan ends", |world| !world.body.managed.attempts.is_empty());
-        assert_eq!(world.body.managed.attempts[0].outcome, PlanOutcome::Done, "at {new_address}");
+        assert_eq!(
+            world.body.managed.attempts[0].outcome,
+            PlanOutcome::Done,
+            "at {new_address}"
+        );
     }
 }
 
 #[test]
 fn a_plan_that_fails_because_of_an_election_is_unavailable_and_not_rejected() {
     let mut world = start_world();
-    let request = || OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true };
+    let request = || OperationAction::Move {
+        node: node("us-1"),
+        to: None,
+        mode: None,
+        ignores_limits: true,
+    };
     world.is_deposed = true;
     let response = world.operate(request());
-    let unavailable = OperationError::Unavailable { message: "no leader".to_owned() };
+    let unavailable = OperationError::Unavailable {
+        message: "no leader".to_owned(),
+    };
     assert_eq!(response, OperationResponse::Refused(unavailable));
     world.is_deposed = false;
     assert!(matches!(world.operate(request()), OperationResponse::Planned { .. }));

@@ -194,21 +194,33 @@ impl World {
                 ..NodeFacts::from_address(node.address.clone())
             };
             nodes.insert(node.id.clone(), facts);
-            let region = regions.entry(node.region.clone().unwrap_or_else(|| own_region.clone())).or_default();
+            let region = regions
+                .entry(node.region.clone().unwrap_or_else(|| own_region.clone()))
+                .or_default();
             region.count_node(node, is_usable, &self.body.managed);
         }
         for (name, (answers, errors)) in &self.traffic {
             if let Some(region) = regions.get_mut(name.as_str()) {
                 let (earlier_answers, earlier_errors) = self.traffic_at_election.get(name).copied().unwrap_or_default();
-                region.traffic = Traffic { tries: answers - earlier_answers, errors: errors - earlier_errors };
+                region.traffic = Traffic {
+                    tries: answers - earlier_answers,
+                    errors: errors - earlier_errors,
+                };
             }
         }
         let driver: DriverName = "vpn".parse().expect("a name");
         let executor = |containers: &BTreeMap<String, ContainerAddresses>| ExecutorFacts {
             region: self.executor_region.clone(),
             region_healthy: self.executor_region_healthy.clone(),
-            drivers: [(driver.clone(), containers.keys().filter(|_| self.lists_nodes).map(|id| node(id)).collect())]
-                .into(),
+            drivers: [(
+                driver.clone(),
+                containers
+                    .keys()
+                    .filter(|_| self.lists_nodes)
+                    .map(|id| node(id))
+                    .collect(),
+            )]
+            .into(),
             ignoring_regions: self.ignores_regions.then(|| driver.clone()).into_iter().collect(),
             ..ExecutorFacts::default()
         };
@@ -219,7 +231,10 @@ impl World {
         ] {
             if is_there {
                 for (id, location) in containers {
-                    locations.entry(node(id)).or_default().push((peer.clone(), location.clone()));
+                    locations
+                        .entry(node(id))
+                        .or_default()
+                        .push((peer.clone(), location.clone()));
                 }
                 executors.insert(peer, executor(containers));
             }
@@ -282,7 +297,10 @@ impl World {
             }
             self.look();
         }
-        panic!("timed out waiting until {condition}; {:#?} {:#?}", self.body.managed, self.happened);
+        panic!(
+            "timed out waiting until {condition}; {:#?} {:#?}",
+            self.body.managed, self.happened
+        );
     }
 
     /// Elects the follower, which knows the committed state and has its own timers. The former leader keeps its timers.
@@ -297,7 +315,11 @@ impl World {
     }
 
     pub(super) fn operate(&mut self, action: OperationAction) -> OperationResponse {
-        let operation = ManualOperation { what: action, by: "operator".to_owned(), evidence: None };
+        let operation = ManualOperation {
+            what: action,
+            by: "operator".to_owned(),
+            evidence: None,
+        };
         let before = self.replies.len();
         self.handle_input(Input::Operate { ticket: 1, operation });
         self.replies.get(before).cloned().expect("a response")
@@ -345,14 +367,26 @@ impl World {
             Output::Probe(probe) => {
                 let addresses: Vec<String> = match &probe.by {
                     ProbeMethod::Check(addresses) => addresses.iter().map(ToString::to_string).collect(),
-                    ProbeMethod::Driver { effects, .. } => {
-                        effects.iter().map(|effect| effect.to.as_ref().expect("a server").address.clone()).collect()
-                    }
+                    ProbeMethod::Driver { effects, .. } => effects
+                        .iter()
+                        .map(|effect| effect.to.as_ref().expect("a server").address.clone())
+                        .collect(),
                 };
-                let probed = probe.servers.iter().zip(addresses).filter(|(_, address)| !self.slow.contains(address));
+                let probed = probe
+                    .servers
+                    .iter()
+                    .zip(addresses)
+                    .filter(|(_, address)| !self.slow.contains(address));
                 let found = probed.map(|(server, address)| {
                     let is_up = !self.dead.contains(&address);
-                    (server.id.clone(), if is_up { Ok("connected".to_owned()) } else { Err("refused".to_owned()) })
+                    (
+                        server.id.clone(),
+                        if is_up {
+                            Ok("connected".to_owned())
+                        } else {
+                            Err("refused".to_owned())
+                        },
+                    )
                 });
                 let found = found.collect();
                 if let Some(change) = self.change_during_probe.take() {
@@ -363,7 +397,10 @@ impl World {
                     _ => None,
                 };
                 self.hand.is_silent |= silent.is_some();
-                Some(Input::Probed { preparation: probe.preparation, found: silent.map_or(Ok(found), Err) })
+                Some(Input::Probed {
+                    preparation: probe.preparation,
+                    found: silent.map_or(Ok(found), Err),
+                })
             }
             Output::Write(FailoverWrite::Plan { preparation, .. }) if self.is_deposed => Some(Input::Planned {
                 preparation,
@@ -371,33 +408,52 @@ impl World {
             }),
             Output::Write(FailoverWrite::Plan { preparation, progress }) => Some(Input::Planned {
                 preparation,
-                written: self.write(CatalogChange::Plan(progress)).map_err(FailoverWriteError::Refused),
+                written: self
+                    .write(CatalogChange::Plan(progress))
+                    .map_err(FailoverWriteError::Refused),
             }),
-            Output::Write(FailoverWrite::Resolve { ticket, intent, progress }) => {
-                let written = self.write(CatalogChange::Plan(progress)).map(drop).map_err(FailoverWriteError::Refused);
-                Some(Input::Resolved { ticket, intent, written })
+            Output::Write(FailoverWrite::Resolve {
+                ticket,
+                intent,
+                progress,
+            }) => {
+                let written = self
+                    .write(CatalogChange::Plan(progress))
+                    .map(drop)
+                    .map_err(FailoverWriteError::Refused);
+                Some(Input::Resolved {
+                    ticket,
+                    intent,
+                    written,
+                })
             }
             Output::Write(FailoverWrite::Progress { intent, progress }) => {
                 let written = self.write(CatalogChange::Plan(progress)).map(drop);
                 Some(Input::Progressed { intent, written })
             }
-            Output::Write(FailoverWrite::Shift(shifting)) => {
-                Some(Input::Shifted { written: self.write(CatalogChange::Shift(shifting)).map(drop) })
-            }
-            Output::Write(FailoverWrite::Drill(drilling)) => {
-                Some(Input::Shifted { written: self.write(CatalogChange::Drill(drilling)).map(drop) })
-            }
+            Output::Write(FailoverWrite::Shift(shifting)) => Some(Input::Shifted {
+                written: self.write(CatalogChange::Shift(shifting)).map(drop),
+            }),
+            Output::Write(FailoverWrite::Drill(drilling)) => Some(Input::Shifted {
+                written: self.write(CatalogChange::Drill(drilling)).map(drop),
+            }),
             Output::Write(FailoverWrite::Relocate(relocated)) => {
-                self.write(CatalogChange::Relocate(relocated)).expect("new addresses are written");
+                self.write(CatalogChange::Relocate(relocated))
+                    .expect("new addresses are written");
                 None
             }
             Output::Write(FailoverWrite::Containers(containers)) => {
-                self.write(CatalogChange::Containers(containers)).expect("containers are written");
+                self.write(CatalogChange::Containers(containers))
+                    .expect("containers are written");
                 None
             }
             Output::Ask { executor, effect, .. } => {
                 let (intent, action) = (effect.intent, effect.action);
-                let answer = if executor == hand() { self.ask(&effect) } else { self.carry_out(&effect) };
+                let answer = if executor == hand() {
+                    self.ask(&effect)
+                } else {
+                    self.carry_out(&effect)
+                };
                 Some(Input::Answered { intent, action, answer })
             }
             Output::StopCopy { executor, effect, .. } => {
@@ -407,18 +463,29 @@ impl World {
             Output::Fence { intent, action, .. } => {
                 self.hand.has_no_fence = false;
                 self.hand.highest = self.hand.highest.max(term);
-                Some(Input::Answered { intent, action, answer: Some(ExecutorResponse::Fenced) })
+                Some(Input::Answered {
+                    intent,
+                    action,
+                    answer: Some(ExecutorResponse::Fenced),
+                })
             }
             Output::CountDrain { intent, node } => {
                 let in_flight = self.connections.get(node.as_str()).copied().unwrap_or_default();
-                let left = vec![("ams-1".parse().expect("an id"), Some(DrainProgress { in_flight, cut: 0 }))];
+                let left = vec![(
+                    "ams-1".parse().expect("an id"),
+                    Some(DrainProgress { in_flight, cut: 0 }),
+                )];
                 Some(Input::Drained { intent, left })
             }
             Output::Verify { intent, address, .. } => {
                 let is_up = self.is_serving(&address.to_string());
                 Some(Input::Verified {
                     intent,
-                    found: if is_up { Ok("ok".to_owned()) } else { Err("refused".to_owned()) },
+                    found: if is_up {
+                        Ok("ok".to_owned())
+                    } else {
+                        Err("refused".to_owned())
+                    },
                 })
             }
             Output::Tell(happened) => {
@@ -435,7 +502,11 @@ impl World {
 
     /// Sends an effect to the executor and returns its response. Tests also use it for late effects of earlier leaders.
     pub(super) fn ask(&mut self, effect: &Effect) -> Option<ExecutorResponse> {
-        if self.hand.is_silent { None } else { self.carry_out(effect) }
+        if self.hand.is_silent {
+            None
+        } else {
+            self.carry_out(effect)
+        }
     }
 
     fn carry_out(&mut self, effect: &Effect) -> Option<ExecutorResponse> {
@@ -445,7 +516,10 @@ impl World {
         }
         if effect.term.get() < hand.highest {
             hand.refused += 1;
-            return Some(ExecutorResponse::Stale { term: Term::new(hand.highest)?, intent: None });
+            return Some(ExecutorResponse::Stale {
+                term: Term::new(hand.highest)?,
+                intent: None,
+            });
         }
         hand.highest = effect.term.get();
         let key = (effect.intent, effect.action);
@@ -455,7 +529,10 @@ impl World {
         }
         // A failed cleanup is reported once and then retried.
         let is_again = matches!(hand.did.get(&key), Some(Err(_)))
-            && matches!(effect.action, DriverAction::Undo | DriverAction::Finish | DriverAction::Stop);
+            && matches!(
+                effect.action,
+                DriverAction::Undo | DriverAction::Finish | DriverAction::Stop
+            );
         if is_again {
             hand.did.remove(&key);
         }
@@ -468,10 +545,17 @@ impl World {
             let address = match effect.action {
                 DriverAction::Switch => effect.to.as_ref().map(|to| format!("{}{}", hand.scheme, to.address)),
                 DriverAction::Start => Some(format!("198.51.100.{}:80", effect.intent.revision() % 250)),
-                DriverAction::Undo => effect.node.address.as_ref().map(|address| address.replace("https://", "")),
+                DriverAction::Undo => effect
+                    .node
+                    .address
+                    .as_ref()
+                    .map(|address| address.replace("https://", "")),
                 _ => None,
             };
-            Ok(EffectResult { address, note: String::new() })
+            Ok(EffectResult {
+                address,
+                note: String::new(),
+            })
         });
         Some(match did {
             Ok(done) => ExecutorResponse::Done(done.clone()),
@@ -488,7 +572,11 @@ impl World {
             via: "ams-1".parse().expect("an id"),
             at_ms: self.wall_ms,
         };
-        match self.body.apply_write(&write, self.revision + 1).map_err(|error| error.to_string())? {
+        match self
+            .body
+            .apply_write(&write, self.revision + 1)
+            .map_err(|error| error.to_string())?
+        {
             WriteEffect::Changed { body, bytes, .. } => {
                 // Another peer must read the same body.
                 assert_eq!(CatalogBody::parse(&bytes).expect("a body"), *body);
@@ -508,13 +596,19 @@ impl World {
 
     /// The address of a node in the catalog.
     pub(super) fn address(&self, node: &str) -> String {
-        let address =
-            self.catalog.nodes().find(|(_, entry)| entry.id.as_str() == node).map(|(_, node)| node.address.to_string());
+        let address = self
+            .catalog
+            .nodes()
+            .find(|(_, entry)| entry.id.as_str() == node)
+            .map(|(_, node)| node.address.to_string());
         address.unwrap_or_default()
     }
 
     pub(super) fn server(&self, node: &str) -> Option<ServerId> {
-        self.catalog.nodes().find(|(_, entry)| entry.id.as_str() == node).and_then(|(_, node)| node.server.clone())
+        self.catalog
+            .nodes()
+            .find(|(_, entry)| entry.id.as_str() == node)
+            .and_then(|(_, node)| node.server.clone())
     }
 
     pub(super) fn node_ids(&self) -> Vec<String> {

@@ -18,9 +18,10 @@ use crate::health::vote::{CheckFailure, Finding};
 /// Returns the result of a check of such a node.
 fn problem_finding(problem: &AddressProblem) -> Finding {
     let (failure, text) = match problem {
-        AddressProblem::ContainerGone => {
-            (CheckFailure::Hard, "its container or process is not running at this address".to_owned())
-        }
+        AddressProblem::ContainerGone => (
+            CheckFailure::Hard,
+            "its container or process is not running at this address".to_owned(),
+        ),
         AddressProblem::Awaited(ContainerDriver { executor, driver }) => (
             CheckFailure::Ours,
             format!("not checked yet: waiting for driver {driver} of peer {executor} to find the node"),
@@ -71,7 +72,11 @@ impl HealthMonitor {
     pub(super) fn finish_without_connecting(&mut self, number: usize, problem: &AddressProblem, now: Instant) {
         self.on_check_result(
             number,
-            CheckResult { began: now, finding: problem_finding(problem), responding: None },
+            CheckResult {
+                began: now,
+                finding: problem_finding(problem),
+                responding: None,
+            },
             now,
         );
     }
@@ -87,6 +92,10 @@ impl MonitoredNode {
 
     /// Returns the addresses to which requests for the node are sent.
     pub(super) fn addresses_for_requests(&self) -> &[SocketAddr] {
-        if self.address_problem.is_some() { &[] } else { &self.addresses }
+        if self.address_problem.is_some() {
+            &[]
+        } else {
+            &self.addresses
+        }
     }
 }

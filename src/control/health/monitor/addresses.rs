@@ -77,8 +77,11 @@ impl HealthMonitor {
         let was_somewhere = !node.addresses.is_empty() || !node.claims.is_empty();
         node.claims.retain(|claim| ips.contains(&claim.address.ip()));
         let found: Vec<SocketAddr> = ips.iter().map(|ip| SocketAddr::new(*ip, node.address.port)).collect();
-        let mut addresses: Vec<SocketAddr> =
-            found.iter().copied().filter(|at| !node.has_lost_address_to_other_node(*at)).collect();
+        let mut addresses: Vec<SocketAddr> = found
+            .iter()
+            .copied()
+            .filter(|at| !node.has_lost_address_to_other_node(*at))
+            .collect();
         if addresses.is_empty() {
             // If the node had lost all of its addresses before, it is already down.
             if !node.addresses.is_empty() {
@@ -93,7 +96,10 @@ impl HealthMonitor {
         let new: Vec<SocketAddr> = addresses.iter().copied().filter(is_new).collect();
         // The address that responded last stays the first, so that traffic does not move each time a DNS server
         // shuffles its response.
-        if let Some(position) = node.addresses.first().and_then(|first| addresses.iter().position(|next| next == first))
+        if let Some(position) = node
+            .addresses
+            .first()
+            .and_then(|first| addresses.iter().position(|next| next == first))
         {
             addresses[..=position].rotate_right(1);
         }

@@ -55,7 +55,11 @@ impl HealthMonitor {
             node.address == known.address && node.is_carried == known.observed.is_carried
         };
         let mut gone: Vec<usize> = (self.numbers.iter())
-            .filter(|(id, index)| addresses.get(id).is_none_or(|node| !is_same(node, &self.nodes[**index])))
+            .filter(|(id, index)| {
+                addresses
+                    .get(id)
+                    .is_none_or(|node| !is_same(node, &self.nodes[**index]))
+            })
             .map(|(_, index)| *index)
             .collect();
         gone.sort_unstable();
@@ -85,7 +89,9 @@ impl HealthMonitor {
     pub(in crate::health) fn resend_outdated_states(&mut self, published: &HashMap<NodeKey, SavedNodeState>) {
         for index in 0..self.nodes.len() {
             let node = &self.nodes[index];
-            let Some(published) = published.get(&node.key).filter(|_| !node.is_gone) else { continue };
+            let Some(published) = published.get(&node.key).filter(|_| !node.is_gone) else {
+                continue;
+            };
             let has_moved = if node.is_group() {
                 !self.has_same_machines(index, &published.machines)
             } else {
@@ -97,7 +103,10 @@ impl HealthMonitor {
             }
         }
         for key in self.disabled.keys() {
-            if published.get(key).is_some_and(|published| published.observation != disabled_observation()) {
+            if published
+                .get(key)
+                .is_some_and(|published| published.observation != disabled_observation())
+            {
                 self.unsent_disabled.insert(*key);
             }
         }
@@ -114,7 +123,11 @@ impl HealthMonitor {
         let observed = ObservedNode::new(node, pool.observe);
         let index = self.insert_node(MonitoredNode::new(&node.id, &pool.name, observed, node.address.clone()));
         self.numbers.insert(node.id.clone(), index);
-        let saved_addresses = if saved.machines.is_empty() { saved.addresses } else { Vec::new() };
+        let saved_addresses = if saved.machines.is_empty() {
+            saved.addresses
+        } else {
+            Vec::new()
+        };
         let (name, addresses) = self.register_host_name(index, node, saved_addresses, now);
         let watched = &mut self.nodes[index];
         watched.addresses_changed = name.is_some() && !is_resumed && !addresses.is_empty();
@@ -236,9 +249,15 @@ impl HealthMonitor {
     pub(super) fn remove_nodes(&mut self, gone: &[usize]) {
         let machines = gone.iter().flat_map(|&index| {
             let node = &mut self.nodes[index];
-            std::mem::take(&mut node.machines).into_iter().chain(node.expansion.family.candidate.take())
+            std::mem::take(&mut node.machines)
+                .into_iter()
+                .chain(node.expansion.family.candidate.take())
         });
-        let gone: Vec<usize> = machines.collect::<Vec<_>>().into_iter().chain(gone.iter().copied()).collect();
+        let gone: Vec<usize> = machines
+            .collect::<Vec<_>>()
+            .into_iter()
+            .chain(gone.iter().copied())
+            .collect();
         for &index in &gone {
             let node = &mut self.nodes[index];
             node.is_gone = true;
@@ -290,7 +309,10 @@ impl HealthMonitor {
             self.queue_observation(index);
         }
         let node = &mut self.nodes[index];
-        let observed = ObservedNode { key: node.observed.key, ..ObservedNode::new(settings, pool.observe) };
+        let observed = ObservedNode {
+            key: node.observed.key,
+            ..ObservedNode::new(settings, pool.observe)
+        };
         if node.observed != observed {
             node.observed = observed;
             self.update_observing(index, is_known, now);
@@ -331,7 +353,8 @@ impl HealthMonitor {
                     self.schedule.clear_due_time(number);
                 }
             } else if is_sooner && needs_checks && !self.nodes[index].addresses.is_empty() {
-                self.schedule.bring_forward(number, now + interval.mul_f64(self.rng.fraction()));
+                self.schedule
+                    .bring_forward(number, now + interval.mul_f64(self.rng.fraction()));
             }
             self.queue_observation(index);
         }
@@ -353,5 +376,8 @@ impl HealthMonitor {
 
 /// Returns the checks of a node of this pool, with the transport of each.
 fn checks_with_transport(node: &Node, pool: &Pool) -> Vec<(Arc<Check>, Transport)> {
-    pool.checks_of(node).into_iter().map(|check| (Arc::clone(&check), pool.transport_of(node, &check))).collect()
+    pool.checks_of(node)
+        .into_iter()
+        .map(|check| (Arc::clone(&check), pool.transport_of(node, &check)))
+        .collect()
 }

@@ -44,7 +44,9 @@ enum State {
 impl MonitoredNode {
     /// Returns whether requests for this node would reach another one at this address.
     pub(super) fn has_lost_address_to_other_node(&self, address: SocketAddr) -> bool {
-        self.claims.iter().any(|claim| claim.address == address && claim.state == State::Lost)
+        self.claims
+            .iter()
+            .any(|claim| claim.address == address && claim.state == State::Lost)
     }
 
     /// Returns whether a DNS response for the name of the node can change who has an address.
@@ -63,7 +65,12 @@ impl HealthMonitor {
         let own = self.nodes[index].name;
         let by_name = self.named.iter().enumerate().filter(|(number, _)| Some(*number) != own);
         let other_nodes = by_name.flat_map(|(number, nodes)| nodes.iter().map(move |&other| (number, other)));
-        let is_at = |other: usize| self.nodes[other].addresses.iter().any(|address| addresses.contains(address));
+        let is_at = |other: usize| {
+            self.nodes[other]
+                .addresses
+                .iter()
+                .any(|address| addresses.contains(address))
+        };
         let other_nodes: Vec<(usize, usize)> = other_nodes.filter(|(_, other)| is_at(*other)).collect();
         for (number, other) in other_nodes {
             let takes_over = has_moved && self.nodes[other].pool == self.nodes[index].pool;
@@ -78,10 +85,15 @@ impl HealthMonitor {
                 confirmed_from: valid_until.map_or(now, |until| until.max(now) + CACHED_LONGER),
                 state: if is_lost { State::Lost } else { State::Doubted },
             };
-            let shared = self.nodes[other].addresses.iter().copied().filter(|address| addresses.contains(address));
+            let shared = self.nodes[other]
+                .addresses
+                .iter()
+                .copied()
+                .filter(|address| addresses.contains(address));
             let claims: Vec<AddressClaim> = shared.map(claim).collect();
             let node = &mut self.nodes[other];
-            node.claims.retain(|existing| claims.iter().all(|claim| claim.address != existing.address));
+            node.claims
+                .retain(|existing| claims.iter().all(|claim| claim.address != existing.address));
             node.claims.extend(claims);
             self.names.resolve_now(number, now);
             if is_lost {
@@ -111,8 +123,11 @@ impl HealthMonitor {
     /// Removes the addresses from a node that other nodes have now.
     pub(super) fn remove_lost_addresses(&mut self, index: usize, now: Instant) {
         let node = &mut self.nodes[index];
-        let (lost, left): (Vec<SocketAddr>, Vec<SocketAddr>) =
-            node.addresses.iter().copied().partition(|address| node.has_lost_address_to_other_node(*address));
+        let (lost, left): (Vec<SocketAddr>, Vec<SocketAddr>) = node
+            .addresses
+            .iter()
+            .copied()
+            .partition(|address| node.has_lost_address_to_other_node(*address));
         if lost.is_empty() {
             return;
         }

@@ -52,13 +52,24 @@ impl Cluster {
         let now = sys::now();
         let mut pool = Pool::new("web".parse().unwrap());
         pool.checks = check.into();
-        pool.nodes = (0..nodes).map(|number| Node::new(node_id(number), "192.0.2.1:80".parse().unwrap())).collect();
+        pool.nodes = (0..nodes)
+            .map(|number| Node::new(node_id(number), "192.0.2.1:80".parse().unwrap()))
+            .collect();
         let catalog = Catalog::new(vec![pool]).unwrap();
-        let ids: Vec<PeerId> = (0..peers).map(|number| format!("p{number:02}").parse().unwrap()).collect();
+        let ids: Vec<PeerId> = (0..peers)
+            .map(|number| format!("p{number:02}").parse().unwrap())
+            .collect();
         let members = |own: usize| members(own, &ids, |_| true);
         let peer = |own: usize| Peer {
             id: ids[own].clone(),
-            monitor: HealthMonitor::new(&catalog, HashMap::new(), members(own), now, Rng::from_seed(own as u64), now),
+            monitor: HealthMonitor::new(
+                &catalog,
+                HashMap::new(),
+                members(own),
+                now,
+                Rng::from_seed(own as u64),
+                now,
+            ),
             view: first_view(&catalog, members(own), now),
             alive: true,
             sent_sweep: None,
@@ -84,8 +95,16 @@ impl Cluster {
         let end = self.now + time;
         while self.now < end {
             self.round();
-            let due = self.peers.iter().filter(|peer| peer.alive).filter_map(|peer| peer.monitor.next_due());
-            let views = self.peers.iter().filter(|peer| peer.alive).filter_map(|peer| peer.view.due());
+            let due = self
+                .peers
+                .iter()
+                .filter(|peer| peer.alive)
+                .filter_map(|peer| peer.monitor.next_due());
+            let views = self
+                .peers
+                .iter()
+                .filter(|peer| peer.alive)
+                .filter_map(|peer| peer.view.due());
             let next = due.chain(views).chain([self.gossip_at, self.sweep_at]).min().unwrap();
             self.now = next.max(self.now + MS).min(end);
         }
@@ -95,7 +114,12 @@ impl Cluster {
     /// Runs the cluster until `holds` is true for every live peer, and returns the elapsed time.
     fn until(&mut self, condition: &str, holds: impl Fn(&View) -> bool) -> Duration {
         let began = self.now;
-        while !self.peers.iter().filter(|peer| peer.alive).all(|peer| holds(&peer.view)) {
+        while !self
+            .peers
+            .iter()
+            .filter(|peer| peer.alive)
+            .all(|peer| holds(&peer.view))
+        {
             assert!(self.now - began < 60 * SECOND, "never: {condition}");
             self.run(10 * MS);
         }
@@ -105,7 +129,9 @@ impl Cluster {
     fn round(&mut self) {
         if self.sweep_at <= self.now {
             self.sweep_at = self.now + SECOND;
-            self.peers.iter_mut().for_each(|peer| peer.monitor.run_periodic_tasks(self.now));
+            self.peers
+                .iter_mut()
+                .for_each(|peer| peer.monitor.run_periodic_tasks(self.now));
         }
         for at in 0..self.peers.len() {
             if self.peers[at].alive {
@@ -129,12 +155,27 @@ impl Cluster {
         while let Some(request) = peer.monitor.take_due_check(self.now) {
             self.probes[request.index] += 1;
             let is_there = !self.dead.contains(&request.index) && !self.cut.contains(&(at, request.index));
-            let result = if is_there { Ok(Health::Up) } else { Err(CheckFailure::Hard) };
-            let finding = Finding { connect: is_there.then_some(MS), ..Finding::new(result, String::new()) };
-            let check_result = CheckResult { began: self.now, finding, responding: is_there.then_some(0) };
+            let result = if is_there {
+                Ok(Health::Up)
+            } else {
+                Err(CheckFailure::Hard)
+            };
+            let finding = Finding {
+                connect: is_there.then_some(MS),
+                ..Finding::new(result, String::new())
+            };
+            let check_result = CheckResult {
+                began: self.now,
+                finding,
+                responding: is_there.then_some(0),
+            };
             if let Some((node, _)) = peer.monitor.on_check_result(request.index, check_result, self.now) {
                 let live = &peer.view.node_by_key(node).unwrap().1.live;
-                let _ = if is_there { live.clear_suspicion() } else { live.suspect() };
+                let _ = if is_there {
+                    live.clear_suspicion()
+                } else {
+                    live.suspect()
+                };
             }
         }
     }
@@ -166,9 +207,16 @@ impl Cluster {
                 .map(|number| node(&peer.view, number))
                 .map(|node| (node.key, node.own_report()))
                 .collect();
-            events.push(Event::Heard { observer: peer.id.clone(), page: 0, nodes });
+            events.push(Event::Heard {
+                observer: peer.id.clone(),
+                page: 0,
+                nodes,
+            });
             if std::mem::replace(&mut peer.sent_sweep, peer.view.own_checks_ran_at()) != peer.view.own_checks_ran_at() {
-                events.push(Event::Swept { observer: peer.id.clone(), at: self.now });
+                events.push(Event::Swept {
+                    observer: peer.id.clone(),
+                    at: self.now,
+                });
             }
         }
         for peer in self.peers.iter_mut().filter(|peer| peer.alive) {
@@ -201,7 +249,8 @@ impl Cluster {
                 .filter(|number| verdict(&peer.view, *number) != Verdict::Unknown)
                 .map(node_id)
                 .collect();
-            peer.monitor.set_members(Arc::clone(&now), |node| existing.contains(node), self.now);
+            peer.monitor
+                .set_members(Arc::clone(&now), |node| existing.contains(node), self.now);
             let mut changes = ViewChanges::default();
             changes.add(&peer.view, Event::Members(now));
             peer.view = peer.view.with_changes(changes, self.now);
@@ -216,8 +265,14 @@ impl Cluster {
 }
 
 fn members(own: usize, ids: &[PeerId], is_alive: impl Fn(usize) -> bool) -> Arc<Members> {
-    let member = |number: usize| Member { id: ids[number].clone(), region: RegionName::default() };
-    Arc::new(Members::new(member(own), (0..ids.len()).filter(|other| is_alive(*other)).map(member)))
+    let member = |number: usize| Member {
+        id: ids[number].clone(),
+        region: RegionName::default(),
+    };
+    Arc::new(Members::new(
+        member(own),
+        (0..ids.len()).filter(|other| is_alive(*other)).map(member),
+    ))
 }
 
 fn node(view: &View, number: usize) -> &NodeView {
@@ -236,14 +291,28 @@ fn tcp() -> Check {
 fn one_failed_connection_at_one_peer_takes_a_dead_node_down_at_all_of_them() {
     for peers in [2, 5, 20] {
         // The next regular check is minutes away.
-        let mut cluster = Cluster::new(peers, 4, Check { interval: 600 * SECOND, ..tcp() });
+        let mut cluster = Cluster::new(
+            peers,
+            4,
+            Check {
+                interval: 600 * SECOND,
+                ..tcp()
+            },
+        );
         cluster.dead.insert(0);
         cluster.probes = vec![0; 4];
         cluster.traffic_fails(peers - 1, 0);
         let took = cluster.until("down at all", |view| verdict(view, 0) == Verdict::Down);
-        println!("{peers} peers: down at all after {} ms, {} hints", took.as_millis(), cluster.hints);
+        println!(
+            "{peers} peers: down at all after {} ms, {} hints",
+            took.as_millis(),
+            cluster.hints
+        );
         assert!(took <= 2 * GOSSIP + 50 * MS, "{peers} peers: {took:?}");
-        assert!(cluster.hints <= 4, "a peer that received a hint must not send further hints");
+        assert!(
+            cluster.hints <= 4,
+            "a peer that received a hint must not send further hints"
+        );
         let other_probes: usize = cluster.probes[1..].iter().sum();
         assert_eq!(other_probes, 0, "other nodes must not be checked");
         // The node recovers, and its observers detect that by themselves.
@@ -261,14 +330,27 @@ fn a_peer_that_is_cut_off_from_a_node_never_takes_it_down_for_anybody() {
         cluster.cut.extend((0..cut_off).map(|peer| (peer, 0)));
         cluster.traffic_fails(0, 0);
         cluster.run(60 * SECOND);
-        assert!(cluster.seen_down.is_empty(), "{cut_off} of {peers}: {:?}", cluster.seen_down);
+        assert!(
+            cluster.seen_down.is_empty(),
+            "{cut_off} of {peers}: {:?}",
+            cluster.seen_down
+        );
         for (at, peer) in cluster.peers.iter().enumerate() {
-            let expected = if at < cut_off { LocalStatus::Ejected } else { LocalStatus::Admitted };
+            let expected = if at < cut_off {
+                LocalStatus::Ejected
+            } else {
+                LocalStatus::Admitted
+            };
             assert_eq!(node(&peer.view, 0).local(), expected, "{at} of {peers}");
         }
         cluster.cut.clear();
         cluster.run(5 * SECOND);
-        assert!(cluster.peers.iter().all(|peer| node(&peer.view, 0).local() == LocalStatus::Admitted));
+        assert!(
+            cluster
+                .peers
+                .iter()
+                .all(|peer| node(&peer.view, 0).local() == LocalStatus::Admitted)
+        );
     }
 }
 
@@ -308,7 +390,11 @@ fn when_an_observer_dies_no_node_is_without_votes_and_another_looks_within_two_i
     assert!(cluster.seen_down.is_empty());
     cluster.probes = vec![0; 10];
     cluster.run(20 * Check::default().interval);
-    assert!(cluster.probes.iter().all(|probes| (54..=66).contains(probes)), "60 of each: {:?}", cluster.probes);
+    assert!(
+        cluster.probes.iter().all(|probes| (54..=66).contains(probes)),
+        "60 of each: {:?}",
+        cluster.probes
+    );
 }
 
 #[test]

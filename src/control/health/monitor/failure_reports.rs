@@ -54,7 +54,9 @@ impl HealthMonitor {
 
     /// Returns whether the suspicion of traffic against a node has arrived here. True for unknown nodes.
     pub(in crate::health) fn is_suspected(&self, node: NodeKey) -> bool {
-        self.keys.get(&node).is_none_or(|&index| self.checks[self.nodes[index].checks[0]].machine.is_suspected())
+        self.keys
+            .get(&node)
+            .is_none_or(|&index| self.checks[self.nodes[index].checks[0]].machine.is_suspected())
     }
 
     /// Runs the checks of a node soon, or of all machines behind its host name: hints do not say which one has failed.

@@ -46,7 +46,9 @@ impl HealthMonitor {
         let node = &self.nodes[index];
         let is_single = !node.is_group() && self.names.has_unused_family(name);
         // The address that responded last is the first.
-        let Some(is_ipv6) = node.addresses.first().filter(|_| is_single).map(SocketAddr::is_ipv6) else { return };
+        let Some(is_ipv6) = node.addresses.first().filter(|_| is_single).map(SocketAddr::is_ipv6) else {
+            return;
+        };
         if matches!(self.vote(index), Some(Health::Up | Health::Degraded)) {
             self.nodes[index].expansion.family.uses_ipv6 = is_ipv6;
         }
@@ -67,7 +69,11 @@ impl HealthMonitor {
         }
         let node = &self.nodes[index];
         let uses_ipv6 = node.expansion.family.uses_ipv6;
-        let machines = if node.is_group() { node.machines.clone() } else { vec![index] };
+        let machines = if node.is_group() {
+            node.machines.clone()
+        } else {
+            vec![index]
+        };
         // After a change, the machines of the other family serve until one of this family responds.
         let is_former = |number: &usize| {
             let machine = &self.nodes[*number];
@@ -75,7 +81,9 @@ impl HealthMonitor {
         };
         let (former, used): (Vec<usize>, Vec<usize>) = machines.iter().partition(|number| is_former(number));
         let is_silent = !used.is_empty() && used.iter().all(|number| self.vote(*number) == Some(Health::Down));
-        let was_reached = used.iter().any(|number| self.combined_observation(*number).reached_before);
+        let was_reached = used
+            .iter()
+            .any(|number| self.combined_observation(*number).reached_before);
         let responds = |number: &usize| matches!(self.vote(*number), Some(Health::Up | Health::Degraded));
         if is_silent && former.iter().any(responds) {
             self.switch_address_family(index, name, now);
@@ -85,7 +93,11 @@ impl HealthMonitor {
             time.is_none_or(|time| now.saturating_duration_since(time) >= least)
         };
         let family = &mut self.nodes[index].expansion.family;
-        family.silent_since = if is_silent { family.silent_since.or(Some(now)) } else { None };
+        family.silent_since = if is_silent {
+            family.silent_since.or(Some(now))
+        } else {
+            None
+        };
         let is_reliable = is_past(family.returned_at, UNRELIABLE_FOR);
         let is_wanted = if is_silent {
             uses_ipv6 || !was_reached || !is_reliable || is_past(family.silent_since, SILENT_MIN)
@@ -127,11 +139,18 @@ impl HealthMonitor {
     /// Begins to check the next machine of the other family.
     fn start_address_family_trial(&mut self, node_index: usize, name: usize, now: Instant) {
         let node = &self.nodes[node_index];
-        let (port, FamilyChoice { uses_ipv6, candidates, .. }) = (node.address.port, node.expansion.family);
+        let (
+            port,
+            FamilyChoice {
+                uses_ipv6, candidates, ..
+            },
+        ) = (node.address.port, node.expansion.family);
         let used = self.names.machines(name, port, uses_ipv6);
         let mut others = self.names.machines(name, port, !uses_ipv6);
         others.retain(|machine| !used.contains(machine));
-        let next = others.get(candidates % others.len().max(1)).filter(|_| self.machine_count < NODES_MAX);
+        let next = others
+            .get(candidates % others.len().max(1))
+            .filter(|_| self.machine_count < NODES_MAX);
         let Some(machine) = next else { return };
         let candidate = self.insert_machine(node_index, machine, &Observation::default(), true, now);
         let family = &mut self.nodes[node_index].expansion.family;

@@ -30,7 +30,11 @@ const MISSING_MAX_UNOBSERVED: Duration = Duration::from_secs(3);
 /// Returns the time for which an address that is missing in the DNS response is used at most. `is_observed`: this peer
 /// checks the node.
 pub(super) fn missing_address_lifetime(is_observed: bool) -> Duration {
-    if is_observed { MISSING_MAX } else { MISSING_MAX_UNOBSERVED }
+    if is_observed {
+        MISSING_MAX
+    } else {
+        MISSING_MAX_UNOBSERVED
+    }
 }
 
 /// State of one of the machines behind the host name of a node.
@@ -84,13 +88,19 @@ impl MonitoredNode {
 
     /// Returns whether this is a machine that DNS responses lack.
     pub(super) fn is_missing_in_dns(&self) -> bool {
-        self.expansion.machine.as_ref().is_some_and(|machine| machine.missing_since.is_some())
+        self.expansion
+            .machine
+            .as_ref()
+            .is_some_and(|machine| machine.missing_since.is_some())
     }
 
     /// Returns the addresses of a machine, with its rank.
     pub(super) fn to_instance(&self) -> Instance {
         let rank = self.expansion.machine.as_ref().and_then(|machine| machine.rank);
-        Instance { addresses: self.addresses.clone(), rank }
+        Instance {
+            addresses: self.addresses.clone(),
+            rank,
+        }
     }
 }
 
@@ -107,7 +117,9 @@ impl HealthMonitor {
     /// Lets a node use the machines to which its name leads. `name`: the number of the name.
     pub(super) fn use_machines(&mut self, index: usize, name: usize, now: Instant) {
         let node = &self.nodes[index];
-        let machines = self.names.machines(name, node.address.port, node.expansion.family.uses_ipv6);
+        let machines = self
+            .names
+            .machines(name, node.address.port, node.expansion.family.uses_ipv6);
         match &machines[..] {
             [] => {}
             [single] if single.rank.is_none() && !node.is_group() => {
@@ -124,7 +136,9 @@ impl HealthMonitor {
             let is_ipv6 = |(machine, _): &(Instance, Observation)| machine.addresses.iter().all(SocketAddr::is_ipv6);
             self.nodes[index].expansion.family.uses_ipv6 = saved.iter().all(is_ipv6);
             self.suspend_checks(index);
-            saved.iter().for_each(|(machine, observation)| self.add_machine(index, machine, observation, now));
+            saved
+                .iter()
+                .for_each(|(machine, observation)| self.add_machine(index, machine, observation, now));
         }
     }
 
@@ -133,9 +147,16 @@ impl HealthMonitor {
             self.split_into_machines(index, now);
         }
         let node = &self.nodes[index];
-        let keys: Vec<NodeKey> = machines.iter().map(|machine| machine.key(&node.id, &node.address)).collect();
+        let keys: Vec<NodeKey> = machines
+            .iter()
+            .map(|machine| machine.key(&node.id, &node.address))
+            .collect();
         for (machine, key) in machines.iter().zip(&keys) {
-            let known = self.nodes[index].machines.iter().copied().find(|known| self.nodes[*known].key == *key);
+            let known = self.nodes[index]
+                .machines
+                .iter()
+                .copied()
+                .find(|known| self.nodes[*known].key == *key);
             match known {
                 Some(known) => self.update_machine(known, machine),
                 None => self.add_machine(index, machine, &Observation::default(), now),
@@ -175,11 +196,21 @@ impl HealthMonitor {
     /// Turns a node into a single machine if its host name leads to one, and the node has no other one left.
     fn merge_last_machine(&mut self, index: usize, now: Instant) {
         let node = &self.nodes[index];
-        let ([last], Some(number)) = (&node.machines[..], node.name) else { return };
+        let ([last], Some(number)) = (&node.machines[..], node.name) else {
+            return;
+        };
         let last = *last;
-        let found = self.names.machines(number, node.address.port, node.expansion.family.uses_ipv6);
-        let [Instance { addresses, rank: None }] = &found[..] else { return };
-        if !self.nodes[last].addresses.iter().any(|address| addresses.contains(address)) {
+        let found = self
+            .names
+            .machines(number, node.address.port, node.expansion.family.uses_ipv6);
+        let [Instance { addresses, rank: None }] = &found[..] else {
+            return;
+        };
+        if !self.nodes[last]
+            .addresses
+            .iter()
+            .any(|address| addresses.contains(address))
+        {
             return;
         }
         let observation = self.combined_observation(last);
@@ -232,13 +263,28 @@ impl HealthMonitor {
             return None;
         }
         let checks = node.checks.iter().map(|&number| &self.checks[number]);
-        let checks = checks.map(|checked| (Arc::clone(&checked.check), checked.transport.clone())).collect();
-        let state = MachineState { of: index, rank: machine.rank, missing_since: None, is_candidate };
+        let checks = checks
+            .map(|checked| (Arc::clone(&checked.check), checked.transport.clone()))
+            .collect();
+        let state = MachineState {
+            of: index,
+            rank: machine.rank,
+            missing_since: None,
+            is_candidate,
+        };
         let added = MonitoredNode {
             key,
             addresses: machine.addresses.clone(),
-            expansion: Expansion { machine: Some(state), ..Expansion::default() },
-            ..MonitoredNode::new(&node.id, &node.pool, node.observed.clone(), machine.address(&node.address))
+            expansion: Expansion {
+                machine: Some(state),
+                ..Expansion::default()
+            },
+            ..MonitoredNode::new(
+                &node.id,
+                &node.pool,
+                node.observed.clone(),
+                machine.address(&node.address),
+            )
         };
         let number = self.insert_node(added);
         self.machine_count += 1;
@@ -262,14 +308,21 @@ impl HealthMonitor {
 
     /// Removes the machines that DNS responses lack, as soon as another one is up.
     pub(super) fn remove_missing_machines(&mut self, index: usize, now: Instant) {
-        let missing_since =
-            |number: &usize| self.nodes[*number].expansion.machine.as_ref().and_then(|machine| machine.missing_since);
+        let missing_since = |number: &usize| {
+            self.nodes[*number]
+                .expansion
+                .machine
+                .as_ref()
+                .and_then(|machine| machine.missing_since)
+        };
         let machines = &self.nodes[index].machines;
         if machines.iter().all(|number| missing_since(number).is_none()) {
             return;
         }
         let is_up = |number: &usize| matches!(self.vote(*number), Some(Health::Up | Health::Degraded));
-        let is_replaced = machines.iter().any(|number| missing_since(number).is_none() && is_up(number));
+        let is_replaced = machines
+            .iter()
+            .any(|number| missing_since(number).is_none() && is_up(number));
         let is_observed = self.nodes[index].observed.is_observed_here(&self.members);
         let stays_for = missing_address_lifetime(is_observed);
         let (gone, left): (Vec<usize>, Vec<usize>) = machines.iter().partition(|number| {
@@ -315,8 +368,10 @@ impl HealthMonitor {
 
     /// Returns the sum of the observations of these machines.
     pub(super) fn combine_machine_observations(&self, machines: &[usize]) -> Observation {
-        let observations: Vec<Observation> =
-            machines.iter().map(|machine| self.combined_observation(*machine)).collect();
+        let observations: Vec<Observation> = machines
+            .iter()
+            .map(|machine| self.combined_observation(*machine))
+            .collect();
         combine_machines(&observations)
     }
 

@@ -195,7 +195,10 @@ impl HealthMonitor {
     /// Returns the time at which something is due; `None`: only an event can change that.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let ask = self.schedule.next_due().map(|next| next.max(self.begin));
-        [ask, self.names.next_due(), self.hints.next_due()].into_iter().flatten().min()
+        [ask, self.names.next_due(), self.hints.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Applies a change of the live peers. Nodes that this peer observes from now on are due at once if their state
@@ -271,7 +274,9 @@ impl HealthMonitor {
             checked.is_for_hint = std::mem::take(&mut checked.hinted);
             checked.is_for_silence = std::mem::take(&mut checked.hinted_silent);
             checked.checked_addresses = node.addresses_to_check();
-            let Some(problem) = node.address_problem.clone() else { break number };
+            let Some(problem) = node.address_problem.clone() else {
+                break number;
+            };
             self.finish_without_connecting(number, &problem, now);
         };
         let checked = &mut self.checks[number];
@@ -288,7 +293,11 @@ impl HealthMonitor {
             authority: Arc::clone(&checked.authority),
         };
         let targets = checked.checked_addresses.iter().map(target).collect();
-        Some(CheckRequest { index: number, targets, check })
+        Some(CheckRequest {
+            index: number,
+            targets,
+            check,
+        })
     }
 
     /// Applies the result of a check. Returns the node if the result changes its suspicion.
@@ -300,8 +309,10 @@ impl HealthMonitor {
     ) -> Option<(NodeKey, SuspicionChange)> {
         if check_result.finding.result.is_err() && self.punctuality.was_late_since(check_result.began) {
             check_result.finding.result = Err(CheckFailure::Ours);
-            check_result.finding.text =
-                format!("not counted, because this peer itself was delayed: {}", check_result.finding.text);
+            check_result.finding.text = format!(
+                "not counted, because this peer itself was delayed: {}",
+                check_result.finding.text
+            );
         }
         self.schedule.finish(number);
         let checked = &mut self.checks[number];
@@ -313,7 +324,11 @@ impl HealthMonitor {
         let node = &mut self.nodes[index];
         node.correct_finding(&mut check_result.finding);
         checked.finished = Some(now);
-        if !checked.checked_addresses.iter().any(|address| node.addresses.contains(address)) {
+        if !checked
+            .checked_addresses
+            .iter()
+            .any(|address| node.addresses.contains(address))
+        {
             // The node has moved, or the check has changed. The new check runs as soon as there is an address.
             return None;
         }
@@ -332,14 +347,21 @@ impl HealthMonitor {
             (&mut check_result.finding.replication, check_result.finding.log_position)
         {
             *replication =
-                self.written.entry(node.pool.clone()).or_default().raise_reported_lag(*replication, position, now);
+                self.written
+                    .entry(node.pool.clone())
+                    .or_default()
+                    .raise_reported_lag(*replication, position, now);
         }
         let mut changed = checked.machine.apply_finding(&check_result.finding, reason, now);
         if is_silent {
             checked.machine.note_silence();
         }
         if is_soft_failure && reason.suspicion && checked.machine.is_silent() {
-            changed = Some(if is_silent { SuspicionChange::Silent } else { SuspicionChange::Confirmed });
+            changed = Some(if is_silent {
+                SuspicionChange::Silent
+            } else {
+                SuspicionChange::Confirmed
+            });
         }
         let is_news = match check_result.finding.result {
             Ok(_) => is_news_if_good,
@@ -356,7 +378,9 @@ impl HealthMonitor {
             _ => checked.record_first_result(),
         }
         let is_main_check = node.checks[0] == number;
-        let responding = check_result.responding.and_then(|position| checked.checked_addresses.get(position));
+        let responding = check_result
+            .responding
+            .and_then(|position| checked.checked_addresses.get(position));
         if let Some(position) = responding.and_then(|good| node.addresses.iter().position(|address| address == good))
             && position > 0
             && is_main_check
@@ -369,7 +393,10 @@ impl HealthMonitor {
         let checked = &mut self.checks[number];
         if checked.machine.is_suspected() && checked.suspected_meanwhile {
             self.schedule_check(number, now);
-        } else if let Some(wait) = checked.machine.next_check_interval(&mut self.outage, now, &mut self.rng) {
+        } else if let Some(wait) = checked
+            .machine
+            .next_check_interval(&mut self.outage, now, &mut self.rng)
+        {
             let at = (check_result.began + wait).max(now + wait.min(PAUSE_MIN));
             self.schedule_check(number, if wait < BATCHED_FROM { at } else { self.batch_before(at) });
         }
@@ -390,7 +417,15 @@ impl HealthMonitor {
     pub(super) fn on_check_aborted(&mut self, number: usize, now: Instant) {
         let text = "not checked: internal error in the check of this peer; please report it".to_owned();
         let finding = Finding::new(Err(CheckFailure::Ours), text);
-        self.on_check_result(number, CheckResult { began: now, finding, responding: None }, now);
+        self.on_check_result(
+            number,
+            CheckResult {
+                began: now,
+                finding,
+                responding: None,
+            },
+            now,
+        );
     }
 
     /// Returns whether every node that this peer has to check was checked, and all results were taken out.

@@ -31,7 +31,10 @@ impl HealthMonitor {
     /// at once, or has one of these addresses already.
     pub(super) fn find_addresses_to_keep(&self, index: usize, ips: &[IpAddr], now: Instant) -> Option<FormerAddresses> {
         let node = &self.nodes[index];
-        let before = || FormerAddresses { addresses: node.addresses.clone(), since: now };
+        let before = || FormerAddresses {
+            addresses: node.addresses.clone(),
+            since: now,
+        };
         let former = node.former.clone().unwrap_or_else(before);
         let is_contested = |address: &SocketAddr| node.claims.iter().any(|claim| claim.address == *address);
         let has_to_leave = |address: &SocketAddr| !ips.contains(&address.ip()) && !is_contested(address);
@@ -77,7 +80,10 @@ impl HealthMonitor {
         let lasts = missing_address_lifetime(node.observed.is_observed_here(&self.members));
         let is_over = now.saturating_duration_since(former.since) >= lasts;
         // The address that responded last is the first.
-        let is_at_new = node.addresses.first().is_some_and(|first| !former.addresses.contains(first));
+        let is_at_new = node
+            .addresses
+            .first()
+            .is_some_and(|first| !former.addresses.contains(first));
         let vote = self.vote(index);
         let has_moved = is_at_new && matches!(vote, Some(Health::Up | Health::Degraded));
         if !has_moved && !is_over && vote != Some(Health::Down) {

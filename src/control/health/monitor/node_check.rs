@@ -64,7 +64,10 @@ pub(super) enum FirstRoundStatus {
 impl NodeCheck {
     /// Returns why the current or last check ran.
     pub(super) fn reason(&self) -> CheckReason {
-        CheckReason { suspicion: !self.suspected_meanwhile, hint: self.is_for_hint }
+        CheckReason {
+            suspicion: !self.suspected_meanwhile,
+            hint: self.is_for_hint,
+        }
     }
 
     /// Returns the settings of the check that begins now.
@@ -72,7 +75,11 @@ impl NodeCheck {
         if !self.is_for_response && !self.is_for_silence {
             return Arc::clone(&self.check);
         }
-        let check = if self.is_for_response { self.check.to_response_check() } else { (*self.check).clone() };
+        let check = if self.is_for_response {
+            self.check.to_response_check()
+        } else {
+            (*self.check).clone()
+        };
         let timeout = match self.machine.latency().filter(|_| self.is_for_silence) {
             // The addresses share the timeout.
             Some(latency) => latency
@@ -118,7 +125,12 @@ pub(super) struct DatabaseStatus {
 
 impl DatabaseStatus {
     pub(super) fn from_check_state(machine: &CheckState) -> Self {
-        let role = machine.replication().map(|replication| (replication.is_primary(), replication.timeline));
-        Self { is_failing: machine.is_failing(), role }
+        let role = machine
+            .replication()
+            .map(|replication| (replication.is_primary(), replication.timeline));
+        Self {
+            is_failing: machine.is_failing(),
+            role,
+        }
     }
 }

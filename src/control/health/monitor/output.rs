@@ -17,7 +17,10 @@ impl HealthMonitor {
     /// Takes the next output.
     pub(in crate::health) fn take_output(&mut self) -> Option<Event> {
         if let Some(node) = self.unsent_disabled.pop_first() {
-            return Some(Event::Observed { node, observation: disabled_observation() });
+            return Some(Event::Observed {
+                node,
+                observation: disabled_observation(),
+            });
         }
         let Some(&index) = self.unsent.front() else {
             // A sweep follows all results that it vouches for.
@@ -33,7 +36,10 @@ impl HealthMonitor {
             return Some(if machines.is_empty() {
                 Event::Resolved { node: key, addresses }
             } else {
-                let instances = machines.iter().map(|machine| self.nodes[*machine].to_instance()).collect();
+                let instances = machines
+                    .iter()
+                    .map(|machine| self.nodes[*machine].to_instance())
+                    .collect();
                 Event::Instances { node: key, instances }
             });
         }
@@ -46,7 +52,10 @@ impl HealthMonitor {
                 self.round_left -= 1;
             }
         }
-        Some(Event::Observed { node: key, observation: self.combined_observation(index) })
+        Some(Event::Observed {
+            node: key,
+            observation: self.combined_observation(index),
+        })
     }
 
     /// Combines the results of all checks of a node, or of the machines behind its host name.
@@ -56,13 +65,21 @@ impl HealthMonitor {
         }
         let part = |number: &usize| {
             let checked = &self.checks[*number];
-            CheckObservation { check: &checked.check, observation: checked.machine.observation() }
+            CheckObservation {
+                check: &checked.check,
+                observation: checked.machine.observation(),
+            }
         };
         combine_observations(self.nodes[index].checks.iter().map(part).collect())
     }
 
     pub(super) fn queue_observation(&mut self, index: usize) {
-        if self.nodes[index].expansion.machine.as_ref().is_some_and(|machine| machine.is_candidate) {
+        if self.nodes[index]
+            .expansion
+            .machine
+            .as_ref()
+            .is_some_and(|machine| machine.is_candidate)
+        {
             return;
         }
         if !std::mem::replace(&mut self.nodes[index].observation_changed, true) {
@@ -76,5 +93,8 @@ impl HealthMonitor {
 
 /// Returns the observation of a disabled node.
 pub(super) fn disabled_observation() -> Observation {
-    Observation { last_result: "not checked: the node is disabled".to_owned(), ..Observation::default() }
+    Observation {
+        last_result: "not checked: the node is disabled".to_owned(),
+        ..Observation::default()
+    }
 }

@@ -53,7 +53,10 @@ pub fn health_child(
     hints: mpsc::Receiver<ReceivedMessage>,
 ) -> (mpsc::Sender<TrafficFailure>, ChildSpec) {
     let inbox = Inbox::default().with(hints, Event::Hint);
-    (inbox.add_queue(SUSPECTS_MAX, Event::Traffic), ChildSpec::part::<HealthChecks>(context, setup, inbox).critical())
+    (
+        inbox.add_queue(SUSPECTS_MAX, Event::Traffic),
+        ChildSpec::part::<HealthChecks>(context, setup, inbox).critical(),
+    )
 }
 
 struct HealthChecks {
@@ -97,8 +100,14 @@ impl Part for HealthChecks {
         roles.mark_changed();
         setup.address_problems.mark_changed();
         let saved = saved_node_states(&context.view);
-        let mut monitor =
-            HealthMonitor::new(&catalog, saved, Arc::clone(&members), setup.start_by, setup.rng.clone(), now);
+        let mut monitor = HealthMonitor::new(
+            &catalog,
+            saved,
+            Arc::clone(&members),
+            setup.start_by,
+            setup.rng.clone(),
+            now,
+        );
         monitor.set_saved_names(Arc::clone(&setup.saved_names.borrow()));
         Ok(Self {
             context,
@@ -122,7 +131,10 @@ impl Part for HealthChecks {
         let (cell, now) = (&self.context.view, step.now);
         let is_known = || {
             let view = cell.load();
-            move |id: &NodeId| view.node(id).is_some_and(|(_, node)| node.state.verdict != Verdict::Unknown)
+            move |id: &NodeId| {
+                view.node(id)
+                    .is_some_and(|(_, node)| node.state.verdict != Verdict::Unknown)
+            }
         };
         if follow(&mut self.members, &step.state.members) {
             self.monitor.set_members(Arc::clone(&self.members), is_known(), now);
@@ -138,7 +150,8 @@ impl Part for HealthChecks {
         }
         if take_change(&mut self.roles).is_some() {
             let view = cell.load();
-            self.monitor.expedite_database_checks(|id| view.node(id).and_then(|(pool, _)| pool.headless_since()), now);
+            self.monitor
+                .expedite_database_checks(|id| view.node(id).and_then(|(pool, _)| pool.headless_since()), now);
         }
     }
 
@@ -222,7 +235,11 @@ impl Part for HealthChecks {
         if !step.state.is_checked && self.monitor.is_first_round_done() {
             self.context.state.update(|state| state.is_checked = true);
         }
-        let next = if self.monitor.has_output() { Some(now) } else { self.monitor.next_due() };
+        let next = if self.monitor.has_output() {
+            Some(now)
+        } else {
+            self.monitor.next_due()
+        };
         let pause = next.map_or(PAUSE_MAX, |next| next.saturating_duration_since(now));
         self.scheduled = now + pause.clamp(PAUSE_MIN, PAUSE_MAX);
         Some(self.scheduled)
@@ -241,7 +258,10 @@ impl HealthChecks {
         let scheduled = std::mem::replace(&mut self.scheduled, now);
         if self.monitor.record_wakeup(scheduled, now) {
             let late_ms = (now - scheduled).as_millis();
-            tracing::warn!(late_ms, "this peer was late itself; failed checks of this round are not counted");
+            tracing::warn!(
+                late_ms,
+                "this peer was late itself; failed checks of this round are not counted"
+            );
         }
     }
 
@@ -250,12 +270,18 @@ impl HealthChecks {
     fn run_periodic_tasks(&mut self, now: Instant) {
         self.monitor.run_periodic_tasks(now);
         if std::mem::take(&mut self.names_changed) {
-            self.setup.saved_names.send_replace(Arc::new(self.monitor.names_to_save()));
+            self.setup
+                .saved_names
+                .send_replace(Arc::new(self.monitor.names_to_save()));
         }
         let view = self.context.view.load();
         for node in view.pools().flat_map(|pool| pool.instances.iter()) {
             if node.live.is_suspect() && !self.monitor.is_suspected(node.key) {
-                let cause = if node.live.is_silent() { SuspicionCause::Silent } else { SuspicionCause::Gone };
+                let cause = if node.live.is_silent() {
+                    SuspicionCause::Silent
+                } else {
+                    SuspicionCause::Gone
+                };
                 self.monitor.on_suspicion(node.key, cause, now);
             }
             if node.is_unobserved_for(UNOBSERVED_MAX, now) {
@@ -267,7 +293,11 @@ impl HealthChecks {
 
 /// Resolves the host name of a node, or the instances of a service.
 async fn resolve_name(names: &NameResolver, query: &NameQuery) -> Result<ResolvedName, NameError> {
-    if query.is_service { names.resolve_service(&query.name).await } else { names.resolve_uncached(&query.name).await }
+    if query.is_service {
+        names.resolve_service(&query.name).await
+    } else {
+        names.resolve_uncached(&query.name).await
+    }
 }
 
 /// Time for the way to the other peer and back, in addition to the timeout of the check.
@@ -279,19 +309,47 @@ async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check)
     let mut rows = Vec::new();
     // The peers of its region check a node that is down often, and report when it returns.
     if let Some(path) = node.live.best_path().filter(|_| node.state.verdict != Verdict::Down) {
-        let filter = NodeFilter { node: Some(node.node.id.clone()), ..NodeFilter::default() };
+        let filter = NodeFilter {
+            node: Some(node.node.id.clone()),
+            ..NodeFilter::default()
+        };
         let report = context.call(path.peer(), filter, check.timeout + CALL_TIME).await;
-        rows.extend(report.into_iter().flat_map(|report| report.items).filter(|row| row.check == check.name));
+        rows.extend(
+            report
+                .into_iter()
+                .flat_map(|report| report.items)
+                .filter(|row| row.check == check.name),
+        );
     }
-    let best = rows.into_iter().filter(|row| row.found.is_some()).min_by_key(|row| row.found == Some(Health::Down));
+    let best = rows
+        .into_iter()
+        .filter(|row| row.found.is_some())
+        .min_by_key(|row| row.found == Some(Health::Down));
     let finding = match best {
-        Some(ManualCheckResult { found: Some(Health::Down), connect_ms, result, .. }) => {
-            Finding::new(Err(if connect_ms.is_some() { CheckFailure::Soft } else { CheckFailure::Hard }), result)
-        }
-        Some(row) => Finding { connect: Some(Duration::ZERO), ..Finding::new(Ok(Health::Up), row.result) },
+        Some(ManualCheckResult {
+            found: Some(Health::Down),
+            connect_ms,
+            result,
+            ..
+        }) => Finding::new(
+            Err(if connect_ms.is_some() {
+                CheckFailure::Soft
+            } else {
+                CheckFailure::Hard
+            }),
+            result,
+        ),
+        Some(row) => Finding {
+            connect: Some(Duration::ZERO),
+            ..Finding::new(Ok(Health::Up), row.result)
+        },
         None => Finding::new(Err(CheckFailure::Ours), "observed by other peers".to_owned()),
     };
-    CheckResult { began, finding, responding: None }
+    CheckResult {
+        began,
+        finding,
+        responding: None,
+    }
 }
 
 /// Sends a hint to the one peer that it is for: the nodes that do not respond, and then all failed ones.
@@ -339,9 +397,20 @@ pub struct HealthSetup {
 impl HealthSetup {
     /// Creates the setup of a peer that knows no containers and no addresses of host names yet.
     pub fn new(context: &PeerContext, backend: CheckBackend, rng: Rng) -> Self {
-        let start_by = sys::now() + if context.link.is_some() { COMPANY_WAIT_MAX } else { Duration::ZERO };
+        let start_by = sys::now()
+            + if context.link.is_some() {
+                COMPANY_WAIT_MAX
+            } else {
+                Duration::ZERO
+            };
         let (saved_names, address_problems) = (watch::Sender::default(), watch::channel(Arc::default()).1);
-        Self { address_problems, start_by, rng, saved_names, backend }
+        Self {
+            address_problems,
+            start_by,
+            rng,
+            saved_names,
+            backend,
+        }
     }
 }
 
@@ -351,9 +420,18 @@ fn saved_node_states(view: &ViewCell) -> HashMap<NodeKey, SavedNodeState> {
     let of_pool = |pool: &PoolView| {
         let states = pool.instances.with_nodes().iter().map(|node| {
             let machines = pool.instances.behind(node);
-            let machines = machines.filter_map(|of| Some((of.to_instance()?, of.observation.clone()))).collect();
+            let machines = machines
+                .filter_map(|of| Some((of.to_instance()?, of.observation.clone())))
+                .collect();
             let (observation, addresses) = (node.observation.clone(), node.addresses.clone());
-            (node.key, SavedNodeState { observation, addresses, machines })
+            (
+                node.key,
+                SavedNodeState {
+                    observation,
+                    addresses,
+                    machines,
+                },
+            )
         });
         states.collect::<Vec<_>>()
     };
@@ -364,7 +442,9 @@ impl HealthChecks {
     fn apply_suspicion(&self, node: NodeKey, suspicion: SuspicionChange, now: Instant) {
         let view = self.context.view.load();
         // The view may still have the old address of the node, or already a newer one.
-        let Some((pool, node)) = view.node_by_key(node) else { return };
+        let Some((pool, node)) = view.node_by_key(node) else {
+            return;
+        };
         let (id, name) = (&node.node.id, &pool.pool.name);
         let address = node.instance_address().map(tracing::field::display);
         match suspicion {

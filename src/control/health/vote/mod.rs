@@ -57,7 +57,14 @@ pub(super) struct Finding {
 impl Finding {
     /// Creates a finding that has only a result and its text.
     pub(super) fn new(result: Result<Health, CheckFailure>, text: String) -> Self {
-        Self { result, connect: None, usage: ResourceUsage::default(), replication: None, log_position: None, text }
+        Self {
+            result,
+            connect: None,
+            usage: ResourceUsage::default(),
+            replication: None,
+            log_position: None,
+            text,
+        }
     }
 }
 
@@ -170,8 +177,12 @@ impl CheckState {
             replication: None,
             lag: Lag::default(),
             lag_max: check.lag_max(),
-            last_result: if periodic { "not checked yet" } else { "not checked: the pool has no health check" }
-                .to_owned(),
+            last_result: if periodic {
+                "not checked yet"
+            } else {
+                "not checked: the pool has no health check"
+            }
+            .to_owned(),
             checks_total: 0,
             checks_failed: 0,
             streak: 0,
@@ -229,10 +240,25 @@ impl CheckState {
             self.forget_values_of_other_checks(check);
             return;
         }
-        let new = Self { observing: self.observing, suspected: self.suspected, ..Self::new(check) };
+        let new = Self {
+            observing: self.observing,
+            suspected: self.suspected,
+            ..Self::new(check)
+        };
         let vote = new.vote.filter(|_| self.observing);
-        let Self { reached_before, checks_total, checks_failed, .. } = *self;
-        *self = Self { vote, reached_before, checks_total, checks_failed, ..new };
+        let Self {
+            reached_before,
+            checks_total,
+            checks_failed,
+            ..
+        } = *self;
+        *self = Self {
+            vote,
+            reached_before,
+            checks_total,
+            checks_failed,
+            ..new
+        };
     }
 
     /// Records that traffic suspects the node. Returns whether a check should follow at once; a node that is down is
@@ -359,7 +385,11 @@ impl CheckState {
         }
         self.suspected.take()?;
         let was_cut_off = std::mem::take(&mut self.is_cut_off);
-        Some(if was_cut_off { SuspicionChange::Reconnected } else { SuspicionChange::Disproved })
+        Some(if was_cut_off {
+            SuspicionChange::Reconnected
+        } else {
+            SuspicionChange::Disproved
+        })
     }
 
     /// Takes the node down because it has no address.
@@ -400,13 +430,31 @@ impl CheckState {
     /// Returns the observation that is shown to users and sent to other peers.
     pub(super) fn observation(&self) -> Observation {
         if !self.observing {
-            let last_result =
-                if self.is_suspected() { self.last_result.clone() } else { "observed by other peers".to_owned() };
-            let Self { reached_before, checks_total, checks_failed, .. } = *self;
-            return Observation { reached_before, checks_total, checks_failed, last_result, ..Observation::default() };
+            let last_result = if self.is_suspected() {
+                self.last_result.clone()
+            } else {
+                "observed by other peers".to_owned()
+            };
+            let Self {
+                reached_before,
+                checks_total,
+                checks_failed,
+                ..
+            } = *self;
+            return Observation {
+                reached_before,
+                checks_total,
+                checks_failed,
+                last_result,
+                ..Observation::default()
+            };
         }
         // Without regular checks, nothing renews the values from the time of a failure.
-        let usage = if self.periodic { self.usage } else { ResourceUsage::default() };
+        let usage = if self.periodic {
+            self.usage
+        } else {
+            ResourceUsage::default()
+        };
         Observation {
             vote: self.vote,
             reached_before: self.reached_before,
@@ -425,7 +473,9 @@ impl CheckState {
         // A server without free connections does not report its state, and keeps the last one.
         let replication = self.lag.lower_reported_lag(reported?, now);
         self.replication = Some(replication);
-        self.lag_max.filter(|most| replication_lag::exceeds_lag(replication, *most)).map(|_| Health::Degraded)
+        self.lag_max
+            .filter(|most| replication_lag::exceeds_lag(replication, *most))
+            .map(|_| Health::Degraded)
     }
 
     /// Forgets the results of earlier checks, which nothing would renew.
@@ -443,8 +493,10 @@ impl CheckState {
         self.extend_grade_streak(grade);
         self.reached_before = true;
         if let Some(sample) = connect {
-            self.latency =
-                Some(self.latency.map_or(sample, |old| (old * (AVERAGE_SHARE - 1) + sample) / AVERAGE_SHARE));
+            self.latency = Some(
+                self.latency
+                    .map_or(sample, |old| (old * (AVERAGE_SHARE - 1) + sample) / AVERAGE_SHARE),
+            );
         }
         if !self.observing {
             self.down_since = None;
@@ -470,7 +522,11 @@ impl CheckState {
     }
 
     fn extend_grade_streak(&mut self, grade: Health) {
-        self.alike = if self.condition == Some(grade) { self.alike.saturating_add(1) } else { 1 };
+        self.alike = if self.condition == Some(grade) {
+            self.alike.saturating_add(1)
+        } else {
+            1
+        };
         self.condition = Some(grade);
     }
 
@@ -514,7 +570,11 @@ impl CheckState {
     fn extend_streak(&mut self, direction: i32) {
         self.checks_total = self.checks_total.saturating_add(1);
         let alike = self.streak.signum() == direction;
-        self.streak = if alike { self.streak.saturating_add(direction) } else { direction };
+        self.streak = if alike {
+            self.streak.saturating_add(direction)
+        } else {
+            direction
+        };
     }
 
     /// Returns whether the latest good results contradict the vote.
@@ -537,8 +597,10 @@ impl CheckState {
         if self.inconclusive {
             return Some(CHANGING.min(self.interval));
         }
-        let expected_back =
-            self.streak > 0 || self.down_since.is_some_and(|since| now.saturating_duration_since(since) < FAST_FOR);
+        let expected_back = self.streak > 0
+            || self
+                .down_since
+                .is_some_and(|since| now.saturating_duration_since(since) < FAST_FOR);
         let pace = match self.vote {
             None if !self.observing => {
                 if expected_back {

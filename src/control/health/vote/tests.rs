@@ -8,7 +8,10 @@ use evenkeel_core::sys;
 use super::*;
 
 /// The reason of a check that started after the suspicion.
-const AFTER_SUSPICION: CheckReason = CheckReason { suspicion: true, hint: false };
+const AFTER_SUSPICION: CheckReason = CheckReason {
+    suspicion: true,
+    hint: false,
+};
 
 fn finding(word: &str) -> Finding {
     let (result, connect) = match word {
@@ -20,7 +23,10 @@ fn finding(word: &str) -> Finding {
         "ours" => (Err(CheckFailure::Ours), None),
         _ => panic!("{word}"),
     };
-    Finding { connect, ..Finding::new(result, word.to_owned()) }
+    Finding {
+        connect,
+        ..Finding::new(result, word.to_owned())
+    }
 }
 
 fn format_interval(interval: Option<Duration>) -> String {
@@ -36,9 +42,17 @@ fn run_script(check: &Check, script: &str) -> String {
     for word in script.split_whitespace() {
         match word {
             "suspect" | "silent" => {
-                let at_once =
-                    state.mark_suspected(if word == "silent" { SuspicionCause::Silent } else { SuspicionCause::Gone });
-                writeln!(transcript, "{word}: {}", if at_once { "ask at once" } else { "asked anyway" }).unwrap();
+                let at_once = state.mark_suspected(if word == "silent" {
+                    SuspicionCause::Silent
+                } else {
+                    SuspicionCause::Gone
+                });
+                writeln!(
+                    transcript,
+                    "{word}: {}",
+                    if at_once { "ask at once" } else { "asked anyway" }
+                )
+                .unwrap();
                 continue;
             }
             "60s" => {
@@ -58,7 +72,14 @@ fn run_script(check: &Check, script: &str) -> String {
             "gone" => state.mark_unresolved("name does not resolve".into(), now),
             _ => {
                 let (word, hint) = word.strip_suffix("-on-hint").map_or((word, false), |word| (word, true));
-                match state.apply_finding(&finding(word), CheckReason { hint, ..AFTER_SUSPICION }, now) {
+                match state.apply_finding(
+                    &finding(word),
+                    CheckReason {
+                        hint,
+                        ..AFTER_SUSPICION
+                    },
+                    now,
+                ) {
                     Some(SuspicionChange::Disproved) => writeln!(transcript, "suspicion disproved").unwrap(),
                     Some(SuspicionChange::Reconnected) => writeln!(transcript, "reconnected").unwrap(),
                     Some(SuspicionChange::Raised) => writeln!(transcript, "suspicion raised").unwrap(),
@@ -66,7 +87,9 @@ fn run_script(check: &Check, script: &str) -> String {
                 }
             }
         }
-        let vote = state.vote.map_or_else(|| "none".to_owned(), |vote| format!("{vote:?}").to_lowercase());
+        let vote = state
+            .vote
+            .map_or_else(|| "none".to_owned(), |vote| format!("{vote:?}").to_lowercase());
         writeln!(
             transcript,
             "{word}: {vote}, streak {}, next {}",
@@ -81,7 +104,11 @@ fn run_script(check: &Check, script: &str) -> String {
 
 fn assert_transcript(check: &Check, script: &str, expected: &str) {
     let actual = run_script(check, script);
-    let expected: String = expected.trim().lines().map(|line| format!("{}\n", line.trim())).collect();
+    let expected: String = expected
+        .trim()
+        .lines()
+        .map(|line| format!("{}\n", line.trim()))
+        .collect();
     assert_eq!(actual, expected, "\n{actual}");
 }
 
@@ -91,7 +118,11 @@ fn tcp() -> Check {
 
 #[test]
 fn the_first_successful_check_marks_a_node_up() {
-    assert_transcript(&tcp(), "good good", "good: up, streak 1, next 5000 ms\n good: up, streak 2, next 5000 ms");
+    assert_transcript(
+        &tcp(),
+        "good good",
+        "good: up, streak 1, next 5000 ms\n good: up, streak 2, next 5000 ms",
+    );
 }
 
 #[test]
@@ -226,7 +257,10 @@ fn a_node_without_checks_is_up_until_a_suspicion_is_confirmed() {
          good: down, streak 1, next 250 ms
          good: up, streak 2, next never",
     );
-    assert_eq!(CheckState::new(&Check::of(CheckKind::None)).observation().vote, Some(Health::Up));
+    assert_eq!(
+        CheckState::new(&Check::of(CheckKind::None)).observation().vote,
+        Some(Health::Up)
+    );
 }
 
 #[test]
@@ -258,7 +292,10 @@ fn a_node_without_an_address_is_down_and_recovers_after_rise_checks() {
 
 #[test]
 fn a_short_check_interval_is_never_lengthened() {
-    let quick = Check { interval: Duration::from_millis(100), ..tcp() };
+    let quick = Check {
+        interval: Duration::from_millis(100),
+        ..tcp()
+    };
     assert_transcript(
         &quick,
         "good 503 503 503 good",
@@ -289,7 +326,10 @@ fn an_observation_is_complete_and_survives_a_restart() {
         ..Observation::default()
     };
     assert_eq!(observation, expected);
-    assert_eq!(CheckState::from_observation(&tcp(), &observation, now).observation(), observation);
+    assert_eq!(
+        CheckState::from_observation(&tcp(), &observation, now).observation(),
+        observation
+    );
     let unknown = CheckState::from_observation(&tcp(), &Observation::default(), now).observation();
     assert_eq!(unknown.last_result, "not checked yet");
 }
@@ -298,15 +338,35 @@ fn an_observation_is_complete_and_survives_a_restart() {
 fn a_down_node_reports_no_usage_and_keeps_its_last_role() {
     let mut state = CheckState::new(&tcp());
     let now = sys::now();
-    let primary = Some(ReplicationState { role: PostgresRole::Primary, timeline: 3 });
-    let usage = ResourceUsage { cpu_percent: Some(12.0), memory_mb: None };
-    state.apply_finding(&Finding { usage, replication: primary, ..finding("good") }, AFTER_SUSPICION, now);
-    assert_eq!((state.observation().usage, state.observation().replication), (usage, primary));
+    let primary = Some(ReplicationState {
+        role: PostgresRole::Primary,
+        timeline: 3,
+    });
+    let usage = ResourceUsage {
+        cpu_percent: Some(12.0),
+        memory_mb: None,
+    };
+    state.apply_finding(
+        &Finding {
+            usage,
+            replication: primary,
+            ..finding("good")
+        },
+        AFTER_SUSPICION,
+        now,
+    );
+    assert_eq!(
+        (state.observation().usage, state.observation().replication),
+        (usage, primary)
+    );
     for _ in 0..3 {
         state.apply_finding(&finding("503"), AFTER_SUSPICION, now);
     }
     assert_eq!(state.observation().vote, Some(Health::Down));
-    assert_eq!((state.observation().usage, state.observation().replication), (ResourceUsage::default(), primary));
+    assert_eq!(
+        (state.observation().usage, state.observation().replication),
+        (ResourceUsage::default(), primary)
+    );
 }
 
 #[test]
@@ -317,14 +377,29 @@ fn check_times_are_spread_and_then_jittered_by_ten_percent() {
     for _ in 0..100 {
         let mut state = CheckState::new(&tcp());
         state.apply_finding(&finding("good"), AFTER_SUSPICION, now);
-        firsts.push(state.next_check_interval(&mut Outage::default(), now, &mut rng).unwrap());
+        firsts.push(
+            state
+                .next_check_interval(&mut Outage::default(), now, &mut rng)
+                .unwrap(),
+        );
         for _ in 0..10 {
-            let wait = state.next_check_interval(&mut Outage::default(), now, &mut rng).unwrap();
-            assert!((Duration::from_millis(4_500)..=Duration::from_millis(5_500)).contains(&wait), "{wait:?}");
+            let wait = state
+                .next_check_interval(&mut Outage::default(), now, &mut rng)
+                .unwrap();
+            assert!(
+                (Duration::from_millis(4_500)..=Duration::from_millis(5_500)).contains(&wait),
+                "{wait:?}"
+            );
         }
     }
-    let early = firsts.iter().filter(|wait| **wait < Duration::from_millis(2_500)).count();
-    assert!((30..70).contains(&early), "{early} of 100 first checks are in the first half of the interval");
+    let early = firsts
+        .iter()
+        .filter(|wait| **wait < Duration::from_millis(2_500))
+        .count();
+    assert!(
+        (30..70).contains(&early),
+        "{early} of 100 first checks are in the first half of the interval"
+    );
 }
 
 #[test]
@@ -407,17 +482,27 @@ fn degraded_results_follow_fall_and_rise() {
         "up up up up up up",
         "alternating results change no vote"
     );
-    assert_eq!(votes("degraded good degraded good good"), "degraded degraded degraded degraded up");
+    assert_eq!(
+        votes("degraded good degraded good good"),
+        "degraded degraded degraded degraded up"
+    );
     assert_eq!(
         votes("degraded 503 degraded degraded degraded"),
         "up up up up degraded",
         "only consecutive results count"
     );
-    assert_eq!(votes("503 503 503 degraded degraded"), "degraded degraded down down degraded");
+    assert_eq!(
+        votes("503 503 503 degraded degraded"),
+        "degraded degraded down down degraded"
+    );
     assert_eq!(votes("503 503 503 good good"), "degraded degraded down down up");
     let mut fresh = CheckState::new(&check);
     fresh.apply_finding(&finding("degraded"), AFTER_SUSPICION, now);
-    assert_eq!(fresh.observation().vote, Some(Health::Degraded), "the first result counts at once");
+    assert_eq!(
+        fresh.observation().vote,
+        Some(Health::Degraded),
+        "the first result counts at once"
+    );
 }
 
 #[test]
@@ -431,7 +516,10 @@ fn a_changed_result_shortens_the_check_interval() {
     assert_eq!(state.check_interval(now), Some(CHANGING));
     state.apply_finding(&finding("degraded"), AFTER_SUSPICION, now);
     state.apply_finding(&finding("degraded"), AFTER_SUSPICION, now);
-    assert_eq!((state.observation().vote, state.check_interval(now)), (Some(Health::Degraded), Some(check.interval)));
+    assert_eq!(
+        (state.observation().vote, state.check_interval(now)),
+        (Some(Health::Degraded), Some(check.interval))
+    );
     state.apply_finding(&finding("good"), AFTER_SUSPICION, now);
     assert_eq!(state.check_interval(now), Some(CHANGING));
 }

@@ -49,8 +49,12 @@ fn samples() -> Vec<NodeSample> {
 /// Events with several fields of the same type, which could be confused.
 fn events() -> [Sample; 3] {
     let event = |name: &str, number: u64, happened| {
-        let event =
-            Event { id: format!("e-{number}"), at_ms: AT_MS + number, peer: "ams-1".parse().unwrap(), happened };
+        let event = Event {
+            id: format!("e-{number}"),
+            at_ms: AT_MS + number,
+            peer: "ams-1".parse().unwrap(),
+            happened,
+        };
         Sample::json(&format!("event/{name}"), event)
     };
     let shift = ShiftEvent {
@@ -96,7 +100,11 @@ fn unpacked(record: &[u8]) -> Option<Vec<u8>> {
 fn released_history_records_are_readable_and_keep_their_bytes() {
     let record = |samples: &Vec<NodeSample>| {
         let mut records = encoding::encode_samples(samples);
-        if records.len() == 1 { records.pop().map(|(_, record)| record).ok_or(()) } else { Err(()) }
+        if records.len() == 1 {
+            records.pop().map(|(_, record)| record).ok_or(())
+        } else {
+            Err(())
+        }
     };
     let pack_again = |plain: &[u8]| {
         let (first, rest) = plain.split_first().ok_or("it is empty")?;
@@ -105,15 +113,29 @@ fn released_history_records_are_readable_and_keep_their_bytes() {
     };
     let text = |text: &String| encoding::encode_json(text).ok_or(());
     let key_of = |(at_ms, name): &(u64, Vec<u8>)| Ok::<_, ()>(key(*at_ms, name));
-    let read_key = |bytes: &[u8]| read_key(bytes).map(|(at_ms, name)| (at_ms, name.to_vec())).ok_or("it has no time");
+    let read_key = |bytes: &[u8]| {
+        read_key(bytes)
+            .map(|(at_ms, name)| (at_ms, name.to_vec()))
+            .ok_or("it has no time")
+    };
     let all = [
         Sample::bytes("key", (AT_MS, b"web-2".to_vec()), key_of, read_key),
         // Another version of zstd may compress it into other bytes, so its content is recorded too.
         Sample::bytes("samples/compressed", samples(), record, read_samples).allow_other_encodings(),
-        Sample::bytes("samples/plain", samples(), |samples| unpacked(&record(samples)?).ok_or(()), pack_again),
+        Sample::bytes(
+            "samples/plain",
+            samples(),
+            |samples| unpacked(&record(samples)?).ok_or(()),
+            pack_again,
+        ),
         Sample::bytes("json/plain", "short".to_owned(), text, encoding::decode_json::<String>),
-        Sample::bytes("json/compressed", "long ".repeat(1_000), text, encoding::decode_json::<String>)
-            .allow_other_encodings(),
+        Sample::bytes(
+            "json/compressed",
+            "long ".repeat(1_000),
+            text,
+            encoding::decode_json::<String>,
+        )
+        .allow_other_encodings(),
     ];
     let json: &[(&str, Rewrite)] = &[
         ("event", rewrite::<Event>),

@@ -81,7 +81,12 @@ pub(super) struct HistorySize {
 
 impl HistoryStore {
     pub(super) fn new(folder: &Path, keep: Retention) -> Self {
-        Self { folder: folder.join(FORM), keep, windows: Mutex::default(), lost: Mutex::default() }
+        Self {
+            folder: folder.join(FORM),
+            keep,
+            windows: Mutex::default(),
+            lost: Mutex::default(),
+        }
     }
 
     /// Returns descriptions of the records that were lost since the last call.
@@ -91,7 +96,10 @@ impl HistoryStore {
 
     fn record_loss(&self, description: String) {
         tracing::debug!(what = description, "Part of the history is lost");
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner).push(description);
+        self.lost
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(description);
     }
 
     /// Writes records to their windows. When this returns `Ok`, they survive the end of the process.
@@ -100,7 +108,8 @@ impl HistoryStore {
         for record in records {
             let (id, db) = self.open_window_for(record.series, record.at_ms)?;
             let key = record.key();
-            db.put(&key, &record.value).inspect_err(|error| self.on_db_error(id, &db, error))?;
+            db.put(&key, &record.value)
+                .inspect_err(|error| self.on_db_error(id, &db, error))?;
             let last = &mut written.entry(id).or_insert_with(|| (db, Vec::new())).1;
             if key > *last {
                 *last = key;
@@ -239,9 +248,9 @@ impl HistoryStore {
                 close_if_idle(window);
             }
         }
-        let bytes_max = disk_space
-            .as_ref()
-            .map_or(self.keep.bytes_max, |disk_space| self.keep.bytes_max.min(disk_space.disk_bytes / 2));
+        let bytes_max = disk_space.as_ref().map_or(self.keep.bytes_max, |disk_space| {
+            self.keep.bytes_max.min(disk_space.disk_bytes / 2)
+        });
         // Leaves room for the records that are written until the next call.
         let bytes_max = bytes_max.saturating_sub(2 * self.keep.window_bytes_max());
         let is_short =
@@ -291,7 +300,8 @@ impl HistoryStore {
     fn lock_listed(&self) -> Result<MutexGuard<'_, WindowIndex>, DbError> {
         let mut windows = self.lock();
         if !windows.is_listed {
-            self.list_windows(&mut windows).map_err(|error| DbError::Refused(error.to_string()))?;
+            self.list_windows(&mut windows)
+                .map_err(|error| DbError::Refused(error.to_string()))?;
             windows.is_listed = true;
         }
         Ok(windows)
@@ -349,14 +359,20 @@ impl HistoryStore {
 
     fn remove_window(&self, windows: &mut WindowIndex, id: WindowId) {
         windows.by_id.remove(&id);
-        let (path, removed) = (self.window_path(id), self.folder.join(format!("{REMOVED}{}", folder_name(id))));
+        let (path, removed) = (
+            self.window_path(id),
+            self.folder.join(format!("{REMOVED}{}", folder_name(id))),
+        );
         // The folder is renamed first, because a partly deleted one would look damaged.
         let _ = fs::rename(&path, &removed).and_then(|()| fs::remove_dir_all(removed));
     }
 
     fn disk_space(&self) -> io::Result<DiskSpace> {
         let of = rustix::fs::statvfs(&self.folder)?;
-        Ok(DiskSpace { free_bytes: of.f_bavail * of.f_frsize, disk_bytes: of.f_blocks * of.f_frsize })
+        Ok(DiskSpace {
+            free_bytes: of.f_bavail * of.f_frsize,
+            disk_bytes: of.f_blocks * of.f_frsize,
+        })
     }
 }
 

@@ -50,7 +50,11 @@ impl HistoryStore {
         let path = self.window_path(id);
         let saved = match saved {
             Ok((new, saved)) if saved > 0 && !windows.by_id.contains_key(&id) => {
-                let window = Window { db: Some(Arc::new(new)), used: windows.turn, ..Window::default() };
+                let window = Window {
+                    db: Some(Arc::new(new)),
+                    used: windows.turn,
+                    ..Window::default()
+                };
                 windows.by_id.insert(id, window);
                 saved
             }
@@ -85,7 +89,11 @@ impl HistoryStore {
         });
         if forward.is_err() {
             let _ = db.scan_backwards(&mut |key, value| {
-                if last.as_deref().is_some_and(|last| key <= last) { ControlFlow::Break(()) } else { take(key, value) }
+                if last.as_deref().is_some_and(|last| key <= last) {
+                    ControlFlow::Break(())
+                } else {
+                    take(key, value)
+                }
             });
         }
         match failed {
@@ -95,12 +103,18 @@ impl HistoryStore {
     }
 
     pub(super) fn move_window_aside(&self, windows: &mut WindowIndex, id: WindowId) {
-        let (from, to) = (self.window_path(id), self.folder.join(format!("{DAMAGED}{}", folder_name(id))));
+        let (from, to) = (
+            self.window_path(id),
+            self.folder.join(format!("{DAMAGED}{}", folder_name(id))),
+        );
         let _ = fs::remove_dir_all(&to);
         if fs::rename(from, to).is_ok() {
             windows.by_id.remove(&id);
         } else if let Some(window) = windows.by_id.get_mut(&id) {
-            *window = Window { is_lost: true, ..Window::default() };
+            *window = Window {
+                is_lost: true,
+                ..Window::default()
+            };
         }
         self.prune_damaged_windows(windows, HISTORY_DAMAGED_MAX);
     }
@@ -127,13 +141,18 @@ impl HistoryStore {
 
     /// Returns the time of the last record in a window.
     pub(super) fn last_record_ms(&self, id: WindowId, window: &Window) -> Option<u64> {
-        let last = window.unsynced.clone().or_else(|| fs::read(self.window_path(id).join(LAST_SYNCED_FILE)).ok())?;
+        let last = window
+            .unsynced
+            .clone()
+            .or_else(|| fs::read(self.window_path(id).join(LAST_SYNCED_FILE)).ok())?;
         read_key(&last).map(|(at_ms, _)| at_ms)
     }
 
     /// Detects records that are missing at the end. A database whose file was truncated opens without an error.
     pub(super) fn detect_missing_records(&self, id: WindowId, db: &Db) {
-        let Ok(last) = fs::read(self.window_path(id).join(LAST_SYNCED_FILE)) else { return };
+        let Ok(last) = fs::read(self.window_path(id).join(LAST_SYNCED_FILE)) else {
+            return;
+        };
         let mut last_key = None;
         let scanned = db.scan_backwards(&mut |key, _| {
             last_key = Some(key.to_vec());
@@ -141,8 +160,10 @@ impl HistoryStore {
         });
         if scanned.is_ok() && last_key < Some(last) {
             let last_key = last_key.unwrap_or_default();
-            let since = read_key(&last_key)
-                .map_or_else(|| "all records".to_owned(), |(at, _)| format!("the records after {}", format_time(at)));
+            let since = read_key(&last_key).map_or_else(
+                || "all records".to_owned(),
+                |(at, _)| format!("the records after {}", format_time(at)),
+            );
             self.record_loss(format!("{}: {since} are missing", describe_window(id)));
             self.write_last_key(id, &last_key);
         }

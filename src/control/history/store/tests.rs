@@ -12,13 +12,21 @@ const HOUR: u64 = 3_600_000;
 
 /// Keeps events for ten hours, in windows of one hour.
 fn retention() -> Retention {
-    Retention { events: Duration::from_secs(10 * 3_600), ..Retention::default() }
+    Retention {
+        events: Duration::from_secs(10 * 3_600),
+        ..Retention::default()
+    }
 }
 
 fn record(number: u64) -> HistoryRecord {
     let value = number.to_be_bytes().repeat(40);
     // There is one record every ten seconds.
-    HistoryRecord { series: RecordSeries::Events, at_ms: HOUR + number * 10_000, name: b"name".to_vec(), value }
+    HistoryRecord {
+        series: RecordSeries::Events,
+        at_ms: HOUR + number * 10_000,
+        name: b"name".to_vec(),
+        value,
+    }
 }
 
 fn put(store: &HistoryStore, numbers: std::ops::Range<u64>) {
@@ -32,18 +40,26 @@ fn put(store: &HistoryStore, numbers: std::ops::Range<u64>) {
 #[track_caller]
 fn read(store: &HistoryStore, from_ms: u64, until_ms: u64) -> Vec<u64> {
     let mut numbers = Vec::new();
-    let scanned = store.scan(RecordSeries::Events, &key(from_ms, &[]), &key(until_ms, &[]), &mut |key, value| {
-        let number = (read_key(key).unwrap().0 - HOUR) / 10_000;
-        assert_eq!((key, value), (&record(number).key()[..], &record(number).value[..]));
-        numbers.push(number);
-        ControlFlow::Continue(())
-    });
+    let scanned = store.scan(
+        RecordSeries::Events,
+        &key(from_ms, &[]),
+        &key(until_ms, &[]),
+        &mut |key, value| {
+            let number = (read_key(key).unwrap().0 - HOUR) / 10_000;
+            assert_eq!((key, value), (&record(number).key()[..], &record(number).value[..]));
+            numbers.push(number);
+            ControlFlow::Continue(())
+        },
+    );
     assert_eq!(scanned, Ok(()));
     numbers
 }
 
 fn folders(folder: &Path) -> BTreeSet<String> {
-    fs::read_dir(folder.join(FORM)).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    fs::read_dir(folder.join(FORM))
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
 }
 
 #[test]
@@ -56,17 +72,33 @@ fn records_are_read_in_order_after_a_restart() {
     // The records cover three hours. Unknown folders are ignored.
     assert_eq!(
         folders(folder.path()),
-        ["events-10800000", "events-3600000", "events-7200000"].map(str::to_owned).into()
+        ["events-10800000", "events-3600000", "events-7200000"]
+            .map(str::to_owned)
+            .into()
     );
     fs::create_dir(folder.path().join("v2")).unwrap();
     fs::create_dir(folder.path().join("v1/notes")).unwrap();
     let store = HistoryStore::new(folder.path(), retention());
     assert_eq!(read(&store, 0, u64::MAX), (0..1_000).collect::<Vec<_>>());
-    assert_eq!(read(&store, HOUR + 3_500_000, HOUR + 3_700_000), (350..370).collect::<Vec<_>>());
-    assert_eq!(store.last_key(RecordSeries::Events, u64::MAX).unwrap(), Some(record(999).key()));
-    assert_eq!(store.last_key(RecordSeries::Samples(SampleInterval::Hour), u64::MAX).unwrap(), None);
+    assert_eq!(
+        read(&store, HOUR + 3_500_000, HOUR + 3_700_000),
+        (350..370).collect::<Vec<_>>()
+    );
+    assert_eq!(
+        store.last_key(RecordSeries::Events, u64::MAX).unwrap(),
+        Some(record(999).key())
+    );
+    assert_eq!(
+        store
+            .last_key(RecordSeries::Samples(SampleInterval::Hour), u64::MAX)
+            .unwrap(),
+        None
+    );
     // A late record belongs to the window of its own time.
-    let late = HistoryRecord { name: b"late".to_vec(), ..record(7) };
+    let late = HistoryRecord {
+        name: b"late".to_vec(),
+        ..record(7)
+    };
     store.put(&[&late]).unwrap();
     assert_eq!(folders(folder.path()).len(), 4);
     assert_eq!(store.take_losses(), [""; 0]);
@@ -87,7 +119,13 @@ fn old_windows_are_removed_one_by_one_and_the_newest_stays() {
     assert_eq!(begins(&store), [3, 4, 5]);
     store.tidy(13 * HOUR + 1).unwrap();
     assert_eq!(begins(&store), [3, 4, 5]);
-    let store = HistoryStore::new(folder.path(), Retention { bytes_max: 1, ..retention() });
+    let store = HistoryStore::new(
+        folder.path(),
+        Retention {
+            bytes_max: 1,
+            ..retention()
+        },
+    );
     let size = store.tidy(13 * HOUR).unwrap();
     assert_eq!(begins(&store), [5]);
     assert!(size.bytes > 0);
@@ -143,13 +181,23 @@ fn damage_affects_one_window_and_is_reported_once() {
                 let numbers = read(&store, 0, u64::MAX);
                 let is_intact = |number: &&u64| !(360..720).contains(*number);
                 assert_eq!(numbers.iter().filter(is_intact).count(), 720, "{case}");
-                assert!(numbers.len() >= first.len(), "{case}: the remaining records stay readable");
+                assert!(
+                    numbers.len() >= first.len(),
+                    "{case}: the remaining records stay readable"
+                );
                 let lost = store.take_losses();
                 assert!(lost.len() <= 1, "{case}: {lost:?}");
-                assert!(numbers.len() == 1_080 || lost.len() == 1, "{case}: {} of 1080, and {lost:?}", numbers.len());
+                assert!(
+                    numbers.len() == 1_080 || lost.len() == 1,
+                    "{case}: {} of 1080, and {lost:?}",
+                    numbers.len()
+                );
                 reported += lost.len();
                 // The window still accepts records.
-                let late = HistoryRecord { name: b"late".to_vec(), ..record(500) };
+                let late = HistoryRecord {
+                    name: b"late".to_vec(),
+                    ..record(500)
+                };
                 store.put(&[&late]).unwrap();
                 assert_eq!(store.take_losses(), [""; 0], "{case}");
             }
@@ -174,15 +222,27 @@ fn copy(from: &Path, to: &Path) {
 #[test]
 fn a_window_damaged_while_open_stays_usable() {
     let folder = tempfile::tempdir().unwrap();
-    let store =
-        HistoryStore::new(folder.path(), Retention { events: Duration::from_secs(1_000 * 3_600), ..retention() });
+    let store = HistoryStore::new(
+        folder.path(),
+        Retention {
+            events: Duration::from_secs(1_000 * 3_600),
+            ..retention()
+        },
+    );
     // The records exceed the page cache, so that some pages are read from disk.
     for number in (0..40_000).step_by(500) {
-        let records: Vec<HistoryRecord> =
-            (number..number + 500).map(|number| HistoryRecord { value: vec![7; 1_000], ..record(number) }).collect();
+        let records: Vec<HistoryRecord> = (number..number + 500)
+            .map(|number| HistoryRecord {
+                value: vec![7; 1_000],
+                ..record(number)
+            })
+            .collect();
         store.put(&records.iter().collect::<Vec<_>>()).unwrap();
     }
-    let mut file = OpenOptions::new().write(true).open(folder.path().join("v1/events-3600000/db")).unwrap();
+    let mut file = OpenOptions::new()
+        .write(true)
+        .open(folder.path().join("v1/events-3600000/db"))
+        .unwrap();
     file.seek(SeekFrom::Start(1024 * 1024)).unwrap();
     file.write_all(&vec![0xab; 64 * 1024]).unwrap();
     let mut count = 0;
@@ -197,7 +257,10 @@ fn a_window_damaged_while_open_stays_usable() {
     let lost = store.take_losses();
     scan(&mut count).unwrap();
     println!("{count} of 40000 are left; {lost:?}");
-    assert!(lost.len() == 1 && count > 0 && count < 40_000, "{count} are left; {lost:?}");
+    assert!(
+        lost.len() == 1 && count > 0 && count < 40_000,
+        "{count} are left; {lost:?}"
+    );
     assert_eq!(store.take_losses(), [""; 0]);
     store.put(&[&record(50_000)]).unwrap();
 }

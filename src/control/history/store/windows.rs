@@ -62,7 +62,11 @@ impl WindowIndex {
     /// Returns the windows that may have records of this time range.
     pub(super) fn windows_in_range(&self, series: RecordSeries, from_ms: u64, until_ms: u64) -> Vec<WindowId> {
         let begins: Vec<WindowId> = self.of_series(series).map(|(id, _)| *id).collect();
-        let end = |at: usize| begins.get(at + 1).map_or(u64::MAX, |next| next.1.saturating_add(OVERLAP_MS));
+        let end = |at: usize| {
+            begins
+                .get(at + 1)
+                .map_or(u64::MAX, |next| next.1.saturating_add(OVERLAP_MS))
+        };
         let covers = |(at, id): &(usize, &WindowId)| id.1 < until_ms && end(*at) > from_ms;
         begins.iter().enumerate().filter(covers).map(|(_, id)| *id).collect()
     }
@@ -91,7 +95,9 @@ impl WindowIndex {
     /// Returns the oldest window of the largest series. The last window of a series is never returned, because it is in
     /// use.
     pub(super) fn find_window_to_remove(&self) -> Option<WindowId> {
-        let of = RecordSeries::ALL.into_iter().filter(|series| self.of_series(*series).count() > 1);
+        let of = RecordSeries::ALL
+            .into_iter()
+            .filter(|series| self.of_series(*series).count() > 1);
         let largest = of.max_by_key(|series| self.of_series(*series).map(|(_, window)| window.bytes).sum::<u64>())?;
         self.of_series(largest).next().map(|(id, _)| *id)
     }
@@ -127,7 +133,9 @@ pub(super) fn folder_name((series, begin_ms): WindowId) -> String {
 
 pub(super) fn parse_folder_name(name: &str) -> Option<WindowId> {
     let (series, begin_ms) = name.rsplit_once('-')?;
-    let series = RecordSeries::ALL.into_iter().find(|candidate| candidate.name() == series)?;
+    let series = RecordSeries::ALL
+        .into_iter()
+        .find(|candidate| candidate.name() == series)?;
     Some((series, begin_ms.parse().ok()?))
 }
 
@@ -136,6 +144,8 @@ pub(super) fn describe_window((series, begin_ms): WindowId) -> String {
 }
 
 pub(super) fn format_time(at_ms: u64) -> String {
-    let at = i64::try_from(at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let at = i64::try_from(at_ms)
+        .ok()
+        .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     at.map_or_else(|| "an unknown time".to_owned(), |at| at.to_string())
 }

@@ -93,7 +93,12 @@ impl HistoryWriter {
         let Some(first) = samples.first() else { return };
         for (last, value) in encoding::encode_samples(samples) {
             let name = last.as_str().as_bytes().to_vec();
-            self.enqueue(HistoryRecord { series: RecordSeries::Samples(interval), at_ms: first.at_ms, name, value });
+            self.enqueue(HistoryRecord {
+                series: RecordSeries::Samples(interval),
+                at_ms: first.at_ms,
+                name,
+                value,
+            });
         }
     }
 
@@ -107,7 +112,12 @@ impl HistoryWriter {
 
     /// Stores a record that is not a sample, under its own id.
     fn store_record(&mut self, series: RecordSeries, at_ms: u64, id: &str, value: Vec<u8>) {
-        self.enqueue(HistoryRecord { series, at_ms, name: xxh3_64(id.as_bytes()).to_be_bytes().to_vec(), value });
+        self.enqueue(HistoryRecord {
+            series,
+            at_ms,
+            name: xxh3_64(id.as_bytes()).to_be_bytes().to_vec(),
+            value,
+        });
     }
 
     /// Writes the waiting records, removes expired ones and computes coarser samples.
@@ -252,16 +262,26 @@ impl HistoryWriter {
 
     fn first_sample_ms(&self, interval: SampleInterval, from: u64, until: u64) -> Result<Option<u64>, DbError> {
         let mut first = None;
-        self.store.scan(RecordSeries::Samples(interval), &key(from, &[]), &key(until, &[]), &mut |key, _| {
-            first = read_key(key).map(|(at_ms, _)| at_ms);
-            ControlFlow::Break(())
-        })?;
+        self.store.scan(
+            RecordSeries::Samples(interval),
+            &key(from, &[]),
+            &key(until, &[]),
+            &mut |key, _| {
+                first = read_key(key).map(|(at_ms, _)| at_ms);
+                ControlFlow::Break(())
+            },
+        )?;
         Ok(first)
     }
 
     fn on_write_success(&mut self, now_ms: u64) {
         self.counts.set_state(State::Fine);
-        if let Some(WriteFailure { dropped, is_reported: true, .. }) = self.failing.take() {
+        if let Some(WriteFailure {
+            dropped,
+            is_reported: true,
+            ..
+        }) = self.failing.take()
+        {
             self.push_event(now_ms, EventKind::HistoryBack { dropped });
         }
     }
@@ -269,8 +289,12 @@ impl HistoryWriter {
     fn on_write_failure(&mut self, error: &DbError, now: Instant, now_ms: u64) {
         let Some(failing) = &mut self.failing else {
             // The first failure is not reported: after a restart, the previous process may still hold the folder.
-            self.failing =
-                Some(WriteFailure { again_at: now + PAUSE_MIN, pause: PAUSE_MIN, dropped: 0, is_reported: false });
+            self.failing = Some(WriteFailure {
+                again_at: now + PAUSE_MIN,
+                pause: PAUSE_MIN,
+                dropped: 0,
+                is_reported: false,
+            });
             return;
         };
         failing.pause = (failing.pause * 2).min(PAUSE_MAX);
@@ -284,7 +308,12 @@ impl HistoryWriter {
     fn push_event(&mut self, at_ms: u64, happened: EventKind) {
         self.event_count += 1;
         let id = format!("{}-history-{at_ms}-{}", self.own, self.event_count);
-        self.events.push(Event { id, at_ms, peer: self.own.clone(), happened });
+        self.events.push(Event {
+            id,
+            at_ms,
+            peer: self.own.clone(),
+            happened,
+        });
     }
 }
 

@@ -33,8 +33,14 @@ fn samples(nodes: usize, at_ms: u64) -> Vec<NodeSample> {
 
 fn read(store: &HistoryStore, resolution: Resolution, from_ms: u64, until_ms: u64) -> Vec<NodeSample> {
     let kind = HistoryKind::Samples(resolution);
-    let query =
-        HistoryQuery { what: kind, from_ms, until_ms, after: None, limit: 4_096, only: HistoryFilter::default() };
+    let query = HistoryQuery {
+        what: kind,
+        from_ms,
+        until_ms,
+        after: None,
+        limit: 4_096,
+        only: HistoryFilter::default(),
+    };
     reader::read_samples(store, &query, resolution, until_ms).unwrap().items
 }
 
@@ -42,9 +48,16 @@ fn read(store: &HistoryStore, resolution: Resolution, from_ms: u64, until_ms: u6
 #[ignore = "system: creates load"]
 fn thirty_days_of_samples_stay_within_the_quota() {
     // On a disk, the test would wait for some thousand flushes.
-    let folder = if Path::new("/dev/shm").is_dir() { tempfile::tempdir_in("/dev/shm") } else { tempfile::tempdir() };
+    let folder = if Path::new("/dev/shm").is_dir() {
+        tempfile::tempdir_in("/dev/shm")
+    } else {
+        tempfile::tempdir()
+    };
     let folder = folder.unwrap();
-    let retention = Retention { bytes_max: 8 * 1024 * 1024, ..Retention::default() };
+    let retention = Retention {
+        bytes_max: 8 * 1024 * 1024,
+        ..Retention::default()
+    };
     let (mut writer, store, _) = start_writer(folder.path(), retention);
     let mut now = sys::now();
     let mut max_bytes = 0;
@@ -60,7 +73,11 @@ fn thirty_days_of_samples_stay_within_the_quota() {
         assert!(writer.failing.is_none());
         max_bytes = max_bytes.max(writer.counts.bytes.load(Relaxed));
     }
-    println!("{} KiB at most, {} KiB now", max_bytes / 1024, writer.counts.bytes.load(Relaxed) / 1024);
+    println!(
+        "{} KiB at most, {} KiB now",
+        max_bytes / 1024,
+        writer.counts.bytes.load(Relaxed) / 1024
+    );
     assert!(max_bytes <= retention.bytes_max, "{max_bytes}");
     let end = START_MS + 30 * DAY;
     for (resolution, at, interval_s) in [
@@ -85,7 +102,12 @@ fn longer_intervals_are_stored_when_they_end_and_readable_before() {
         writer.store_samples(SampleInterval::Measured, &samples(3, START_MS + tick * MINUTE / 2));
     }
     writer.tick(sys::now(), START_MS + 12 * MINUTE + 15_000);
-    let expected = |counts: &[u64]| counts.iter().map(|count| count * sample(1, 0).requests).collect::<Vec<_>>();
+    let expected = |counts: &[u64]| {
+        counts
+            .iter()
+            .map(|count| count * sample(1, 0).requests)
+            .collect::<Vec<_>>()
+    };
     let requests_of_one_node = |resolution| {
         let read = read(&store, resolution, START_MS, START_MS + 60 * MINUTE);
         read.iter()
@@ -109,7 +131,10 @@ fn longer_intervals_are_stored_when_they_end_and_readable_before() {
     let (mut writer, store, _) = start_writer(folder.path(), Retention::default());
     writer.tick(sys::now(), START_MS + 16 * MINUTE);
     assert_eq!(writer.made_until, [Some(START_MS + 15 * MINUTE), Some(START_MS)]);
-    assert_eq!(read(&store, Resolution::FiveMinutes, START_MS, START_MS + 60 * MINUTE).len(), 9);
+    assert_eq!(
+        read(&store, Resolution::FiveMinutes, START_MS, START_MS + 60 * MINUTE).len(),
+        9
+    );
 }
 
 #[test]
@@ -118,7 +143,10 @@ fn connections_are_not_counted_twice_in_longer_intervals_when_a_node_is_replaced
     let (mut writer, store, _) = start_writer(folder.path(), Retention::default());
     for tick in 0..10 {
         let node = if tick < 3 { 0 } else { 1 };
-        let node_sample = NodeSample { connections_mean: Some(10.0), ..sample(node, START_MS + tick * MINUTE / 2) };
+        let node_sample = NodeSample {
+            connections_mean: Some(10.0),
+            ..sample(node, START_MS + tick * MINUTE / 2)
+        };
         writer.store_samples(SampleInterval::Measured, &[node_sample]);
     }
     writer.tick(sys::now(), START_MS + 6 * MINUTE);
@@ -134,14 +162,22 @@ fn totals_of_an_old_period_come_from_the_samples_that_are_still_stored() {
     let folder = tempfile::tempdir().unwrap();
     let (mut writer, store, _) = start_writer(folder.path(), Retention::default());
     for hour in 0..4 {
-        let hourly = NodeSample { interval_s: 3_600, ..sample(1, START_MS + hour * 60 * MINUTE) };
+        let hourly = NodeSample {
+            interval_s: 3_600,
+            ..sample(1, START_MS + hour * 60 * MINUTE)
+        };
         writer.store_samples(SampleInterval::Hour, &[hourly]);
     }
     let now_ms = START_MS + 10 * DAY;
     writer.tick(sys::now(), now_ms);
     let query = HistoryQuery::all_samples(START_MS + 90 * MINUTE..START_MS + 170 * MINUTE);
-    let totals = reader::read_samples(&store, &query, Resolution::Whole, now_ms).unwrap().items;
-    let totals: Vec<_> = totals.iter().map(|total| (total.at_ms, total.interval_s, total.requests)).collect();
+    let totals = reader::read_samples(&store, &query, Resolution::Whole, now_ms)
+        .unwrap()
+        .items;
+    let totals: Vec<_> = totals
+        .iter()
+        .map(|total| (total.at_ms, total.interval_s, total.requests))
+        .collect();
     assert_eq!(totals, [(START_MS + 60 * MINUTE, 7_200, 2 * sample(1, 0).requests)]);
 }
 
@@ -149,7 +185,10 @@ fn totals_of_an_old_period_come_from_the_samples_that_are_still_stored() {
 fn peers_with_different_retention_return_totals_of_the_same_period() {
     let stores = [12, 48].map(|hours| {
         let folder = tempfile::tempdir().unwrap();
-        let retention = Retention { samples: Duration::from_secs(hours * 3_600), ..Retention::default() };
+        let retention = Retention {
+            samples: Duration::from_secs(hours * 3_600),
+            ..Retention::default()
+        };
         let (mut writer, store, _) = start_writer(folder.path(), retention);
         (0..60).for_each(|tick| {
             writer.store_samples(SampleInterval::Measured, &samples(1, START_MS + tick * MINUTE / 2));
@@ -168,11 +207,17 @@ fn peers_with_different_retention_return_totals_of_the_same_period() {
         ..HistoryQuery::all_samples(START_MS + 7 * MINUTE..START_MS + 13 * MINUTE)
     };
     let wider = widen_totals_query(&query, &read_totals(&query)).unwrap();
-    assert_eq!((wider.from_ms, wider.until_ms), (START_MS + 5 * MINUTE, START_MS + 15 * MINUTE));
+    assert_eq!(
+        (wider.from_ms, wider.until_ms),
+        (START_MS + 5 * MINUTE, START_MS + 15 * MINUTE)
+    );
     let totals = read_totals(&wider);
     assert_eq!(widen_totals_query(&wider, &totals), None);
     let merged = merge_samples(totals.into(), 10).items;
-    let merged: Vec<_> = merged.iter().map(|total| (total.at_ms, total.interval_s, total.requests)).collect();
+    let merged: Vec<_> = merged
+        .iter()
+        .map(|total| (total.at_ms, total.interval_s, total.requests))
+        .collect();
     assert_eq!(merged, [(START_MS + 5 * MINUTE, 600, 2 * 20 * sample(0, 0).requests)]);
 }
 
@@ -217,16 +262,33 @@ fn failed_writes_are_reported_once_and_retried_without_loss() {
     let event = |number: u64| {
         let (peer, member): (PeerId, PeerId) = ("ams-1".parse().unwrap(), "waw-1".parse().unwrap());
         let happened = EventKind::PeerStarted(PeerEvent { member, region: None });
-        Event { id: format!("e{number}"), at_ms: START_MS + number, peer, happened }
+        Event {
+            id: format!("e{number}"),
+            at_ms: START_MS + number,
+            peer,
+            happened,
+        }
     };
-    let kinds = |events: &EventLog| events.all().iter().map(|event| event.happened.kind()).collect::<Vec<_>>();
+    let kinds = |events: &EventLog| {
+        events
+            .all()
+            .iter()
+            .map(|event| event.happened.kind())
+            .collect::<Vec<_>>()
+    };
     let mut now = sys::now();
     for number in 0..100 {
         events.push(event(number));
         writer.tick(now, START_MS);
         now += Duration::from_secs(1);
     }
-    assert_eq!(kinds(&events).iter().filter(|kind| **kind != "peer_started").collect::<Vec<_>>(), [&"history_failing"]);
+    assert_eq!(
+        kinds(&events)
+            .iter()
+            .filter(|kind| **kind != "peer_started")
+            .collect::<Vec<_>>(),
+        [&"history_failing"]
+    );
     assert_eq!(writer.counts.state(), State::Failing);
 
     std::fs::remove_file(&path).unwrap();
@@ -235,6 +297,13 @@ fn failed_writes_are_reported_once_and_retried_without_loss() {
     writer.tick(now, START_MS + MINUTE);
     assert_eq!(kinds(&events).last(), Some(&"history_back"));
     assert_eq!(writer.counts.state(), State::Fine);
-    let query = HistoryQuery { what: HistoryKind::Events, ..HistoryQuery::all_samples(0..u64::MAX) };
-    assert_eq!(reader::read_events(&store, &query).unwrap().items.len(), 102, "no event is lost");
+    let query = HistoryQuery {
+        what: HistoryKind::Events,
+        ..HistoryQuery::all_samples(0..u64::MAX)
+    };
+    assert_eq!(
+        reader::read_events(&store, &query).unwrap().items.len(),
+        102,
+        "no event is lost"
+    );
 }

@@ -71,14 +71,29 @@ impl UseLedger {
             let sum = elsewhere.entry(key).or_default();
             *sum = sum.saturating_add(count);
         }
-        let keys = self.crowded.iter().chain(&recent.crowded).chain(elsewhere.keys()).collect::<HashSet<_>>();
+        let keys = self
+            .crowded
+            .iter()
+            .chain(&recent.crowded)
+            .chain(elsewhere.keys())
+            .collect::<HashSet<_>>();
         let in_flight = keys.into_iter().map(|key| (*key, limiter.in_flight_here(*key)));
-        let in_flight: Vec<_> = in_flight.filter(|(_, count)| *count > 0).take(SHARED_KEYS_MAX).collect();
+        let in_flight: Vec<_> = in_flight
+            .filter(|(_, count)| *count > 0)
+            .take(SHARED_KEYS_MAX)
+            .collect();
         self.crowded = in_flight.iter().map(|(key, _)| *key).collect();
         limiter.set_in_flight_elsewhere(elsewhere);
-        let report = UseReport { rates: recent.rates, in_flight, places: self.places.clone() };
-        self.reports_left =
-            if report == UseReport::default() { self.reports_left.checked_sub(1)? } else { EMPTY_REPORTS };
+        let report = UseReport {
+            rates: recent.rates,
+            in_flight,
+            places: self.places.clone(),
+        };
+        self.reports_left = if report == UseReport::default() {
+            self.reports_left.checked_sub(1)?
+        } else {
+            EMPTY_REPORTS
+        };
         Some(report)
     }
 
@@ -99,12 +114,20 @@ impl UseLedger {
 
     /// Records the use of a node, and returns the places of this peer there; 0: it has no limit for all peers.
     fn places_at(&mut self, own: &PeerId, pool: &PoolView, node: &NodeView, before: PlaceUse) -> u32 {
-        let Some(total) = node.node.max_connections_total else { return 0 };
+        let Some(total) = node.node.max_connections_total else {
+            return 0;
+        };
         // Without a queue, a full node is the only sign of further demand.
-        let waiting = u32::try_from(pool.live.queue.len()).unwrap_or(u32::MAX).max(node.is_full().into());
+        let waiting = u32::try_from(pool.live.queue.len())
+            .unwrap_or(u32::MAX)
+            .max(node.is_full().into());
         let here = before.with_load(node.live.slots_in_use(), waiting);
         let of_peer = |peer: &PeerUse| peer.report.places.get(&node.key).copied();
-        let mut uses: Vec<PlaceUse> = self.others.values().map(|peer| of_peer(peer).unwrap_or_default()).collect();
+        let mut uses: Vec<PlaceUse> = self
+            .others
+            .values()
+            .map(|peer| of_peer(peer).unwrap_or_default())
+            .collect();
         let position = self.others.keys().take_while(|peer| *peer < own).count();
         uses.insert(position, here);
         let here = divide(total.get(), &uses, position);
@@ -128,7 +151,13 @@ struct PlaceUse {
 impl PlaceUse {
     /// Returns this use with the current numbers of active and waiting requests.
     fn with_load(self, in_use: u32, waiting: u32) -> Self {
-        Self { in_use, demand: in_use.saturating_add(waiting).max(self.demand - self.demand.div_ceil(4)), ..self }
+        Self {
+            in_use,
+            demand: in_use
+                .saturating_add(waiting)
+                .max(self.demand - self.demand.div_ceil(4)),
+            ..self
+        }
     }
 }
 
@@ -141,10 +170,16 @@ fn divide(total: u32, uses: &[PlaceUse], own: usize) -> PlaceUse {
     let of_first = |count: usize| (u128::from(spare) * weight(&uses[..count]) + all / 2) / all;
     let share = u32::try_from(1 + of_first(own + 1) - of_first(own)).unwrap_or(total);
     let others = uses.iter().enumerate().filter(|(at, _)| *at != own);
-    let free = others.fold(total, |free, (_, of)| free.saturating_sub(of.in_use.max(of.claimed).max(1)));
+    let free = others.fold(total, |free, (_, of)| {
+        free.saturating_sub(of.in_use.max(of.claimed).max(1))
+    });
     let here = uses[own];
     let claimed = share.min(free.max(here.granted)).max(1);
-    PlaceUse { granted: claimed.min(here.claimed).max(1), claimed, ..here }
+    PlaceUse {
+        granted: claimed.min(here.claimed).max(1),
+        claimed,
+        ..here
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,10 @@ use crate::limits::LimitsRequest;
 
 const ROUTE: CounterScope<'_> = CounterScope::Route(7);
 const PER: LimitKeySource = LimitKeySource::Client(Ipv6Prefix::DEFAULT);
-const SHARED: LimitPolicy = LimitPolicy { is_shared: true, ban: None };
+const SHARED: LimitPolicy = LimitPolicy {
+    is_shared: true,
+    ban: None,
+};
 
 fn client(number: u32) -> LimitKey<'static> {
     LimitKey::Client(IpAddr::V4(Ipv4Addr::from(number)))
@@ -23,7 +26,10 @@ fn client(number: u32) -> LimitKey<'static> {
 
 fn limit(rate: &str, burst: u32) -> RateLimit {
     let limit = RateLimit::new(PER, rate.parse().unwrap(), NonZeroU32::new(burst).unwrap(), 429).unwrap();
-    RateLimit { policy: SHARED, ..limit }
+    RateLimit {
+        policy: SHARED,
+        ..limit
+    }
 }
 
 /// Three peers whose reports are spread over the interval.
@@ -40,7 +46,12 @@ impl Peers {
         let began = sys::now();
         let limiters = [(); 3].map(|()| Arc::new(Limiter::new(RandomState::new(), began)));
         limiters.iter().for_each(|limiter| limiter.set_peers(3));
-        Self { limiters, ledgers: Default::default(), began, cut_off: None }
+        Self {
+            limiters,
+            ledgers: Default::default(),
+            began,
+            cut_off: None,
+        }
     }
 
     fn at(&self, ms: u64) -> Instant {
@@ -49,9 +60,16 @@ impl Peers {
 
     fn send_report(&mut self, from: usize, ms: u64) -> UseReport {
         let (limiter, now) = (&self.limiters[from], self.at(ms));
-        let report = self.ledgers[from].report(limiter, limiter.take_recent_use(), now).unwrap_or_default();
+        let report = self.ledgers[from]
+            .report(limiter, limiter.take_recent_use(), now)
+            .unwrap_or_default();
         for to in (0..3).filter(|to| *to != from && self.cut_off.is_none_or(|cut| cut != from && cut != *to)) {
-            self.ledgers[to].receive(&self.limiters[to], format!("p{from}").parse().unwrap(), report.clone(), now);
+            self.ledgers[to].receive(
+                &self.limiters[to],
+                format!("p{from}").parse().unwrap(),
+                report.clone(),
+                now,
+            );
         }
         report
     }
@@ -70,7 +88,10 @@ impl Peers {
                 self.send_report(peer, ms);
             }
             let Some(peer) = peer_at(ms) else { continue };
-            if self.limiters[(peer % 3) as usize].pass(ROUTE, limit, client(1), self.at(ms)).is_ok() {
+            if self.limiters[(peer % 3) as usize]
+                .pass(ROUTE, limit, client(1), self.at(ms))
+                .is_ok()
+            {
                 passed.push(ms);
             }
         }
@@ -100,10 +121,15 @@ fn a_client_at_twice_its_limit_gets_its_rate() {
         for (name, pattern) in PATTERNS {
             let limit = limit(&format!("{rate}/s"), burst);
             let passed = Peers::new().run(&limit, 0..40_000, |ms| pattern(ms, 500 / rate as u64));
-            let ((least, most), (_, peak)) =
-                (in_any(10_000, &passed, 2_000..40_000), in_any(1_000, &passed, 2_000..40_000));
+            let ((least, most), (_, peak)) = (
+                in_any(10_000, &passed, 2_000..40_000),
+                in_any(1_000, &passed, 2_000..40_000),
+            );
             let is_near = least >= rate * 9 && most <= rate * 11 && peak <= rate + burst as usize;
-            assert!(is_near, "{rate}/s, burst {burst}, {name}: {least} to {most} in 10 s, {peak} in 1 s");
+            assert!(
+                is_near,
+                "{rate}/s, burst {burst}, {name}: {least} to {most} in 10 s, {peak} in 1 s"
+            );
         }
     }
 }
@@ -121,10 +147,22 @@ fn no_pattern_exceeds_the_documented_bound() {
     let (rate, burst, seconds) = (10, 10, 60);
     let bound = rate * seconds + 3 * burst + 2 * (rate / 5 + 1);
     // A client sends a volley to each peer after each pause, so that its first request is not reported.
-    for (pause, volley) in [(3, 1), (301, 2), (400, 2), (500, 3), (700, 3), (1_000, 5), (3_300, 20), (10_000, 90)] {
+    for (pause, volley) in [
+        (3, 1),
+        (301, 2),
+        (400, 2),
+        (500, 3),
+        (700, 3),
+        (1_000, 5),
+        (3_300, 20),
+        (10_000, 90),
+    ] {
         let pattern = |ms: u64| (ms % pause < 3 * volley).then_some(ms % pause);
         let passed = Peers::new().run(&limit("10/s", 10), 0..60_000, pattern).len();
-        assert!(passed <= bound, "{volley} every {pause} ms: {passed} of at most {bound}");
+        assert!(
+            passed <= bound,
+            "{volley} every {pause} ms: {passed} of at most {bound}"
+        );
     }
 }
 
@@ -156,22 +194,35 @@ fn an_idle_peer_reports_nothing() {
     (0..2).for_each(|_| peers.limiters[0].pass(ROUTE, &limit, client(1), peers.at(1)).unwrap());
     let (limiter, now) = (Arc::clone(&peers.limiters[0]), peers.at(2));
     let reports = (0..9).map_while(|_| peers.ledgers[0].report(&limiter, limiter.take_recent_use(), now));
-    assert_eq!(reports.map(|report| report.rates.len()).collect::<Vec<_>>(), [1, 0, 0, 0, 0, 0]);
+    assert_eq!(
+        reports.map(|report| report.rates.len()).collect::<Vec<_>>(),
+        [1, 0, 0, 0, 0, 0]
+    );
 }
 
 #[test]
 fn concurrent_requests_count_at_all_peers() {
-    let limit = ConnectionLimit { per: PER, max: NonZeroU32::new(9).unwrap(), status: 429, policy: SHARED };
+    let limit = ConnectionLimit {
+        per: PER,
+        max: NonZeroU32::new(9).unwrap(),
+        status: 429,
+        policy: SHARED,
+    };
     let mut peers = Peers::new();
     let mut enter = |peer: usize, count: usize| {
         for from in [0, 1, 2].repeat(3) {
             peers.send_report(from, 0);
         }
-        (0..count).map_while(|_| peers.limiters[peer].enter(ROUTE, &limit, client(1)).ok()).collect::<Vec<_>>()
+        (0..count)
+            .map_while(|_| peers.limiters[peer].enter(ROUTE, &limit, client(1)).ok())
+            .collect::<Vec<_>>()
     };
     let (first, second) = (enter(0, 2), enter(1, 4));
     let third = enter(2, 9);
-    assert_eq!((first.len(), second.len(), third.len(), enter(0, 1).len()), (2, 4, 3, 0));
+    assert_eq!(
+        (first.len(), second.len(), third.len(), enter(0, 1).len()),
+        (2, 4, 3, 0)
+    );
     drop((first, second));
     assert_eq!(enter(0, 9).len(), 6);
 }
@@ -183,10 +234,19 @@ fn of_a_million_clients_only_those_near_their_limit_are_reported() {
     for number in (0..1_000_000).chain(0..10_000) {
         limiter.pass(ROUTE, &limit, client(number), now).unwrap();
     }
-    let bytes = LimitsRequest::Use(peers.send_report(0, 1)).query().unwrap().encode().unwrap().len();
+    let bytes = LimitsRequest::Use(peers.send_report(0, 1))
+        .query()
+        .unwrap()
+        .encode()
+        .unwrap()
+        .len();
     // The table forgets a few clients while it is this full.
     assert!((95_000..=100_100).contains(&bytes), "{bytes}");
-    assert!(peers.limiters[1].bytes() < 9 << 20, "the others keep only these: {}", peers.limiters[1].bytes());
+    assert!(
+        peers.limiters[1].bytes() < 9 << 20,
+        "the others keep only these: {}",
+        peers.limiters[1].bytes()
+    );
 }
 
 /// Lets three peers report ten times, each before it hears the others. `load` returns the active and the waiting
@@ -228,7 +288,14 @@ fn places_follow_the_demand_and_never_exceed_the_total() {
 #[test]
 fn a_peer_waits_until_the_connections_of_another_have_ended() {
     let mut uses = [PlaceUse::default(); 3];
-    settle(30, &mut uses, |peer, of| if peer == 0 { (of.granted, 500) } else { (0, 0) });
+    settle(
+        30,
+        &mut uses,
+        |peer, of| if peer == 0 { (of.granted, 500) } else { (0, 0) },
+    );
     assert_eq!(settle(30, &mut uses, |peer, _| [(28, 0), (1, 500), (0, 0)][peer])[1], 1);
-    assert_eq!(settle(30, &mut uses, |peer, _| [(0, 0), (1, 500), (0, 0)][peer]), [1, 28, 1]);
+    assert_eq!(
+        settle(30, &mut uses, |peer, _| [(0, 0), (1, 500), (0, 0)][peer]),
+        [1, 28, 1]
+    );
 }

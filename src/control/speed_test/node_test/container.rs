@@ -33,7 +33,10 @@ impl NodeTestResults {
         };
         let start_measurement =
             |kind, target: &SpeedTarget, bytes: u64, until: Instant| -> Result<MeasurementFuture, String> {
-                let address = target.address.as_ref().ok_or("it is only a path; write a URL with a host")?;
+                let address = target
+                    .address
+                    .as_ref()
+                    .ok_or("it is only a path; write a URL with a host")?;
                 let left = until.saturating_duration_since(sys::now());
                 let measure = MeasurementRequest {
                     what: kind,
@@ -48,12 +51,24 @@ impl NodeTestResults {
         let (mut measuring, mut reached) = (JoinSet::new(), Vec::new());
         for endpoint in &plan.testing.endpoints {
             let place = self.endpoints.len();
-            let measurement =
-                start_measurement(MeasurementKind::Latency, endpoint, 0, deadline.min(sys::now() + ENDPOINT_LIMIT));
+            let measurement = start_measurement(
+                MeasurementKind::Latency,
+                endpoint,
+                0,
+                deadline.min(sys::now() + ENDPOINT_LIMIT),
+            );
             let why = measurement.as_ref().err().cloned().unwrap_or_default();
-            self.endpoints.push(EndpointResult { endpoint: endpoint.to_string(), found: LatencyResult::Failed(why) });
+            self.endpoints.push(EndpointResult {
+                endpoint: endpoint.to_string(),
+                found: LatencyResult::Failed(why),
+            });
             let Ok(measurement) = measurement else { continue };
-            reached.extend(endpoint.address.as_ref().and_then(|address| targets.allowed_address(address).ok()));
+            reached.extend(
+                endpoint
+                    .address
+                    .as_ref()
+                    .and_then(|address| targets.allowed_address(address).ok()),
+            );
             measuring.spawn(async move { (place, measurement.await) });
         }
         let (mut is_reached, mut failures) = (false, Vec::new());
@@ -74,7 +89,10 @@ impl NodeTestResults {
             // Any other error means that the measurement itself failed, for example because the container has no curl.
             return match failures.into_iter().find(|why| why != NO_CONNECTION) {
                 Some(why) => Err(why),
-                None => self.explain_unreachable_endpoints(vec![ConnectionPath::Straight], &reached, deadline).await,
+                None => {
+                    self.explain_unreachable_endpoints(vec![ConnectionPath::Straight], &reached, deadline)
+                        .await
+                }
             };
         }
         let SpeedTestSettings { download, upload, .. } = &plan.testing;
@@ -99,7 +117,12 @@ impl NodeTestResults {
                 status => Err(format!("the server responds with {status}")),
             });
             match measured {
-                Ok(MeasurementResult { bytes, moved_ms, is_cut, .. }) => {
+                Ok(MeasurementResult {
+                    bytes,
+                    moved_ms,
+                    is_cut,
+                    ..
+                }) => {
                     let mbps = compute_mbps(bytes, duration_from_ms(moved_ms));
                     let why = is_cut.then(|| "stopped at the timeout".to_owned());
                     self.record_transfer(stage, TransferStats { bytes, mbps }, why);

@@ -37,8 +37,14 @@ pub(crate) struct NodeTestContext {
 impl NodeTestContext {
     /// Checks that the speed test may connect to this address.
     pub(super) fn check_address(&self, address: SocketAddr, purpose: AddressOrigin) -> Result<(), String> {
-        let is_own = |target| self.own.iter().any(|own| reaches_listener(target, *own, sys::is_local_address));
-        self.allowed.check_address(address, purpose, is_own).map_err(|refused| refused.to_string())?;
+        let is_own = |target| {
+            self.own
+                .iter()
+                .any(|own| reaches_listener(target, *own, sys::is_local_address))
+        };
+        self.allowed
+            .check_address(address, purpose, is_own)
+            .map_err(|refused| refused.to_string())?;
 
         if purpose == AddressOrigin::Node {
             // The guard has seen the nodes before the test began.
@@ -49,6 +55,8 @@ impl NodeTestContext {
 
     /// Returns the TLS parameters for a connection to this host; `None`: without TLS.
     pub(super) fn tls_for_host(&self, transport: &Transport, host: &Host) -> Result<Option<TlsParameters>, String> {
-        self.tls.of(transport, InnerProtocol::Http, host).map_err(|error| error.to_string())
+        self.tls
+            .of(transport, InnerProtocol::Http, host)
+            .map_err(|error| error.to_string())
     }
 }

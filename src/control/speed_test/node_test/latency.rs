@@ -33,7 +33,10 @@ impl NodeTestResults {
     ) -> Result<(), String> {
         let found = measure_latency(path, plan.node.at, None, deadline.min(sys::now() + ENDPOINT_LIMIT)).await;
         let endpoint = plan.node.address.to_string();
-        self.endpoints.push(EndpointResult { endpoint, found: endpoint_result(&found) });
+        self.endpoints.push(EndpointResult {
+            endpoint,
+            found: endpoint_result(&found),
+        });
         found.map(drop).map_err(|broken| broken.to_string())
     }
 
@@ -53,7 +56,10 @@ impl NodeTestResults {
             let Some(address) = &endpoint.address else { continue };
             let found = targets.allowed_address(address);
             let seen = LatencyResult::Failed(found.as_ref().err().cloned().unwrap_or_default());
-            self.endpoints.push(EndpointResult { endpoint: endpoint.to_string(), found: seen });
+            self.endpoints.push(EndpointResult {
+                endpoint: endpoint.to_string(),
+                found: seen,
+            });
             let Ok(target) = found else { continue };
             reached.push(target);
             let (path, place) = (path.clone(), self.endpoints.len() - 1);
@@ -80,9 +86,16 @@ impl NodeTestResults {
         if reached.is_empty() {
             return Ok(());
         }
-        let other_paths = plan.other_nodes.iter().filter_map(|node| connection_path(plan, node, context).ok());
-        self.explain_unreachable_endpoints(other_paths.chain([ConnectionPath::Straight]).collect(), &reached, deadline)
-            .await
+        let other_paths = plan
+            .other_nodes
+            .iter()
+            .filter_map(|node| connection_path(plan, node, context).ok());
+        self.explain_unreachable_endpoints(
+            other_paths.chain([ConnectionPath::Straight]).collect(),
+            &reached,
+            deadline,
+        )
+        .await
     }
 
     /// Connects to the endpoints of a speed test directly and through other nodes, after none was reachable through
@@ -100,15 +113,19 @@ impl NodeTestResults {
             for &target in targets {
                 let path = path.clone();
                 connecting.spawn(async move {
-                    path.open_connection(target, until).await.is_ok_and(|opened| !opened.proxy_refused_tunnel())
+                    path.open_connection(target, until)
+                        .await
+                        .is_ok_and(|opened| !opened.proxy_refused_tunnel())
                 });
             }
         }
         while let Some(is_reachable) = connecting.join_next().await {
             if is_reachable.unwrap_or(false) {
                 self.reaches = Some(false);
-                return Err("no test endpoint is reachable through the node, but at least one is reachable without it"
-                    .to_owned());
+                return Err(
+                    "no test endpoint is reachable through the node, but at least one is reachable without it"
+                        .to_owned(),
+                );
             }
         }
         Err("no test endpoint is reachable, neither through the node nor without it; check the endpoints".to_owned())

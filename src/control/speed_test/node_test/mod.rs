@@ -118,22 +118,37 @@ impl NodeTestResults {
         progress: &ProgressSender,
         deadline: Instant,
     ) -> Result<(), String> {
-        let SpeedTestSettings { endpoints, download, upload, .. } = &plan.testing;
+        let SpeedTestSettings {
+            endpoints,
+            download,
+            upload,
+            ..
+        } = &plan.testing;
         context.check_address(plan.node.at, AddressOrigin::Node)?;
         let path = connection_path(plan, &plan.node, context)?;
-        let mut targets =
-            ResolvedTargets { context, names: NameResolver::from_system_files(), addresses: HashMap::new() };
-        let named = endpoints.iter().chain(download).chain(upload).filter_map(SpeedTarget::host);
+        let mut targets = ResolvedTargets {
+            context,
+            names: NameResolver::from_system_files(),
+            addresses: HashMap::new(),
+        };
+        let named = endpoints
+            .iter()
+            .chain(download)
+            .chain(upload)
+            .filter_map(SpeedTarget::host);
         targets.resolve_hosts(named.cloned()).await;
 
         progress.send_progress(SpeedTestStage::Latency, 0, 0);
         if plan.testing.way == SpeedTestPath::Container {
-            return self.measure_in_container(plan, context, &targets, progress, deadline).await;
+            return self
+                .measure_in_container(plan, context, &targets, progress, deadline)
+                .await;
         }
         if plan.testing.way == SpeedTestPath::Direct {
             self.measure_node_latency(plan, &path, deadline).await?;
         } else {
-            self.measure_endpoint_latencies(plan, context, &path, &targets, deadline).await?;
+            self.measure_endpoint_latencies(plan, context, &path, &targets, deadline)
+                .await?;
         }
 
         for (target, stage) in [(download, SpeedTestStage::Download), (upload, SpeedTestStage::Upload)] {
@@ -153,13 +168,22 @@ impl NodeTestResults {
     /// without a speed always has a reason in the result.
     fn record_transfer(&mut self, stage: SpeedTestStage, moved: TransferStats, why: Option<String>) {
         let why = why.or_else(|| moved.mbps.is_none().then(|| missing_speed_reason(moved.bytes)));
-        self.failures.extend(why.map(|why| format!("{}: {why}", stage_name(stage))));
-        *(if stage == SpeedTestStage::Download { &mut self.down } else { &mut self.up }) = moved;
+        self.failures
+            .extend(why.map(|why| format!("{}: {why}", stage_name(stage))));
+        *(if stage == SpeedTestStage::Download {
+            &mut self.down
+        } else {
+            &mut self.up
+        }) = moved;
     }
 }
 
 fn stage_name(stage: SpeedTestStage) -> &'static str {
-    if stage == SpeedTestStage::Download { "download" } else { "upload" }
+    if stage == SpeedTestStage::Download {
+        "download"
+    } else {
+        "upload"
+    }
 }
 
 /// Returns the way in which a speed test of this node connects to its targets: directly, or through the node as a
@@ -171,7 +195,11 @@ fn connection_path(
 ) -> Result<ConnectionPath, String> {
     let proxy = || {
         let tls = context.tls_for_host(&node.transport, &node.address.host)?;
-        Ok(Proxy { address: node.at, tls, login: plan.testing.login.clone() })
+        Ok(Proxy {
+            address: node.at,
+            tls,
+            login: plan.testing.login.clone(),
+        })
     };
     match plan.testing.way {
         SpeedTestPath::HttpProxy => proxy().map(ConnectionPath::HttpProxy),
@@ -197,7 +225,9 @@ async fn run_transfer(
     for _ in 0..=REDIRECTS_MAX {
         let transfer = match &target.address {
             None => {
-                let tls = targets.context.tls_for_host(&plan.node.transport, &plan.node.address.host)?;
+                let tls = targets
+                    .context
+                    .tls_for_host(&plan.node.transport, &plan.node.address.host)?;
                 TransferRequest::new(target.path(bytes), &plan.node.address, plan.node.at, path, tls)
             }
             Some(address) => {
@@ -207,7 +237,10 @@ async fn run_transfer(
                 TransferRequest::new(target.path(bytes), address, at, path, tls)
             }
         };
-        let opened = path.open_connection(transfer.at, deadline).await.map_err(|broken| broken.to_string())?;
+        let opened = path
+            .open_connection(transfer.at, deadline)
+            .await
+            .map_err(|broken| broken.to_string())?;
         let got = match stage {
             SpeedTestStage::Upload => upload(opened, &transfer, bytes, deadline, progress).await,
             _ => download(opened, &transfer, bytes, deadline, progress).await,
@@ -243,8 +276,17 @@ fn resolve_redirect(
     if server.tls && !address.tls {
         return Err(error_for("it leads from https to http"));
     }
-    let SpeedTestSettings { endpoints, download, upload, .. } = &plan.testing;
-    let named = endpoints.iter().chain(download).chain(upload).filter_map(SpeedTarget::host);
+    let SpeedTestSettings {
+        endpoints,
+        download,
+        upload,
+        ..
+    } = &plan.testing;
+    let named = endpoints
+        .iter()
+        .chain(download)
+        .chain(upload)
+        .filter_map(SpeedTarget::host);
     let is_named = named.into_iter().any(|host| *host == address.host);
     if is_named || allowed.allows_redirect_to(&address.host) {
         Ok(to)
@@ -264,16 +306,35 @@ mod tests {
         let needed = "and at least 32 KiB are needed";
         for (bytes, mbps, failure, expected) in [
             (1_000_000, Some(80.0), None, None),
-            (1_000_000, Some(80.0), Some("interrupted"), Some("download: interrupted".to_owned())),
+            (
+                1_000_000,
+                Some(80.0),
+                Some("interrupted"),
+                Some("download: interrupted".to_owned()),
+            ),
             (0, None, Some("interrupted"), Some("download: interrupted".to_owned())),
-            (1, None, None, Some(format!("download: too little data arrived to measure the speed: 1 byte, {needed}"))),
+            (
+                1,
+                None,
+                None,
+                Some(format!(
+                    "download: too little data arrived to measure the speed: 1 byte, {needed}"
+                )),
+            ),
             (
                 32_767,
                 None,
                 None,
-                Some(format!("download: too little data arrived to measure the speed: 32767 bytes, {needed}")),
+                Some(format!(
+                    "download: too little data arrived to measure the speed: 32767 bytes, {needed}"
+                )),
             ),
-            (32_768, None, None, Some("download: the transfer took no measurable time".to_owned())),
+            (
+                32_768,
+                None,
+                None,
+                Some("download: the transfer took no measurable time".to_owned()),
+            ),
         ] {
             let (mut results, stats) = (NodeTestResults::default(), TransferStats { bytes, mbps });
             results.record_transfer(SpeedTestStage::Download, stats, failure.map(str::to_owned));

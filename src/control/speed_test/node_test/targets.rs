@@ -36,7 +36,10 @@ impl ResolvedTargets<'_> {
                 let names = self.names.clone();
                 resolving.spawn(async move {
                     let resolved = names.resolve(&name).await;
-                    (Host::Name(name), resolved.map(|found| found.addresses).map_err(|error| error.to_string()))
+                    (
+                        Host::Name(name),
+                        resolved.map(|found| found.addresses).map_err(|error| error.to_string()),
+                    )
                 });
             }
         }
@@ -49,7 +52,11 @@ impl ResolvedTargets<'_> {
     pub(super) fn allowed_address(&self, target: &NodeAddress) -> Result<SocketAddr, String> {
         let purpose = AddressOrigin::from_host(&target.host);
         let mut refused = "its host name was not resolved".to_owned();
-        for ip in self.addresses.get(&target.host).map_or(Ok(&[][..]), |ips| ips.as_deref().map_err(Clone::clone))? {
+        for ip in self
+            .addresses
+            .get(&target.host)
+            .map_or(Ok(&[][..]), |ips| ips.as_deref().map_err(Clone::clone))?
+        {
             let address = SocketAddr::new(*ip, target.port);
             match self.context.check_address(address, purpose) {
                 Ok(()) => return Ok(address),
@@ -78,9 +85,18 @@ mod tests {
         let tls = NodeTls::from(ClientConfigs::trusting([]).unwrap());
         let inside: Arc<ContainerMeasurer> =
             Arc::new(|_, _| Box::pin(async { Err("there is no container".to_owned()) }));
-        let own = Member { id: "ams-1".parse().unwrap(), region: "eu".parse().unwrap() };
+        let own = Member {
+            id: "ams-1".parse().unwrap(),
+            region: "eu".parse().unwrap(),
+        };
         let guard = StateCell::new(own, AppliedCatalog::default()).load().connection_guard();
-        NodeTestContext { tls: Arc::new(tls), guard, allowed: Arc::new(allowed), own: Vec::new(), inside }
+        NodeTestContext {
+            tls: Arc::new(tls),
+            guard,
+            allowed: Arc::new(allowed),
+            own: Vec::new(),
+            inside,
+        }
     }
 
     #[tokio::test]
@@ -90,7 +106,11 @@ mod tests {
         let context = test_context(AllowedTargets::default());
         let names = NameResolver::with_name_servers(&[start_name_server(Arc::clone(&addresses), 0).await]);
         let target: NodeAddress = "http://speed.example".parse().unwrap();
-        let mut targets = ResolvedTargets { context: &context, names: names.clone(), addresses: HashMap::new() };
+        let mut targets = ResolvedTargets {
+            context: &context,
+            names: names.clone(),
+            addresses: HashMap::new(),
+        };
         targets.resolve_hosts([target.host.clone()].into_iter()).await;
         assert_eq!(targets.allowed_address(&target), Ok("203.0.113.7:80".parse().unwrap()));
         *addresses.lock().unwrap() = vec![ip("127.0.0.1")];
@@ -101,18 +121,28 @@ mod tests {
             "a resolved name is not resolved again"
         );
 
-        for (address, reason) in
-            [("127.0.0.1", "loopback"), ("10.0.0.1", "with a public name"), ("fd00:ec2::254", "cloud")]
-        {
+        for (address, reason) in [
+            ("127.0.0.1", "loopback"),
+            ("10.0.0.1", "with a public name"),
+            ("fd00:ec2::254", "cloud"),
+        ] {
             *addresses.lock().unwrap() = vec![ip(address)];
-            let mut targets = ResolvedTargets { context: &context, names: names.clone(), addresses: HashMap::new() };
+            let mut targets = ResolvedTargets {
+                context: &context,
+                names: names.clone(),
+                addresses: HashMap::new(),
+            };
             targets.resolve_hosts([target.host.clone()].into_iter()).await;
             let error = targets.allowed_address(&target).unwrap_err();
             assert!(error.contains(reason), "{address}: {error}");
         }
         // The first allowed address of a name is used.
         *addresses.lock().unwrap() = vec![ip("127.0.0.1"), ip("203.0.113.9")];
-        let mut targets = ResolvedTargets { context: &context, names, addresses: HashMap::new() };
+        let mut targets = ResolvedTargets {
+            context: &context,
+            names,
+            addresses: HashMap::new(),
+        };
         targets.resolve_hosts([target.host.clone()].into_iter()).await;
         assert_eq!(targets.allowed_address(&target), Ok("203.0.113.9:80".parse().unwrap()));
     }

@@ -95,7 +95,10 @@ impl Part for SpeedTests {
     fn on_wake(&mut self, step: &mut SpeedStep) {
         if self.followed.is_none() {
             step.perform(
-                self.handle.results.clone().restore_from(self.setup.history.clone(), self.context.own.id.clone()),
+                self.handle
+                    .results
+                    .clone()
+                    .restore_from(self.setup.history.clone(), self.context.own.id.clone()),
             );
         }
         self.update_leader_slots(&step.state, step.now);
@@ -108,7 +111,9 @@ impl Part for SpeedTests {
             SpeedEvent::Message(message) => self.handle_link_message(message),
             SpeedEvent::Measures(term, peer, measures) => {
                 if let Some(slots) = self.slots.as_mut().filter(|slots| slots.term() == term) {
-                    let measures = measures.into_iter().map(|(subject, ms)| (subject, Duration::from_millis(ms)));
+                    let measures = measures
+                        .into_iter()
+                        .map(|(subject, ms)| (subject, Duration::from_millis(ms)));
                     slots.add_report(&peer, measures.collect(), now);
                 }
             }
@@ -145,7 +150,11 @@ impl SpeedTests {
             self.update_schedule(&step.state, now);
             report_latencies_through(&self.context, &step.state);
             for subject in self.schedule.take_due_tests(now, &mut self.rng) {
-                let request = TestRequest { id: self.next_test_id(), subject: subject.clone(), size: None };
+                let request = TestRequest {
+                    id: self.next_test_id(),
+                    subject: subject.clone(),
+                    size: None,
+                };
                 if !self.queue.enqueue_test(request, false, now) {
                     self.schedule.reschedule_test(&subject, None, now, &mut self.rng);
                 }
@@ -212,8 +221,11 @@ impl SpeedTests {
         self.slots = term.map(|term| {
             // Any known peer may hold a slot of an earlier leader, even if it is unreachable now. Peers that left the
             // cluster do not.
-            let listed =
-                state.peers.iter().filter(|row| row.state != PeerState::Refused && !row.leaving).map(|row| &row.id);
+            let listed = state
+                .peers
+                .iter()
+                .filter(|row| row.state != PeerState::Refused && !row.leaving)
+                .map(|row| &row.id);
             let electors = status.electors.iter().flat_map(Electors::iter);
             let all: BTreeSet<PeerId> = listed.chain(electors).chain([own]).cloned().collect();
             let mut slots = SpeedTestSlots::new(term, all.into_iter(), now);
@@ -228,8 +240,10 @@ impl SpeedTests {
         let now = step.now;
         let answer = match request {
             SpeedTestRequest::Take(subject) => {
-                let slot =
-                    self.slots.as_mut().map_or(SlotResponse::NoLeader, |slots| slots.grant_slot(&subject, &from, now));
+                let slot = self
+                    .slots
+                    .as_mut()
+                    .map_or(SlotResponse::NoLeader, |slots| slots.grant_slot(&subject, &from, now));
                 let SlotResponse::Given { term, .. } = slot else {
                     let _ = reply.send(SpeedTestResponse::Slot(slot));
                     return;
@@ -253,15 +267,26 @@ impl SpeedTests {
                 self.fence.raise_term(term);
                 let measures = running_test_time_left(self.running.as_ref(), now);
                 SpeedTestResponse::Measures(
-                    measures.into_iter().map(|(subject, left)| (subject, round_up_to_ms(left))).collect(),
+                    measures
+                        .into_iter()
+                        .map(|(subject, left)| (subject, round_up_to_ms(left)))
+                        .collect(),
                 )
             }
             SpeedTestRequest::Run { id, subject, size } => {
                 let is_taken = self.queue.enqueue_test(TestRequest { id, subject, size }, true, now);
-                if is_taken { SpeedTestResponse::Noted } else { SpeedTestResponse::Full }
+                if is_taken {
+                    SpeedTestResponse::Noted
+                } else {
+                    SpeedTestResponse::Full
+                }
             }
             SpeedTestRequest::Follow { id } => {
-                let progress = self.running.as_ref().map(|running| *running.progress.borrow()).unwrap_or_default();
+                let progress = self
+                    .running
+                    .as_ref()
+                    .map(|running| *running.progress.borrow())
+                    .unwrap_or_default();
                 match self.queue.follow_test(&id, progress, now) {
                     TestStatus::Goes(progress, behind) => SpeedTestResponse::Goes { progress, behind },
                     TestStatus::Over(result) => match *result {
@@ -288,13 +313,20 @@ impl SpeedTests {
             view.has_same_catalog_and_instances_as(seen) && Arc::ptr_eq(view.members(), seen.members()) && *of == every
         };
         // Replaced every time, because an old view keeps the old state of every node in memory.
-        if self.followed.replace((Arc::clone(&view), every)).as_ref().is_some_and(is_same) {
+        if self
+            .followed
+            .replace((Arc::clone(&view), every))
+            .as_ref()
+            .is_some_and(is_same)
+        {
             return;
         }
-        self.schedule.replace_tests(list_regular_tests(&view, every), now, &mut self.rng);
+        self.schedule
+            .replace_tests(list_regular_tests(&view, every), now, &mut self.rng);
         let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| &node.node);
-        let stay: BTreeSet<NodeKey> =
-            nodes.map(|node| NodeKey::of_placement(&node.id, &node.address, node.server.as_ref())).collect();
+        let stay: BTreeSet<NodeKey> = nodes
+            .map(|node| NodeKey::of_placement(&node.id, &node.address, node.server.as_ref()))
+            .collect();
         if state.report.speeds.keys().any(|key| !stay.contains(key)) {
             self.context
                 .state

@@ -47,8 +47,11 @@ pub(super) struct RunningTest {
 /// Leaves out the nodes to which this peer may not connect. A test of such a node does not run, so it has no result
 /// that could count against the node.
 fn permitted_plan(mut plan: NodeTestPlan, guard: &ConnectionGuard) -> Result<NodeTestPlan, String> {
-    guard.check(&plan.node.address.host, plan.node.at).map_err(|error| error.to_string())?;
-    plan.other_nodes.retain(|node| guard.check(&node.address.host, node.at).is_ok());
+    guard
+        .check(&plan.node.address.host, plan.node.at)
+        .map_err(|error| error.to_string())?;
+    plan.other_nodes
+        .retain(|node| guard.check(&node.address.host, node.at).is_ok());
     Ok(plan)
 }
 
@@ -71,11 +74,21 @@ impl SpeedTests {
             }
             TestTarget::Peer(to) => {
                 let member = step.state.members.others().find(|member| member.id == *to);
-                let path = self.context.link.clone().zip(member.map(|member| member.region.clone()));
+                let path = self
+                    .context
+                    .link
+                    .clone()
+                    .zip(member.map(|member| member.region.clone()));
                 let (to, size) = (to.clone(), size.unwrap_or_default());
                 step.spawn(measure(async move {
                     let (link, region) = path.ok_or_else(|| format!("peer {to} is not reachable"))?;
-                    let plan = LinkTestPlan { id, own, to, region, size };
+                    let plan = LinkTestPlan {
+                        id,
+                        own,
+                        to,
+                        region,
+                        size,
+                    };
                     tokio::select! {
                         biased;
                         _ = stop => Err(NOBODY_WAITS.to_owned()),
@@ -85,7 +98,15 @@ impl SpeedTests {
             }
         }
         let canceler = Some(canceler);
-        self.running = Some(RunningTest { subject, placement, slot, until, progress, canceler, receipts });
+        self.running = Some(RunningTest {
+            subject,
+            placement,
+            slot,
+            until,
+            progress,
+            canceler,
+            receipts,
+        });
     }
 
     fn node_test_context(&self) -> NodeTestContext {
@@ -118,7 +139,13 @@ impl SpeedTests {
 
     /// Handles the end of a speed test: returns the slot, and stores and publishes the result.
     pub(super) fn finish_test(&mut self, result: Result<SpeedTestResult, String>, step: &mut SpeedStep) {
-        let Some(RunningTest { subject: of, placement, slot: (term, number), .. }) = self.running.take() else {
+        let Some(RunningTest {
+            subject: of,
+            placement,
+            slot: (term, number),
+            ..
+        }) = self.running.take()
+        else {
             return;
         };
         let (handle, now) = (self.handle.clone(), step.now);
@@ -137,19 +164,24 @@ impl SpeedTests {
                 self.setup.history.keep_speed_test(result.clone());
                 if let Some(key) = placement {
                     let speed = NodeSpeed::from(result);
-                    self.context.state.update(|state| _ = Arc::make_mut(&mut state.report.speeds).insert(key, speed));
+                    self.context
+                        .state
+                        .update(|state| _ = Arc::make_mut(&mut state.report.speeds).insert(key, speed));
                 }
             }
             Err(why) => tracing::info!(?of, why, "Speed test not run"),
         }
-        self.schedule.reschedule_test(&of, result.as_ref().ok(), now, &mut self.rng);
+        self.schedule
+            .reschedule_test(&of, result.as_ref().ok(), now, &mut self.rng);
         self.queue.finish_current_test(result, now);
     }
 }
 
 /// Runs a test. Its panic ends only the test.
 async fn measure(test: impl Future<Output = Result<SpeedTestResult, String>>) -> SpeedEvent {
-    let result = catch_panic(test).await.unwrap_or_else(|panic| Err(format!("the test failed unexpectedly: {panic}")));
+    let result = catch_panic(test)
+        .await
+        .unwrap_or_else(|panic| Err(format!("the test failed unexpectedly: {panic}")));
     SpeedEvent::Measured(Box::new(result))
 }
 
@@ -162,10 +194,19 @@ async fn measure_node(
     // A measurement inside a container cannot be canceled. So the test always runs to its end, and the node keeps its
     // slot until then.
     let (_keeps_running, never_canceled) = oneshot::channel();
-    let stop = if plan.testing.way == SpeedTestPath::Container { never_canceled } else { stop };
-    let measured =
-        run_on_own_thread(move || async move { run_node_test(&plan, &context, &progress).await }, stop).await;
-    measured.map_err(|error| format!("cannot start a thread: {error}"))?.ok_or_else(|| NOBODY_WAITS.to_owned())
+    let stop = if plan.testing.way == SpeedTestPath::Container {
+        never_canceled
+    } else {
+        stop
+    };
+    let measured = run_on_own_thread(
+        move || async move { run_node_test(&plan, &context, &progress).await },
+        stop,
+    )
+    .await;
+    measured
+        .map_err(|error| format!("cannot start a thread: {error}"))?
+        .ok_or_else(|| NOBODY_WAITS.to_owned())
 }
 
 /// Returns the target of the running speed test, with the maximum time that the test still takes.
@@ -210,8 +251,9 @@ mod tests {
     #[tokio::test]
     async fn work_runs_on_its_own_thread_and_stops_when_canceled() {
         let (_canceler, stop) = oneshot::channel();
-        let name =
-            run_on_own_thread(|| async { std::thread::current().name().map(str::to_owned) }, stop).await.unwrap();
+        let name = run_on_own_thread(|| async { std::thread::current().name().map(str::to_owned) }, stop)
+            .await
+            .unwrap();
         assert_eq!(name.flatten().as_deref(), Some("speed-test"));
         let (canceler, stop) = oneshot::channel();
         drop(canceler);

@@ -8,6 +8,9 @@ fn released_speed_test_messages_keep_their_keys() {
     check(
         concat!(env!("CARGO_MANIFEST_DIR"), "/speed_test/released"),
         &[],
-        &[("ask", rewrite::<SpeedTestRequest>), ("answer", rewrite::<SpeedTestResponse>)],
+        &[
+            ("ask", rewrite::<SpeedTestRequest>),
+            ("answer", rewrite::<SpeedTestResponse>),
+        ],
     );
 }

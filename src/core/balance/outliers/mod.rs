@@ -140,15 +140,25 @@ struct ResponseCounts {
 
 impl ResponseCounts {
     fn failure_rate(self) -> f64 {
-        if self.finished > 0.0 { self.failed / self.finished } else { 0.0 }
+        if self.finished > 0.0 {
+            self.failed / self.finished
+        } else {
+            0.0
+        }
     }
 
     fn add(self, other: Self) -> Self {
-        Self { finished: self.finished + other.finished, failed: self.failed + other.failed }
+        Self {
+            finished: self.finished + other.finished,
+            failed: self.failed + other.failed,
+        }
     }
 
     fn subtract(self, other: Self) -> Self {
-        Self { finished: (self.finished - other.finished).max(0.0), failed: (self.failed - other.failed).max(0.0) }
+        Self {
+            finished: (self.finished - other.finished).max(0.0),
+            failed: (self.failed - other.failed).max(0.0),
+        }
     }
 }
 
@@ -169,18 +179,34 @@ impl OutlierHistory {
 
     /// Clears the history, except for the number of exclusions.
     fn reset(&mut self, now: Instant) {
-        let free_since = if self.excluded_until.is_some() { Some(now) } else { self.free_since };
-        *self = Self { exclusions: self.exclusions, free_since, ..Self::new(self.seen) };
+        let free_since = if self.excluded_until.is_some() {
+            Some(now)
+        } else {
+            self.free_since
+        };
+        *self = Self {
+            exclusions: self.exclusions,
+            free_since,
+            ..Self::new(self.seen)
+        };
     }
 
     /// Adds new responses and returns them. `decay`: remaining weight of earlier ones.
     fn add_responses(&mut self, figures: &NodeStats<'_>, decay: f64) -> ResponseCounts {
-        let (finished, failed) =
-            (figures.finished.saturating_sub(self.seen.0), figures.failed.saturating_sub(self.seen.1));
+        let (finished, failed) = (
+            figures.finished.saturating_sub(self.seen.0),
+            figures.failed.saturating_sub(self.seen.1),
+        );
         self.seen = (figures.finished, figures.failed);
-        let new = ResponseCounts { finished: finished as f64, failed: failed as f64 };
-        self.recent =
-            ResponseCounts { finished: self.recent.finished * decay, failed: self.recent.failed * decay }.add(new);
+        let new = ResponseCounts {
+            finished: finished as f64,
+            failed: failed as f64,
+        };
+        self.recent = ResponseCounts {
+            finished: self.recent.finished * decay,
+            failed: self.recent.failed * decay,
+        }
+        .add(new);
         if finished > failed {
             self.failures_in_a_row = 0;
         } else {
@@ -202,10 +228,15 @@ impl OutlierHistory {
         // One failure and one success are added, so that a few successes do not imply that nothing ever fails.
         let chance =
             |other_nodes: ResponseCounts| ((other_nodes.failed + 1.0) / (other_nodes.finished + 2.0)).powf(row.into());
-        let own = ResponseCounts { finished: row.into(), failed: row.into() };
+        let own = ResponseCounts {
+            finished: row.into(),
+            failed: row.into(),
+        };
         let others_since = total.subtract(self.total_before).subtract(own);
         row >= FAILURES_IN_A_ROW
-            && [other_nodes, others_since].iter().all(|other_nodes| other_nodes.failure_rate() < OTHERS_FAILURES_MAX)
+            && [other_nodes, others_since]
+                .iter()
+                .all(|other_nodes| other_nodes.failure_rate() < OTHERS_FAILURES_MAX)
             && chance(other_nodes) < CHANCE_MAX
             && chance(others_since) < CHANCE_SINCE_MAX
     }
@@ -242,14 +273,21 @@ impl OutlierDetector {
     /// Updates the counters and returns the new share of each node. `is_busy`: every node is needed, so none is
     /// excluded.
     pub fn update(&mut self, figures: &[NodeStats<'_>], is_busy: bool, now: Instant) -> Vec<OutlierDecision> {
-        let elapsed =
-            self.updated_at.replace(now).map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
+        let elapsed = self
+            .updated_at
+            .replace(now)
+            .map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
         let remaining = RESPONSES_KEPT / self.average_responses(figures).max(RESPONSES_KEPT);
         // The same for all nodes, so that their responses of the same time are compared.
-        let decay = 0.5_f64.powf(elapsed.as_secs_f64() / HALF_LIFE.as_secs_f64()).max(remaining);
+        let decay = 0.5_f64
+            .powf(elapsed.as_secs_f64() / HALF_LIFE.as_secs_f64())
+            .max(remaining);
         for figures in figures {
             let seen = (figures.finished, figures.failed);
-            let record = self.nodes.entry(figures.node).or_insert_with(|| OutlierHistory::new(seen));
+            let record = self
+                .nodes
+                .entry(figures.node)
+                .or_insert_with(|| OutlierHistory::new(seen));
             if figures.is_suspect {
                 record.seen = seen;
                 continue;
@@ -260,7 +298,10 @@ impl OutlierDetector {
             if !figures.is_in_use || is_idle_backup || record.excluded_until.is_some_and(|until| until <= now) {
                 record.reset(now);
             }
-            if record.free_since.is_some_and(|since| now.saturating_duration_since(since) >= EXCLUDED_MAX) {
+            if record
+                .free_since
+                .is_some_and(|since| now.saturating_duration_since(since) >= EXCLUDED_MAX)
+            {
                 (record.exclusions, record.free_since) = (0, None);
             }
         }
@@ -299,7 +340,10 @@ impl OutlierDetector {
 
     /// Returns the average weight of the recent responses of a node that is no backup.
     fn average_responses(&self, figures: &[NodeStats<'_>]) -> f64 {
-        let count = figures.iter().filter(|figures| figures.is_in_use && !figures.is_backup).count();
+        let count = figures
+            .iter()
+            .filter(|figures| figures.is_in_use && !figures.is_backup)
+            .count();
         self.nodes.values().map(|record| record.recent.finished).sum::<f64>() / count.max(1) as f64
     }
 
@@ -311,7 +355,11 @@ impl OutlierDetector {
         let mut serving = records().filter(|record| record.excluded_until.is_none()).peekable();
         // An exclusion is useless if the remaining nodes fail too.
         let are_others_failing = serving.peek().is_none() || serving.all(OutlierHistory::is_failing);
-        let most = if in_use.len() < 2 || is_busy || are_others_failing { 0 } else { (count / 3).max(1) };
+        let most = if in_use.len() < 2 || is_busy || are_others_failing {
+            0
+        } else {
+            (count / 3).max(1)
+        };
         let mut excluded: Vec<(Instant, NodeKey)> = in_use
             .iter()
             .filter_map(|figures| Some((self.nodes.get(&figures.node)?.excluded_until?, figures.node)))
@@ -370,21 +418,26 @@ impl OutlierDetector {
     /// Sets the share of each node by its failures and its response time.
     fn update_shares(&mut self, in_use: &[&NodeStats<'_>], now: Instant) {
         let recent = |node: &NodeKey| self.nodes.get(node).map(|record| record.recent).unwrap_or_default();
-        let all = in_use.iter().fold(ResponseCounts::default(), |sum, figures| sum.add(recent(&figures.node)));
+        let all = in_use
+            .iter()
+            .fold(ResponseCounts::default(), |sum, figures| sum.add(recent(&figures.node)));
         let mut times: BTreeMap<&RegionName, Vec<Duration>> = BTreeMap::new();
         for figures in in_use {
             times.entry(figures.region).or_default().extend(figures.response_time);
         }
         times.values_mut().for_each(|times| times.sort_unstable());
         for figures in in_use {
-            let Some(record) = self.nodes.get_mut(&figures.node) else { continue };
+            let Some(record) = self.nodes.get_mut(&figures.node) else {
+                continue;
+            };
             let is_slow = figures.response_time.is_some_and(|time| {
                 median_without(&times[figures.region], time)
                     .is_some_and(|usual| time > (usual * SLOW_TIMES).max(usual + SLOW_MORE))
             });
             record.slow_since = record.slow_since.filter(|_| is_slow).or(is_slow.then_some(now));
-            let is_slow_for_long =
-                record.slow_since.is_some_and(|since| now.saturating_duration_since(since) >= SLOW_FOR);
+            let is_slow_for_long = record
+                .slow_since
+                .is_some_and(|since| now.saturating_duration_since(since) >= SLOW_FOR);
             let left =
                 (1.0 - LOSS * record.excess_failure_rate(all.subtract(record.recent), ERRORS_SHARE)).max(SHARE_MIN);
             let share = left * if is_slow_for_long { SLOW_SHARE } else { 1.0 };

@@ -45,14 +45,27 @@ impl Pool {
         };
         let (nodes, now) = (failure_rates.iter().enumerate().map(node).collect(), sys::now());
         let (detector, region) = (OutlierDetector::default(), RegionName::default());
-        Self { detector, nodes, region, rng: Rng::from_seed(7), is_busy: false, now, started: now }
+        Self {
+            detector,
+            nodes,
+            region,
+            rng: Rng::from_seed(7),
+            is_busy: false,
+            now,
+            started: now,
+        }
     }
 
     fn request(&mut self) {
         let is_available = |node: &Node| node.is_in_use && node.excluded_until.is_none();
         let needs_backup = !self.nodes.iter().any(|node| is_available(node) && !node.is_backup);
         let is_picked = |node: &Node| is_available(node) && node.is_backup == needs_backup;
-        let sum: f64 = self.nodes.iter().filter(|node| is_picked(node)).map(|node| node.share).sum();
+        let sum: f64 = self
+            .nodes
+            .iter()
+            .filter(|node| is_picked(node))
+            .map(|node| node.share)
+            .sum();
         let mut remaining = self.rng.fraction() * sum;
         let failure_draw = self.rng.fraction();
         let picked = self.nodes.iter_mut().filter(|node| is_picked(node)).find(|node| {
@@ -93,7 +106,11 @@ impl Pool {
                 is_suspect: node.is_suspect,
             })
             .collect();
-        for (node, share) in self.nodes.iter_mut().zip(self.detector.update(&stats, self.is_busy, self.now)) {
+        for (node, share) in self
+            .nodes
+            .iter_mut()
+            .zip(self.detector.update(&stats, self.is_busy, self.now))
+        {
             assert_eq!(node.key, share.node);
             node.exclusions += u32::from(node.excluded_until.is_none() && share.excluded_until.is_some());
             (node.share, node.excluded_until) = (share.share, share.excluded_until);
@@ -101,7 +118,9 @@ impl Pool {
     }
 
     fn excluded(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|at| self.nodes[*at].excluded_until.is_some()).collect()
+        (0..self.nodes.len())
+            .filter(|at| self.nodes[*at].excluded_until.is_some())
+            .collect()
     }
 
     /// Sends 10,000 requests and returns the fraction that a node gets.
@@ -120,7 +139,10 @@ fn a_node_with_30_percent_errors_gets_a_third_fewer_requests_in_5_seconds() {
         let mut pool = Pool::new(&rates);
         pool.run(5.0, 100.0);
         let (share, before) = (pool.share_of_requests(1), 1.0 / count as f64);
-        assert!(share < before * 0.66, "{count} nodes: share of requests {share}, initially {before}");
+        assert!(
+            share < before * 0.66,
+            "{count} nodes: share of requests {share}, initially {before}"
+        );
     }
 }
 
@@ -133,7 +155,10 @@ fn a_node_with_30_percent_errors_also_gets_fewer_requests_in_a_slow_pool() {
         let mut pool = Pool::new(&rates);
         pool.run(seconds, requests_a_second);
         let (share, before) = (pool.share_of_requests(1), 1.0 / count as f64);
-        assert!(share < before * 0.66, "{count} nodes: share of requests {share}, initially {before}");
+        assert!(
+            share < before * 0.66,
+            "{count} nodes: share of requests {share}, initially {before}"
+        );
         pool.nodes[1].failure_rate = 0.0;
         // The requests that measured the share count too.
         pool.run(seconds * 4.0, requests_a_second);
@@ -148,7 +173,10 @@ fn no_node_is_excluded_if_all_fail_at_the_same_rate() {
             let mut pool = Pool::new(&vec![rate; count]);
             pool.run(600.0, requests);
             let exclusions: u32 = pool.nodes.iter().map(|node| node.exclusions).sum();
-            assert_eq!(exclusions, 0, "{count} nodes, failure rate {rate}, {requests} requests per second");
+            assert_eq!(
+                exclusions, 0,
+                "{count} nodes, failure rate {rate}, {requests} requests per second"
+            );
         }
     }
 }
@@ -219,7 +247,10 @@ fn a_failing_node_is_excluded_for_longer_each_time() {
     pool.nodes[2].failure_rate = 1.0;
     pool.run(1.0, 100.0);
     let duration = pool.nodes[2].excluded_until.unwrap() - pool.now;
-    assert!(duration <= EXCLUDED_FOR, "the duration is reset after a long time without errors: {duration:?}");
+    assert!(
+        duration <= EXCLUDED_FOR,
+        "the duration is reset after a long time without errors: {duration:?}"
+    );
 }
 
 #[test]
@@ -229,7 +260,11 @@ fn the_number_of_exclusions_is_limited_and_one_node_always_stays() {
         rates[..failing].fill(1.0);
         let mut pool = Pool::new(&rates);
         pool.run(10.0, 1_000.0);
-        assert_eq!(pool.excluded().len(), excluded, "{failing} of {count} nodes fail all requests");
+        assert_eq!(
+            pool.excluded().len(),
+            excluded,
+            "{failing} of {count} nodes fail all requests"
+        );
     }
     let mut pool = Pool::new(&[1.0, 0.0]);
     pool.run(5.0, 100.0);
@@ -255,7 +290,10 @@ fn a_node_that_fails_all_requests_is_excluded_after_few_failures() {
         let mut failed: Vec<u64> = (0..20).map(count_failures).collect();
         failed.sort_unstable();
         let is_expected = failed.iter().all(|failed| expected.contains(failed));
-        assert!(is_expected, "{requests_a_second} requests a second: {failed:?} failures");
+        assert!(
+            is_expected,
+            "{requests_a_second} requests a second: {failed:?} failures"
+        );
     }
 }
 
@@ -271,13 +309,21 @@ fn a_failing_node_is_excluded_if_the_only_other_node_is_a_backup() {
     assert_eq!(pool.excluded(), [0]);
     let failed = pool.nodes[0].failed;
     pool.run(10.0, 40.0);
-    assert_eq!((pool.excluded(), pool.nodes[0].failed), (vec![0], failed), "the backup node takes all requests");
+    assert_eq!(
+        (pool.excluded(), pool.nodes[0].failed),
+        (vec![0], failed),
+        "the backup node takes all requests"
+    );
     pool.nodes[1].failure_rate = 1.0;
     pool.run(10.0, 40.0);
     assert_eq!(pool.excluded(), [0; 0], "the backup node fails too");
     pool.nodes[1].failure_rate = 0.0;
     pool.run(120.0, 40.0);
-    assert_eq!(pool.excluded(), [0], "an earlier failure of the backup node is forgotten");
+    assert_eq!(
+        pool.excluded(),
+        [0],
+        "an earlier failure of the backup node is forgotten"
+    );
 
     let mut pool = pool_with_backup(&[1.0, 0.0]);
     pool.nodes[1].is_in_use = false;
@@ -285,7 +331,10 @@ fn a_failing_node_is_excluded_if_the_only_other_node_is_a_backup() {
     assert_eq!(pool.excluded(), [0; 0], "the backup node is down");
     let mut pool = pool_with_backup(&[0.3, 0.0]);
     pool.run(60.0, 40.0);
-    assert_eq!(pool.nodes[0].exclusions, 0, "a node that fails some requests keeps serving");
+    assert_eq!(
+        pool.nodes[0].exclusions, 0,
+        "a node that fails some requests keeps serving"
+    );
 }
 
 #[test]
@@ -318,10 +367,16 @@ fn a_slow_node_gets_half_its_share_after_30_seconds() {
     pool.run(29.0, 50.0);
     assert_eq!(pool.nodes[0].share, 1.0);
     pool.run(2.0, 50.0);
-    assert_eq!(pool.nodes.iter().map(|node| node.share).collect::<Vec<_>>(), [0.5, 1.0, 1.0]);
+    assert_eq!(
+        pool.nodes.iter().map(|node| node.share).collect::<Vec<_>>(),
+        [0.5, 1.0, 1.0]
+    );
     pool.nodes[0].response_time = Duration::from_millis(60);
     pool.run(1.0, 50.0);
-    assert_eq!(pool.nodes[0].share, 1.0, "60 ms is three times as slow, but the difference is only 40 ms");
+    assert_eq!(
+        pool.nodes[0].share, 1.0,
+        "60 ms is three times as slow, but the difference is only 40 ms"
+    );
 }
 
 #[test]
@@ -335,6 +390,10 @@ fn the_median_leaves_out_the_given_response_time() {
         (&[1, 2, 3], 3, Some(1)),
     ] {
         let median = median.map(Duration::from_millis);
-        assert_eq!(median_without(&ms(times), Duration::from_millis(without)), median, "{times:?} without {without}");
+        assert_eq!(
+            median_without(&ms(times), Duration::from_millis(without)),
+            median,
+            "{times:?} without {without}"
+        );
     }
 }

@@ -117,7 +117,14 @@ impl RequestQueue {
         }
         let ticket = state.ticket_next;
         state.ticket_next += 1;
-        state.waiting.insert(ticket, Waiter { state: WaiterState::Fresh, releases_before_turn: 0, waker: None });
+        state.waiting.insert(
+            ticket,
+            Waiter {
+                state: WaiterState::Fresh,
+                releases_before_turn: 0,
+                waker: None,
+            },
+        );
         if state.turns == 0 || state.unclaimed_count > 0 {
             // One turn for each slot. Otherwise new requests could take the slots for which others wait.
             state.unclaimed_count = state.unclaimed_count.saturating_sub(1);
@@ -127,7 +134,10 @@ impl RequestQueue {
         // Orders the new length before the caller's next look at the nodes. The counterpart is
         // `PoolActivity::release_slot`.
         fence(Ordering::SeqCst);
-        Ok(QueuePosition { queue: Arc::clone(&self.0), ticket })
+        Ok(QueuePosition {
+            queue: Arc::clone(&self.0),
+            ticket,
+        })
     }
 
     /// Gives a released slot to the first request without a turn. Costs one load if the queue is empty.
@@ -195,7 +205,9 @@ impl QueuePosition {
     fn wait_for_slot(&mut self, node: Option<(&NodeActivity, u32)>) {
         let mut state = self.queue.lock();
         let (releases, unclaimed) = (state.releases, state.unclaimed);
-        let Some(waiter) = state.waiting.get_mut(&self.ticket) else { return };
+        let Some(waiter) = state.waiting.get_mut(&self.ticket) else {
+            return;
+        };
         let WaiterState::Turn(offer) = waiter.state else { return };
         // A slot may have been released after the request has tried, and nobody else may have got a turn for it.
         let may_be_free = match node {
@@ -212,7 +224,11 @@ impl QueuePosition {
         state.end_turn();
         // The node is full again, so nobody else can use this slot either. Its next release gives another turn.
         let is_taken = node.is_some() && offer.is_some_and(|offer| offer.slot == wanted);
-        let waker = if is_taken { state.give_turn_to_untried() } else { state.pass_on_turn(self.ticket, offer) };
+        let waker = if is_taken {
+            state.give_turn_to_untried()
+        } else {
+            state.pass_on_turn(self.ticket, offer)
+        };
         drop(state);
         wake(waker);
     }
@@ -236,11 +252,17 @@ impl QueuePosition {
 
     fn leave(&self, is_served: bool) {
         let mut state = self.queue.lock();
-        let Some(waiter) = state.waiting.remove(&self.ticket) else { return };
+        let Some(waiter) = state.waiting.remove(&self.ticket) else {
+            return;
+        };
         let mut waker = None;
         if let WaiterState::Turn(offer) = waiter.state {
             state.end_turn();
-            waker = if is_served { state.give_turn_to_untried() } else { state.pass_on_turn(self.ticket, offer) };
+            waker = if is_served {
+                state.give_turn_to_untried()
+            } else {
+                state.pass_on_turn(self.ticket, offer)
+            };
         }
         self.queue.length.store(state.waiting.len(), Ordering::SeqCst);
         drop(state);
@@ -322,16 +344,28 @@ impl QueueState {
     /// Gives a turn for a slot that was just released.
     fn offer_slot(&mut self, slot: ReleasedSlot) -> Option<Waker> {
         self.releases += 1;
-        self.give_next_turn(0, Some(SlotOffer { slot, number: self.releases }))
+        self.give_next_turn(
+            0,
+            Some(SlotOffer {
+                slot,
+                number: self.releases,
+            }),
+        )
     }
 
     /// Gives a turn for this slot to the first request without one that may use it. The search begins at the ticket
     /// `from`, and ends with the requests before it.
     fn give_next_turn(&mut self, from: u64, offer: Option<SlotOffer>) -> Option<Waker> {
-        let first = if offer.is_some() { self.skip_turns() } else { self.find_fresh()? };
+        let first = if offer.is_some() {
+            self.skip_turns()
+        } else {
+            self.find_fresh()?
+        };
         let from = from.max(first);
         let mut in_order = self.waiting.range(from..).chain(self.waiting.range(first..from));
-        let next = in_order.find(|(_, waiter)| waiter.may_get_turn(offer)).map(|(&ticket, _)| ticket);
+        let next = in_order
+            .find(|(_, waiter)| waiter.may_get_turn(offer))
+            .map(|(&ticket, _)| ticket);
         if let Some(next) = next {
             return self.give_turn(next, offer);
         }
@@ -370,7 +404,10 @@ impl QueueState {
 
     /// Returns the ticket of the first request that has not tried yet.
     fn find_fresh(&mut self) -> Option<u64> {
-        let fresh = self.waiting.range(self.fresh_from..).find(|(_, waiter)| waiter.state == WaiterState::Fresh);
+        let fresh = self
+            .waiting
+            .range(self.fresh_from..)
+            .find(|(_, waiter)| waiter.state == WaiterState::Fresh);
         let ticket = fresh.map(|(&ticket, _)| ticket);
         self.fresh_from = ticket.unwrap_or(self.ticket_next);
         ticket

@@ -22,7 +22,9 @@ fn queue_requests(queue: &RequestQueue, count: usize) -> Vec<QueuePosition> {
 }
 
 fn has_turn(position: &mut QueuePosition) -> bool {
-    Pin::new(position).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    Pin::new(position)
+        .poll(&mut Context::from_waker(Waker::noop()))
+        .is_ready()
 }
 
 fn turns(positions: &mut [QueuePosition]) -> Vec<bool> {
@@ -129,7 +131,10 @@ fn an_unused_slot_goes_to_a_request_in_front_that_tried_before_its_release() {
         }
         assert!(has_turn(&mut positions[0]), "the second request leaves: {leaves}");
         positions[0].keep_waiting();
-        assert!(!turns(&mut positions).contains(&true), "each request tries once for a slot");
+        assert!(
+            !turns(&mut positions).contains(&true),
+            "each request tries once for a slot"
+        );
     }
 }
 
@@ -179,7 +184,11 @@ fn a_slot_gives_no_turn_to_requests_that_wait_for_another_node() {
     positions.remove(0).finish();
     assert_eq!(turns(&mut positions), [false; 2]);
     positions[0].request_another_turn();
-    assert_eq!(turns(&mut positions), [true, false], "its session may have left the node");
+    assert_eq!(
+        turns(&mut positions),
+        [true, false],
+        "its session may have left the node"
+    );
 }
 
 #[test]
@@ -249,7 +258,10 @@ impl Wake for Unpark {
 fn block_on(position: &mut QueuePosition) {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let started = crate::sys::now();
-    while Pin::new(&mut *position).poll(&mut Context::from_waker(&waker)).is_pending() {
+    while Pin::new(&mut *position)
+        .poll(&mut Context::from_waker(&waker))
+        .is_pending()
+    {
         std::thread::park_timeout(Duration::from_secs(20));
         assert!(started.elapsed() < Duration::from_secs(20), "a wake-up was lost");
     }

@@ -96,15 +96,27 @@ impl Actions {
         if let Some(roles) = &self.dashboard {
             roles.check_with_login(self.login.as_ref(), s);
             if self.end.is_some() {
-                s.error("dashboard", "it cannot be combined with a destination", "remove one of the two");
+                s.error(
+                    "dashboard",
+                    "it cannot be combined with a destination",
+                    "remove one of the two",
+                );
             }
         }
     }
 
     /// Creates an action that only sends requests to this pool.
     pub fn to_pool(pool: PoolName) -> Self {
-        let forward = Forward { to: ForwardTarget::Pool(pool), regions: None, fallback: None, passthrough: false };
-        Self { end: Some(FinalAction::Forward(forward)), ..Self::default() }
+        let forward = Forward {
+            to: ForwardTarget::Pool(pool),
+            regions: None,
+            fallback: None,
+            passthrough: false,
+        };
+        Self {
+            end: Some(FinalAction::Forward(forward)),
+            ..Self::default()
+        }
     }
 
     /// Returns all pools in the action: those that get the request, and those for external authorization and mirroring.
@@ -117,7 +129,9 @@ impl Actions {
             ForwardTarget::Pool(pool) => Some(pool),
             ForwardTarget::Node { .. } => None,
         });
-        let fallback = forward.and_then(|forward| forward.fallback.as_ref()).map(|fallback| &fallback.pool);
+        let fallback = forward
+            .and_then(|forward| forward.fallback.as_ref())
+            .map(|fallback| &fallback.pool);
         let check = self.check.as_ref().map(|check| &check.pool);
         let mirror = self.mirror.as_ref().map(|mirror| &mirror.pool);
         pool.into_iter().chain(fallback).chain(check).chain(mirror)
@@ -126,7 +140,9 @@ impl Actions {
     /// Returns the policies of the rate limit and the connection limit.
     pub fn limit_policies(&self) -> impl Iterator<Item = LimitPolicy> {
         let of_rate = self.rate_limit.as_ref().map(|limit| limit.policy);
-        of_rate.into_iter().chain(self.connection_limit.as_ref().map(|limit| limit.policy))
+        of_rate
+            .into_iter()
+            .chain(self.connection_limit.as_ref().map(|limit| limit.policy))
     }
 
     /// Returns true if the action forwards TLS connections without decrypting them.
@@ -136,7 +152,10 @@ impl Actions {
 
     /// Returns true if the action responds to all requests with an error.
     pub fn rejects(&self) -> bool {
-        matches!(self.end, Some(FinalAction::Refuse(_) | FinalAction::Answer(FixedResponse { status: 400.., .. })))
+        matches!(
+            self.end,
+            Some(FinalAction::Refuse(_) | FinalAction::Answer(FixedResponse { status: 400.., .. }))
+        )
     }
 
     /// Returns true if the action keeps all clients from the nodes, or those who are not authorized.
@@ -163,7 +182,10 @@ impl Actions {
     /// Returns the node to which requests are sent, if the action names one.
     pub fn node(&self) -> Option<&NodeId> {
         match &self.end {
-            Some(FinalAction::Forward(Forward { to: ForwardTarget::Node { node, .. }, .. })) => Some(node),
+            Some(FinalAction::Forward(Forward {
+                to: ForwardTarget::Node { node, .. },
+                ..
+            })) => Some(node),
             _ => None,
         }
     }
@@ -186,7 +208,10 @@ impl Rewrite {
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.prefix.ends_with(['*', '$']) || self.prefix.ends_with("(.*)") {
             let cure = "write only the beginning of the path; the rest is kept";
-            s.warn("prefix", format!("it is not a pattern, so only paths that begin with exactly this match; {cure}"));
+            s.warn(
+                "prefix",
+                format!("it is not a pattern, so only paths that begin with exactly this match; {cure}"),
+            );
         }
     }
 }

@@ -19,7 +19,13 @@ const HOST: Text<HostPattern> = Text::parsed(
 );
 const SERVER_NAME: Text<HostPattern> = Text::new(
     "host names; * matches any characters: \"mail.example.com\", \"*.example.com\", \"*\"",
-    |text| if text == "*" { Ok(HostPattern::any()) } else { parse_text(text) },
+    |text| {
+        if text == "*" {
+            Ok(HostPattern::any())
+        } else {
+            parse_text(text)
+        }
+    },
     quote,
 );
 const PATH: Text<PathPattern> = Text::new(
@@ -97,14 +103,20 @@ section! {
 
 /// Declares a condition with values of which one must match.
 fn any_of<T: 'static>(setting_type: Text<T>) -> Field<'static, Vec<T>> {
-    OneOrMore(setting_type, ROUTE_VALUES_MAX).optional("any").map(Option::unwrap_or_default)
+    OneOrMore(setting_type, ROUTE_VALUES_MAX)
+        .optional("any")
+        .map(Option::unwrap_or_default)
 }
 
 /// Declares the conditions in `any` or `not`, at a nesting level of `depth`.
 fn nested_conditions(depth: usize) -> Field<'static, Vec<Conditions>> {
     let read = move |s: &mut SectionReader<'_>| match (s.is_describing(), s.is_empty()) {
         (true, _) => None,
-        (_, true) => s.reject("", "it is empty, so it would always match", "add a condition, or remove it"),
+        (_, true) => s.reject(
+            "",
+            "it is empty, so it would always match",
+            "add a condition, or remove it",
+        ),
         _ => Conditions::read(s, depth),
     };
     one_or_more(ROUTE_VALUES_MAX, read).only_with("fewer levels of `any` and `not`", Some(depth < CONDITIONS_DEPTH_MAX))
@@ -160,7 +172,9 @@ impl Conditions {
             DomainPattern::List(name) => Some(name),
             DomainPattern::Name(_) => None,
         });
-        own.chain(of_domains).chain(self.any.iter().chain(&self.not).flat_map(Self::lists)).collect()
+        own.chain(of_domains)
+            .chain(self.any.iter().chain(&self.not).flat_map(Self::lists))
+            .collect()
     }
 
     /// Returns whether chance decides, so that the same client may match now and not a moment later.
@@ -258,11 +272,26 @@ mod tests {
 
     #[test]
     fn nested_conditions_can_require_http() {
-        let path = Conditions { paths: vec!["/a".parse().unwrap()], ..Conditions::default() };
+        let path = Conditions {
+            paths: vec!["/a".parse().unwrap()],
+            ..Conditions::default()
+        };
         assert!(path.needs_http());
-        let nested = Conditions { not: vec![path], ..Conditions::default() };
+        let nested = Conditions {
+            not: vec![path],
+            ..Conditions::default()
+        };
         assert!(nested.needs_http());
-        let client = Conditions { clients: vec!["10.0.0.0/8".parse().unwrap()], ..Conditions::default() };
-        assert!(!Conditions { any: vec![client], ..Conditions::default() }.needs_http());
+        let client = Conditions {
+            clients: vec!["10.0.0.0/8".parse().unwrap()],
+            ..Conditions::default()
+        };
+        assert!(
+            !Conditions {
+                any: vec![client],
+                ..Conditions::default()
+            }
+            .needs_http()
+        );
     }
 }

@@ -29,12 +29,16 @@ impl DashboardRoles {
     pub(super) fn check_with_login(&self, login: Option<&Login>, s: &mut SectionReader<'_>) {
         let is_everybody = |name: &TextPattern| name.as_str().bytes().all(|byte| byte == b'*');
         let (why, hint) = match login {
-            None => ("it needs a login", "add login = { users = \"*\" }, or login = { oidc = \"NAME\" }"),
+            None => (
+                "it needs a login",
+                "add login = { users = \"*\" }, or login = { oidc = \"NAME\" }",
+            ),
             Some(login) if login.jwt.is_some() => ("browsers cannot log in with a token", "remove jwt from the login"),
             Some(_) if self.names().next().is_none() => ("it names nobody", "write dashboard = { admins = [\"ada\"] }"),
-            Some(login) if login.oidc.is_some() && self.names().any(is_everybody) => {
-                ("with OpenID, \"*\" could be anybody who has an account at the provider", "name a group instead")
-            }
+            Some(login) if login.oidc.is_some() && self.names().any(is_everybody) => (
+                "with OpenID, \"*\" could be anybody who has an account at the provider",
+                "name a group instead",
+            ),
             Some(_) => return,
         };
         s.error("dashboard", why, hint);

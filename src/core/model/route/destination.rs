@@ -121,10 +121,22 @@ impl FinalAction {
             direct,
             allow,
         } = keys?;
-        let to = pool.map(ForwardTarget::Pool).or(node.map(|node| ForwardTarget::Node { node, strict }));
+        let to = pool
+            .map(ForwardTarget::Pool)
+            .or(node.map(|node| ForwardTarget::Node { node, strict }));
         let regions = region.map(|prefer| RegionChoice { prefer, strict });
-        let forward = to.map(|to| Self::Forward(Forward { to, regions, fallback, passthrough }));
-        let local = redirect.map(Self::Redirect).or(answer.map(Self::Answer)).or(files.map(Self::Files));
+        let forward = to.map(|to| {
+            Self::Forward(Forward {
+                to,
+                regions,
+                fallback,
+                passthrough,
+            })
+        });
+        let local = redirect
+            .map(Self::Redirect)
+            .or(answer.map(Self::Answer))
+            .or(files.map(Self::Files));
         let direct = direct.then(|| Self::Direct(allow.unwrap_or_default()));
         Some(forward.or(local).or(refuse.map(Self::Refuse)).or(direct))
     }

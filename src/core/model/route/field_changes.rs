@@ -51,27 +51,41 @@ const REMOVED: Text<FieldName> = Text::new(FieldName::SETTING.allowed, parse_cha
 const HEADERS: Custom<Vec<FieldValue>> = Custom {
     allowed: || {
         let example = "{ \"X-Frame-Options\" = \"DENY\" }";
-        format!("a table of at most {FIELD_CHANGES_MAX} headers, {example}, each {}", Template::SETTING.allowed)
+        format!(
+            "a table of at most {FIELD_CHANGES_MAX} headers, {example}, each {}",
+            Template::SETTING.allowed
+        )
     },
     parse: |content| {
         parse_entries(content, FIELD_CHANGES_MAX, |name, value| {
             parse_changeable_header(name)?;
-            Ok(FieldValue { name: name.into(), value: Template::SETTING.parse_value(value)? })
+            Ok(FieldValue {
+                name: name.into(),
+                value: Template::SETTING.parse_value(value)?,
+            })
         })
     },
     show: |fields| {
-        format_entries(fields.iter().map(|field| format!("{:?} = {:?}", field.name, field.value.to_string())))
+        format_entries(
+            fields
+                .iter()
+                .map(|field| format!("{:?} = {:?}", field.name, field.value.to_string())),
+        )
     },
 };
 
 /// Returns true for the headers that name the host and the scheme that the client has used.
 pub(super) fn is_forwarded_origin(name: &str) -> bool {
-    ["x-forwarded-host", "x-forwarded-proto"].iter().any(|of| name.eq_ignore_ascii_case(of))
+    ["x-forwarded-host", "x-forwarded-proto"]
+        .iter()
+        .any(|of| name.eq_ignore_ascii_case(of))
 }
 
 /// Declares a key with the names and values of headers.
 fn headers<'f>() -> Field<'f, Vec<FieldValue>> {
-    HEADERS.default_empty().since_if(CatalogLevel::V0_2, |all| all.iter().any(|of| is_forwarded_origin(&of.name)))
+    HEADERS.default_empty().since_if(CatalogLevel::V0_2, |all| {
+        all.iter().any(|of| is_forwarded_origin(&of.name))
+    })
 }
 
 section! {
@@ -93,7 +107,9 @@ section! {
 impl FieldChanges {
     fn check(&self, s: &mut SectionReader<'_>) {
         for (key, fields) in [("set", &self.set), ("add", &self.add)] {
-            fields.iter().for_each(|field| field.value.warn_of_foreign_variable(s, key));
+            fields
+                .iter()
+                .for_each(|field| field.value.warn_of_foreign_variable(s, key));
         }
     }
 

@@ -111,7 +111,9 @@ impl Rate {
 
     /// Creates a rate of 1 to [`RATE_MAX`] requests in this period.
     pub fn new(count: u32, period: RatePeriod) -> Result<Self, LimitError> {
-        let count = NonZeroU32::new(count).filter(|count| count.get() <= RATE_MAX).ok_or(LimitError::Count)?;
+        let count = NonZeroU32::new(count)
+            .filter(|count| count.get() <= RATE_MAX)
+            .ok_or(LimitError::Count)?;
         Ok(Self { count, period })
     }
 
@@ -124,7 +126,10 @@ impl Rate {
     /// Returns the default burst of a limit with this rate: the requests of one second, at least one.
     pub fn burst(self) -> NonZeroU32 {
         let a_second = u64::from(self.count.get()) / self.period.duration().as_secs();
-        u32::try_from(a_second).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN)
+        u32::try_from(a_second)
+            .ok()
+            .and_then(NonZeroU32::new)
+            .unwrap_or(NonZeroU32::MIN)
     }
 
     /// Returns the greatest burst that refills within [`BURST_REFILL_MAX`] at this rate.
@@ -140,8 +145,13 @@ impl FromStr for Rate {
     fn from_str(text: &str) -> Result<Self, LimitError> {
         let (count, period) = text.split_once('/').ok_or(LimitError::Rate)?;
         let mut letters = period.chars();
-        let (Some(letter), None) = (letters.next(), letters.next()) else { return Err(LimitError::Rate) };
-        let period = RatePeriod::ALL.iter().find(|(sign, _)| *sign == letter).map(|(_, period)| *period);
+        let (Some(letter), None) = (letters.next(), letters.next()) else {
+            return Err(LimitError::Rate);
+        };
+        let period = RatePeriod::ALL
+            .iter()
+            .find(|(sign, _)| *sign == letter)
+            .map(|(_, period)| *period);
         if count.is_empty() || !count.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(LimitError::Rate);
         }
@@ -151,7 +161,10 @@ impl FromStr for Rate {
 
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = RatePeriod::ALL.iter().find(|(_, period)| *period == self.period).map_or('s', |(sign, _)| *sign);
+        let sign = RatePeriod::ALL
+            .iter()
+            .find(|(_, period)| *period == self.period)
+            .map_or('s', |(sign, _)| *sign);
         write!(f, "{}/{sign}", self.count)
     }
 }
@@ -187,7 +200,11 @@ impl RateLimit {
         let least = self.rate.burst().get() / 2;
         if self.policy.is_shared && self.burst.get() < least {
             let why = "peers learn of each other's requests in batches, which would exceed this burst";
-            s.error("burst", why, &format!("write at least {least}, the requests of half a second"));
+            s.error(
+                "burst",
+                why,
+                &format!("write at least {least}, the requests of half a second"),
+            );
         }
     }
 
@@ -197,7 +214,13 @@ impl RateLimit {
         if burst.get() > rate.burst_max() {
             return Err(LimitError::Refill);
         }
-        Ok(Self { per, rate, burst, status, policy: LimitPolicy::default() })
+        Ok(Self {
+            per,
+            rate,
+            burst,
+            status,
+            policy: LimitPolicy::default(),
+        })
     }
 
     /// Returns the part of a request by which the rate limit counts.
@@ -313,7 +336,10 @@ mod tests {
             ("1000000/s", 1_000, 1_000_000),
         ] {
             let rate: Rate = text.parse().unwrap();
-            assert_eq!((rate.to_string().as_str(), rate.interval().as_nanos()), (text, interval_ns));
+            assert_eq!(
+                (rate.to_string().as_str(), rate.interval().as_nanos()),
+                (text, interval_ns)
+            );
             assert_eq!(rate.burst().get(), burst, "{text}");
         }
         for (text, error) in [
@@ -339,7 +365,13 @@ mod tests {
     fn a_burst_must_recover_within_a_day() {
         let limit = |rate: &str, burst| {
             let burst = NonZeroU32::new(burst).unwrap();
-            RateLimit::new(LimitKeySource::Route, rate.parse().unwrap(), burst, LIMITED_STATUS_DEFAULT).map(|_| ())
+            RateLimit::new(
+                LimitKeySource::Route,
+                rate.parse().unwrap(),
+                burst,
+                LIMITED_STATUS_DEFAULT,
+            )
+            .map(|_| ())
         };
         assert_eq!(limit("1/h", 24), Ok(()));
         assert_eq!(limit("1/h", 25), Err(LimitError::Refill));

@@ -26,12 +26,16 @@ section! {
 impl Redirect {
     fn check(&self, s: &mut SectionReader<'_>) {
         if (304..=306).contains(&self.status) {
-            s.error("status", "it is not the status of a redirect", "write 301, 302, 303, 307 or 308");
+            s.error(
+                "status",
+                "it is not the status of a redirect",
+                "write 301, 302, 303, 307 or 308",
+            );
         }
         let is_of_url = |piece: &TemplateSegment| match piece {
-            TemplateSegment::Text(text) => {
-                text.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>\\".contains(&byte))
-            }
+            TemplateSegment::Text(text) => text
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && !b"\"<>\\".contains(&byte)),
             TemplateSegment::Variable(_) => true,
         };
         if self.to.pieces().is_empty() {
@@ -77,14 +81,22 @@ impl FixedResponse {
         |text| {
             let is_one =
                 text.len() <= 256 && text.contains('/') && text.chars().all(|c| c.is_ascii() && !c.is_ascii_control());
-            if is_one { Ok(Arc::from(text)) } else { Err(ValueError::new("it is not a media type")) }
+            if is_one {
+                Ok(Arc::from(text))
+            } else {
+                Err(ValueError::new("it is not a media type"))
+            }
         },
         quote,
     );
 
     fn check(&self, s: &mut SectionReader<'_>) {
         if !Self::may_have_body(self.status) && !self.body.is_empty() {
-            s.error("body", format!("a response with status {} has no body", self.status), "remove it");
+            s.error(
+                "body",
+                format!("a response with status {} has no body", self.status),
+                "remove it",
+            );
         }
     }
 

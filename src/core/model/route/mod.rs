@@ -61,7 +61,10 @@ section! {
 
 impl Route {
     fn check(&self, s: &mut SectionReader<'_>) {
-        let is_refused = matches!(self.then.end, None | Some(FinalAction::Answer(_) | FinalAction::Refuse(_)));
+        let is_refused = matches!(
+            self.then.end,
+            None | Some(FinalAction::Answer(_) | FinalAction::Refuse(_))
+        );
         for message in regex::explain_regexes(&self.when, is_refused) {
             s.warn("when", message);
         }
@@ -74,13 +77,21 @@ impl Route {
     fn check_passthrough(&self, s: &mut SectionReader<'_>) {
         if self.when.needs_http() || self.when.is_random() {
             let hint = "use only server_name, listener, client, region, time and a share of clients";
-            s.error("when", "with passthrough, requests are not decrypted, so no condition can use them", hint);
+            s.error(
+                "when",
+                "with passthrough, requests are not decrypted, so no condition can use them",
+                hint,
+            );
         } else if self.when.server_names.is_empty() {
             let hint = "write when = { server_name = \"mail.example.com\" }, or \"*\" for every name";
             s.error("when", "passthrough needs a server name", hint);
         }
         for key in self.then.http_keys() {
-            s.error(key, "with passthrough, requests are not decrypted, so this cannot apply", "remove one of the two");
+            s.error(
+                key,
+                "with passthrough, requests are not decrypted, so this cannot apply",
+                "remove one of the two",
+            );
         }
     }
 }

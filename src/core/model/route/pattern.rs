@@ -129,13 +129,21 @@ fn parse_host(text: &str) -> Result<Arc<str>, PatternError> {
     let text = text.strip_suffix('.').unwrap_or(text);
     // The syntax is that of a node's host. The port is only added for the parser, and each wildcard is replaced by a
     // letter.
-    let read = |text: &str| format!("{text}:1").parse::<NodeAddress>().map_err(|_| PatternError::Host);
+    let read = |text: &str| {
+        format!("{text}:1")
+            .parse::<NodeAddress>()
+            .map_err(|_| PatternError::Host)
+    };
     let address = read(&text.replace('*', "x"))?;
     if !text.contains('*') {
         return Ok(Arc::from(address.host.to_string()));
     }
     // An address with wildcards is treated as a name, which can match an address: 10.0.0.* matches 10.0.0.1.
-    if matches!(address.host, Host::Ip(_)) { Err(PatternError::Host) } else { Ok(Arc::from(text.to_ascii_lowercase())) }
+    if matches!(address.host, Host::Ip(_)) {
+        Err(PatternError::Host)
+    } else {
+        Ok(Arc::from(text.to_ascii_lowercase()))
+    }
 }
 
 fn parse_path(text: &str) -> Result<Arc<str>, PatternError> {
@@ -150,7 +158,11 @@ fn parse_path(text: &str) -> Result<Arc<str>, PatternError> {
     let is_excluded = |c: char| c.is_control() || matches!(c, '#' | '?' | char::REPLACEMENT_CHARACTER);
     let decoded = decode_if_encoded(text).map(|decoded| decoded.replace(is_excluded, "*"));
     let normalized = remove_dot_segments(decoded.as_deref().unwrap_or(text));
-    if normalized == text { Ok(Arc::from(text)) } else { Err(PatternError::NotPlain(normalized)) }
+    if normalized == text {
+        Ok(Arc::from(text))
+    } else {
+        Err(PatternError::NotPlain(normalized))
+    }
 }
 
 /// Removes empty and dot segments from a path, as it is done with the paths of requests.
@@ -173,7 +185,9 @@ fn decode_if_encoded(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('%') {
-        let code = rest.get(at + 1..at + 3).filter(|code| code.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        let code = rest
+            .get(at + 1..at + 3)
+            .filter(|code| code.bytes().all(|byte| byte.is_ascii_hexdigit()));
         let byte = code.and_then(|code| u8::from_str_radix(code, 16).ok());
         bytes.extend_from_slice(&rest.as_bytes()[..at]);
         bytes.push(byte.unwrap_or(b'%'));
@@ -188,19 +202,33 @@ fn parse_method(text: &str) -> Result<Arc<str>, PatternError> {
     const METHOD_BYTES_MAX: usize = 32;
     let is_one = (1..=METHOD_BYTES_MAX).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_uppercase() || matches!(b, b'-' | b'_'));
-    if is_one { Ok(Arc::from(text)) } else { Err(PatternError::Method) }
+    if is_one {
+        Ok(Arc::from(text))
+    } else {
+        Err(PatternError::Method)
+    }
 }
 
 fn parse_field_name(text: &str) -> Result<Arc<str>, PatternError> {
     const FIELD_NAME_BYTES_MAX: usize = 128;
     let is_one = (1..=FIELD_NAME_BYTES_MAX).contains(&text.len())
-        && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
-    if is_one { Ok(Arc::from(text.to_ascii_lowercase())) } else { Err(PatternError::FieldName) }
+        && text
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
+    if is_one {
+        Ok(Arc::from(text.to_ascii_lowercase()))
+    } else {
+        Err(PatternError::FieldName)
+    }
 }
 
 fn parse_text(text: &str) -> Result<Arc<str>, PatternError> {
     check_length_and_wildcards(text, TEXT_PATTERN_BYTES_MAX)?;
-    if text.chars().any(char::is_control) { Err(PatternError::Invisible) } else { Ok(Arc::from(text)) }
+    if text.chars().any(char::is_control) {
+        Err(PatternError::Invisible)
+    } else {
+        Ok(Arc::from(text))
+    }
 }
 
 impl FieldName {
@@ -223,7 +251,10 @@ mod tests {
             ("10.0.0.1", "10.0.0.1"),
             ("[::1]", "[::1]"),
         ] {
-            assert_eq!(text.parse::<HostPattern>().map(|host| host.to_string()), Ok(read.to_owned()));
+            assert_eq!(
+                text.parse::<HostPattern>().map(|host| host.to_string()),
+                Ok(read.to_owned())
+            );
         }
         for text in ["", "*", "**", "*.", "a:80", "a/b", "http://a", "a b", "[::*]"] {
             assert!(text.parse::<HostPattern>().is_err(), "{text}");
@@ -232,7 +263,9 @@ mod tests {
 
     #[test]
     fn a_path_pattern_starts_with_a_slash_and_is_normalized() {
-        for text in ["/", "/*", "/a/", "/api/*", "/a b", "/v1*", "/*/a", "/für", "/100%", "/%zz"] {
+        for text in [
+            "/", "/*", "/a/", "/api/*", "/a b", "/v1*", "/*/a", "/für", "/100%", "/%zz",
+        ] {
             assert_eq!(text.parse::<PathPattern>().unwrap().as_str(), text);
         }
         for (text, error) in [

@@ -15,9 +15,13 @@ pub(super) fn error_if_regex(text: &str) -> Option<ValueError> {
 /// Returns true if a text is probably a regular expression for paths, or a path of nginx with `^~`. Other paths can
 /// contain some of the same characters: `/a+b`, `/file.html`, `/pages/[id].js`.
 pub(super) fn looks_like_regex(text: &str) -> bool {
-    const PARTS: [&str; 14] =
-        ["/.*", "/.+", "(.*)", "(.+)", "[^", "[0-9]", "[a-z", "[A-Z", "[\\", "\\.", "\\d+", "\\d{", "\\w+", "\\w{"];
-    let in_brackets = text.split_once('(').and_then(|(_, rest)| rest.split_once(')')).map(|(inside, _)| inside);
+    const PARTS: [&str; 14] = [
+        "/.*", "/.+", "(.*)", "(.+)", "[^", "[0-9]", "[a-z", "[A-Z", "[\\", "\\.", "\\d+", "\\d{", "\\w+", "\\w{",
+    ];
+    let in_brackets = text
+        .split_once('(')
+        .and_then(|(_, rest)| rest.split_once(')'))
+        .map(|(inside, _)| inside);
     ["^", "~ ", "~* ", ".*"].iter().any(|start| text.starts_with(start))
         || text.ends_with('$')
         || PARTS.iter().any(|part| text.contains(part))
@@ -26,23 +30,46 @@ pub(super) fn looks_like_regex(text: &str) -> bool {
 
 /// Returns a warning for each condition that looks like a regular expression. `is_refused`: no node gets the requests.
 pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<String> {
-    let Conditions { paths, user_agents, headers, cookies, queries, any, not, .. } = conditions;
+    let Conditions {
+        paths,
+        user_agents,
+        headers,
+        cookies,
+        queries,
+        any,
+        not,
+        ..
+    } = conditions;
     // `/.*` matches hidden files, which a route may refuse on purpose.
-    let is_of_hidden_files =
-        |path: &str| path.split_once("/.*").is_some_and(|(before, _)| before.is_empty() || before.ends_with('*'));
-    let paths = paths.iter().map(PathPattern::as_str).filter(|path| !is_refused || !is_of_hidden_files(path));
-    let values =
-        headers.iter().flat_map(|header| &header.values).chain(cookies.iter().chain(queries).flat_map(|of| &of.values));
-    let values =
-        values.map(TextPattern::as_str).filter(|of| of.starts_with('^') || of.starts_with(".*") || of.contains("(.*)"));
+    let is_of_hidden_files = |path: &str| {
+        path.split_once("/.*")
+            .is_some_and(|(before, _)| before.is_empty() || before.ends_with('*'))
+    };
+    let paths = paths
+        .iter()
+        .map(PathPattern::as_str)
+        .filter(|path| !is_refused || !is_of_hidden_files(path));
+    let values = headers
+        .iter()
+        .flat_map(|header| &header.values)
+        .chain(cookies.iter().chain(queries).flat_map(|of| &of.values));
+    let values = values
+        .map(TextPattern::as_str)
+        .filter(|of| of.starts_with('^') || of.starts_with(".*") || of.contains("(.*)"));
     let patterns = paths.filter(|path| looks_like_regex(path)).chain(values);
-    let agents = user_agents.iter().filter(|text| text.contains('*') || text.starts_with('^'));
+    let agents = user_agents
+        .iter()
+        .filter(|text| text.contains('*') || text.starts_with('^'));
     patterns
         .map(|text| format!("\"{text}\" looks like a regular expression, but {REGEX_HINT}"))
         .chain(
             agents
                 .map(|text| format!("user_agent \"{text}\" is a pattern, but plain text is searched; remove * and ^")),
         )
-        .chain(any.iter().chain(not).flat_map(|nested| explain_regexes(nested, is_refused)))
+        .chain(
+            any.iter()
+                .chain(not)
+                .flat_map(|nested| explain_regexes(nested, is_refused)),
+        )
         .collect()
 }

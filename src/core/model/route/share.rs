@@ -46,8 +46,14 @@ impl Percent {
     /// Creates a percentage, rounded to two decimal places. Returns `None` if it is not within 0 to 100, or above 0 but
     /// rounded to 0.
     pub fn new(percent: f64) -> Option<Self> {
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 10,000 by the range")]
-        let rounded = (0.0..=100.0).contains(&percent).then(|| Self((percent * 100.0).round() as u16))?;
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "0 to 10,000 by the range"
+        )]
+        let rounded = (0.0..=100.0)
+            .contains(&percent)
+            .then(|| Self((percent * 100.0).round() as u16))?;
         (rounded.0 > 0 || percent == 0.0).then_some(rounded)
     }
 
@@ -78,7 +84,11 @@ mod tests {
             assert!(count.abs_diff(expected) <= 1, "{percent}: {count}");
         }
         let (small, large) = (Percent::new(10.0).unwrap(), Percent::new(10.01).unwrap());
-        assert!(numbers.clone().all(|number| !small.holds(number) || large.holds(number)));
+        assert!(
+            numbers
+                .clone()
+                .all(|number| !small.holds(number) || large.holds(number))
+        );
         for invalid in [-0.1, 100.1, f64::NAN] {
             assert_eq!(Percent::new(invalid), None);
         }

@@ -15,8 +15,10 @@ pub(super) const COPIED: Text<FieldName> = Text::new(FieldName::SETTING.allowed,
 fn parse_copied_header(text: &str) -> Result<FieldName, ValueError> {
     let name = parse_changeable_header(text)?;
     let real = name.as_str().replace('_', "-");
-    if matches!(&*real, "proxy-authenticate" | "proxy-authorization" | "via" | "x-real-ip")
-        || is_forwarded_origin(&real)
+    if matches!(
+        &*real,
+        "proxy-authenticate" | "proxy-authorization" | "via" | "x-real-ip"
+    ) || is_forwarded_origin(&real)
         || parse_changeable_header(&real).is_err()
     {
         return Err(ValueError::new("the proxy sets this header itself"));

@@ -95,7 +95,13 @@ impl Template {
         if let Some(at) = BEGINNINGS.split(' ').filter_map(|beginning| text.find(beginning)).min() {
             let cure = "write {host} for $host, {target} for $request_uri, {scheme} for $scheme, {client} for \
                 $remote_addr";
-            s.warn(key, format!("variables are not replaced, so {} is sent as it is; {cure}", shorten(&text[at..])));
+            s.warn(
+                key,
+                format!(
+                    "variables are not replaced, so {} is sent as it is; {cure}",
+                    shorten(&text[at..])
+                ),
+            );
         }
     }
 
@@ -107,7 +113,10 @@ impl Template {
     /// Returns whether the template contains the host of the request.
     pub fn names_host(&self) -> bool {
         self.0.iter().any(|piece| {
-            matches!(piece, TemplateSegment::Variable(TemplateVariable::Host | TemplateVariable::Authority))
+            matches!(
+                piece,
+                TemplateSegment::Variable(TemplateVariable::Host | TemplateVariable::Authority)
+            )
         })
     }
 }
@@ -134,7 +143,10 @@ impl FromStr for Template {
                 rest = after;
                 continue;
             }
-            let (word, after) = behind.split_once('}').filter(|_| brace == "{").ok_or(TemplateError::Brace)?;
+            let (word, after) = behind
+                .split_once('}')
+                .filter(|_| brace == "{")
+                .ok_or(TemplateError::Brace)?;
             let found = TemplateVariable::ALL.iter().find(|(name, _)| *name == word);
             let (_, variable) = found.ok_or_else(|| TemplateError::Unknown { word: word.to_owned() })?;
             if !plain.is_empty() {
@@ -157,8 +169,10 @@ impl fmt::Display for Template {
             match piece {
                 TemplateSegment::Text(text) => f.write_str(&text.replace('{', "{{").replace('}', "}}"))?,
                 TemplateSegment::Variable(variable) => {
-                    let word =
-                        TemplateVariable::ALL.iter().find(|(_, other)| other == variable).map_or("", |(word, _)| word);
+                    let word = TemplateVariable::ALL
+                        .iter()
+                        .find(|(_, other)| other == variable)
+                        .map_or("", |(word, _)| word);
                     write!(f, "{{{word}}}")?;
                 }
             }
@@ -185,12 +199,18 @@ mod tests {
         for text in ["", "plain", "{client}", "a {{literal}} {scheme} b"] {
             assert_eq!(text.parse::<Template>().unwrap().to_string(), text);
         }
-        assert_eq!("{{a}}".parse::<Template>().unwrap().pieces(), [TemplateSegment::Text("{a}".into())]);
+        assert_eq!(
+            "{{a}}".parse::<Template>().unwrap().pieces(),
+            [TemplateSegment::Text("{a}".into())]
+        );
     }
 
     #[test]
     fn invalid_templates_are_rejected() {
-        assert_eq!("{hosts}".parse::<Template>(), Err(TemplateError::Unknown { word: "hosts".into() }));
+        assert_eq!(
+            "{hosts}".parse::<Template>(),
+            Err(TemplateError::Unknown { word: "hosts".into() })
+        );
         for text in ["{", "}", "{host", "host}", "a}b{c}"] {
             assert_eq!(text.parse::<Template>(), Err(TemplateError::Brace), "{text}");
         }

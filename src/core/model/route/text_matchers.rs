@@ -18,8 +18,14 @@ pub(super) const PLAIN_NAME: Text<Arc<str>> = Text::new(
     "a name of 1 to 128 letters, digits and signs, without spaces, quotes and , ; = & #",
     |text| {
         let is_one = (1..=128).contains(&text.len())
-            && text.bytes().all(|byte| byte.is_ascii_graphic() && !b",;=\"&#".contains(&byte));
-        if is_one { Ok(Arc::from(text)) } else { Err(ValueError::new("it is not a valid name")) }
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && !b",;=\"&#".contains(&byte));
+        if is_one {
+            Ok(Arc::from(text))
+        } else {
+            Err(ValueError::new("it is not a valid name"))
+        }
     },
     quote,
 );

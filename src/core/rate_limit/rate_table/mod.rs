@@ -103,7 +103,10 @@ pub(super) struct RateTable {
 
 impl Default for RateTable {
     fn default() -> Self {
-        Self { levels: BucketLevels::new(&BUCKETS), forgotten: AtomicU64::new(0) }
+        Self {
+            levels: BucketLevels::new(&BUCKETS),
+            forgotten: AtomicU64::new(0),
+        }
     }
 }
 
@@ -159,7 +162,9 @@ impl RateTable {
     pub(super) fn take_back(&self, hash: u64, gcra: Gcra) {
         let bucket = self.levels.existing_bucket(self.levels.newest_level(), hash);
         // If the table has grown in between, the request remains counted.
-        let Some(time) = bucket.and_then(|bucket| bucket.find(hash.max(1))) else { return };
+        let Some(time) = bucket.and_then(|bucket| bucket.find(hash.max(1))) else {
+            return;
+        };
         let earlier = |word| {
             let before = ArrivalTime(word);
             Some(ArrivalTime::new(gcra.take_back(before.next()), gcra, before).0)
@@ -170,7 +175,9 @@ impl RateTable {
     /// Forgets all requests of the key with this hash.
     pub(super) fn forget(&self, hash: u64) {
         let buckets = (0..=self.levels.newest_level()).filter_map(|level| self.levels.existing_bucket(level, hash));
-        buckets.filter_map(|bucket| bucket.find(hash.max(1))).for_each(|time| time.store(0, Release));
+        buckets
+            .filter_map(|bucket| bucket.find(hash.max(1)))
+            .for_each(|time| time.store(0, Release));
     }
 
     /// Assigns a slot to the key, unless another thread was faster or a larger level has room.
@@ -206,15 +213,23 @@ impl RateTable {
     /// allowed. Counts no request.
     pub(super) fn status(&self, hash: u64, gcra: Gcra, now: u64) -> (u64, Duration) {
         let next = self.arrival(hash, now);
-        (gcra.remaining(next, now), gcra.admit(next, now).err().unwrap_or_default())
+        (
+            gcra.remaining(next, now),
+            gcra.admit(next, now).err().unwrap_or_default(),
+        )
     }
 
     /// Returns the theoretical arrival time of the key with this hash, which is in the past if the key is not in use.
     pub(super) fn arrival(&self, hash: u64, now: u64) -> u64 {
         let level = self.levels.newest_level();
-        let here = self.levels.existing_bucket(level, hash).and_then(|bucket| bucket.find(hash.max(1)));
+        let here = self
+            .levels
+            .existing_bucket(level, hash)
+            .and_then(|bucket| bucket.find(hash.max(1)));
         let here = here.map(|time| ArrivalTime(time.load(Acquire)));
-        here.or_else(|| self.find_in_earlier_levels(level, hash, now)).unwrap_or_default().next()
+        here.or_else(|| self.find_in_earlier_levels(level, hash, now))
+            .unwrap_or_default()
+            .next()
     }
 
     /// Returns the number of keys that were evicted while they were still in use.

@@ -12,7 +12,15 @@ const SECOND: u64 = 1_000 * MS;
 
 fn gcra(rate: &str, burst: u32) -> Gcra {
     let burst = NonZeroU32::new(burst).unwrap();
-    Gcra::new(&RateLimit::new(LimitKeySource::Route, rate.parse().unwrap(), burst, LIMITED_STATUS_DEFAULT).unwrap())
+    Gcra::new(
+        &RateLimit::new(
+            LimitKeySource::Route,
+            rate.parse().unwrap(),
+            burst,
+            LIMITED_STATUS_DEFAULT,
+        )
+        .unwrap(),
+    )
 }
 
 fn hash(key: u64) -> u64 {
@@ -37,7 +45,9 @@ fn limited_keys_stay_limited_among_a_million_others() {
         assert_eq!(table.count_request(hash(key), gcra, SECOND + key / 2), Ok(()), "{key}");
     }
     let now = SECOND + 999 * MS;
-    let passed: Vec<u64> = limited.filter(|&key| table.count_request(hash(key), gcra, now).is_ok()).collect();
+    let passed: Vec<u64> = limited
+        .filter(|&key| table.count_request(hash(key), gcra, now).is_ok())
+        .collect();
     assert_eq!(passed, [0; 0]);
     assert!(table.bytes() < 42 << 20, "{}", table.bytes());
     // Hash collisions overfill some buckets, which evicts about 0.8 % of the keys.
@@ -53,7 +63,11 @@ fn many_new_keys_do_not_evict_a_limited_one() {
     for key in 1..keys {
         let _ = table.count_request(hash(key), gcra, SECOND + key);
     }
-    assert!(table.evicted_keys() > 1_000_000, "the table must be full: {}", table.evicted_keys());
+    assert!(
+        table.evicted_keys() > 1_000_000,
+        "the table must be full: {}",
+        table.evicted_keys()
+    );
     assert!(table.bytes() < 42 << 20, "{}", table.bytes());
     assert!(table.count_request(hash(0), gcra, 2 * SECOND).is_err());
 }
@@ -61,7 +75,10 @@ fn many_new_keys_do_not_evict_a_limited_one() {
 #[test]
 fn rejected_keys_are_not_evicted_with_a_burst_of_one() {
     // This table has a smaller last level than usual.
-    let table = RateTable { levels: BucketLevels::new(&[1 << 4, 1 << 8, 1 << 10]), forgotten: AtomicU64::new(0) };
+    let table = RateTable {
+        levels: BucketLevels::new(&[1 << 4, 1 << 8, 1 << 10]),
+        forgotten: AtomicU64::new(0),
+    };
     let (limit, other_keys) = (gcra("10/h", 1), 1_000_000..);
     // Fill the first levels, so that the limited keys are in the last one, where keys are evicted.
     let mut other_keys =
@@ -74,14 +91,23 @@ fn rejected_keys_are_not_evicted_with_a_burst_of_one() {
         assert_eq!(exhaust(&table, key, limit, SECOND), 1);
     }
     other_keys.nth(100_000);
-    assert!(table.evicted_keys() > 80_000, "the table must be full: {}", table.evicted_keys());
-    let free: Vec<u64> = limited.filter(|&key| table.count_request(hash(key), limit, 2 * SECOND).is_ok()).collect();
+    assert!(
+        table.evicted_keys() > 80_000,
+        "the table must be full: {}",
+        table.evicted_keys()
+    );
+    let free: Vec<u64> = limited
+        .filter(|&key| table.count_request(hash(key), limit, 2 * SECOND).is_ok())
+        .collect();
     assert_eq!(free, [0; 0]);
 }
 
 #[test]
 fn a_new_key_does_not_inherit_a_rejection() {
-    let table = RateTable { levels: BucketLevels::new(&[1]), forgotten: AtomicU64::new(0) };
+    let table = RateTable {
+        levels: BucketLevels::new(&[1]),
+        forgotten: AtomicU64::new(0),
+    };
     let limit = gcra("1/s", 1);
     for key in 0..8 {
         exhaust(&table, key, limit, SECOND);
@@ -95,7 +121,10 @@ fn a_new_key_does_not_inherit_a_rejection() {
     for key in 16..40 {
         table.count_request(hash(key), limit, 5 * SECOND + 1).unwrap();
     }
-    assert!(table.count_request(hash(8), limit, 5 * SECOND + 2).is_err(), "the only rejected key is kept");
+    assert!(
+        table.count_request(hash(8), limit, 5 * SECOND + 2).is_err(),
+        "the only rejected key is kept"
+    );
 }
 
 #[test]
@@ -107,7 +136,9 @@ fn a_few_clients_use_little_memory() {
     assert!(table.bytes() < 64 << 10, "{}", table.bytes());
     // New keys replace those whose limits have expired.
     for key in 0..1_000_000 {
-        table.count_request(hash(key), gcra, 2 * SECOND + key * 20 * MS).unwrap();
+        table
+            .count_request(hash(key), gcra, 2 * SECOND + key * 20 * MS)
+            .unwrap();
     }
     assert!(table.bytes() < 64 << 10, "{}", table.bytes());
     assert_eq!(table.evicted_keys(), 0);
@@ -121,7 +152,9 @@ fn a_growing_table_keeps_all_keys() {
     }
     assert!(table.levels.newest_level() >= 2);
     assert_eq!(table.evicted_keys(), 0);
-    let passed = (0..50_000).filter(|&key| table.count_request(hash(key), gcra, 2 * SECOND).is_ok()).count();
+    let passed = (0..50_000)
+        .filter(|&key| table.count_request(hash(key), gcra, 2 * SECOND).is_ok())
+        .count();
     assert_eq!(passed, 0);
     let (left, wait) = table.status(hash(7), gcra, 2 * SECOND);
     assert_eq!((left, wait), (0, Duration::from_secs(59)));

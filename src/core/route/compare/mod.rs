@@ -20,7 +20,9 @@ pub(super) struct Comparison {
 impl Comparison {
     /// Creates a value that compares at most this many conditions. After that, every result is negative.
     pub(super) fn with_steps(steps_max: u32) -> Self {
-        Self { steps_left: Cell::new(steps_max) }
+        Self {
+            steps_left: Cell::new(steps_max),
+        }
     }
 
     /// Returns false if the limit is reached, so that every further result is negative.
@@ -89,7 +91,10 @@ impl Comparison {
         condition(when)
             || (!when.any.is_empty()
                 && self.try_step()
-                && when.any.iter().all(|alternative| self.always_holds(alternative, condition)))
+                && when
+                    .any
+                    .iter()
+                    .all(|alternative| self.always_holds(alternative, condition)))
     }
 
     /// Returns true if no request matches both.

@@ -119,13 +119,19 @@ impl MatchedRoutes<'_> {
 
     /// Returns the matching routes in order, without copying them.
     pub fn entries(&self) -> impl Iterator<Item = &Arc<RouteEntry>> {
-        self.before.iter().chain(&self.end).map(|&route_index| &self.table.entries[route_index as usize])
+        self.before
+            .iter()
+            .chain(&self.end)
+            .map(|&route_index| &self.table.entries[route_index as usize])
     }
 
     /// Returns the matching routes themselves, which remain valid when the table is replaced.
     pub fn decision(&self) -> RouteDecision {
         let entry = |&route_index: &u32| Arc::clone(&self.table.entries[route_index as usize]);
-        RouteDecision { before: self.before.iter().map(entry).collect(), end: self.end.as_ref().map(entry) }
+        RouteDecision {
+            before: self.before.iter().map(entry).collect(),
+            end: self.end.as_ref().map(entry),
+        }
     }
 }
 
@@ -159,7 +165,9 @@ impl RouteDecision {
 
     /// Returns the first host and the counters of the site to which the request belongs.
     pub fn site(&self) -> Option<(&HostPattern, &SiteCounts)> {
-        self.entries().rev().find_map(|entry| Some((entry.route.site.as_ref()?, &*entry.site_counts)))
+        self.entries()
+            .rev()
+            .find_map(|entry| Some((entry.route.site.as_ref()?, &*entry.site_counts)))
     }
 
     /// Returns the route that shows the dashboard for the request. A route that comes before the destinations of sites
@@ -167,7 +175,10 @@ impl RouteDecision {
     pub fn dashboard(&self) -> Option<&Route> {
         let route = self.routes().find(|route| route.then.dashboard.is_some())?;
         let turns_away = |end: &Route| end.then.rejects() || matches!(end.then.end, Some(FinalAction::Redirect(_)));
-        let earlier_end = self.end.as_ref().filter(|end| end.route.priority < Route::PRIORITY_OF_HOSTS);
+        let earlier_end = self
+            .end
+            .as_ref()
+            .filter(|end| end.route.priority < Route::PRIORITY_OF_HOSTS);
         earlier_end.is_none_or(|end| !turns_away(&end.route)).then_some(route)
     }
 }
@@ -204,7 +215,11 @@ impl HostIndexBuilder {
             names.add_exact(&reversed(&ending), forest.add_tree(paths).0);
         }
         let names = (!names.is_empty()).then(|| forest.add_tree(names));
-        HostIndex { names, any, forest: forest.build() }
+        HostIndex {
+            names,
+            any,
+            forest: forest.build(),
+        }
     }
 }
 
@@ -223,7 +238,9 @@ enum HostKey<'p> {
 impl<'p> HostKey<'p> {
     fn from_pattern(pattern: &'p HostPattern) -> Self {
         let text = pattern.as_str();
-        let Some(star) = text.rfind('*') else { return Self::Exact(text) };
+        let Some(star) = text.rfind('*') else {
+            return Self::Exact(text);
+        };
         let ending = &text[star + 1..];
         if star == 0 && ending.starts_with('.') {
             return Self::Below(ending);
@@ -293,26 +310,48 @@ impl Table {
             let indexed = choose_indexed_conditions(route);
             let add = |hosts: &mut HostIndexBuilder| add_to_index(hosts, route, indexed, route_index);
             if indexed.listener && !when.listeners.is_empty() {
-                when.listeners.iter().for_each(|name| add(by_listener.entry(name.clone()).or_default()));
+                when.listeners
+                    .iter()
+                    .for_each(|name| add(by_listener.entry(name.clone()).or_default()));
             } else {
                 add(&mut all_listeners);
             }
             if route.then.rewrite.is_some() && matches!(route.then.end, None | Some(FinalAction::Files(_))) {
-                add_to_index(&mut file_rewrites, route, IndexedConditions { path: false, ..indexed }, route_index);
+                add_to_index(
+                    &mut file_rewrites,
+                    route,
+                    IndexedConditions { path: false, ..indexed },
+                    route_index,
+                );
             }
             let seed = xxhash_rust::xxh3::xxh3_64(route.name.as_str().as_bytes());
-            let counters = counted.get(&route.name).map(|of| (Arc::clone(&of.limited), Arc::clone(&of.site_counts)));
+            let counters = counted
+                .get(&route.name)
+                .map(|of| (Arc::clone(&of.limited), Arc::clone(&of.site_counts)));
             let (limited, site_counts) = counters.unwrap_or_default();
             let checks = checks.add(when, conditions_checked_by_index(route, indexed), seed);
             let (is_passthrough, is_random) = (route.then.is_passthrough(), when.is_random());
-            headers.push(RouteHeader { checks, ends: route.then.end.is_some(), is_passthrough, is_random });
-            entries.push(Arc::new(RouteEntry { route: route.clone(), seed, limited, site_counts }));
+            headers.push(RouteHeader {
+                checks,
+                ends: route.then.end.is_some(),
+                is_passthrough,
+                is_random,
+            });
+            entries.push(Arc::new(RouteEntry {
+                route: route.clone(),
+                seed,
+                limited,
+                site_counts,
+            }));
         }
         Self {
             entries: entries.into(),
             headers: headers.into(),
             checks: checks.build(),
-            by_listener: by_listener.into_iter().map(|(name, hosts)| (name, hosts.build())).collect(),
+            by_listener: by_listener
+                .into_iter()
+                .map(|(name, hosts)| (name, hosts.build()))
+                .collect(),
             all_listeners: all_listeners.build(),
             tcp_routes,
             shared_routes,
@@ -362,7 +401,9 @@ impl Table {
     /// Finds routes like [`Self::find`], but goes on after those that reject the request. The last route then shows
     /// what they protect.
     pub fn find_past_rejections<F: RequestFacts + ?Sized>(&self, facts: &F, rng: &mut Rng) -> MatchedRoutes<'_> {
-        self.find_until(facts, rng, |route_index| !self.entries[route_index as usize].route.then.rejects())
+        self.find_until(facts, rng, |route_index| {
+            !self.entries[route_index as usize].route.then.rejects()
+        })
     }
 
     /// Returns the rewrites through which requests for a host may get static files. Other conditions are not checked.
@@ -370,10 +411,13 @@ impl Table {
         let mut buffer = [0; HOST_BYTES_MAX];
         let host = reverse_host(host, &mut buffer);
         let mut lists = CandidateLists::default();
-        self.file_rewrites.visit_candidates(host, b"/", &mut |route_indexes| lists.add(route_indexes));
+        self.file_rewrites
+            .visit_candidates(host, b"/", &mut |route_indexes| lists.add(route_indexes));
 
         let route_indexes = std::iter::from_fn(|| lists.next());
-        route_indexes.filter_map(|index| self.entries[index as usize].route.then.rewrite.as_ref()).collect()
+        route_indexes
+            .filter_map(|index| self.entries[index as usize].route.then.rewrite.as_ref())
+            .collect()
     }
 
     /// Finds the matching routes, up to the first one with a final action for whose position `stops` returns true.
@@ -388,7 +432,11 @@ impl Table {
             Some(head) => {
                 let mut buffer = [0; HOST_BYTES_MAX];
                 let host = reverse_host(head.host(), &mut buffer);
-                let own = if self.by_listener.is_empty() { None } else { self.by_listener.get(facts.listener()) };
+                let own = if self.by_listener.is_empty() {
+                    None
+                } else {
+                    self.by_listener.get(facts.listener())
+                };
                 for hosts in own.into_iter().chain([&self.all_listeners]) {
                     hosts.visit_candidates(host, head.path, &mut |route_indexes| lists.add(route_indexes));
                 }
@@ -400,7 +448,11 @@ impl Table {
                 }
             }
         }
-        let mut matched = MatchedRoutes { table: self, before: Vec::new(), end: None };
+        let mut matched = MatchedRoutes {
+            table: self,
+            before: Vec::new(),
+            end: None,
+        };
         while let Some(route_index) = lists.next() {
             let header = self.headers[route_index as usize];
             // The decision to decrypt has to be the same each time: a request for a name that is passed through gets
@@ -444,7 +496,11 @@ impl Table {
 /// Decides which conditions of a route become entries of the index.
 fn choose_indexed_conditions(route: &Route) -> IndexedConditions {
     let when = &route.when;
-    let counts = [when.listeners.len().max(1), when.hosts.len().max(1), when.paths.len().max(1)];
+    let counts = [
+        when.listeners.len().max(1),
+        when.hosts.len().max(1),
+        when.paths.len().max(1),
+    ];
     let [listeners, hosts, paths] = counts;
     IndexedConditions {
         listener: listeners * hosts * paths <= PLACES_PER_ROUTE_MAX,
@@ -458,8 +514,15 @@ fn conditions_checked_by_index(route: &Route, planned: IndexedConditions) -> Ind
     let when = &route.when;
     IndexedConditions {
         listener: planned.listener,
-        host: planned.host && when.hosts.iter().all(|host| !matches!(HostKey::from_pattern(host), HostKey::Checked(_))),
-        path: when.paths.iter().all(|path| !matches!(PathKey::from_pattern(path), PathKey::Checked(_))),
+        host: planned.host
+            && when
+                .hosts
+                .iter()
+                .all(|host| !matches!(HostKey::from_pattern(host), HostKey::Checked(_))),
+        path: when
+            .paths
+            .iter()
+            .all(|path| !matches!(PathKey::from_pattern(path), PathKey::Checked(_))),
     }
 }
 
@@ -512,7 +575,9 @@ impl HostIndex {
             let mut walk = forest.start_walk(names);
             let is_known = walk.advance(host, &mut |met| {
                 visit(met.prefix_values);
-                met.exact_values.iter().for_each(|&paths| forest.walk(TreeId(paths), path, visit));
+                met.exact_values
+                    .iter()
+                    .for_each(|&paths| forest.walk(TreeId(paths), path, visit));
             });
             let mut visit_prefix = |met: NodeValues<'t>| visit(met.prefix_values);
             if is_known && walk.advance(&[HOST_ENDS], &mut visit_prefix) && walk.advance(path, &mut visit_prefix) {
@@ -526,7 +591,10 @@ impl HostIndex {
 /// has.
 fn reverse_host<'b>(host: &[u8], buffer: &'b mut [u8; HOST_BYTES_MAX]) -> Option<&'b [u8]> {
     let buffer = buffer.get_mut(..host.len())?;
-    buffer.iter_mut().zip(host.iter().rev()).for_each(|(to, byte)| *to = byte.to_ascii_lowercase());
+    buffer
+        .iter_mut()
+        .zip(host.iter().rev())
+        .for_each(|(to, byte)| *to = byte.to_ascii_lowercase());
     (!buffer.contains(&HOST_ENDS)).then_some(buffer)
 }
 
@@ -540,7 +608,11 @@ struct CandidateLists<'t> {
 
 impl Default for CandidateLists<'_> {
     fn default() -> Self {
-        Self { few: [&[]; LISTS_USUAL], count: 0, more: Vec::new() }
+        Self {
+            few: [&[]; LISTS_USUAL],
+            count: 0,
+            more: Vec::new(),
+        }
     }
 }
 
@@ -561,7 +633,11 @@ impl<'t> CandidateLists<'t> {
     /// Returns the next position, without duplicates.
     fn next(&mut self) -> Option<u32> {
         let (few, more) = (&mut self.few[..self.count], &mut self.more);
-        let least = few.iter().chain(more.iter()).filter_map(|list| list.first().copied()).min()?;
+        let least = few
+            .iter()
+            .chain(more.iter())
+            .filter_map(|list| list.first().copied())
+            .min()?;
         for list in few.iter_mut().chain(more.iter_mut()) {
             if list.first() == Some(&least) {
                 *list = &list[1..];

@@ -17,7 +17,10 @@ pub struct EndSearch<'t> {
 impl<'t> EndSearch<'t> {
     /// Begins to search in a table.
     pub fn new(table: &'t Table) -> Self {
-        Self { table, comparison: Comparison::with_steps(STEPS_MAX) }
+        Self {
+            table,
+            comparison: Comparison::with_steps(STEPS_MAX),
+        }
     }
 
     /// Returns false if the limit is reached.
@@ -28,8 +31,12 @@ impl<'t> EndSearch<'t> {
     /// Returns the final routes that HTTP requests with these conditions may reach; `None` stands for the listener's
     /// pool. Leaves out the requests that match a route for which `stops` returns true.
     pub fn find(&self, when: &Conditions, stops: impl Fn(&Route) -> bool) -> Vec<Option<&'t Route>> {
-        let ends = split_conditions(when).into_iter().flat_map(|part| self.find_for_part(self.routes(), &part, &stops));
-        Some(ends.collect()).filter(|_| self.has_steps_left()).unwrap_or_default()
+        let ends = split_conditions(when)
+            .into_iter()
+            .flat_map(|part| self.find_for_part(self.routes(), &part, &stops));
+        Some(ends.collect())
+            .filter(|_| self.has_steps_left())
+            .unwrap_or_default()
     }
 
     /// Returns the earlier final routes that take requests of `route`, and do not look like exceptions from it.
@@ -43,7 +50,10 @@ impl<'t> EndSearch<'t> {
         for part in split_conditions(&route.when) {
             let is_exception = |when: &Conditions| {
                 let named = when.any.iter().chain([when]).flat_map(|of| of.paths.clone());
-                let paths = Conditions { paths: named.collect(), ..Conditions::default() };
+                let paths = Conditions {
+                    paths: named.collect(),
+                    ..Conditions::default()
+                };
                 !when.clients.is_empty() || !covers(&paths, &part) || covers(&route.when, when)
             };
             let earlier = self.routes().take_while(|other| other.name != route.name);
@@ -54,7 +64,11 @@ impl<'t> EndSearch<'t> {
     }
 
     fn routes(&self) -> impl Iterator<Item = &'t Route> {
-        self.table.entries.iter().map(|entry| &entry.route).take_while(|_| self.has_steps_left())
+        self.table
+            .entries
+            .iter()
+            .map(|entry| &entry.route)
+            .take_while(|_| self.has_steps_left())
     }
 
     fn find_for_part(
@@ -66,8 +80,15 @@ impl<'t> EndSearch<'t> {
         let deciding = routes.filter(|route| stops(route) || route.then.end.is_some() && !route.then.is_passthrough());
         let (mut earlier, mut ends) = (Vec::<&Route>::new(), Vec::new());
         for route in deciding.filter(|route| !self.comparison.excludes(&route.when, when)) {
-            let both = Conditions { any: vec![route.when.clone()], ..when.clone() };
-            if !stops(route) && !earlier.iter().any(|earlier| self.comparison.covers(&earlier.when, &both)) {
+            let both = Conditions {
+                any: vec![route.when.clone()],
+                ..when.clone()
+            };
+            if !stops(route)
+                && !earlier
+                    .iter()
+                    .any(|earlier| self.comparison.covers(&earlier.when, &both))
+            {
                 ends.push(Some(route));
             }
             if self.comparison.covers(&route.when, when) {

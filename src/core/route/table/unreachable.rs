@@ -31,12 +31,17 @@ impl Table {
     ) -> Vec<(&RouteName, UnreachableReason<'_>)> {
         let comparison = Comparison::with_steps(STEPS_MAX);
         let mut unreachable = Vec::new();
-        for (route_index, entry) in (0u32..).zip(self.entries.iter()).take_while(|_| comparison.has_steps_left()) {
+        for (route_index, entry) in (0u32..)
+            .zip(self.entries.iter())
+            .take_while(|_| comparison.has_steps_left())
+        {
             let when = &entry.route.when;
             if comparison.is_impossible(when) {
                 unreachable.push((&entry.route.name, UnreachableReason::Contradiction));
             } else if let Some(covering) = self.find_covering_routes(when, route_index, &comparison, &may_relay) {
-                let names = covering.into_iter().map(|covering| &self.entries[covering as usize].route.name);
+                let names = covering
+                    .into_iter()
+                    .map(|covering| &self.entries[covering as usize].route.name);
                 unreachable.push((&entry.route.name, UnreachableReason::Taken(names.collect())));
             }
         }
@@ -61,8 +66,12 @@ impl Table {
 
     /// Returns true if routes with a final action match everything that a listener accepts; `None`: any listener.
     fn covers_all_of(&self, listener: Option<&ListenerName>, is_tcp: bool) -> bool {
-        let when = Conditions { listeners: listener.into_iter().cloned().collect(), ..Conditions::default() };
-        self.find_covering_routes(&when, u32::MAX, &Comparison::with_steps(STEPS_MAX), &|_| is_tcp).is_some()
+        let when = Conditions {
+            listeners: listener.into_iter().cloned().collect(),
+            ..Conditions::default()
+        };
+        self.find_covering_routes(&when, u32::MAX, &Comparison::with_steps(STEPS_MAX), &|_| is_tcp)
+            .is_some()
     }
 
     /// Returns the routes before `route_index` that together match every request of these conditions; `None` if some
@@ -75,7 +84,9 @@ impl Table {
         may_relay: &impl Fn(&ListenerName) -> bool,
     ) -> Option<Vec<u32>> {
         let parts = split_conditions(when);
-        let covering = parts.iter().map(|part| self.find_covering_route(part, route_index, comparison, may_relay));
+        let covering = parts
+            .iter()
+            .map(|part| self.find_covering_route(part, route_index, comparison, may_relay));
         let mut covering = covering.collect::<Option<Vec<u32>>>()?;
         covering.sort_unstable();
         covering.dedup();
@@ -112,7 +123,9 @@ impl Table {
                 && (when.needs_http() || !when.needs_server_name() || !earlier_when.needs_http())
                 && comparison.covers(earlier_when, when)
         };
-        std::iter::from_fn(|| lists.next()).take_while(|&earlier| earlier < route_index).find(is_covering)
+        std::iter::from_fn(|| lists.next())
+            .take_while(|&earlier| earlier < route_index)
+            .find(is_covering)
     }
 }
 
@@ -120,12 +133,25 @@ impl Table {
 /// the path is the `health_path` of a listener, the listener responds to these itself, before any route.
 pub fn is_only_for_health_path(when: &Conditions, health_path: &str) -> bool {
     // In the path of a listener, a star is an ordinary character.
-    let Some(path) = health_path.parse::<PathPattern>().ok().filter(|path| !path.as_str().contains('*')) else {
+    let Some(path) = health_path
+        .parse::<PathPattern>()
+        .ok()
+        .filter(|path| !path.as_str().contains('*'))
+    else {
         return false;
     };
-    let methods = ["GET", "HEAD"].iter().filter_map(|method| method.parse().ok()).collect();
-    let any_method = Conditions { paths: vec![path], ..Conditions::default() };
-    let health_requests = Conditions { methods, ..any_method.clone() };
+    let methods = ["GET", "HEAD"]
+        .iter()
+        .filter_map(|method| method.parse().ok())
+        .collect();
+    let any_method = Conditions {
+        paths: vec![path],
+        ..Conditions::default()
+    };
+    let health_requests = Conditions {
+        methods,
+        ..any_method.clone()
+    };
     let comparison = Comparison::with_steps(STEPS_MAX);
     comparison.covers(&any_method, when) && !comparison.excludes(&health_requests, when)
 }
@@ -138,7 +164,13 @@ fn first_value<T>(when: &Conditions, first: impl Fn(&Conditions) -> Option<&T> +
 /// Splits conditions into parts with one value each that together match the same requests. Returns the conditions
 /// unchanged if there would be too many parts.
 pub(super) fn split_conditions(when: &Conditions) -> Vec<Conditions> {
-    let counts = [when.listeners.len(), when.hosts.len(), when.paths.len(), when.methods.len(), when.any.len()];
+    let counts = [
+        when.listeners.len(),
+        when.hosts.len(),
+        when.paths.len(),
+        when.methods.len(),
+        when.any.len(),
+    ];
     if counts.iter().map(|&count| count.max(1)).product::<usize>() > PARTS_MAX {
         return vec![when.clone()];
     }

@@ -70,7 +70,9 @@ impl<'a> SectionReader<'a> {
         let faults_before = self.reader.faults.count();
         let section = read(&mut self);
         if !self.report_unknown_keys() {
-            self.deferred.into_iter().for_each(|fault| self.reader.faults.push(fault));
+            self.deferred
+                .into_iter()
+                .for_each(|fault| self.reader.faults.push(fault));
         }
         section.filter(|_| self.reader.faults.count() == faults_before)
     }
@@ -120,14 +122,23 @@ impl<'a> SectionReader<'a> {
 
     /// Creates an error in a key, which shows its value.
     pub fn fault(&self, key: &str, why: impl Into<String>) -> DocumentFault {
-        let value = self.get(key).filter(|value| value.elements().iter().all(|element| element.as_table().is_none()));
+        let value = self
+            .get(key)
+            .filter(|value| value.elements().iter().all(|element| element.as_table().is_none()));
         let found = value.map(|value| self.show(key, value));
-        DocumentFault { found, ..DocumentFault::new(self.key_origin(key), self.key_path(key), why) }
+        DocumentFault {
+            found,
+            ..DocumentFault::new(self.key_origin(key), self.key_path(key), why)
+        }
     }
 
     /// Formats the value of a key for a message, unless it may be a secret.
     fn show(&self, key: &str, value: &DocumentValue) -> String {
-        if self.secret_keys.contains(&key) { NOT_SHOWN.to_owned() } else { shorten(&value.content.to_string()) }
+        if self.secret_keys.contains(&key) {
+            NOT_SHOWN.to_owned()
+        } else {
+            shorten(&value.content.to_string())
+        }
     }
 
     /// Reports an error of this section.
@@ -161,12 +172,20 @@ impl<'a> SectionReader<'a> {
 
     /// Returns true if the condition of the key is not met. That is an error if the document sets the key.
     pub(super) fn report_if_unmet(&mut self, key: &'static str) -> bool {
-        let Some(Condition { text, is_met: Some(false) }) = self.condition else { return false };
+        let Some(Condition {
+            text,
+            is_met: Some(false),
+        }) = self.condition
+        else {
+            return false;
+        };
         // One environment can serve peers with different files.
         let is_in_document = |(name, value): &(String, DocumentValue)| name == key && value.origin.is_document();
         if self.table.is_some_and(|table| table.0.iter().any(is_in_document)) && !self.unmet.contains(&text) {
             self.unmet.push(text);
-            let advice = (self.reader.faults.count() < FAULTS_MAX).then(|| find_advice(&self.name, key)).flatten();
+            let advice = (self.reader.faults.count() < FAULTS_MAX)
+                .then(|| find_advice(&self.name, key))
+                .flatten();
             let hint = advice.unwrap_or_else(|| format!("set {text}, or remove this key"));
             self.error(key, format!("it has an effect only with {text}"), &hint);
         }
@@ -192,10 +211,16 @@ impl SectionReader<'_> {
             let is_section = matches!(value.content, ValueContent::Table(_) | ValueContent::List(_));
             if is_section {
                 let meant = find_nearest(key, self.known_keys.iter().copied());
-                self.reader.names.incomplete.insert(meant.map_or_else(|| self.name.clone(), |of| self.inner_name(of)));
+                self.reader
+                    .names
+                    .incomplete
+                    .insert(meant.map_or_else(|| self.name.clone(), |of| self.inner_name(of)));
             }
-            let why =
-                if is_section && self.name.is_empty() { "there is no such section" } else { "there is no such key" };
+            let why = if is_section && self.name.is_empty() {
+                "there is no such section"
+            } else {
+                "there is no such key"
+            };
             // The value is not shown, because it may be a secret under a misspelled name.
             let mut fault = DocumentFault::new(value.origin.clone(), path, why).with_found(shorten(key));
             if self.reader.faults.count() < FAULTS_MAX {
@@ -214,8 +239,15 @@ impl SectionReader<'_> {
         let is_inside = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.'));
         let sections = self.reader.sections;
         // In TOML, all lines below `[[pool.node]]` belong to the node, even those that are meant for the pool.
-        if let Some(outer) = sections.iter().filter(has_key).rfind(|outer| is_inside(&self.name, &outer.name)) {
-            return Some(format!("{key} is a key of {}: write it there, above the sections inside it", outer.header));
+        if let Some(outer) = sections
+            .iter()
+            .filter(has_key)
+            .rfind(|outer| is_inside(&self.name, &outer.name))
+        {
+            return Some(format!(
+                "{key} is a key of {}: write it there, above the sections inside it",
+                outer.header
+            ));
         }
         let is_named = |section: &&SectionDescription| section.name.rsplit('.').next() == Some(key);
         let mut owners: Vec<&SectionDescription> = sections.iter().filter(|of| has_key(of) || is_named(of)).collect();
@@ -229,7 +261,14 @@ impl SectionReader<'_> {
         } else if let Some(meant) = find_nearest(key, self.known_keys.iter().copied()) {
             return Some(format!("did you mean {meant}?"));
         }
-        let headers: Vec<&str> = owners.iter().take(LISTED_SECTIONS_MAX).map(|of| of.header.as_str()).collect();
-        Some(format!("{key} is not in this section, but in {}", headers.join(" and ")))
+        let headers: Vec<&str> = owners
+            .iter()
+            .take(LISTED_SECTIONS_MAX)
+            .map(|of| of.header.as_str())
+            .collect();
+        Some(format!(
+            "{key} is not in this section, but in {}",
+            headers.join(" and ")
+        ))
     }
 }

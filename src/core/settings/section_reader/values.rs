@@ -33,14 +33,21 @@ impl SectionReader<'_> {
             return None;
         }
         self.known_keys.push(name);
-        let written = self.table.into_iter().flat_map(|table| &table.0).filter(|(key, _)| key == name);
+        let written = self
+            .table
+            .into_iter()
+            .flat_map(|table| &table.0)
+            .filter(|(key, _)| key == name);
         if written.clone().any(|(_, value)| setting_type.is_secret(&value.content)) {
             self.secret_keys.push(name);
         }
         let has_effect = !self.report_if_unmet(name);
         let mut read = None;
         for (_, value) in written.filter(|_| has_effect) {
-            read = Some(self.parse_or_report(name, setting_type, value).zip(Some(value.origin.clone())));
+            read = Some(
+                self.parse_or_report(name, setting_type, value)
+                    .zip(Some(value.origin.clone())),
+            );
         }
         let inherited = self.inherited.and_then(|(table, _)| table?.get(name));
         let (value, origin) = match (read, inherited, absent) {
@@ -66,19 +73,31 @@ impl SectionReader<'_> {
     }
 
     fn describe_key(&mut self, Declaration { name, doc }: Declaration, setting: &impl SettingType, default: String) {
-        let Pass::Describe(sections) = &mut self.reader.pass else { return };
+        let Pass::Describe(sections) = &mut self.reader.pass else {
+            return;
+        };
         let default = self.inherited.map_or(default, |(_, text)| text.to_owned());
         let only_with = self.condition.map(|condition| condition.text);
         if let Some(section) = sections.iter_mut().find(|section| section.name == self.name) {
             let (allowed, json_schema, doc) = (setting.allowed(), setting.json_schema(), doc.trim());
-            section.keys.push(KeyDescription { name, allowed, json_schema, default, only_with, level: None, doc });
+            section.keys.push(KeyDescription {
+                name,
+                allowed,
+                json_schema,
+                default,
+                only_with,
+                level: None,
+                doc,
+            });
         }
     }
 
     /// Adds the level to the description of a key, or of all keys in the section with this name.
     pub(in crate::settings) fn describe_level(&mut self, name: &str, level: CatalogLevel) {
         let inner = self.inner_name(name);
-        let Pass::Describe(sections) = &mut self.reader.pass else { return };
+        let Pass::Describe(sections) = &mut self.reader.pass else {
+            return;
+        };
         for section in sections {
             let keys = section.keys.iter_mut();
             let keys = keys.filter(|key| section.name == inner || (section.name == self.name && key.name == name));
@@ -112,7 +131,10 @@ impl SectionReader<'_> {
         };
         match &parsed {
             Ok(_) if self.secret_keys.contains(&name) && has_variable(value) => {
-                self.warn(name, "variables are not replaced, so it is used as it is; write the value itself");
+                self.warn(
+                    name,
+                    "variables are not replaced, so it is used as it is; write the value itself",
+                );
             }
             Ok(_) => {}
             Err(error) => self.report_value(name, value, error, setting_type.allowed()),
@@ -149,7 +171,10 @@ impl SectionReader<'_> {
         let why: String = error.why.chars().take(WHY_CHARS_MAX).collect();
         let fault =
             DocumentFault::new(value.origin.clone(), self.key_path(name), why).with_found(self.show(name, value));
-        self.reader.faults.push(DocumentFault { hint, ..fault.with_allowed(allowed) });
+        self.reader.faults.push(DocumentFault {
+            hint,
+            ..fault.with_allowed(allowed)
+        });
     }
 }
 
@@ -171,7 +196,10 @@ fn explain_invalid(written: &str, in_quotes: Result<(), ValueError>, is_secret: 
         _ if is_secret => unquoted.with_hint("write it in quotes"),
         Ok(()) if shorten(written) != written => unquoted.with_hint("write it in quotes"),
         Ok(()) => unquoted.with_hint(format!("write \"{written}\", in quotes")),
-        Err(error) => ValueError { why: "it is not a valid value".to_owned(), ..error },
+        Err(error) => ValueError {
+            why: "it is not a valid value".to_owned(),
+            ..error
+        },
     }
 }
 
@@ -182,7 +210,9 @@ fn has_variable(value: &DocumentValue) -> bool {
         name.starts_with(|first: char| first.is_ascii_uppercase()) && name.bytes().all(is_allowed)
     };
     let is_variable = |word: &str| {
-        word.trim_start_matches('{').strip_prefix('$').is_some_and(|name| is_name(name.trim_matches(['{', '}'])))
+        word.trim_start_matches('{')
+            .strip_prefix('$')
+            .is_some_and(|name| is_name(name.trim_matches(['{', '}'])))
     };
     match &value.content {
         ValueContent::Text(text) => text.split([' ', ':']).any(is_variable),

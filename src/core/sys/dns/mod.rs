@@ -105,7 +105,11 @@ impl NameResolver {
             server
         };
         let config = ResolverConfig::from_name_servers(addresses.iter().map(server).collect());
-        Self::new(PathBuf::new(), PathBuf::new(), NameServers::new(config, &ResolverOpts::default()))
+        Self::new(
+            PathBuf::new(),
+            PathBuf::new(),
+            NameServers::new(config, &ResolverOpts::default()),
+        )
     }
 
     fn with_files(hosts: PathBuf, resolv_conf: PathBuf) -> Self {
@@ -157,7 +161,11 @@ impl NameResolver {
         } else {
             HostAddresses::without_ttl(self.query_system(name).await?)
         };
-        let HostAddresses { addresses, valid_for, is_partial } = found;
+        let HostAddresses {
+            addresses,
+            valid_for,
+            is_partial,
+        } = found;
         // A set sorts the addresses, so that results can be compared, and removes duplicates.
         let addresses: BTreeSet<IpAddr> = addresses.into_iter().collect();
         let left_out = addresses.len().saturating_sub(ADDRESSES_PER_NODE_MAX);
@@ -174,19 +182,29 @@ impl NameResolver {
     /// Resolves a name with `getaddrinfo`. The call cannot be canceled, so it keeps its permit even if the caller is
     /// gone.
     async fn query_system(&self, name: &str) -> Result<Vec<IpAddr>, NameError> {
-        let no_address = |reason: String| NameError::NoAddress { name: name.to_owned(), reason };
+        let no_address = |reason: String| NameError::NoAddress {
+            name: name.to_owned(),
+            reason,
+        };
         let permit = Arc::clone(&self.0.system_calls).acquire_owned().await;
         let permit = permit.map_err(|closed| no_address(closed.to_string()))?;
         let host = (name.to_owned(), 0);
         let call = tokio::spawn(async move {
             let _permit = permit;
-            #[expect(clippy::disallowed_methods, reason = "the one place that falls back to names without a TTL")]
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "the one place that falls back to names without a TTL"
+            )]
             let addresses = tokio::net::lookup_host(host).await;
             addresses.map(|addresses| addresses.map(|address: SocketAddr| address.ip()).collect::<Vec<_>>())
         });
         let addresses = call.await.map_err(|error| no_address(error.to_string()))?;
         let addresses = addresses.map_err(|error| no_address(error.to_string()))?;
-        if addresses.is_empty() { Err(no_address("the response is empty".to_owned())) } else { Ok(addresses) }
+        if addresses.is_empty() {
+            Err(no_address("the response is empty".to_owned()))
+        } else {
+            Ok(addresses)
+        }
     }
 }
 
@@ -197,7 +215,13 @@ fn static_addresses(hosts: &Hosts, name: &str) -> Option<Vec<IpAddr>> {
     let addresses: Vec<IpAddr> = [RecordType::A, RecordType::AAAA]
         .into_iter()
         .filter_map(|kind| hosts.lookup_static_host(&Query::query(parsed.clone(), kind)))
-        .flat_map(|lookup| lookup.answers().iter().filter_map(|record| record.data.ip_addr()).collect::<Vec<_>>())
+        .flat_map(|lookup| {
+            lookup
+                .answers()
+                .iter()
+                .filter_map(|record| record.data.ip_addr())
+                .collect::<Vec<_>>()
+        })
         .collect();
     if !addresses.is_empty() {
         return Some(addresses);
@@ -218,7 +242,11 @@ struct HostAddresses {
 
 impl HostAddresses {
     fn without_ttl(addresses: Vec<IpAddr>) -> Self {
-        Self { addresses, valid_for: VALID_WITHOUT_TTL, is_partial: false }
+        Self {
+            addresses,
+            valid_for: VALID_WITHOUT_TTL,
+            is_partial: false,
+        }
     }
 }
 
@@ -241,7 +269,11 @@ async fn query_dns(dns: Option<NameServers>, name: &str) -> Option<HostAddresses
         let valid_until = lookups.iter().map(Lookup::valid_until).min();
         if let Some(valid_until) = valid_until.filter(|_| !addresses.is_empty()) {
             let valid_for = valid_until.saturating_duration_since(now());
-            return Some(HostAddresses { addresses, valid_for, is_partial });
+            return Some(HostAddresses {
+                addresses,
+                valid_for,
+                is_partial,
+            });
         }
     }
     None
@@ -282,7 +314,10 @@ struct ResolverFile {
 
 impl ResolverFiles {
     async fn refresh(&mut self, now: Instant) -> (Arc<Hosts>, Option<NameServers>) {
-        if self.checked_at.is_none_or(|at| now.saturating_duration_since(at) >= FILE_CHECK_INTERVAL) {
+        if self
+            .checked_at
+            .is_none_or(|at| now.saturating_duration_since(at) >= FILE_CHECK_INTERVAL)
+        {
             self.checked_at = Some(now);
             if let Some(bytes) = self.hosts.read_if_changed().await {
                 let mut hosts = Hosts::default();
@@ -308,9 +343,21 @@ impl ResolverFile {
     async fn read_if_changed(&mut self) -> Option<Vec<u8>> {
         let (path, known) = (self.path.clone(), self.seen);
         let read = spawn_blocking(move || {
-            let seen = path.metadata().ok().and_then(|metadata| Some((metadata.modified().ok()?, metadata.len())));
+            let seen = path
+                .metadata()
+                .ok()
+                .and_then(|metadata| Some((metadata.modified().ok()?, metadata.len())));
             let small = seen.is_some_and(|(_, length)| length <= FILE_BYTES_MAX);
-            (seen != known).then(|| (seen, if small { std::fs::read(&path).unwrap_or_default() } else { Vec::new() }))
+            (seen != known).then(|| {
+                (
+                    seen,
+                    if small {
+                        std::fs::read(&path).unwrap_or_default()
+                    } else {
+                        Vec::new()
+                    },
+                )
+            })
         });
         let (seen, content) = read.await.ok()??;
         self.seen = seen;
@@ -385,7 +432,11 @@ mod tests {
     #[tokio::test]
     async fn addresses_above_the_limit_are_counted_and_left_out() {
         let addresses = (0..70).map(|number| IpAddr::from([10, 0, 0, number])).collect();
-        let found = with_dns(Arc::new(Mutex::new(addresses)), 60).await.resolve("web.test").await.unwrap();
+        let found = with_dns(Arc::new(Mutex::new(addresses)), 60)
+            .await
+            .resolve("web.test")
+            .await
+            .unwrap();
         assert_eq!((found.addresses.len(), found.left_out), (64, 6));
     }
 
@@ -394,8 +445,15 @@ mod tests {
         let addresses = ips(&["fd00::1", "fd00::2"]);
         let resolver = NameResolver::with_name_servers(&[start_ipv6_name_server(addresses.clone()).await]);
         let found = resolver.resolve("web.test").await.unwrap();
-        assert_eq!((found.addresses, found.partial_hosts), (addresses.clone(), vec!["web.test".into()]));
-        let complete = with_dns(Arc::new(Mutex::new(addresses)), 60).await.resolve("web.test").await.unwrap();
+        assert_eq!(
+            (found.addresses, found.partial_hosts),
+            (addresses.clone(), vec!["web.test".into()])
+        );
+        let complete = with_dns(Arc::new(Mutex::new(addresses)), 60)
+            .await
+            .resolve("web.test")
+            .await
+            .unwrap();
         assert!(complete.partial_hosts.is_empty(), "the name has no IPv4 address");
     }
 
@@ -403,10 +461,19 @@ mod tests {
     async fn dns_responses_are_cached_unless_bypassed() {
         let addresses = Arc::new(Mutex::new(ips(&["10.0.0.1"])));
         let resolver = with_dns(Arc::clone(&addresses), 60).await;
-        assert_eq!(resolver.resolve("web.test").await.unwrap().addresses, ips(&["10.0.0.1"]));
+        assert_eq!(
+            resolver.resolve("web.test").await.unwrap().addresses,
+            ips(&["10.0.0.1"])
+        );
         *addresses.lock().unwrap() = ips(&["10.0.0.2"]);
-        assert_eq!(resolver.resolve("web.test").await.unwrap().addresses, ips(&["10.0.0.1"]));
-        assert_eq!(resolver.resolve_uncached("web.test").await.unwrap().addresses, ips(&["10.0.0.2"]));
+        assert_eq!(
+            resolver.resolve("web.test").await.unwrap().addresses,
+            ips(&["10.0.0.1"])
+        );
+        assert_eq!(
+            resolver.resolve_uncached("web.test").await.unwrap().addresses,
+            ips(&["10.0.0.2"])
+        );
     }
 
     #[tokio::test]
@@ -422,7 +489,10 @@ mod tests {
         let hosts = folder.join("hosts");
         std::fs::write(&hosts, "10.0.0.1 web.internal\n").unwrap();
         let resolver = NameResolver::with_files(hosts.clone(), folder.join("resolv.conf"));
-        assert_eq!(resolver.resolve("web.internal").await.unwrap().addresses, ips(&["10.0.0.1"]));
+        assert_eq!(
+            resolver.resolve("web.internal").await.unwrap().addresses,
+            ips(&["10.0.0.1"])
+        );
         std::fs::write(&hosts, "10.0.0.1 web.internal\n10.0.0.2 web.internal\n").unwrap();
         let later = now() + FILE_CHECK_INTERVAL;
         let (hosts, _) = resolver.0.files.lock().await.refresh(later).await;

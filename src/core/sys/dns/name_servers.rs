@@ -78,16 +78,29 @@ impl NameServers {
         }
         let (preferred, ndots) = (AtomicUsize::new(0), options.ndots);
         let is_any = !resolvers.is_empty();
-        is_any.then(|| Self(Arc::new(ServerList { resolvers, preferred, search: domains, ndots })))
+        is_any.then(|| {
+            Self(Arc::new(ServerList {
+                resolvers,
+                preferred,
+                search: domains,
+                ndots,
+            }))
+        })
     }
 
     /// Returns the complete names for which `name` may stand, in the order in which they are tried.
     pub(super) fn complete_names(&self, name: &str) -> Vec<Name> {
-        let Ok(name) = Name::from_utf8(name) else { return Vec::new() };
+        let Ok(name) = Name::from_utf8(name) else {
+            return Vec::new();
+        };
         if name.is_fqdn() {
             return vec![name];
         }
-        let completed = self.0.search.iter().filter_map(|domain| name.clone().append_domain(domain).ok());
+        let completed = self
+            .0
+            .search
+            .iter()
+            .filter_map(|domain| name.clone().append_domain(domain).ok());
         let mut names: Vec<Name> = completed.collect();
         let is_first = usize::from(name.num_labels()) > self.0.ndots;
         let mut complete = name;
@@ -108,7 +121,9 @@ impl NameServers {
         T: Send + 'static,
         F: Future<Output = Result<T, NetError>> + Send + 'static,
     {
-        let ServerList { resolvers, preferred, .. } = &*self.0;
+        let ServerList {
+            resolvers, preferred, ..
+        } = &*self.0;
         let first = preferred.load(Relaxed);
         let mut waiting = (0..resolvers.len()).map(|offset| (first + offset) % resolvers.len());
         let mut queries = JoinSet::new();
@@ -158,12 +173,23 @@ mod tests {
             let mut options = ResolverOpts::default();
             options.ndots = ndots;
             let servers = NameServers::new(ResolverConfig::from_parts(domain, search.into(), servers), &options);
-            servers.unwrap().complete_names(text).iter().map(ToString::to_string).collect()
+            servers
+                .unwrap()
+                .complete_names(text)
+                .iter()
+                .map(ToString::to_string)
+                .collect()
         };
         let names = |text: &str, ndots: usize| complete(text, ndots, None);
         assert_eq!(names("web", 1), ["web.a.test.", "web.b.test.", "web."]);
-        assert_eq!(names("web.prod", 1), ["web.prod.", "web.prod.a.test.", "web.prod.b.test."]);
-        assert_eq!(names("web.prod", 5), ["web.prod.a.test.", "web.prod.b.test.", "web.prod."]);
+        assert_eq!(
+            names("web.prod", 1),
+            ["web.prod.", "web.prod.a.test.", "web.prod.b.test."]
+        );
+        assert_eq!(
+            names("web.prod", 5),
+            ["web.prod.a.test.", "web.prod.b.test.", "web.prod."]
+        );
         assert_eq!(names("web.prod.", 5), ["web.prod."]);
         let of_machine = complete("web", 1, Some("machines.test"));
         assert_eq!(of_machine, ["web.a.test.", "web.b.test.", "web.machines.test.", "web."]);
@@ -173,12 +199,18 @@ mod tests {
     #[tokio::test]
     async fn silent_name_servers_do_not_prevent_a_long_response_of_the_next_one() {
         // The sockets receive queries, but nothing reads them.
-        let silent = [UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap()];
+        let silent = [
+            UdpSocket::bind("127.0.0.1:0").await.unwrap(),
+            UdpSocket::bind("127.0.0.1:0").await.unwrap(),
+        ];
         let addresses: Vec<IpAddr> = (0..40).map(|number| IpAddr::from([10, 0, 0, number])).collect();
         let server = start_tcp_name_server(addresses.clone()).await;
         let [one, two] = silent.each_ref().map(|socket| socket.local_addr().unwrap());
         let resolver = NameResolver::with_name_servers(&[one, two, server]);
         assert_eq!(resolver.resolve("web.test").await.unwrap().addresses, addresses);
-        assert_eq!(resolver.resolve_uncached("web.test").await.unwrap().addresses, addresses);
+        assert_eq!(
+            resolver.resolve_uncached("web.test").await.unwrap().addresses,
+            addresses
+        );
     }
 }

@@ -9,18 +9,28 @@ impl NameResolver {
     /// Returns the texts of the TXT records of a name.
     pub async fn txt_records(&self, name: &str) -> Result<Vec<String>, String> {
         let records = self.records(name, RecordType::TXT).await?;
-        Ok(records.iter().filter(|data| matches!(data, RData::TXT(_))).map(ToString::to_string).collect())
+        Ok(records
+            .iter()
+            .filter(|data| matches!(data, RData::TXT(_)))
+            .map(ToString::to_string)
+            .collect())
     }
 
     /// Returns the tag and the value of each CAA record of a name.
     pub async fn caa_records(&self, name: &str) -> Result<Vec<(String, String)>, String> {
         let tag_and_value = |data: RData| match data {
-            RData::CAA(record) => {
-                Some((record.tag.to_ascii_lowercase(), String::from_utf8_lossy(&record.value).into_owned()))
-            }
+            RData::CAA(record) => Some((
+                record.tag.to_ascii_lowercase(),
+                String::from_utf8_lossy(&record.value).into_owned(),
+            )),
             _ => None,
         };
-        Ok(self.records(name, RecordType::CAA).await?.into_iter().filter_map(tag_and_value).collect())
+        Ok(self
+            .records(name, RecordType::CAA)
+            .await?
+            .into_iter()
+            .filter_map(tag_and_value)
+            .collect())
     }
 
     async fn records(&self, name: &str, kind: RecordType) -> Result<Vec<RData>, String> {
@@ -31,7 +41,10 @@ impl NameResolver {
             let name = format!("{name}.");
             async move { resolver.lookup(name, kind).await }
         });
-        match timeout(DNS_TIMEOUT, lookup).await.map_err(|_| "the name server does not respond")? {
+        match timeout(DNS_TIMEOUT, lookup)
+            .await
+            .map_err(|_| "the name server does not respond")?
+        {
             Ok(lookup) => Ok(lookup.answers().iter().map(|record| record.data.clone()).collect()),
             Err(error) if error.is_no_records_found() => Ok(Vec::new()),
             Err(error) => Err(error.to_string()),

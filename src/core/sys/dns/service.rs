@@ -33,7 +33,10 @@ impl NameResolver {
     /// Resolves the name of a service to its instances, without answers from the cache of this process. Takes 5 s at
     /// most.
     pub async fn resolve_service(&self, name: &str) -> Result<ResolvedName, NameError> {
-        let no_address = |reason: String| NameError::NoAddress { name: name.to_owned(), reason };
+        let no_address = |reason: String| NameError::NoAddress {
+            name: name.to_owned(),
+            reason,
+        };
         let (_, dns) = self.0.files.lock().await.refresh(now()).await;
         let dns = dns.ok_or_else(|| no_address("this machine has no name server".to_owned()))?;
         dns.clear_cache();
@@ -93,8 +96,16 @@ async fn query_instances(dns: &NameServers, name: &str) -> Result<ResolvedName, 
     instances.dedup();
     let left_out = instances.len().saturating_sub(ADDRESSES_PER_NODE_MAX);
     instances.truncate(ADDRESSES_PER_NODE_MAX);
-    let valid_for = lookup.valid_until().saturating_duration_since(now()).clamp(VALID_MIN, VALID_MAX);
-    Ok(ResolvedName { instances, left_out, valid_for, ..ResolvedName::default() })
+    let valid_for = lookup
+        .valid_until()
+        .saturating_duration_since(now())
+        .clamp(VALID_MIN, VALID_MAX);
+    Ok(ResolvedName {
+        instances,
+        left_out,
+        valid_for,
+        ..ResolvedName::default()
+    })
 }
 
 #[cfg(test)]
@@ -106,7 +117,11 @@ mod tests {
     #[tokio::test]
     async fn srv_records_have_ports_priorities_and_weights() {
         // Each record: priority, weight, port, host.
-        let records = [(10, 5, 8_001, "b.test"), (10, 60, 8_000, "a.test"), (20, 0, 8_000, "gone.invalid")];
+        let records = [
+            (10, 5, 8_001, "b.test"),
+            (10, 60, 8_000, "a.test"),
+            (20, 0, 8_000, "gone.invalid"),
+        ];
         let server = start_service_name_server(&records, &[("a.test", "10.0.0.1"), ("b.test", "10.0.0.2")]).await;
         let resolver = NameResolver::with_name_servers(&[server]);
         let found = resolver.resolve_service("_http._tcp.web.test").await.unwrap();

@@ -25,15 +25,24 @@ impl<'v> ViewDraft<'v> {
         if previous.is_of(catalog) {
             return;
         }
-        self.pools = catalog.pools().iter().map(|pool| self.pool_with_previous_state(pool, now)).collect();
+        self.pools = catalog
+            .pools()
+            .iter()
+            .map(|pool| self.pool_with_previous_state(pool, now))
+            .collect();
         self.has_moved_nodes = true;
         let next = &mut self.next;
         if next.routes.written != catalog.routes() {
             let table = next.routes.table.with_routes(catalog.routes());
-            next.routes = Arc::new(RouteSet { written: catalog.routes().to_vec(), table });
+            next.routes = Arc::new(RouteSet {
+                written: catalog.routes().to_vec(),
+                table,
+            });
         }
         let own = &next.members.own().region;
-        if !next.regions.matches_configuration(own, catalog.regions(), catalog.shifts())
+        if !next
+            .regions
+            .matches_configuration(own, catalog.regions(), catalog.shifts())
             || !next.regions.has_counters_for(catalog.pools())
         {
             let regions = Regions::new(own.clone(), catalog.regions(), catalog.shifts());
@@ -47,23 +56,36 @@ impl<'v> ViewDraft<'v> {
         if let Some(same) = previous_pool.filter(|previous| *previous.pool == *pool) {
             return same.clone();
         }
-        let mut nodes: Vec<_> = pool.nodes.iter().map(|node| self.node_with_previous_state(pool, node, now)).collect();
+        let mut nodes: Vec<_> = pool
+            .nodes
+            .iter()
+            .map(|node| self.node_with_previous_state(pool, node, now))
+            .collect();
         self.add_previous_instances(pool, &mut nodes);
         if let Some(previous_pool) = previous_pool {
             reset_turns_for_new_round_robin(&previous_pool.pool, pool, &nodes, &self.next.members);
         }
         let previous = previous_pool.and_then(|draft| draft.previous);
-        PoolDraft { pool: Arc::new(pool.clone()), previous, nodes: Cow::Owned(nodes), has_other_nodes: false }
+        PoolDraft {
+            pool: Arc::new(pool.clone()),
+            previous,
+            nodes: Cow::Owned(nodes),
+            has_other_nodes: false,
+        }
     }
 
     /// Creates the node for the new catalog, with its previous state if it is the same node.
     fn node_with_previous_state(&self, pool: &Pool, node: &Node, now: Instant) -> Arc<NodeView> {
         let previous_node = self.previous.index.nodes.get(&node.id).map(|&was| self.node(was));
         let Some(before) = previous_node.filter(|before| before.node.is_at_same_place(node)) else {
-            let new = NodeView { is_from_start: self.previous.pools.is_empty(), ..new_node(node, pool, now) };
+            let new = NodeView {
+                is_from_start: self.previous.pools.is_empty(),
+                ..new_node(node, pool, now)
+            };
             // The node's container was not at the old address. The component that follows containers soon reports
             // whether it is at the new one.
-            new.live.set_address_stale(previous_node.is_some_and(|before| before.live.is_address_stale()));
+            new.live
+                .set_address_stale(previous_node.is_some_and(|before| before.live.is_address_stale()));
             return Arc::new(new);
         };
         let needs_confirmed_id = pool.checks.identify_nodes();
@@ -73,7 +95,11 @@ impl<'v> ViewDraft<'v> {
         Arc::new(NodeView {
             node: node.clone(),
             needs_confirmed_id,
-            state: NodeState { admin: node.admin, run: node.run, ..before.state },
+            state: NodeState {
+                admin: node.admin,
+                run: node.run,
+                ..before.state
+            },
             drain: DrainStart::from_admin(node.admin, before.drain, &before.live, now),
             ..NodeView::clone(before)
         })
@@ -90,7 +116,11 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
         node: node.clone(),
         key: NodeKey::of(&node.id, &node.address),
         addresses: node.fixed_address().into_iter().collect(),
-        state: NodeState { admin: node.admin, run: node.run, verdict: Verdict::Unknown },
+        state: NodeState {
+            admin: node.admin,
+            run: node.run,
+            verdict: Verdict::Unknown,
+        },
         observation: Observation {
             // A node without checks counts as up until its traffic shows otherwise.
             vote: (!pool.checks.are_periodic()).then_some(Health::Up),
@@ -120,7 +150,11 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
 /// Resets the turn counters of nodes whose strategy changes to `round_robin`.
 fn reset_turns_for_new_round_robin(previous: &Pool, pool: &Pool, nodes: &[Arc<NodeView>], members: &Members) {
     for node in nodes {
-        let region = node.node.region.as_ref().unwrap_or_else(|| members.default_node_region());
+        let region = node
+            .node
+            .region
+            .as_ref()
+            .unwrap_or_else(|| members.default_node_region());
         let is_by_turn = |pool: &Pool| pool.strategy_in(region) == Strategy::RoundRobin;
         if is_by_turn(pool) && !is_by_turn(previous) {
             node.live.counts.turns.store(0, Relaxed);
@@ -150,13 +184,19 @@ impl View {
     pub fn is_of(&self, catalog: &Catalog) -> bool {
         self.pools.iter().map(|pool| &*pool.pool).eq(catalog.pools())
             && self.routes.written == catalog.routes()
-            && self.regions.matches_configuration(self.regions.own(), catalog.regions(), catalog.shifts())
+            && self
+                .regions
+                .matches_configuration(self.regions.own(), catalog.regions(), catalog.shifts())
     }
 
     /// Returns whether both views were built from the same catalog.
     pub(super) fn has_same_catalog_as(&self, other: &Self) -> bool {
         self.pools.len() == other.pools.len()
-            && self.pools.iter().zip(&other.pools).all(|(pool, other)| Arc::ptr_eq(&pool.pool, &other.pool))
+            && self
+                .pools
+                .iter()
+                .zip(&other.pools)
+                .all(|(pool, other)| Arc::ptr_eq(&pool.pool, &other.pool))
             && Arc::ptr_eq(&self.routes, &other.routes)
             && Arc::ptr_eq(&self.regions, &other.regions)
     }

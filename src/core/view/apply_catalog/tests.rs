@@ -38,7 +38,10 @@ fn catalog(pools: &[Pool]) -> Catalog {
 }
 
 fn members() -> Arc<Members> {
-    let member = |id: &str| Member { id: peer(id), region: RegionName::default() };
+    let member = |id: &str| Member {
+        id: peer(id),
+        region: RegionName::default(),
+    };
     Arc::new(Members::new(member("own"), [member("b"), member("c")]))
 }
 
@@ -64,19 +67,34 @@ fn key(text: &str, host: u8) -> NodeKey {
 fn report_event(observer: &str, page: u16, nodes: &[(NodeKey, char)]) -> Event {
     let report = |letter: char| {
         let vote = if letter == 'U' { Health::Up } else { Health::Down };
-        NodeHealthReport { vote: Some(vote), reached_before: true, ..NodeHealthReport::default() }
+        NodeHealthReport {
+            vote: Some(vote),
+            reached_before: true,
+            ..NodeHealthReport::default()
+        }
     };
     let nodes = nodes.iter().map(|(key, letter)| (*key, report(*letter))).collect();
-    Event::Heard { observer: peer(observer), page, nodes }
+    Event::Heard {
+        observer: peer(observer),
+        page,
+        nodes,
+    }
 }
 
 fn sweep_event(observer: &str, at: Instant) -> Event {
-    Event::Swept { observer: peer(observer), at }
+    Event::Swept {
+        observer: peer(observer),
+        at,
+    }
 }
 
 fn up_event(key: NodeKey) -> Event {
-    let observation =
-        Observation { vote: Some(Health::Up), reached_before: true, checks_total: 3, ..Observation::default() };
+    let observation = Observation {
+        vote: Some(Health::Up),
+        reached_before: true,
+        checks_total: 3,
+        ..Observation::default()
+    };
     Event::Observed { node: key, observation }
 }
 
@@ -92,14 +110,20 @@ fn pick(view: &View, client: u32) -> Result<PickedNode, UnavailableError> {
 
 /// Returns the nodes that are picked for 500 clients.
 fn pick_for_clients(view: &View) -> Vec<NodeId> {
-    (0..500).map(|client| pick(view, client).unwrap().node().node.id.clone()).collect()
+    (0..500)
+        .map(|client| pick(view, client).unwrap().node().node.id.clone())
+        .collect()
 }
 
 #[test]
 fn remaining_nodes_keep_their_state_and_get_new_settings() {
     let start = sys::now();
     let view = new_view(&[pool("web", &["a", "b"]), pool("old", &["c"])], start);
-    let view = after(&view, [up_event(key("a", 1)), up_event(key("b", 1)), up_event(key("c", 1))], start);
+    let view = after(
+        &view,
+        [up_event(key("a", 1)), up_event(key("b", 1)), up_event(key("c", 1))],
+        start,
+    );
     let picked = pick(&view, 1).unwrap();
     picked.node().live.note_response_time(SECOND);
 
@@ -112,28 +136,45 @@ fn remaining_nodes_keep_their_state_and_get_new_settings() {
     for name in ["a", "b", "c"] {
         let (before, now) = (view.node(&id(name)).unwrap().1, changed.node(&id(name)).unwrap().1);
         assert!(Arc::ptr_eq(&before.live, &now.live), "{name}: its counters are kept");
-        assert_eq!((&before.observation, before.usable_since), (&now.observation, now.usable_since), "{name}");
+        assert_eq!(
+            (&before.observation, before.usable_since),
+            (&now.observation, now.usable_since),
+            "{name}"
+        );
         assert_eq!(now.state.verdict, Verdict::Up, "{name}");
     }
     let (web, a) = changed.node(&id("a")).unwrap();
     assert_eq!((web.pool.retries, a.node.weight.get()), (9, 5));
-    assert!(Arc::ptr_eq(&web.live, &view.pool(&"web".parse().unwrap()).unwrap().live), "the request queue is kept");
+    assert!(
+        Arc::ptr_eq(&web.live, &view.pool(&"web".parse().unwrap()).unwrap().live),
+        "the request queue is kept"
+    );
     let new = changed.node(&id("new")).unwrap().1;
     assert_eq!((new.state.verdict, new.addresses.len()), (Verdict::Unknown, 1));
     assert!(changed.pool(&"old".parse().unwrap()).is_none());
     assert_eq!(picked.node().live.in_flight(), 1);
     drop(picked);
-    assert_eq!(a.live.in_flight() + changed.node(&id("b")).unwrap().1.live.in_flight(), 0);
+    assert_eq!(
+        a.live.in_flight() + changed.node(&id("b")).unwrap().1.live.in_flight(),
+        0
+    );
 }
 
 #[test]
 fn removed_nodes_and_nodes_with_a_new_address_get_no_requests() {
     let now = sys::now();
     let view = new_view(&[pool("web", &["a", "b", "c"])], now);
-    let view = after(&view, [up_event(key("a", 1)), up_event(key("b", 1)), up_event(key("c", 1))], now);
+    let view = after(
+        &view,
+        [up_event(key("a", 1)), up_event(key("b", 1)), up_event(key("c", 1))],
+        now,
+    );
     let picked: Vec<PickedNode> = (0..50).map(|client| pick(&view, client).unwrap()).collect();
     let changed = with_catalog(&view, &[pool("web", &["a@9", "c"])], now);
-    assert!(pick_for_clients(&changed).iter().all(|node| *node == id("c")), "the health at the new address is unknown");
+    assert!(
+        pick_for_clients(&changed).iter().all(|node| *node == id("c")),
+        "the health at the new address is unknown"
+    );
     assert_eq!(verdict(&changed, "a"), Some(Verdict::Unknown));
     assert_eq!(verdict(&changed, "b"), None);
     let moved = changed.node(&id("a")).unwrap().1;
@@ -144,7 +185,11 @@ fn removed_nodes_and_nodes_with_a_new_address_get_no_requests() {
     assert_eq!(verdict(&late, "a"), Some(Verdict::Unknown));
     assert_eq!(late.dropped_reports(), 2);
     drop(picked);
-    assert!(view.pools().flat_map(|pool| &pool.nodes).all(|node| node.live.in_flight() == 0));
+    assert!(
+        view.pools()
+            .flat_map(|pool| &pool.nodes)
+            .all(|node| node.live.in_flight() == 0)
+    );
 }
 
 #[test]
@@ -164,7 +209,11 @@ fn verdicts_and_picks_do_not_depend_on_the_order_of_nodes() {
             nodes.map(|(at, name)| (key(name, 1), letter(at))).collect()
         };
         let events_of = |observer| {
-            [report_event(observer, 0, &page(0)), report_event(observer, 1, &page(1)), sweep_event(observer, at)]
+            [
+                report_event(observer, 0, &page(0)),
+                report_event(observer, 1, &page(1)),
+                sweep_event(observer, at),
+            ]
         };
         [events_of("b"), events_of("c")].concat()
     };
@@ -179,9 +228,17 @@ fn verdicts_and_picks_do_not_depend_on_the_order_of_nodes() {
         }
     }
     // An empty page still withdraws the reports of its previous version after nodes were reordered.
-    let silent = after(&then_shuffled, [report_event("b", 0, &[]), report_event("c", 0, &[])], now);
+    let silent = after(
+        &then_shuffled,
+        [report_event("b", 0, &[]), report_event("c", 0, &[])],
+        now,
+    );
     let votes = |view: &View, name: &str| {
-        view.opinions(&id(name)).unwrap().iter().filter(|opinion| opinion.heard.vote.is_some()).count()
+        view.opinions(&id(name))
+            .unwrap()
+            .iter()
+            .filter(|opinion| opinion.heard.vote.is_some())
+            .count()
     };
     assert_eq!((votes(&silent, "n0"), votes(&silent, "n1")), (0, 2));
 }
@@ -190,8 +247,16 @@ fn verdicts_and_picks_do_not_depend_on_the_order_of_nodes() {
 fn in_flight_counts_of_other_peers_follow_reordered_nodes() {
     let now = sys::now();
     let view = new_view(&[pool("web", &["a", "b", "c"])], now);
-    let load = Event::Load { observer: peer("b"), at: now, in_flight: vec![(key("a", 1), 5), (key("c", 1), 7)] };
-    let changed = with_catalog(&after(&view, [load], now), &[pool("new", &["x"]), pool("web", &["c", "b"])], now);
+    let load = Event::Load {
+        observer: peer("b"),
+        at: now,
+        in_flight: vec![(key("a", 1), 5), (key("c", 1), 7)],
+    };
+    let changed = with_catalog(
+        &after(&view, [load], now),
+        &[pool("new", &["x"]), pool("web", &["c", "b"])],
+        now,
+    );
     changed.update_peer_load(now);
     let load_of = |node: &str| changed.node(&id(node)).unwrap().1.live.in_flight_elsewhere();
     assert_eq!((load_of("c"), load_of("b"), load_of("x")), (7, 0, 0));
@@ -203,15 +268,33 @@ fn verdicts_do_not_depend_on_the_order_of_reports_and_catalogs() {
     let old = [pool("web", &["a", "b"])];
     let new = [pool("web", &["n", "b", "m@4"])];
     let pages = || {
-        let all = [(key("a", 1), 'U'), (key("b", 1), 'D'), (key("n", 1), 'U'), (key("m", 4), 'D')];
-        [report_event("b", 0, &all), report_event("c", 3, &all), sweep_event("b", now), sweep_event("c", now)]
+        let all = [
+            (key("a", 1), 'U'),
+            (key("b", 1), 'D'),
+            (key("n", 1), 'U'),
+            (key("m", 4), 'D'),
+        ];
+        [
+            report_event("b", 0, &all),
+            report_event("c", 3, &all),
+            sweep_event("b", now),
+            sweep_event("c", now),
+        ]
     };
     // The catalog arrives first, then the reports.
     let after_catalog = after(&with_catalog(&new_view(&old, now), &new, now), pages(), now);
     // Reports of unknown nodes arrive first, then the catalog, then the same reports again.
     let before_catalog = with_catalog(&after(&new_view(&old, now), pages(), now), &new, now);
-    assert_eq!(verdict(&before_catalog, "n"), Some(Verdict::Unknown), "reports of unknown nodes are dropped");
-    assert_eq!(verdict(&before_catalog, "b"), Some(Verdict::Down), "reports of remaining nodes are kept");
+    assert_eq!(
+        verdict(&before_catalog, "n"),
+        Some(Verdict::Unknown),
+        "reports of unknown nodes are dropped"
+    );
+    assert_eq!(
+        verdict(&before_catalog, "b"),
+        Some(Verdict::Down),
+        "reports of remaining nodes are kept"
+    );
     let before_catalog = after(&before_catalog, pages(), now);
     // Both arrive in one batch.
     let catalog = || Event::Catalog(Arc::new(catalog(&new)));
@@ -227,7 +310,10 @@ fn verdicts_do_not_depend_on_the_order_of_reports_and_catalogs() {
 
 /// Returns a drain that began with this revision.
 fn drain(revision: u64, timeout: Option<Duration>) -> AdminState {
-    AdminState::Draining { begun: Revision::new(revision).unwrap(), timeout }
+    AdminState::Draining {
+        begun: Revision::new(revision).unwrap(),
+        timeout,
+    }
 }
 
 #[test]
@@ -238,18 +324,27 @@ fn a_drain_timeout_starts_when_the_peer_learns_of_the_drain() {
         web.nodes[0].admin = admin;
         [web]
     };
-    let view =
-        after(&new_view(&with(AdminState::Enabled), start), [up_event(key("a", 1)), up_event(key("b", 1))], start);
+    let view = after(
+        &new_view(&with(AdminState::Enabled), start),
+        [up_event(key("a", 1)), up_event(key("b", 1))],
+        start,
+    );
     let cut_at = |view: &View| view.node(&id("a")).unwrap().1.drain_deadline();
     assert_eq!(cut_at(&view), None);
     let learned = start + 5 * SECOND;
     let draining = with_catalog(&view, &with(drain(2, Some(10 * SECOND))), learned);
     assert_eq!(cut_at(&draining), Some(learned + 10 * SECOND));
-    assert!(pick_for_clients(&draining).iter().all(|node| *node == id("b")), "a draining node gets no new requests");
+    assert!(
+        pick_for_clients(&draining).iter().all(|node| *node == id("b")),
+        "a draining node gets no new requests"
+    );
     // A changed timeout still counts from the same start.
     let longer = with_catalog(&draining, &with(drain(2, Some(60 * SECOND))), learned + SECOND);
     assert_eq!(cut_at(&longer), Some(learned + 60 * SECOND));
-    assert_eq!(cut_at(&with_catalog(&longer, &with(drain(2, None)), learned + SECOND)), None);
+    assert_eq!(
+        cut_at(&with_catalog(&longer, &with(drain(2, None)), learned + SECOND)),
+        None
+    );
     let canceled = with_catalog(&longer, &with(AdminState::Enabled), learned + 2 * SECOND);
     assert_eq!(cut_at(&canceled), None);
     assert_eq!(pick_for_clients(&canceled), pick_for_clients(&view));
@@ -269,14 +364,29 @@ fn a_new_peer_adopts_the_drain_start_of_other_peers() {
     let cut_at = |view: &View| view.node(&id("a")).unwrap().1.drain_deadline();
     let with_drain_known = |view: &View, begun: u64, ago: u32| {
         let begun = Revision::new(begun).unwrap();
-        after(view, [Event::DrainKnown { node: key("a", 1), begun, since: start - ago * SECOND }], start)
+        after(
+            view,
+            [Event::DrainKnown {
+                node: key("a", 1),
+                begun,
+                since: start - ago * SECOND,
+            }],
+            start,
+        )
     };
     assert_eq!(cut_at(&view), Some(start + 10 * SECOND));
     let adopted = with_drain_known(&view, 2, 4);
     assert_eq!(cut_at(&adopted), Some(start + 6 * SECOND));
-    assert_ne!(adopted.deadlines_moved, view.deadlines_moved, "workers are notified of the new deadline");
+    assert_ne!(
+        adopted.deadlines_moved, view.deadlines_moved,
+        "workers are notified of the new deadline"
+    );
     let status = adopted.node(&id("a")).unwrap().1.drain_seen(start + SECOND).unwrap();
-    assert_eq!((status.begun.get(), status.passed_ms), (2, 5_000), "the peer reports the original start to others");
+    assert_eq!(
+        (status.begun.get(), status.passed_ms),
+        (2, 5_000),
+        "the peer reports the original start to others"
+    );
     assert_eq!(
         cut_at(&with_drain_known(&adopted, 2, 1)),
         Some(start + 6 * SECOND),
@@ -302,8 +412,10 @@ fn a_drain_moves_few_clients_of_other_nodes() {
     let mut web = pool("web", &names);
     web.nodes[3].admin = drain(2, None);
     let draining = with_catalog(&view, &[web], now);
-    let before_and_after =
-        pick_for_clients(&view).into_iter().zip(pick_for_clients(&draining)).filter(|(before, _)| *before != id("n3"));
+    let before_and_after = pick_for_clients(&view)
+        .into_iter()
+        .zip(pick_for_clients(&draining))
+        .filter(|(before, _)| *before != id("n3"));
     let moved = before_and_after.filter(|(before, after)| before != after).count();
     assert!(moved < 25, "{moved} of 450");
     assert!(!pick_for_clients(&draining).contains(&id("n3")));
@@ -329,7 +441,10 @@ fn only_round_robin_counts_turns() {
     let pools_with = |strategy, of_region: Option<Strategy>| {
         let mut pool = pool("web", &["a@1", "b@2"]);
         pool.strategy = strategy;
-        pool.strategies = of_region.map(|of_region| (RegionName::default(), of_region)).into_iter().collect();
+        pool.strategies = of_region
+            .map(|of_region| (RegionName::default(), of_region))
+            .into_iter()
+            .collect();
         [pool]
     };
     let mut view = new_view(&pools_with(Strategy::Random, None), now);
@@ -346,7 +461,12 @@ fn only_round_robin_counts_turns() {
         // A pick without a request is not a turn.
         drop(pick(&view, 1).unwrap());
         let live = |node| Arc::clone(&view.node(&id(node)).unwrap().1.live);
-        counted.push([live("a"), live("b")].iter().map(|live| live.counts.turns.load(Relaxed)).sum::<u64>());
+        counted.push(
+            [live("a"), live("b")]
+                .iter()
+                .map(|live| live.counts.turns.load(Relaxed))
+                .sum::<u64>(),
+        );
     }
     // Round robin is active in the first two steps, inactive in the third, and starts again in the fourth.
     assert_eq!(counted, [3, 13, 20, 3]);

@@ -66,11 +66,17 @@ impl ViewDraft<'_> {
                 self.has_moved_nodes = true;
             }
         }
-        others.into_iter().for_each(|at| mark_as_former_instance(&mut nodes[at], now));
+        others
+            .into_iter()
+            .for_each(|at| mark_as_former_instance(&mut nodes[at], now));
         if is_taken_over {
             replace_node_counters(nodes, place.node, Arc::default());
         }
-        let expansion = if instances.is_empty() { Expansion::Single } else { Expansion::Group };
+        let expansion = if instances.is_empty() {
+            Expansion::Single
+        } else {
+            Expansion::Group
+        };
         Arc::make_mut(&mut nodes[place.node]).expansion = expansion;
     }
 
@@ -86,7 +92,10 @@ impl ViewDraft<'_> {
         }
         let positions: HashMap<_, _> = pool.nodes.iter().enumerate().map(|(at, node)| (&node.id, at)).collect();
         for (node, instance) in instances {
-            let Some(&at) = positions.get(&node.id).filter(|at| pool.nodes[**at].address == node.address) else {
+            let Some(&at) = positions
+                .get(&node.id)
+                .filter(|at| pool.nodes[**at].address == node.address)
+            else {
                 continue;
             };
             let mut instance = NodeView::clone(instance);
@@ -115,7 +124,10 @@ impl ViewDraft<'_> {
                     state.collected.collect_from(&instance.live);
                 }
             }
-            draft.nodes.to_mut().retain(|node| over.iter().all(|over| over.key != node.key));
+            draft
+                .nodes
+                .to_mut()
+                .retain(|node| over.iter().all(|over| over.key != node.key));
             draft.has_other_nodes = true;
             self.has_moved_nodes = true;
         }
@@ -131,7 +143,9 @@ fn merge_instance_into_node(
     addresses: &[SocketAddr],
 ) {
     let is_it = |at: &&usize| nodes[**at].addresses.iter().any(|address| addresses.contains(address));
-    let Some(&single) = instances.iter().find(is_it) else { return };
+    let Some(&single) = instances.iter().find(is_it) else {
+        return;
+    };
     let live = Arc::clone(&nodes[single].live);
     if let Expansion::Instance(state) = &mut Arc::make_mut(&mut nodes[single]).expansion {
         state.collected.add_other_totals_to(&live);
@@ -145,8 +159,9 @@ fn merge_instance_into_node(
 
 /// Replaces the counters of the node at `node_position`, to which those of its instances are added.
 fn replace_node_counters(nodes: &mut [Arc<NodeView>], node_position: usize, live: Arc<NodeActivity>) {
-    let states =
-        nodes.iter().filter_map(|node| Some((node, node.instance_state().filter(|state| state.of == node_position)?)));
+    let states = nodes
+        .iter()
+        .filter_map(|node| Some((node, node.instance_state().filter(|state| state.of == node_position)?)));
     for (instance, state) in states.filter(|(_, state)| !state.is_merged) {
         state.collected.switch_to_counters(&live);
         if Arc::ptr_eq(&instance.live, &nodes[node_position].live) {
@@ -178,9 +193,15 @@ fn new_instance(
         is_merged: false,
     };
     let base = if was_single {
-        NodeView { reports: node.address_reports.clone(), ..node.clone() }
+        NodeView {
+            reports: node.address_reports.clone(),
+            ..node.clone()
+        }
     } else {
-        NodeView { is_from_start: node.is_from_start && node.addresses.is_empty(), ..new }
+        NodeView {
+            is_from_start: node.is_from_start && node.addresses.is_empty(),
+            ..new
+        }
     };
     NodeView {
         node: settings,
@@ -215,7 +236,9 @@ pub(in crate::view) fn update_instances_from_nodes(
     let (nodes, instances) = nodes.split_at_mut(configured);
     let mut is_any_leaving = false;
     for instance in instances {
-        let Some(InstanceState { of, rank, .. }) = instance.instance_state().cloned() else { continue };
+        let Some(InstanceState { of, rank, .. }) = instance.instance_state().cloned() else {
+            continue;
+        };
         let node = &nodes[of];
         if node.node.admin == AdminState::Disabled {
             // The health checks do not resolve its name any more.
@@ -225,8 +248,14 @@ pub(in crate::view) fn update_instances_from_nodes(
             }
         }
         let node = &nodes[of];
-        let found = Instance { addresses: instance.addresses.clone(), rank };
-        let settings = Node { address: instance.node.address.clone(), ..found.settings(&node.node) };
+        let found = Instance {
+            addresses: instance.addresses.clone(),
+            rank,
+        };
+        let settings = Node {
+            address: instance.node.address.clone(),
+            ..found.settings(&node.node)
+        };
         let (admin, run) = (node.state.admin, node.state.run);
         if instance.node != settings
             || (instance.state.admin, instance.state.run) != (admin, run)
@@ -257,7 +286,9 @@ pub(in crate::view) fn update_nodes_from_instances(nodes: &mut [Arc<NodeView>], 
     let (nodes, instances) = nodes.split_at_mut(configured);
     let mut groups: HashMap<usize, GroupSummary> = HashMap::new();
     for instance in instances.iter().filter(|instance| !instance.has_left()) {
-        let Some(state) = instance.instance_state() else { continue };
+        let Some(state) = instance.instance_state() else {
+            continue;
+        };
         let group = groups.entry(state.of).or_default();
         let verdict = instance.state.verdict;
         group.usable += usize::from(matches!(verdict, Verdict::Up | Verdict::Degraded));
@@ -267,7 +298,9 @@ pub(in crate::view) fn update_nodes_from_instances(nodes: &mut [Arc<NodeView>], 
     }
     for (at, group) in groups {
         let verdict = match group {
-            GroupSummary { usable: 0, impaired: 0, .. } => nodes[at].state.verdict,
+            GroupSummary {
+                usable: 0, impaired: 0, ..
+            } => nodes[at].state.verdict,
             GroupSummary { usable: 0, .. } => Verdict::Down,
             GroupSummary { impaired: 0, .. } => Verdict::Up,
             GroupSummary { .. } => Verdict::Degraded,

@@ -23,7 +23,11 @@ impl CollectedCounts {
     /// Starts with an instance of which the counters of `node` contain nothing.
     pub(super) fn new(node: &Arc<NodeActivity>) -> Self {
         let node = Arc::clone(node);
-        Self(Mutex::new(InstanceCounts { node, in_flight: 0, totals: [0; NodeCounts::TOTALS] }))
+        Self(Mutex::new(InstanceCounts {
+            node,
+            in_flight: 0,
+            totals: [0; NodeCounts::TOTALS],
+        }))
     }
 
     /// Adds to the counters of the node what `instance` has counted since the last call. Both may be in use.
@@ -45,13 +49,19 @@ impl CollectedCounts {
         if in_flight != collected.in_flight {
             node.add_in_flight_without_slot(in_flight.wrapping_sub(collected.in_flight));
         }
-        *collected = InstanceCounts { node, in_flight, totals };
+        *collected = InstanceCounts {
+            node,
+            in_flight,
+            totals,
+        };
     }
 
     /// Continues with other counters of the node, which contain the totals already.
     pub(super) fn switch_to_counters(&self, node: &Arc<NodeActivity>) {
         let mut collected = self.lock();
-        collected.node.add_in_flight_without_slot(collected.in_flight.wrapping_neg());
+        collected
+            .node
+            .add_in_flight_without_slot(collected.in_flight.wrapping_neg());
         node.add_in_flight_without_slot(collected.in_flight);
         collected.node = Arc::clone(node);
     }
@@ -90,9 +100,12 @@ impl Instances {
             node.live.set_excluded(is_avoided);
             // It may be from the time when the node was a single instance. Checks clear it only at the instances.
             node.live.clear_suspicion();
-            let times: Vec<_> = in_service().filter_map(|instance| instance.live.response_time()).collect();
+            let times: Vec<_> = in_service()
+                .filter_map(|instance| instance.live.response_time())
+                .collect();
             if let Ok(count @ 1..) = u32::try_from(times.len()) {
-                node.live.note_response_time(times.iter().sum::<std::time::Duration>() / count);
+                node.live
+                    .note_response_time(times.iter().sum::<std::time::Duration>() / count);
             }
         }
     }
@@ -115,7 +128,11 @@ mod tests {
         collected.collect_from(&instance);
         collected.collect_from(&instance);
         assert_eq!((node.in_flight(), node.counts.requests.load(Relaxed)), (3, 7));
-        assert_eq!(node.slots_in_use(), 1, "requests at other addresses take no slots of the node");
+        assert_eq!(
+            node.slots_in_use(),
+            1,
+            "requests at other addresses take no slots of the node"
+        );
         pool.release_slot(&instance);
         pool.release_slot(&node);
         instance.counts.requests.store(3, Relaxed);

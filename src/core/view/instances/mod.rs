@@ -39,7 +39,10 @@ pub struct Instances {
 
 impl Instances {
     pub(super) fn new(with_nodes: Vec<Arc<NodeView>>, node_count: usize) -> Self {
-        Self { with_nodes: with_nodes.into(), node_count }
+        Self {
+            with_nodes: with_nodes.into(),
+            node_count,
+        }
     }
 
     /// Iterates over all instances, also over those that have left and only finish their requests.
@@ -54,7 +57,10 @@ impl Instances {
 
     /// Iterates over the current instances of a node, which may be the node itself.
     pub fn of<'v>(&'v self, node: &'v NodeView) -> impl Iterator<Item = &'v NodeView> {
-        Some(node).filter(|node| !node.is_group()).into_iter().chain(self.behind(node))
+        Some(node)
+            .filter(|node| !node.is_group())
+            .into_iter()
+            .chain(self.behind(node))
     }
 
     /// Iterates over the current instances behind the host name of a node; empty if it is its own instance.
@@ -88,7 +94,12 @@ impl Instances {
             .map(|at| {
                 let instance = &self[at];
                 let is_last = instance.share < 1.0 && rng.fraction() >= instance.share;
-                (is_last, f64::from(instance.live.load_everywhere()) / instance.effective_weight, rng.fraction(), at)
+                (
+                    is_last,
+                    f64::from(instance.live.load_everywhere()) / instance.effective_weight,
+                    rng.fraction(),
+                    at,
+                )
             })
             .collect();
         order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)).then(a.2.total_cmp(&b.2)));
@@ -100,7 +111,11 @@ impl Instances {
     }
 
     fn positions_behind(&self, node_position: usize) -> impl Iterator<Item = usize> {
-        let is_of_node = move |at: &usize| self[*at].instance_state().is_some_and(|state| state.of == node_position);
+        let is_of_node = move |at: &usize| {
+            self[*at]
+                .instance_state()
+                .is_some_and(|state| state.of == node_position)
+        };
         (self.node_count..self.with_nodes.len()).filter(is_of_node)
     }
 }
@@ -153,7 +168,10 @@ impl NodeView {
 
     /// Returns the addresses and the rank of an instance behind a host name; `None` for a node.
     pub fn to_instance(&self) -> Option<Instance> {
-        Some(Instance { addresses: self.addresses.clone(), rank: self.instance_state()?.rank })
+        Some(Instance {
+            addresses: self.addresses.clone(),
+            rank: self.instance_state()?.rank,
+        })
     }
 
     /// Iterates over the keys by which peers report on this node or instance.
@@ -171,7 +189,11 @@ impl NodeView {
     }
 
     fn instance_state(&self) -> Option<&InstanceState> {
-        if let Expansion::Instance(state) = &self.expansion { Some(state) } else { None }
+        if let Expansion::Instance(state) = &self.expansion {
+            Some(state)
+        } else {
+            None
+        }
     }
 }
 

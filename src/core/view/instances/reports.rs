@@ -21,15 +21,22 @@ impl NodeView {
         observers: ObserverSet,
     ) -> impl Iterator<Item = (usize, NodeHealthReport)> {
         let has_votes = self.has_votes_on_address(observers);
-        let others = self.reports.iter().filter(move |stored| !has_votes && !self.has_address_report_from(stored.slot));
-        let all = self.same_address_reports().chain(others.map(|stored| (stored.slot, stored.report)));
+        let others = self
+            .reports
+            .iter()
+            .filter(move |stored| !has_votes && !self.has_address_report_from(stored.slot));
+        let all = self
+            .same_address_reports()
+            .chain(others.map(|stored| (stored.slot, stored.report)));
         all.filter(move |(slot, _)| observers.contains(*slot))
     }
 
     /// Returns whether one of these observers votes on the only address to which the host name of the node leads here.
     pub(in crate::view) fn has_votes_on_address(&self, observers: ObserverSet) -> bool {
         self.address_key.is_some()
-            && self.same_address_reports().any(|(slot, report)| observers.contains(slot) && report.vote.is_some())
+            && self
+                .same_address_reports()
+                .any(|(slot, report)| observers.contains(slot) && report.vote.is_some())
     }
 
     /// Returns whether the host name of the node leads to a single instance here, on which another peer that checks the
@@ -54,18 +61,30 @@ impl NodeView {
 
     /// Returns the reports of other peers on the node, or those on its address.
     pub(in crate::view) fn stored_reports(&self, on_address: bool) -> &[StoredReport] {
-        if on_address { &self.address_reports } else { &self.reports }
+        if on_address {
+            &self.address_reports
+        } else {
+            &self.reports
+        }
     }
 
     pub(in crate::view) fn stored_reports_mut(&mut self, on_address: bool) -> &mut Vec<StoredReport> {
-        if on_address { &mut self.address_reports } else { &mut self.reports }
+        if on_address {
+            &mut self.address_reports
+        } else {
+            &mut self.reports
+        }
     }
 
     /// Returns the observers whose votes decide on this node: those that are `near`, or else all that are `counting`.
     /// In the region of a node, its host name may lead to other instances. Then those who know this one vote on it.
     pub(in crate::view) fn deciding_observers(&self, near: ObserverSet, counting: ObserverSet) -> ObserverSet {
         let is_known_near = || self.reports_from(near).any(|(_, report)| report.vote.is_some());
-        if self.instance_state().is_none() || is_known_near() { near } else { counting }
+        if self.instance_state().is_none() || is_known_near() {
+            near
+        } else {
+            counting
+        }
     }
 
     /// Updates the key of the node's only address after its addresses have changed. Returns true if it is another one.
@@ -73,7 +92,10 @@ impl NodeView {
         let is_one = matches!(self.expansion, Expansion::Single)
             && self.node.fixed_address().is_none()
             && !self.addresses.is_empty();
-        let instance = || Instance { addresses: self.addresses.clone(), rank: None };
+        let instance = || Instance {
+            addresses: self.addresses.clone(),
+            rank: None,
+        };
         let key = is_one.then(|| instance().key(&self.node.id, &self.node.address));
         let before = std::mem::replace(&mut self.address_key, key);
         if before != key {
@@ -97,6 +119,10 @@ impl PoolView {
         };
         let has_name = node.node.fixed_address().is_none();
         let is_down = node.state.verdict == Verdict::Down;
-        if is_down && has_name && node.reports.iter().any(is_reached) { Verdict::Degraded } else { node.state.verdict }
+        if is_down && has_name && node.reports.iter().any(is_reached) {
+            Verdict::Degraded
+        } else {
+            node.state.verdict
+        }
     }
 }

@@ -13,13 +13,21 @@ use crate::view::tiers::id_hash;
 impl NodeView {
     /// Returns the id by which a session cookie names this instance.
     pub fn cookie_id(&self) -> NodeId {
-        if self.instance_state().is_some() { self.key.encode_as_id() } else { self.node.id.clone() }
+        if self.instance_state().is_some() {
+            self.key.encode_as_id()
+        } else {
+            self.node.id.clone()
+        }
     }
 
     /// Returns the hash by which this instance is known to hashing strategies, at every peer, and to
     /// [`AttemptedNodes`](crate::view::AttemptedNodes).
     pub(in crate::view) fn instance_hash(&self) -> u64 {
-        if self.instance_state().is_some() { hash_bytes(&self.key.to_bytes()) } else { id_hash(&self.node.id) }
+        if self.instance_state().is_some() {
+            hash_bytes(&self.key.to_bytes())
+        } else {
+            id_hash(&self.node.id)
+        }
     }
 }
 
@@ -30,8 +38,14 @@ impl Instances {
         if !self.with_nodes.get(position)?.is_group() {
             return Some(position);
         }
-        let is_heir = |at: &usize| self[*at].instance_state().is_some_and(|state| state.has_earlier_sessions);
-        self.positions_behind(position).filter(is_heir).find(|at| !self[*at].has_left())
+        let is_heir = |at: &usize| {
+            self[*at]
+                .instance_state()
+                .is_some_and(|state| state.has_earlier_sessions)
+        };
+        self.positions_behind(position)
+            .filter(is_heir)
+            .find(|at| !self[*at].has_left())
     }
 }
 
@@ -44,9 +58,13 @@ impl View {
             return Some(&pool.instances[pool.instances.with_sessions_of(place.node)?]);
         }
         let key = NodeKey::decode_from_id(id)?;
-        let current = self.node_by_key(key).filter(|(of, node)| Arc::ptr_eq(of, pool) && !node.has_left());
+        let current = self
+            .node_by_key(key)
+            .filter(|(of, node)| Arc::ptr_eq(of, pool) && !node.has_left());
         // The host name may stand for this instance alone by now.
-        current.map(|(_, node)| node).or_else(|| pool.nodes.iter().find(|node| node.address_key == Some(key)))
+        current
+            .map(|(_, node)| node)
+            .or_else(|| pool.nodes.iter().find(|node| node.address_key == Some(key)))
     }
 
     /// Returns whether a session stays with this instance, even if a single request may have to go to another one.

@@ -33,7 +33,10 @@ fn pool() -> Pool {
 }
 
 fn instance(last: u8) -> Instance {
-    Instance { addresses: vec![SocketAddr::from(([192, 0, 2, last], 80))], rank: None }
+    Instance {
+        addresses: vec![SocketAddr::from(([192, 0, 2, last], 80))],
+        rank: None,
+    }
 }
 
 /// Returns the key of the instance `192.0.2.<last>`.
@@ -46,16 +49,26 @@ fn node_key() -> NodeKey {
 }
 
 fn leads_to(instances: &[u8]) -> Event {
-    Event::Instances { node: node_key(), instances: instances.iter().map(|last| instance(*last)).collect() }
+    Event::Instances {
+        node: node_key(),
+        instances: instances.iter().map(|last| instance(*last)).collect(),
+    }
 }
 
 /// Returns the event that the name leads to the instance `192.0.2.<last>` alone.
 fn resolved_to(last: u8) -> Event {
-    Event::Resolved { node: node_key(), addresses: instance(last).addresses }
+    Event::Resolved {
+        node: node_key(),
+        addresses: instance(last).addresses,
+    }
 }
 
 fn observed(node: NodeKey, vote: Health) -> Event {
-    let observation = Observation { vote: Some(vote), reached_before: true, ..Observation::default() };
+    let observation = Observation {
+        vote: Some(vote),
+        reached_before: true,
+        ..Observation::default()
+    };
     Event::Observed { node, observation }
 }
 
@@ -68,14 +81,21 @@ fn after(view: &View, events: impl IntoIterator<Item = Event>, now: Instant) -> 
 }
 
 fn new_view(now: Instant) -> View {
-    let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
+    let own = Member {
+        id: "own".parse().unwrap(),
+        region: RegionName::default(),
+    };
     first_view(&Catalog::new(vec![pool()]).unwrap(), Arc::new(Members::alone(own)), now)
 }
 
 /// Returns a view in which the name leads to these instances, which are up.
 fn view_of(instances: &[u8], now: Instant) -> View {
     let view = after(&new_view(now), [leads_to(instances)], now);
-    after(&view, instances.iter().map(|last| observed(key(*last), Health::Up)), now)
+    after(
+        &view,
+        instances.iter().map(|last| observed(key(*last), Health::Up)),
+        now,
+    )
 }
 
 fn node<'v>(view: &'v View, id: &str) -> &'v NodeView {
@@ -107,7 +127,9 @@ fn shares_of(view: &View, stick: Affinity, node: Option<&NodeId>) -> BTreeMap<St
         let mut request = request(&name);
         request.ask.stick = stick;
         request.node = node.map(|id| PreferredNode { id, strict: true });
-        let Ok(picked) = view.pick_node(&request, &AttemptedNodes::default(), &mut rng) else { continue };
+        let Ok(picked) = view.pick_node(&request, &AttemptedNodes::default(), &mut rng) else {
+            continue;
+        };
         picked.count_request();
         *counts.entry(picked.node().addresses[0].ip().to_string()).or_default() += 1;
     }
@@ -123,11 +145,18 @@ fn an_explanation_says_that_some_addresses_are_avoided() {
     let view = view_of(&[1, 2], sys::now());
     let reasons = || -> Vec<&'static str> {
         let ranked = view.rank_nodes(view.pools().next().unwrap(), None);
-        let web = ranked.into_iter().find(|ranked| ranked.node.node.id.as_str() == "web").unwrap();
+        let web = ranked
+            .into_iter()
+            .find(|ranked| ranked.node.node.id.as_str() == "web")
+            .unwrap();
         web.against.iter().map(|reason| reason.reason).collect()
     };
     assert_eq!(reasons(), [""; 0]);
-    let second = view.pools().flat_map(|pool| pool.instances.iter()).find(|instance| instance.key == key(2)).unwrap();
+    let second = view
+        .pools()
+        .flat_map(|pool| pool.instances.iter())
+        .find(|instance| instance.key == key(2))
+        .unwrap();
     second.live.set_excluded(true);
     assert_eq!(reasons(), ["some_addresses_avoided"]);
 }
@@ -138,14 +167,27 @@ fn each_instance_gets_its_share_and_the_node_counts_all_of_them() {
     let view = view_of(&[1, 2], now);
     let view = after(
         &view,
-        [observed(NodeKey::of(&"other".parse().unwrap(), &"192.0.2.99:80".parse().unwrap()), Health::Up)],
+        [observed(
+            NodeKey::of(&"other".parse().unwrap(), &"192.0.2.99:80".parse().unwrap()),
+            Health::Up,
+        )],
         now,
     );
-    assert_eq!(shares(&view), counts(&[("192.0.2.1", 40), ("192.0.2.2", 40), ("192.0.2.99", 40)]));
+    assert_eq!(
+        shares(&view),
+        counts(&[("192.0.2.1", 40), ("192.0.2.2", 40), ("192.0.2.99", 40)])
+    );
     let view = after(&view, [], now);
     assert_eq!(node(&view, "web").live.counts.requests.load(Relaxed), 80);
-    assert_eq!((node(&view, "web").effective_weight, node(&view, "web").state.verdict), (2.0, Verdict::Up));
-    assert_eq!(view.pool(&"web".parse().unwrap()).unwrap().nodes.len(), 2, "operators see the nodes of the catalog");
+    assert_eq!(
+        (node(&view, "web").effective_weight, node(&view, "web").state.verdict),
+        (2.0, Verdict::Up)
+    );
+    assert_eq!(
+        view.pool(&"web".parse().unwrap()).unwrap().nodes.len(),
+        2,
+        "operators see the nodes of the catalog"
+    );
 
     let view = after(&view, [observed(key(1), Health::Down)], now);
     assert_eq!(shares(&view), counts(&[("192.0.2.2", 60), ("192.0.2.99", 60)]));
@@ -160,15 +202,25 @@ fn an_instance_that_leaves_finishes_its_requests() {
     let view = view_of(&[1, 2], now);
     let name = "web".parse().unwrap();
     let picks: Vec<_> = (0..2)
-        .map(|_| view.pick_node(&request(&name), &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap())
+        .map(|_| {
+            view.pick_node(&request(&name), &AttemptedNodes::default(), &mut Rng::from_seed(1))
+                .unwrap()
+        })
         .collect();
     assert_eq!(node(&after(&view, [], now), "web").live.in_flight(), 2);
     let view = after(&view, [leads_to(&[2])], now);
     assert_eq!(shares(&view), counts(&[("192.0.2.2", 120)]));
-    assert_eq!(node(&view, "web").live.in_flight(), 2, "the node still has both requests");
+    assert_eq!(
+        node(&view, "web").live.in_flight(),
+        2,
+        "the node still has both requests"
+    );
     assert_eq!(node(&view, "web").state.verdict, Verdict::Up);
     let is_right = |pick: &PickedNode| view.is_still_checked(pick.node()) == (pick.node().key != key(1));
-    assert!(picks.iter().all(is_right), "checks of the instance that left have ended");
+    assert!(
+        picks.iter().all(is_right),
+        "checks of the instance that left have ended"
+    );
     let later = now + LEAVING_MIN;
     let busy = after(&view, [], later);
     assert!(busy.node_by_key(key(1)).is_some(), "it has a request");
@@ -185,8 +237,16 @@ fn an_instance_that_leaves_does_not_reduce_the_capacity_of_its_region() {
     let now = sys::now();
     let mut region = Region::new(RegionName::default());
     region.capacity = Some(Capacity(NonZeroU32::new(300).unwrap()));
-    let parts = CatalogParts { pools: vec![pool()], regions: vec![region], ..CatalogParts::default() };
-    let view = after(&view_of(&[1, 2], now), [Event::Catalog(Arc::new(Catalog::of(parts).unwrap()))], now);
+    let parts = CatalogParts {
+        pools: vec![pool()],
+        regions: vec![region],
+        ..CatalogParts::default()
+    };
+    let view = after(
+        &view_of(&[1, 2], now),
+        [Event::Catalog(Arc::new(Catalog::of(parts).unwrap()))],
+        now,
+    );
     let capacity = |view: &View| view.region_loads(now)[&RegionName::default()].capacity.round();
     assert_eq!(capacity(&view), 200.0, "the node with a literal address is not up");
     let view = after(&view, [leads_to(&[2])], now);
@@ -199,22 +259,38 @@ fn an_instance_that_leaves_does_not_reduce_the_capacity_of_its_region() {
 fn sessions_by_hash_move_only_once_when_an_instance_leaves() {
     let now = sys::now();
     let with_sessions = |instances: &[u8]| {
-        let sticky = Pool { sticky: Some(Sticky::Key(HashKey::ClientIp).into()), ..pool() };
-        after(&view_of(instances, now), [Event::Catalog(Arc::new(Catalog::new(vec![sticky]).unwrap()))], now)
+        let sticky = Pool {
+            sticky: Some(Sticky::Key(HashKey::ClientIp).into()),
+            ..pool()
+        };
+        after(
+            &view_of(instances, now),
+            [Event::Catalog(Arc::new(Catalog::new(vec![sticky]).unwrap()))],
+            now,
+        )
     };
     let instances = |view: &View| -> Vec<SocketAddr> {
         let name = "web".parse().unwrap();
         let pick = |session: u32| {
             let mut request = request(&name);
             request.ask.stick = Affinity::Key(hash::hash_bytes(&session.to_be_bytes()));
-            let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap();
+            let picked = view
+                .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
+                .unwrap();
             picked.node().addresses[0]
         };
         (0..200).map(pick).collect()
     };
     let view = after(&with_sessions(&[1, 2, 3]), [leads_to(&[1, 2])], now);
-    assert!(view.node_by_key(key(3)).unwrap().1.has_left(), "it may still have requests");
-    assert_eq!(instances(&view), instances(&with_sessions(&[1, 2])), "another peer may never have known this instance");
+    assert!(
+        view.node_by_key(key(3)).unwrap().1.has_left(),
+        "it may still have requests"
+    );
+    assert_eq!(
+        instances(&view),
+        instances(&with_sessions(&[1, 2])),
+        "another peer may never have known this instance"
+    );
 }
 
 #[test]
@@ -223,8 +299,16 @@ fn a_primary_that_leaves_is_no_rival_of_its_successor() {
     let reports = |last: u8, role: PostgresRole| {
         let replication = Some(ReplicationState { role, timeline: 1 });
         let vote = Some(Health::Up);
-        let observation = Observation { vote, reached_before: true, replication, ..Observation::default() };
-        Event::Observed { node: key(last), observation }
+        let observation = Observation {
+            vote,
+            reached_before: true,
+            replication,
+            ..Observation::default()
+        };
+        Event::Observed {
+            node: key(last),
+            observation,
+        }
     };
     let checks = Check::of(CheckKind::Postgres(PostgresCheck::default())).into();
     let catalog = Event::Catalog(Arc::new(Catalog::new(vec![Pool { checks, ..pool() }]).unwrap()));
@@ -245,31 +329,63 @@ fn a_single_instance_keeps_its_state_and_sessions_when_others_join() {
     let single = after(
         &new_view(now),
         [
-            Event::Resolved { node: node_key(), addresses: vec![instance(1).addresses[0]] },
+            Event::Resolved {
+                node: node_key(),
+                addresses: vec![instance(1).addresses[0]],
+            },
             observed(node_key(), Health::Up),
         ],
         now,
     );
     assert_eq!(shares(&single), counts(&[("192.0.2.1", 120)]));
     let id = "web".parse().unwrap();
-    assert_eq!(single.node_of_cookie(&"web".parse().unwrap(), &id).unwrap().key, node_key());
+    assert_eq!(
+        single.node_of_cookie(&"web".parse().unwrap(), &id).unwrap().key,
+        node_key()
+    );
     let expanded = after(&single, [leads_to(&[1, 2])], now);
-    assert_eq!(shares(&expanded), counts(&[("192.0.2.1", 120)]), "the new instance is not checked yet");
+    assert_eq!(
+        shares(&expanded),
+        counts(&[("192.0.2.1", 120)]),
+        "the new instance is not checked yet"
+    );
     let home = expanded.node_of_cookie(&"web".parse().unwrap(), &id).unwrap();
     assert_eq!((home.key, home.cookie_id()), (key(1), key(1).encode_as_id()));
     let of_node = shares_of(&expanded, Affinity::Node(node_key()), None);
     assert_eq!(of_node, counts(&[("192.0.2.1", 120)]));
-    assert_eq!(node(&after(&expanded, [], now), "web").live.counts.requests.load(Relaxed), 360);
+    assert_eq!(
+        node(&after(&expanded, [], now), "web")
+            .live
+            .counts
+            .requests
+            .load(Relaxed),
+        360
+    );
 
     // The service has one instance again.
     let back = after(
         &expanded,
-        [Event::Resolved { node: node_key(), addresses: vec![instance(1).addresses[0]] }],
+        [Event::Resolved {
+            node: node_key(),
+            addresses: vec![instance(1).addresses[0]],
+        }],
         now + Duration::from_secs(1),
     );
-    assert_eq!(back.node_of_cookie(&"web".parse().unwrap(), &key(1).encode_as_id()).unwrap().key, node_key());
-    assert!(back.node_of_cookie(&"web".parse().unwrap(), &key(2).encode_as_id()).is_none());
-    let picked = back.pick_node(&request(&"web".parse().unwrap()), &AttemptedNodes::default(), &mut Rng::from_seed(1));
+    assert_eq!(
+        back.node_of_cookie(&"web".parse().unwrap(), &key(1).encode_as_id())
+            .unwrap()
+            .key,
+        node_key()
+    );
+    assert!(
+        back.node_of_cookie(&"web".parse().unwrap(), &key(2).encode_as_id())
+            .is_none()
+    );
+    let picked = back.pick_node(
+        &request(&"web".parse().unwrap()),
+        &AttemptedNodes::default(),
+        &mut Rng::from_seed(1),
+    );
     assert_eq!(picked.unwrap().node().key, node_key());
 }
 
@@ -304,11 +420,17 @@ fn a_new_catalog_keeps_the_instances_and_a_drain_covers_them() {
     assert_eq!(node(&view, "web").effective_weight, 10.0);
 
     let timeout = Some(Duration::from_secs(9));
-    changed.nodes[1].admin = AdminState::Draining { begun: Revision::ZERO, timeout };
+    changed.nodes[1].admin = AdminState::Draining {
+        begun: Revision::ZERO,
+        timeout,
+    };
     let drained = after(&view, [catalog(changed.clone())], now);
     assert_eq!(shares(&drained), counts(&[]));
-    let deadlines: Vec<_> =
-        drained.pools().flat_map(|pool| pool.instances.iter()).filter_map(|node| node.drain_deadline()).collect();
+    let deadlines: Vec<_> = drained
+        .pools()
+        .flat_map(|pool| pool.instances.iter())
+        .filter_map(|node| node.drain_deadline())
+        .collect();
     assert_eq!(deadlines, [now + Duration::from_secs(9); 2]);
     let in_session = shares_of(&drained, Affinity::Node(key(2)), None);
     assert_eq!(in_session, counts(&[("192.0.2.2", 120)]));
@@ -321,13 +443,28 @@ fn a_new_catalog_keeps_the_instances_and_a_drain_covers_them() {
 #[test]
 fn an_instance_that_fails_fast_gets_only_its_reduced_share_of_the_requests_for_the_node() {
     let now = sys::now();
-    let view = after(&view_of(&[1, 2], now), [Event::Share { node: key(1), share: 0.1 }], now);
+    let view = after(
+        &view_of(&[1, 2], now),
+        [Event::Share {
+            node: key(1),
+            share: 0.1,
+        }],
+        now,
+    );
     // The other instance is busy.
     let (pool, busy) = view.node_by_key(key(2)).unwrap();
     assert!(pool.live.try_take_slot(&busy.live, 9));
     let (name, id, mut rng) = ("web".parse().unwrap(), "web".parse().unwrap(), Rng::from_seed(1));
-    let request = PickRequest { node: Some(PreferredNode { id: &id, strict: true }), ..request(&name) };
-    let mut pick = || view.pick_node(&request, &AttemptedNodes::default(), &mut rng).unwrap().node().key;
+    let request = PickRequest {
+        node: Some(PreferredNode { id: &id, strict: true }),
+        ..request(&name)
+    };
+    let mut pick = || {
+        view.pick_node(&request, &AttemptedNodes::default(), &mut rng)
+            .unwrap()
+            .node()
+            .key
+    };
     let count = (0..1_000).filter(|_| pick() == key(1)).count();
     assert!((60..=140).contains(&count), "{count} of 1,000");
 }
@@ -338,23 +475,40 @@ fn a_request_for_the_node_gets_an_instance_that_is_up() {
     let view = after(&view_of(&[1, 2, 3], now), [observed(key(2), Health::Down)], now);
     let id = "web".parse().unwrap();
     let found = shares_of(&view, Affinity::Free, Some(&id));
-    assert_eq!(found.keys().map(String::as_str).collect::<Vec<_>>(), ["192.0.2.1", "192.0.2.3"]);
+    assert_eq!(
+        found.keys().map(String::as_str).collect::<Vec<_>>(),
+        ["192.0.2.1", "192.0.2.3"]
+    );
     assert!(found.values().all(|count| *count > 30), "{found:?}");
 }
 
 /// Returns a view of this peer and the peers `b` and `c`.
 fn view_with_peers(now: Instant) -> View {
-    let member = |id: &str| Member { id: id.parse().unwrap(), region: RegionName::default() };
+    let member = |id: &str| Member {
+        id: id.parse().unwrap(),
+        region: RegionName::default(),
+    };
     let members = Members::new(member("own"), [member("b"), member("c")]);
     first_view(&Catalog::new(vec![pool()]).unwrap(), Arc::new(members), now)
 }
 
 /// Returns the events that this peer reports these votes.
 fn page(observer: &str, nodes: &[(NodeKey, Health)], now: Instant) -> [Event; 2] {
-    let report = |vote| NodeHealthReport { vote: Some(vote), reached_before: true, ..NodeHealthReport::default() };
+    let report = |vote| NodeHealthReport {
+        vote: Some(vote),
+        reached_before: true,
+        ..NodeHealthReport::default()
+    };
     let nodes = nodes.iter().map(|(node, vote)| (*node, report(*vote))).collect();
     let observer: PeerId = observer.parse().unwrap();
-    [Event::Heard { observer: observer.clone(), page: 0, nodes }, Event::Swept { observer, at: now }]
+    [
+        Event::Heard {
+            observer: observer.clone(),
+            page: 0,
+            nodes,
+        },
+        Event::Swept { observer, at: now },
+    ]
 }
 
 #[test]
@@ -384,7 +538,11 @@ fn requests_at_removed_addresses_take_no_slots_of_the_remaining_one() {
     let picks: Vec<_> = (0..2).map(|_| pick_session(&view, key(2)).unwrap()).collect();
     assert!(pick_session(&view, key(2)).is_err(), "the address is full");
     let view = after(&view, [resolved_to(1)], now);
-    assert_eq!(node(&view, "web").live.in_flight(), 2, "the node shows the requests until they end");
+    assert_eq!(
+        node(&view, "web").live.in_flight(),
+        2,
+        "the node shows the requests until they end"
+    );
     let at_node = [(); 3].map(|()| pick_session(&view, node_key()));
     assert_eq!(at_node.each_ref().map(Result::is_ok), [true, true, false]);
     drop((picks, at_node));
@@ -398,7 +556,11 @@ fn an_address_keeps_its_requests_when_others_join_and_leave() {
     limited.nodes[0].max_connections = NonZeroU32::new(2).unwrap();
     let catalog = Event::Catalog(Arc::new(Catalog::new(vec![limited]).unwrap()));
     let up = |node| observed(node, Health::Up);
-    let single = after(&after(&new_view(now), [catalog], now), [resolved_to(1), up(node_key())], now);
+    let single = after(
+        &after(&new_view(now), [catalog], now),
+        [resolved_to(1), up(node_key())],
+        now,
+    );
     let first = pick_session(&single, node_key()).unwrap();
     first.count_request();
     let requests = |view: &View| {
@@ -411,14 +573,20 @@ fn an_address_keeps_its_requests_when_others_join_and_leave() {
     let several = after(&several, [up(key(1)), up(key(2))], now);
     let second = pick_session(&several, key(1)).unwrap();
     second.count_request();
-    assert!(pick_session(&several, key(1)).is_err(), "the request from before takes one of two slots");
+    assert!(
+        pick_session(&several, key(1)).is_err(),
+        "the request from before takes one of two slots"
+    );
     let other = pick_session(&several, key(2)).unwrap();
     other.count_request();
     assert_eq!(requests(&after(&several, [], now)), (3, 3));
 
     let back = after(&several, [resolved_to(1)], now);
     assert_eq!(requests(&back), (3, 3));
-    assert!(pick_session(&back, node_key()).is_err(), "both requests are still at this address");
+    assert!(
+        pick_session(&back, node_key()).is_err(),
+        "both requests are still at this address"
+    );
     drop((first, other));
     assert!(pick_session(&back, node_key()).is_ok());
     assert_eq!(requests(&after(&back, [], now)), (1, 3));
@@ -437,15 +605,26 @@ fn peers_with_another_address_do_not_outvote_a_peer_that_reaches_its_own() {
     let down = |key| (key, Health::Down);
 
     // Peers of an earlier release report only on the node, and this peer has no vote yet.
-    assert_eq!(verdict(&after_pages(&resolved, &[down(node_key())], &[down(node_key())])), Verdict::Down);
+    assert_eq!(
+        verdict(&after_pages(&resolved, &[down(node_key())], &[down(node_key())])),
+        Verdict::Down
+    );
 
     let reached = after(&resolved, [observed(node_key(), Health::Up)], now);
-    let view = after_pages(&reached, &[down(node_key()), down(key(2))], &[down(node_key()), down(key(3))]);
+    let view = after_pages(
+        &reached,
+        &[down(node_key()), down(key(2))],
+        &[down(node_key()), down(key(3))],
+    );
     assert_eq!(verdict(&view), Verdict::Up);
     let votes = view.opinions(&"web".parse().unwrap()).unwrap();
     assert_eq!(votes.iter().filter(|opinion| opinion.heard.vote.is_some()).count(), 1);
     // They know the address now, and do not reach it.
-    let view = after_pages(&view, &[down(node_key()), down(key(1))], &[down(node_key()), down(key(1))]);
+    let view = after_pages(
+        &view,
+        &[down(node_key()), down(key(1))],
+        &[down(node_key()), down(key(1))],
+    );
     assert_eq!(verdict(&view), Verdict::Down);
     // The votes stay with the address when the name gets another one, and when it loses that.
     let view = after(&view, [leads_to(&[1, 2])], now);
@@ -458,31 +637,55 @@ fn peers_with_another_address_do_not_outvote_a_peer_that_reaches_its_own() {
 fn a_peer_does_not_use_its_dead_address_although_others_reach_the_node_at_theirs() {
     let now = sys::now();
     let other = NodeKey::of(&"other".parse().unwrap(), &"192.0.2.99:80".parse().unwrap());
-    let own = [resolved_to(1), observed(node_key(), Health::Down), observed(other, Health::Up)];
+    let own = [
+        resolved_to(1),
+        observed(node_key(), Health::Down),
+        observed(other, Health::Up),
+    ];
     let resolved = after(&view_with_peers(now), own, now);
     let reached_at = |b: u8, c: u8| {
         let of = |peer, last| page(peer, &[(node_key(), Health::Up), (key(last), Health::Up)], now);
         after(&resolved, of("b", b).into_iter().chain(of("c", c)), now)
     };
-    let everywhere = |view: &View| view.pool(&"web".parse().unwrap()).unwrap().cluster_verdict(node(view, "web"));
+    let everywhere = |view: &View| {
+        view.pool(&"web".parse().unwrap())
+            .unwrap()
+            .cluster_verdict(node(view, "web"))
+    };
 
     let view = reached_at(2, 3);
-    assert_eq!((node(&view, "web").state.verdict, everywhere(&view)), (Verdict::Down, Verdict::Degraded));
+    assert_eq!(
+        (node(&view, "web").state.verdict, everywhere(&view)),
+        (Verdict::Down, Verdict::Degraded)
+    );
     let several = after(&view, [leads_to(&[1, 4])], now);
-    let several = after(&several, [observed(key(1), Health::Down), observed(key(4), Health::Down)], now);
-    assert_eq!((node(&several, "web").state.verdict, everywhere(&several)), (Verdict::Down, Verdict::Degraded));
+    let several = after(
+        &several,
+        [observed(key(1), Health::Down), observed(key(4), Health::Down)],
+        now,
+    );
+    assert_eq!(
+        (node(&several, "web").state.verdict, everywhere(&several)),
+        (Verdict::Down, Verdict::Degraded)
+    );
     assert!(node(&view, "web").resolves_differently_at_peers());
     assert_eq!(shares(&view), counts(&[("192.0.2.99", 120)]));
     // If they reach this address, only the path from here is broken.
     let view = reached_at(1, 1);
-    assert_eq!((node(&view, "web").state.verdict, everywhere(&view)), (Verdict::Up, Verdict::Up));
+    assert_eq!(
+        (node(&view, "web").state.verdict, everywhere(&view)),
+        (Verdict::Up, Verdict::Up)
+    );
     assert!(!node(&view, "web").resolves_differently_at_peers() && node(&view, "web").is_out_of_reach());
 }
 
 #[test]
 fn peers_of_other_regions_vote_on_addresses_that_only_they_know() {
     let now = sys::now();
-    let member = |id: &str, region: &str| Member { id: id.parse().unwrap(), region: region.parse().unwrap() };
+    let member = |id: &str, region: &str| Member {
+        id: id.parse().unwrap(),
+        region: region.parse().unwrap(),
+    };
     let members = Members::new(member("own", "eu"), [member("b", "us")]);
     let mut american = pool();
     american.nodes[0].region = Some("us".parse().unwrap());
@@ -491,9 +694,17 @@ fn peers_of_other_regions_vote_on_addresses_that_only_they_know() {
     let view = after(&view, [observed(key(1), Health::Up), observed(key(2), Health::Up)], now);
     let verdict = |view: &View| view.node_by_key(key(1)).unwrap().1.state.verdict;
     // In the region of the node, the name leads elsewhere.
-    let view = after(&view, page("b", &[(node_key(), Health::Up), (key(7), Health::Up)], now), now);
+    let view = after(
+        &view,
+        page("b", &[(node_key(), Health::Up), (key(7), Health::Up)], now),
+        now,
+    );
     assert_eq!(verdict(&view), Verdict::Up);
-    let view = after(&view, page("b", &[(node_key(), Health::Down), (key(1), Health::Down)], now), now);
+    let view = after(
+        &view,
+        page("b", &[(node_key(), Health::Down), (key(1), Health::Down)], now),
+        now,
+    );
     assert_eq!(verdict(&view), Verdict::Down);
 }
 
@@ -505,9 +716,21 @@ fn earlier_traffic_is_not_counted_again_when_a_name_gains_or_loses_instances() {
     let counts = &node(&view, "web").live.counts;
     counts.requests.store(60, Relaxed);
     counts.answers[4].store(50, Relaxed);
-    let traffic = |view: &View| counter.count(view).values().map(|traffic| (traffic.tries, traffic.errors)).max();
+    let traffic = |view: &View| {
+        counter
+            .count(view)
+            .values()
+            .map(|traffic| (traffic.tries, traffic.errors))
+            .max()
+    };
     assert_eq!(traffic(&view), Some((60, 50)));
-    for event in [leads_to(&[1, 2]), resolved_to(1), leads_to(&[1, 2, 3]), leads_to(&[1, 3]), resolved_to(3)] {
+    for event in [
+        leads_to(&[1, 2]),
+        resolved_to(1),
+        leads_to(&[1, 2, 3]),
+        leads_to(&[1, 3]),
+        resolved_to(3),
+    ] {
         let description = format!("{event:?}");
         view = after(&view, [event], now);
         assert_eq!(traffic(&view), Some((60, 50)), "{description}");

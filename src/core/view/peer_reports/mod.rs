@@ -46,8 +46,9 @@ impl PositionMap {
     /// Moves values to the new positions of their nodes, sorted by position. Drops the values of nodes that were
     /// removed.
     fn apply<T>(&self, entries: impl Iterator<Item = (NodePosition, T)>) -> Vec<(NodePosition, T)> {
-        let mut moved: Vec<(NodePosition, T)> =
-            entries.filter_map(|(was, entry)| Some((*self.to.get(&was)?, entry))).collect();
+        let mut moved: Vec<(NodePosition, T)> = entries
+            .filter_map(|(was, entry)| Some((*self.to.get(&was)?, entry)))
+            .collect();
         moved.sort_unstable_by_key(|(place, _)| *place);
         moved
     }
@@ -124,8 +125,15 @@ impl NearbyObservers {
             }
         }
 
-        let by_peer = members.iter().filter_map(|member| Some((member.id.clone(), observers.find(&member.id)?)));
-        Self { by_region, by_peer: by_peer.collect(), guarded_regions, own }
+        let by_peer = members
+            .iter()
+            .filter_map(|member| Some((member.id.clone(), observers.find(&member.id)?)));
+        Self {
+            by_region,
+            by_peer: by_peer.collect(),
+            guarded_regions,
+            own,
+        }
     }
 
     pub(super) fn observers_of(&self, node: &Node, observe: ObserverPolicy) -> ObserverSet {
@@ -172,7 +180,8 @@ pub(super) struct PeerLoad {
 /// do not repeat values that stay the same, so each sweep of the peer renews the report.
 fn relative_report_age(reported_at: Instant, swept: Option<Instant>, now: Instant) -> f64 {
     let reported_at = swept.map_or(reported_at, |swept| swept.max(reported_at));
-    now.saturating_duration_since(reported_at).div_duration_f64(LOAD_MAX_AGE)
+    now.saturating_duration_since(reported_at)
+        .div_duration_f64(LOAD_MAX_AGE)
 }
 
 impl PeerDemand {
@@ -191,7 +200,9 @@ impl PeerLoad {
     }
 
     fn requests_at(&self, place: NodePosition) -> u32 {
-        self.in_flight.binary_search_by_key(&place, |(at, _)| *at).map_or(0, |found| self.in_flight[found].1)
+        self.in_flight
+            .binary_search_by_key(&place, |(at, _)| *at)
+            .map_or(0, |found| self.in_flight[found].1)
     }
 }
 
@@ -224,7 +235,10 @@ impl Observers {
     /// Creates the set of observers with only this peer, which has just started. Its observations count as fresh, as if
     /// it had run its checks.
     pub(super) fn with_only(own: PeerId, now: Instant) -> Self {
-        let own = Observer { swept: Some(now), ..Observer::new(own) };
+        let own = Observer {
+            swept: Some(now),
+            ..Observer::new(own)
+        };
         Self(vec![Some(Arc::new(own))])
     }
 
@@ -233,12 +247,17 @@ impl Observers {
     }
 
     pub(super) fn find(&self, id: &PeerId) -> Option<usize> {
-        self.iter().find(|(_, observer)| observer.id == *id).map(|(slot, _)| slot)
+        self.iter()
+            .find(|(_, observer)| observer.id == *id)
+            .map(|(slot, _)| slot)
     }
 
     /// Iterates over all observers with their slots.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Observer)> {
-        self.0.iter().enumerate().filter_map(|(slot, observer)| Some((slot, &**observer.as_ref()?)))
+        self.0
+            .iter()
+            .enumerate()
+            .filter_map(|(slot, observer)| Some((slot, &**observer.as_ref()?)))
     }
 
     /// Assigns a slot to an observer that has none; `None` if all slots are taken.
@@ -257,13 +276,19 @@ impl Observers {
     /// Returns the slot of an observer that is no longer a member, so that its slot can be reused.
     pub(super) fn find_non_member(&self, members: &Members) -> Option<usize> {
         let mut observers = self.iter().filter(|(slot, _)| *slot != OWN);
-        observers.find(|(_, observer)| !members.contains(&observer.id)).map(|(slot, _)| slot)
+        observers
+            .find(|(_, observer)| !members.contains(&observer.id))
+            .map(|(slot, _)| slot)
     }
 
     /// Removes an observer from its slot. Returns the nodes on which the peer may have reported.
     pub(super) fn forget(&mut self, slot: usize) -> Vec<NodePosition> {
         let observer = self.0.get_mut(slot).and_then(Option::take);
-        observer.iter().flat_map(|observer| observer.pages.values()).flat_map(|page| page.iter().copied()).collect()
+        observer
+            .iter()
+            .flat_map(|observer| observer.pages.values())
+            .flat_map(|page| page.iter().copied())
+            .collect()
     }
 
     /// Records that an observer has run its checks: its sweep counter rose. Keeps a later time that is already known.
@@ -287,12 +312,16 @@ impl Observers {
 
     /// Returns the nodes on a page of an observer's reports.
     pub(super) fn page_nodes(&self, slot: usize, page: u16) -> &[NodePosition] {
-        self.get(slot).and_then(|observer| observer.pages.get(&page)).map_or(&[], |page| page)
+        self.get(slot)
+            .and_then(|observer| observer.pages.get(&page))
+            .map_or(&[], |page| page)
     }
 
     /// Replaces the requests in flight that a peer has reported.
     pub(super) fn set_load(&mut self, slot: usize, load: PeerLoad) {
-        self.update(slot, |observer| observer.load = (!load.in_flight.is_empty()).then(|| Arc::new(load)));
+        self.update(slot, |observer| {
+            observer.load = (!load.in_flight.is_empty()).then(|| Arc::new(load))
+        });
     }
 
     /// Replaces the demand for regions that a peer has reported.
@@ -310,7 +339,12 @@ impl Observers {
             };
             let load = observer.load.as_ref().and_then(|load| {
                 let in_flight = moves.apply(load.in_flight.iter().copied());
-                (!in_flight.is_empty()).then(|| Arc::new(PeerLoad { reported_at: load.reported_at, in_flight }))
+                (!in_flight.is_empty()).then(|| {
+                    Arc::new(PeerLoad {
+                        reported_at: load.reported_at,
+                        in_flight,
+                    })
+                })
             });
             let pages = observer.pages.iter().filter_map(page).collect();
             Arc::new(Observer {
@@ -326,7 +360,10 @@ impl Observers {
 
     /// Returns the observers that are alive.
     pub(super) fn alive(&self, members: &Members) -> ObserverSet {
-        self.iter().filter(|(_, observer)| members.contains(&observer.id)).map(|(slot, _)| slot).collect()
+        self.iter()
+            .filter(|(_, observer)| members.contains(&observer.id))
+            .map(|(slot, _)| slot)
+            .collect()
     }
 
     /// Returns those of `alive` whose observations are fresh for a pool with this check `interval`, and the time at
@@ -344,13 +381,23 @@ impl Observers {
         }
         let window = FRESH_MIN.max(interval.saturating_mul(FRESH_INTERVALS));
         let until = |slot: usize| self.get(slot).and_then(|observer| observer.swept?.checked_add(window));
-        let fresh = || alive.iter().filter_map(|slot| Some((slot, until(slot)?))).filter(|(_, until)| now < *until);
-        (fresh().map(|(slot, _)| slot).collect(), fresh().map(|(_, until)| until).min())
+        let fresh = || {
+            alive
+                .iter()
+                .filter_map(|slot| Some((slot, until(slot)?)))
+                .filter(|(_, until)| now < *until)
+        };
+        (
+            fresh().map(|(slot, _)| slot).collect(),
+            fresh().map(|(_, until)| until).min(),
+        )
     }
 
     /// Returns the number of requests that the peer has in flight at a node, by its last report.
     pub(super) fn in_flight(&self, slot: usize, place: NodePosition) -> u32 {
-        self.get(slot).and_then(|observer| observer.load.as_ref()).map_or(0, |load| load.requests_at(place))
+        self.get(slot)
+            .and_then(|observer| observer.load.as_ref())
+            .map_or(0, |load| load.requests_at(place))
     }
 
     fn update(&mut self, slot: usize, change: impl FnOnce(&mut Observer)) {
@@ -362,7 +409,13 @@ impl Observers {
 
 impl Observer {
     fn new(id: PeerId) -> Self {
-        Self { id, swept: None, pages: BTreeMap::new(), load: None, demand: None }
+        Self {
+            id,
+            swept: None,
+            pages: BTreeMap::new(),
+            load: None,
+            demand: None,
+        }
     }
 }
 

@@ -42,7 +42,9 @@ impl PoolView {
         node: &NodeView,
         role: Option<ListenerRole>,
     ) -> (NodeRank, Option<&'static str>) {
-        let Some((roles, role)) = self.roles.as_ref().zip(role) else { return (node.rank(), None) };
+        let Some((roles, role)) = self.roles.as_ref().zip(role) else {
+            return (node.rank(), None);
+        };
         let is_primary = self.primary().is_some_and(|primary| primary.node.id == node.node.id);
         let rank = match role {
             ListenerRole::Reader => roles.rank_for_reads(node),
@@ -55,14 +57,23 @@ impl PoolView {
     /// Returns the PostgreSQL server that takes the pool's writes; `None` if there is none, or if several servers claim
     /// to be it.
     pub fn primary(&self) -> Option<&Arc<NodeView>> {
-        self.instances.with_nodes().get(self.roles.as_ref()?.primary_position()?)
+        self.instances
+            .with_nodes()
+            .get(self.roles.as_ref()?.primary_position()?)
     }
 
     /// Returns the PostgreSQL servers that claim to be the primary on the same timeline, so that none of them gets new
     /// connections. The result is empty or has at least two servers.
     pub fn rival_primaries(&self) -> Vec<&Arc<NodeView>> {
-        let rivals = self.roles.iter().map(|roles| &roles.primaries).filter(|primaries| primaries.len() > 1);
-        rivals.flatten().filter_map(|at| self.instances.with_nodes().get(*at)).collect()
+        let rivals = self
+            .roles
+            .iter()
+            .map(|roles| &roles.primaries)
+            .filter(|primaries| primaries.len() > 1);
+        rivals
+            .flatten()
+            .filter_map(|at| self.instances.with_nodes().get(*at))
+            .collect()
     }
 
     /// Returns whether a PostgreSQL server still acts as the primary, although another one was promoted later. It gets
@@ -87,7 +98,11 @@ impl PoolView {
     pub fn connection_closures(&self) -> impl Iterator<Item = ConnectionClosure> {
         self.roles.iter().flat_map(move |roles| {
             self.instances.with_nodes().iter().flat_map(move |node| {
-                let ending = |of, at| ConnectionClosure { live: Arc::clone(&node.live), of, at };
+                let ending = |of, at| ConnectionClosure {
+                    live: Arc::clone(&node.live),
+                    of,
+                    at,
+                };
                 let writes = roles.is_demoted(node).then(|| ending(ListenerRole::Writer, None));
                 let since = roles.behind.get(&node.key).zip(self.pool.cut_lagging_after);
                 let reads = since.map(|(since, after)| ending(ListenerRole::Reader, Some(*since + after)));
@@ -143,11 +158,19 @@ impl View {
         request: &PickRequest<'_>,
         attempted: &AttemptedNodes,
     ) -> Result<PickedNode, UnavailableError> {
-        let at = pool.roles.as_ref().and_then(|roles| roles.primary_position()).ok_or(UnavailableError::NoPrimary)?;
+        let at = pool
+            .roles
+            .as_ref()
+            .and_then(|roles| roles.primary_position())
+            .ok_or(UnavailableError::NoPrimary)?;
         let node = &pool.instances[at];
         let region = node.node.region.as_ref().unwrap_or(self.regions.own());
-        let is_elsewhere = request.node.is_some_and(|preferred| preferred.strict && *preferred.id != node.node.id)
-            || request.regions.is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
+        let is_elsewhere = request
+            .node
+            .is_some_and(|preferred| preferred.strict && *preferred.id != node.node.id)
+            || request
+                .regions
+                .is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
         if is_elsewhere {
             return Err(UnavailableError::NoNode);
         }

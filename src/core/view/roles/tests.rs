@@ -14,7 +14,11 @@ const S: Duration = Duration::from_secs(1);
 
 fn pool(nodes: usize) -> Pool {
     let mut pool = Pool::new("db".parse().unwrap());
-    pool.checks = Check::of(CheckKind::Postgres(PostgresCheck { lag_max: 10 * S, ..PostgresCheck::default() })).into();
+    pool.checks = Check::of(CheckKind::Postgres(PostgresCheck {
+        lag_max: 10 * S,
+        ..PostgresCheck::default()
+    }))
+    .into();
     for at in 0..nodes {
         pool.nodes.push(Node::new(id(at), "192.0.2.1:5432".parse().unwrap()));
     }
@@ -26,7 +30,10 @@ fn id(at: usize) -> NodeId {
 }
 
 fn view(pool: Pool, now: Instant) -> View {
-    let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
+    let own = Member {
+        id: "own".parse().unwrap(),
+        region: RegionName::default(),
+    };
     first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), now)
 }
 
@@ -35,14 +42,26 @@ fn view(pool: Pool, now: Instant) -> View {
 fn observe(view: &View, states: &[&str], now: Instant) -> View {
     let mut changes = ViewChanges::default();
     for (at, state) in states.iter().enumerate() {
-        let (state, vote) = state.strip_suffix('!').map_or((*state, Health::Up), |state| (state, Health::Down));
+        let (state, vote) = state
+            .strip_suffix('!')
+            .map_or((*state, Health::Up), |state| (state, Health::Down));
         let (role_text, lag) = state.split_once('~').unwrap_or((state, "0"));
         let role = match &role_text[..1] {
             "P" => PostgresRole::Primary,
-            _ => PostgresRole::Replica { lag_ms: lag.parse::<u32>().ok().map(|seconds| seconds * 1_000) },
+            _ => PostgresRole::Replica {
+                lag_ms: lag.parse::<u32>().ok().map(|seconds| seconds * 1_000),
+            },
         };
-        let replication = Some(ReplicationState { role, timeline: role_text[1..].parse().unwrap() });
-        let observation = Observation { vote: Some(vote), reached_before: true, replication, ..Observation::default() };
+        let replication = Some(ReplicationState {
+            role,
+            timeline: role_text[1..].parse().unwrap(),
+        });
+        let observation = Observation {
+            vote: Some(vote),
+            reached_before: true,
+            replication,
+            ..Observation::default()
+        };
         let node = NodeKey::of(&id(at), &"192.0.2.1:5432".parse().unwrap());
         changes.add(view, Event::Observed { node, observation });
     }
@@ -57,15 +76,23 @@ fn view_of(found: &[&str]) -> View {
 fn take(view: &View, role: ListenerRole, rng: &mut Rng) -> Result<String, UnavailableError> {
     let pool: PoolName = "db".parse().unwrap();
     let context = PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now());
-    let request = PickRequest { role: Some(role), ..PickRequest::one_of(&pool, context) };
-    view.pick_node(&request, &AttemptedNodes::default(), rng).map(|picked| picked.node().node.id.to_string())
+    let request = PickRequest {
+        role: Some(role),
+        ..PickRequest::one_of(&pool, context)
+    };
+    view.pick_node(&request, &AttemptedNodes::default(), rng)
+        .map(|picked| picked.node().node.id.to_string())
 }
 
 /// Returns the nodes that are picked for 100 readers.
 fn readers(view: &View) -> Vec<String> {
     let mut rng = Rng::from_seed(5);
     let picked = (0..100).filter_map(|_| take(view, ListenerRole::Reader, &mut rng).ok());
-    picked.map(|node| (node, ())).collect::<BTreeMap<_, _>>().into_keys().collect()
+    picked
+        .map(|node| (node, ()))
+        .collect::<BTreeMap<_, _>>()
+        .into_keys()
+        .collect()
 }
 
 #[test]
@@ -88,7 +115,11 @@ fn writers_get_only_the_primary_of_the_newest_timeline() {
         (&["R1", "R1"], None),
     ] {
         let picked = take(&view_of(states), ListenerRole::Writer, &mut Rng::from_seed(1));
-        assert_eq!(picked.as_deref(), expected.ok_or(&UnavailableError::NoPrimary), "{states:?}");
+        assert_eq!(
+            picked.as_deref(),
+            expected.ok_or(&UnavailableError::NoPrimary),
+            "{states:?}"
+        );
     }
 }
 
@@ -130,7 +161,13 @@ fn readers_get_replicas_with_little_lag_or_else_the_primary() {
         assert_eq!(readers(&view_of(states)), expected, "{states:?}");
     }
     let now = sys::now();
-    let closed = view(Pool { panic: PanicMode::Closed, ..pool(2) }, now);
+    let closed = view(
+        Pool {
+            panic: PanicMode::Closed,
+            ..pool(2)
+        },
+        now,
+    );
     assert_eq!(readers(&observe(&closed, &["P1!", "R1~60"], now)), [""; 0]);
 }
 
@@ -141,24 +178,51 @@ fn only_readers_follow_regions_and_traffic_shifts() {
         node.region = Some(region.parse().unwrap());
     }
     let mut catalog = Catalog::new(vec![pool]).unwrap();
-    let (own, now) = (Member { id: "own".parse().unwrap(), region: "eu".parse().unwrap() }, sys::now());
+    let (own, now) = (
+        Member {
+            id: "own".parse().unwrap(),
+            region: "eu".parse().unwrap(),
+        },
+        sys::now(),
+    );
     let states = ["R1", "P1", "R1", "R1"];
-    let unshifted = observe(&first_view(&catalog, Arc::new(Members::alone(own.clone())), now), &states, now);
+    let unshifted = observe(
+        &first_view(&catalog, Arc::new(Members::alone(own.clone())), now),
+        &states,
+        now,
+    );
     assert_eq!(readers(&unshifted), ["db-3"]);
-    catalog.set_shifts(vec![Shift { region: "eu".parse().unwrap(), stays: RetainedShare::NONE, to: None }]);
+    catalog.set_shifts(vec![Shift {
+        region: "eu".parse().unwrap(),
+        stays: RetainedShare::NONE,
+        to: None,
+    }]);
     let shifted = observe(&first_view(&catalog, Arc::new(Members::alone(own)), now), &states, now);
     assert_eq!(readers(&shifted), ["db-0", "db-2"]);
-    assert_eq!(take(&shifted, ListenerRole::Writer, &mut Rng::from_seed(1)).as_deref(), Ok("db-1"));
+    assert_eq!(
+        take(&shifted, ListenerRole::Writer, &mut Rng::from_seed(1)).as_deref(),
+        Ok("db-1")
+    );
 }
 
 /// Returns the connections that are closed by then, like `db-0 writer`.
 fn closed_connections(view: &View, by: Instant) -> Vec<String> {
     let pool = view.pools().next().unwrap();
-    let closed = pool.connection_closures().filter(|ending| ending.at.is_none_or(|at| at <= by));
+    let closed = pool
+        .connection_closures()
+        .filter(|ending| ending.at.is_none_or(|at| at <= by));
     let name = |ending: &ConnectionClosure| {
-        pool.nodes.iter().find(|node| Arc::ptr_eq(&node.live, &ending.live)).unwrap().node.id.clone()
+        pool.nodes
+            .iter()
+            .find(|node| Arc::ptr_eq(&node.live, &ending.live))
+            .unwrap()
+            .node
+            .id
+            .clone()
     };
-    closed.map(|ending| format!("{} {}", name(&ending), ending.of.name())).collect()
+    closed
+        .map(|ending| format!("{} {}", name(&ending), ending.of.name()))
+        .collect()
 }
 
 #[test]
@@ -171,24 +235,40 @@ fn only_writers_are_disconnected_from_a_replaced_primary() {
     assert_eq!(closed_connections(&view_of(&["P1", "P2"]), sys::now()), ["db-0 writer"]);
     assert_eq!(closed_connections(&view_of(&["R2", "P2"]), sys::now()), ["db-0 writer"]);
     assert_eq!(closed_connections(&view_of(&["P2", "P2"]), sys::now()), [""; 0]);
-    assert_eq!(closed_connections(&view_of(&["P1!", "R1"]), sys::now()), ["db-1 writer"], "the primary may return");
+    assert_eq!(
+        closed_connections(&view_of(&["P1!", "R1"]), sys::now()),
+        ["db-1 writer"],
+        "the primary may return"
+    );
 }
 
 #[test]
 fn readers_leave_a_lagging_replica_only_after_a_configured_time() {
     let now = sys::now();
     let lagging = |cut_lagging_after: Option<Duration>| {
-        let view = view(Pool { cut_lagging_after, ..pool(3) }, now);
+        let view = view(
+            Pool {
+                cut_lagging_after,
+                ..pool(3)
+            },
+            now,
+        );
         observe(&view, &["P1", "R1", "R1~11"], now)
     };
-    assert_eq!(closed_connections(&lagging(None), now + 3_600 * S), ["db-1 writer", "db-2 writer"]);
+    assert_eq!(
+        closed_connections(&lagging(None), now + 3_600 * S),
+        ["db-1 writer", "db-2 writer"]
+    );
     let first = lagging(Some(60 * S));
     let still = observe(&first, &["P1", "R1", "R1~50"], now + 40 * S);
     assert!(!closed_connections(&still, now + 59 * S).contains(&"db-2 reader".to_owned()));
     assert!(closed_connections(&still, now + 60 * S).contains(&"db-2 reader".to_owned()));
     let caught_up = observe(&still, &["P1", "R1", "R1"], now + 50 * S);
     let again = observe(&caught_up, &["P1", "R1", "R1~11"], now + 55 * S);
-    assert!(!closed_connections(&again, now + 100 * S).contains(&"db-2 reader".to_owned()), "the timeout starts again");
+    assert!(
+        !closed_connections(&again, now + 100 * S).contains(&"db-2 reader".to_owned()),
+        "the timeout starts again"
+    );
     let alone = observe(&again, &["P1!", "R1!", "R1~50"], now + 60 * S);
     assert!(
         !closed_connections(&alone, now + 3_600 * S).contains(&"db-2 reader".to_owned()),
@@ -206,7 +286,10 @@ fn a_pool_is_headless_until_it_has_a_new_primary() {
     assert_eq!(since(&with_primary), None);
     let headless = observe(&with_primary, &["P1!", "R1"], now + 2 * S);
     assert_eq!(since(&headless), Some(now + 2 * S));
-    assert_eq!(since(&observe(&headless, &["P1!", "R1~5"], now + 7 * S)), Some(now + 2 * S));
+    assert_eq!(
+        since(&observe(&headless, &["P1!", "R1~5"], now + 7 * S)),
+        Some(now + 2 * S)
+    );
     assert_eq!(since(&observe(&headless, &["P1!", "P2"], now + 8 * S)), None);
 }
 
@@ -216,11 +299,18 @@ fn a_lost_primary_blocks_writes_until_it_is_removed() {
     let pick_writer = |view: &View, pool: Pool| {
         let mut changes = ViewChanges::default();
         changes.add(view, Event::Catalog(Arc::new(Catalog::new(vec![pool]).unwrap())));
-        take(&view.with_changes(changes, now), ListenerRole::Writer, &mut Rng::from_seed(1))
+        take(
+            &view.with_changes(changes, now),
+            ListenerRole::Writer,
+            &mut Rng::from_seed(1),
+        )
     };
     let drained = || {
         let mut drained = pool(2);
-        drained.nodes[1].admin = AdminState::Draining { begun: crate::model::Revision::ZERO, timeout: None };
+        drained.nodes[1].admin = AdminState::Draining {
+            begun: crate::model::Revision::ZERO,
+            timeout: None,
+        };
         drained
     };
     let without_primary = observe(&view(pool(2), now), &["P1", "P2!"], now);
@@ -240,10 +330,19 @@ fn a_lost_primary_blocks_writes_until_it_is_removed() {
 fn writes_wait_for_a_draining_or_suspect_primary() {
     let now = sys::now();
     let mut drained = pool(2);
-    drained.nodes[0].admin = AdminState::Draining { begun: crate::model::Revision::ZERO, timeout: None };
+    drained.nodes[0].admin = AdminState::Draining {
+        begun: crate::model::Revision::ZERO,
+        timeout: None,
+    };
     let drained = observe(&view(drained, now), &["P1", "R1"], now);
-    assert_eq!(take(&drained, ListenerRole::Writer, &mut Rng::from_seed(1)), Err(UnavailableError::NoPrimary));
+    assert_eq!(
+        take(&drained, ListenerRole::Writer, &mut Rng::from_seed(1)),
+        Err(UnavailableError::NoPrimary)
+    );
     let refused = view_of(&["P1", "R1"]);
     refused.pools().next().unwrap().nodes[0].live.suspect();
-    assert_eq!(take(&refused, ListenerRole::Writer, &mut Rng::from_seed(1)), Err(UnavailableError::NoPrimary));
+    assert_eq!(
+        take(&refused, ListenerRole::Writer, &mut Rng::from_seed(1)),
+        Err(UnavailableError::NoPrimary)
+    );
 }

@@ -25,9 +25,9 @@ impl View {
                 self.pools.get(place.pool).filter(|of| of.pool.name == pool.pool.name)?;
                 pool.instances.with_sessions_of(place.node)
             }
-            Affinity::Key(hash) => {
-                pool.find_node_by_session_hash(hash, &self.regions, request, attempted, &[]).map(|home| home.at)
-            }
+            Affinity::Key(hash) => pool
+                .find_node_by_session_hash(hash, &self.regions, request, attempted, &[])
+                .map(|home| home.at),
         }
     }
 
@@ -106,10 +106,16 @@ impl PoolView {
         let rank = |node: &&Arc<NodeView>| {
             let region = node.node.region.as_ref().unwrap_or(regions.own());
             let preference = choice.and_then(|choice| choice.prefer.iter().rev().position(|name| name == region));
-            (preference, !node.node.backup, hash_bytes(&[session, node.instance_hash()].map(u64::to_be_bytes).concat()))
+            (
+                preference,
+                !node.node.backup,
+                hash_bytes(&[session, node.instance_hash()].map(u64::to_be_bytes).concat()),
+            )
         };
         let usable = self.instances.with_positions().filter(is_usable).map(|(_, node)| node);
-        usable.max_by_key(rank).map_or(Affinity::Free, |node| Affinity::Node(node.key))
+        usable
+            .max_by_key(rank)
+            .map_or(Affinity::Free, |node| Affinity::Node(node.key))
     }
 
     /// Acquires a connection permit at the node that a session by hash belongs to, within the capacity of its region.
@@ -129,7 +135,9 @@ impl PoolView {
         let mut over: Vec<&RegionName> = Vec::new();
         let mut first = None;
         while let Some(home) = self.find_node_by_session_hash(hash, regions, request, attempted, &over) {
-            let Some(settled) = self.pick_session_node_at(home.at, request.regions, regions, attempted) else { break };
+            let Some(settled) = self.pick_session_node_at(home.at, request.regions, regions, attempted) else {
+                break;
+            };
             let picked = match settled {
                 Ok(picked) if is_counted => picked,
                 settled => return Some(settled),
@@ -140,7 +148,11 @@ impl PoolView {
                 Self::charge_region(picked.node(), regions, request, attempted);
                 return Some(Ok(picked));
             }
-            if regions.counters().get(region).is_none_or(|live| live.try_admit(true, request.ask.now)) {
+            if regions
+                .counters()
+                .get(region)
+                .is_none_or(|live| live.try_admit(true, request.ask.now))
+            {
                 Self::count_guest_request(first, regions, !attempted.is_empty());
                 return Some(Ok(picked));
             }
@@ -164,7 +176,11 @@ impl PoolView {
     ) -> Option<Result<PickedNode, UnavailableError>> {
         let node = self.find_usable_session_node(index, choice, regions, attempted)?;
         let has_place = self.live.try_take_slot(&node.live, node.node.max_connections.get());
-        Some(if has_place { Ok(PickedNode::new(self, index)) } else { Err(UnavailableError::Full) })
+        Some(if has_place {
+            Ok(PickedNode::new(self, index))
+        } else {
+            Err(UnavailableError::Full)
+        })
     }
 
     /// Returns the node of a session, unless it cannot be used now.
@@ -210,14 +226,23 @@ impl PoolView {
                 && !attempted.contains(node.instance_hash())
                 && !regions_at_capacity.contains(&region(at))
         };
-        let anywhere = |first| homes.global_table().find_node(hash, may).map(|at| SessionNode { at, first });
+        let anywhere = |first| {
+            homes
+                .global_table()
+                .find_node(hash, may)
+                .map(|at| SessionNode { at, first })
+        };
         if !self.has_regions_for(request) {
             return anywhere(None);
         }
         let chosen = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
         let nearest = self.pool.region_strategy == RegionStrategy::Nearest;
         let client = request.client_region.filter(|_| nearest);
-        let order = || chosen.iter().chain(client.into_iter().flat_map(|client| regions.session_order(client)));
+        let order = || {
+            chosen
+                .iter()
+                .chain(client.into_iter().flat_map(|client| regions.session_order(client)))
+        };
         let first = order().find(|name| homes.region_table(name).is_some());
         let first = first.or_else(|| homes.global_table().find_node(hash, |_| true).map(region));
         let near = order().find_map(|name| homes.region_table(name)?.find_node(hash, may));

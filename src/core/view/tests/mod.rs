@@ -45,21 +45,33 @@ fn view_of(pool: Pool, nodes: &[(&str, &str)]) -> View {
 
 /// Returns a cluster with one peer.
 fn single_member() -> Arc<Members> {
-    Arc::new(Members::alone(Member { id: "own".parse().unwrap(), region: RegionName::default() }))
+    Arc::new(Members::alone(Member {
+        id: "own".parse().unwrap(),
+        region: RegionName::default(),
+    }))
 }
 
 fn catalog(mut pool: Pool, nodes: &[(&str, &str)]) -> Catalog {
     for (text, state) in nodes {
         let (text, backup) = text.strip_suffix("+backup").map_or((*text, false), |text| (text, true));
-        let (text, places) = text.split_once('/').map_or((text, "1024"), |(text, places)| (text, places));
+        let (text, places) = text
+            .split_once('/')
+            .map_or((text, "1024"), |(text, places)| (text, places));
         let (id, weight) = text.split_once('*').unwrap_or((text, "1"));
-        let address = if state.starts_with('n') { "no.such.name:80" } else { "192.0.2.1:80" };
+        let address = if state.starts_with('n') {
+            "no.such.name:80"
+        } else {
+            "192.0.2.1:80"
+        };
         let mut node = Node::new(id.parse().unwrap(), address.parse().unwrap());
         node.weight = Weight::new(weight.parse().unwrap()).unwrap();
         node.max_connections = NonZeroU32::new(places.parse().unwrap()).unwrap();
         node.backup = backup;
         node.admin = match &state[..1] {
-            "x" => AdminState::Draining { begun: Revision::ZERO, timeout: None },
+            "x" => AdminState::Draining {
+                begun: Revision::ZERO,
+                timeout: None,
+            },
             "o" => AdminState::Disabled,
             _ => AdminState::Enabled,
         };
@@ -76,8 +88,15 @@ fn pool_with(strategy: Strategy) -> Pool {
 
 fn observed(node: &NodeId, vote: Option<Health>) -> Event {
     let reached_before = vote == Some(Health::Up);
-    let observation = Observation { vote, reached_before, ..Observation::default() };
-    Event::Observed { node: key(node.as_str()), observation }
+    let observation = Observation {
+        vote,
+        reached_before,
+        ..Observation::default()
+    };
+    Event::Observed {
+        node: key(node.as_str()),
+        observation,
+    }
 }
 
 fn after(view: &View, event: Event, now: Instant) -> View {
@@ -133,9 +152,17 @@ fn a_rehearsal_with_a_retry_also_returns_the_next_suitable_node() {
 fn a_request_gets_the_best_usable_node() {
     use UnavailableError::{Full, NoNode};
     for (nodes, open, closed) in [
-        (&[("a", "U"), ("b", "G"), ("c", "D"), ("d", "?"), ("e+backup", "U")][..], Ok("a b"), Ok("a b")),
+        (
+            &[("a", "U"), ("b", "G"), ("c", "D"), ("d", "?"), ("e+backup", "U")][..],
+            Ok("a b"),
+            Ok("a b"),
+        ),
         // Backup nodes are used if no other node is usable. Down and unknown nodes are the last resort.
-        (&[("a", "D"), ("b", "?"), ("c+backup", "U"), ("d+backup", "G")], Ok("c d"), Ok("c d")),
+        (
+            &[("a", "D"), ("b", "?"), ("c+backup", "U"), ("d+backup", "G")],
+            Ok("c d"),
+            Ok("c d"),
+        ),
         (&[("a", "D"), ("b", "?"), ("c+backup", "D")], Ok("a b c"), Err(NoNode)),
         // Draining and disabled nodes, and nodes without an address, are never used.
         (&[("a", "x"), ("b", "o"), ("c", "n")], Err(NoNode), Err(NoNode)),
@@ -148,7 +175,11 @@ fn a_request_gets_the_best_usable_node() {
         (&[("a", "D"), ("b+backup", "U!"), ("c", "D!")], Ok("b"), Ok("b")),
         // A full node is not down, so neither backup nodes nor suspect nodes replace it.
         (&[("a/0", "U"), ("b", "U")], Ok("b"), Ok("b")),
-        (&[("a/0", "U"), ("b+backup", "U"), ("c", "D"), ("d", "U!")], Err(Full), Err(Full)),
+        (
+            &[("a/0", "U"), ("b+backup", "U"), ("c", "D"), ("d", "U!")],
+            Err(Full),
+            Err(Full),
+        ),
         (&[("a/0", "U!"), ("b+backup", "U")], Ok("b"), Ok("b")),
         (&[("a/0", "U!"), ("b", "D")], Err(Full), Err(Full)),
     ] {
@@ -157,17 +188,28 @@ fn a_request_gets_the_best_usable_node() {
                 let mut settings = pool_with(strategy);
                 settings.panic = panic;
                 // The settings do not allow 0 slots. A node with `/0` has one slot, which is in use.
-                let full: Vec<usize> =
-                    nodes.iter().enumerate().filter(|(_, (text, _))| text.contains("/0")).map(|(at, _)| at).collect();
+                let full: Vec<usize> = nodes
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, (text, _))| text.contains("/0"))
+                    .map(|(at, _)| at)
+                    .collect();
                 let texts: Vec<String> = nodes.iter().map(|(text, _)| text.replace("/0", "/1")).collect();
-                let nodes: Vec<(&str, &str)> =
-                    texts.iter().map(String::as_str).zip(nodes.iter().map(|n| n.1)).collect();
+                let nodes: Vec<(&str, &str)> = texts
+                    .iter()
+                    .map(String::as_str)
+                    .zip(nodes.iter().map(|n| n.1))
+                    .collect();
                 let view = view_of(settings, &nodes);
                 for at in full {
                     assert!(view.pools[0].live.try_take_slot(&view.pools[0].nodes[at].live, 1));
                 }
                 let actual = picked_ids(&view, &AttemptedNodes::default());
-                assert_eq!(actual.as_deref(), expected.as_ref().copied(), "{strategy} {panic:?} {nodes:?}");
+                assert_eq!(
+                    actual.as_deref(),
+                    expected.as_ref().copied(),
+                    "{strategy} {panic:?} {nodes:?}"
+                );
             }
         }
     }
@@ -176,8 +218,10 @@ fn a_request_gets_the_best_usable_node() {
 #[test]
 fn each_retry_uses_another_node_even_if_the_view_changes() {
     for (_, strategy) in Strategy::ALL {
-        let mut view =
-            view_of(pool_with(strategy), &[("a", "U"), ("b", "U"), ("c", "U"), ("d+backup", "U"), ("e", "D")]);
+        let mut view = view_of(
+            pool_with(strategy),
+            &[("a", "U"), ("b", "U"), ("c", "U"), ("d+backup", "U"), ("e", "D")],
+        );
         let mut rng = Rng::from_seed(9);
         let mut attempted = AttemptedNodes::default();
         let mut order = Vec::new();
@@ -191,7 +235,11 @@ fn each_retry_uses_another_node_even_if_the_view_changes() {
         }
         order[..3].sort_unstable();
         assert_eq!(order, ["a", "b", "c", "d", "e"], "{strategy}");
-        assert_eq!(picked_ids(&view, &attempted), Err(UnavailableError::NoNode), "{strategy}");
+        assert_eq!(
+            picked_ids(&view, &attempted),
+            Err(UnavailableError::NoNode),
+            "{strategy}"
+        );
     }
 }
 
@@ -212,7 +260,11 @@ fn a_request_tries_each_node_at_most_once() {
             attempted.add(&picked);
             assert!(attempted.contains_node(picked.node()));
         }
-        assert_eq!(picked_ids(&view, &attempted), Err(UnavailableError::NoNode), "{strategy}");
+        assert_eq!(
+            picked_ids(&view, &attempted),
+            Err(UnavailableError::NoNode),
+            "{strategy}"
+        );
     }
 }
 
@@ -228,7 +280,11 @@ fn excluded_nodes_are_not_picked() {
         attempted.exclude(&id("b"));
         assert_eq!(picked_ids(&view, &attempted).as_deref(), Ok("c"), "{strategy}");
         attempted.exclude(&id("c"));
-        assert_eq!(picked_ids(&view, &attempted), Err(UnavailableError::NoNode), "{strategy}");
+        assert_eq!(
+            picked_ids(&view, &attempted),
+            Err(UnavailableError::NoNode),
+            "{strategy}"
+        );
     }
 }
 
@@ -242,26 +298,48 @@ fn shares(view: &View, requests: u32, at_once: usize) -> Vec<f64> {
         if active.len() == at_once {
             active.swap_remove(rng.below(at_once));
         }
-        let client = PickContext::of(IpAddr::V4(Ipv4Addr::from_bits(i.wrapping_mul(2_654_435_761))), sys::now());
+        let client = PickContext::of(
+            IpAddr::V4(Ipv4Addr::from_bits(i.wrapping_mul(2_654_435_761))),
+            sys::now(),
+        );
         let picked = pool.pick_node(&client, &AttemptedNodes::default(), &mut rng).unwrap();
-        let at = pool.nodes.iter().position(|node| node.node.id == picked.node().node.id).unwrap();
+        let at = pool
+            .nodes
+            .iter()
+            .position(|node| node.node.id == picked.node().node.id)
+            .unwrap();
         counts[at] += 1;
         active.push(picked);
     }
-    counts.into_iter().map(|count| f64::from(count) / f64::from(requests)).collect()
+    counts
+        .into_iter()
+        .map(|count| f64::from(count) / f64::from(requests))
+        .collect()
 }
 
 fn assert_near(got: &[f64], expected: &[f64], tolerance: f64, name: &str) {
-    assert!(got.iter().zip(expected).all(|(got, expected)| (got - expected).abs() <= tolerance), "{name}: {got:?}");
+    assert!(
+        got.iter()
+            .zip(expected)
+            .all(|(got, expected)| (got - expected).abs() <= tolerance),
+        "{name}: {got:?}"
+    );
 }
 
 #[test]
 fn requests_are_distributed_by_weight_unless_random() {
     for (name, strategy) in Strategy::ALL {
-        for (weights, at_once) in [(&[1, 2, 3][..], 1), (&[1, 2, 3], 60), (&[5, 1, 1, 2, 1], 1), (&[5, 1, 1, 2, 1], 80)]
-        {
-            let texts: Vec<String> =
-                weights.iter().enumerate().map(|(i, weight)| format!("node-{i}*{weight}")).collect();
+        for (weights, at_once) in [
+            (&[1, 2, 3][..], 1),
+            (&[1, 2, 3], 60),
+            (&[5, 1, 1, 2, 1], 1),
+            (&[5, 1, 1, 2, 1], 80),
+        ] {
+            let texts: Vec<String> = weights
+                .iter()
+                .enumerate()
+                .map(|(i, weight)| format!("node-{i}*{weight}"))
+                .collect();
             let nodes: Vec<(&str, &str)> = texts.iter().map(|text| (text.as_str(), "U")).collect();
             let sum = f64::from(weights.iter().sum::<i32>());
             let expected: Vec<f64> = match strategy {
@@ -280,19 +358,57 @@ fn the_latency_through_a_node_counts_instead_of_the_time_to_connect_to_it() {
     let ms = Duration::from_millis;
     let mut view = view_of(pool_with(Strategy::WeightedLatency), &[("a", "U"), ("b", "U")]);
     for node in ["a", "b"] {
-        let observation = Observation { vote: Some(Health::Up), latency: Some(ms(1)), ..Observation::default() };
-        view = after(&view, Event::Observed { node: key(node), observation }, sys::now());
+        let observation = Observation {
+            vote: Some(Health::Up),
+            latency: Some(ms(1)),
+            ..Observation::default()
+        };
+        view = after(
+            &view,
+            Event::Observed {
+                node: key(node),
+                observation,
+            },
+            sys::now(),
+        );
     }
     for (latency, (expected_share, expected_score)) in [(None, (0.5, 100.0)), (Some(ms(150)), (50.0 / 249.0, 71.4))] {
-        view = after(&view, Event::LatencyThrough { node: key("b"), latency }, sys::now());
+        view = after(
+            &view,
+            Event::LatencyThrough {
+                node: key("b"),
+                latency,
+            },
+            sys::now(),
+        );
         let node = &view.pools[0].nodes[1];
         assert_eq!(node.latency, latency.or(Some(ms(1))));
         assert_eq!(node.connect_time(), Some(ms(1)));
-        assert!((node.health_score() - expected_score).abs() < 0.1, "{}", node.health_score());
-        assert_near(&shares(&view, 20_000, 1), &[1.0 - expected_share, expected_share], 0.02, "weighted_latency");
+        assert!(
+            (node.health_score() - expected_score).abs() < 0.1,
+            "{}",
+            node.health_score()
+        );
+        assert_near(
+            &shares(&view, 20_000, 1),
+            &[1.0 - expected_share, expected_share],
+            0.02,
+            "weighted_latency",
+        );
     }
-    view = after(&view, Event::LatencyThrough { node: key("b"), latency: None }, sys::now());
-    assert_eq!(view.pools[0].nodes[1].latency, Some(ms(1)), "the node has moved and was not tested since");
+    view = after(
+        &view,
+        Event::LatencyThrough {
+            node: key("b"),
+            latency: None,
+        },
+        sys::now(),
+    );
+    assert_eq!(
+        view.pools[0].nodes[1].latency,
+        Some(ms(1)),
+        "the node has moved and was not tested since"
+    );
 }
 
 #[test]
@@ -306,7 +422,14 @@ fn a_node_that_fails_fast_gets_only_its_reduced_share() {
         (Strategy::LeastResponseTime, 90),
     ] {
         let view = view_of(pool_with(strategy), &[("a", "U"), ("b", "U"), ("c", "U")]);
-        let view = after(&view, Event::Share { node: key("c"), share: 0.1 }, sys::now());
+        let view = after(
+            &view,
+            Event::Share {
+                node: key("c"),
+                share: 0.1,
+            },
+            sys::now(),
+        );
         let mut rng = Rng::from_seed(5);
         let mut active: Vec<PickedNode> = Vec::new();
         let mut failed = 0;
@@ -314,7 +437,9 @@ fn a_node_that_fails_fast_gets_only_its_reduced_share() {
             if active.len() == at_once {
                 active.swap_remove(rng.below(at_once));
             }
-            let picked = view.pools[0].pick_node(&client(number), &AttemptedNodes::default(), &mut rng).unwrap();
+            let picked = view.pools[0]
+                .pick_node(&client(number), &AttemptedNodes::default(), &mut rng)
+                .unwrap();
             if picked.node().node.id == id("c") {
                 // The request ends at once, so the node is always idle.
                 failed += 1;
@@ -335,8 +460,18 @@ fn with_latencies(settings: Pool, latencies_ms: &[u64]) -> View {
     let mut changes = ViewChanges::default();
     for (text, &ms) in texts.iter().zip(latencies_ms) {
         let latency = Some(Duration::from_millis(ms));
-        let observation = Observation { vote: Some(Health::Up), latency, ..Observation::default() };
-        changes.add(&view, Event::Observed { node: key(text), observation });
+        let observation = Observation {
+            vote: Some(Health::Up),
+            latency,
+            ..Observation::default()
+        };
+        changes.add(
+            &view,
+            Event::Observed {
+                node: key(text),
+                observation,
+            },
+        );
     }
     view.with_changes(changes, sys::now())
 }
@@ -351,11 +486,24 @@ fn latency_strategies_prefer_faster_nodes() {
         0.02,
         "weighted_latency",
     );
-    assert_near(&of(Strategy::LeastLatency, 1), &[1.0, 0.0, 0.0], 0.0, "least_latency of an idle pool");
+    assert_near(
+        &of(Strategy::LeastLatency, 1),
+        &[1.0, 0.0, 0.0],
+        0.0,
+        "least_latency of an idle pool",
+    );
     let loaded = of(Strategy::LeastLatency, 50);
-    assert!(loaded[0] > 0.7 && loaded[1] > 0.05 && loaded[2] > 0.01, "least_latency of a loaded pool: {loaded:?}");
+    assert!(
+        loaded[0] > 0.7 && loaded[1] > 0.05 && loaded[2] > 0.01,
+        "least_latency of a loaded pool: {loaded:?}"
+    );
     // Without requests in flight, the scores are 100, 85.7 and 71.4.
-    assert_near(&of(Strategy::HealthScore, 1), &[0.864, 0.119, 0.016], 0.01, "health_score");
+    assert_near(
+        &of(Strategy::HealthScore, 1),
+        &[0.864, 0.119, 0.016],
+        0.01,
+        "health_score",
+    );
     // Both have 100 points up to 50 ms, and 85 ms cost 10 points.
     for (latencies, expected) in [([5, 45], [0.5, 0.5]), ([50, 85], [0.8, 0.2]), ([85, 120], [0.8, 0.2])] {
         let got = shares(&with_latencies(pool_with(Strategy::HealthScore), &latencies), 20_000, 1);
@@ -363,12 +511,20 @@ fn latency_strategies_prefer_faster_nodes() {
     }
     let mut exact = pool_with(Strategy::HealthScore);
     exact.exact = true;
-    assert_near(&shares(&with_latencies(exact, &latencies), 1_000, 1), &[1.0, 0.0, 0.0], 0.0, "the best score");
+    assert_near(
+        &shares(&with_latencies(exact, &latencies), 1_000, 1),
+        &[1.0, 0.0, 0.0],
+        0.0,
+        "the best score",
+    );
 }
 
 #[test]
 fn least_response_time_still_tries_slow_nodes_occasionally() {
-    let view = view_of(pool_with(Strategy::LeastResponseTime), &[("a", "U"), ("b", "U"), ("c", "U")]);
+    let view = view_of(
+        pool_with(Strategy::LeastResponseTime),
+        &[("a", "U"), ("b", "U"), ("c", "U")],
+    );
     for (node, ms) in view.pools[0].nodes.iter().zip([5, 20, 2_000]) {
         node.live.note_response_time(Duration::from_millis(ms));
     }
@@ -380,15 +536,28 @@ fn least_response_time_still_tries_slow_nodes_occasionally() {
 fn sampling_distributes_requests_evenly_in_a_large_pool() {
     let texts: Vec<String> = (0..200).map(|i| format!("node-{i}")).collect();
     let nodes: Vec<(&str, &str)> = texts.iter().map(|text| (text.as_str(), "U")).collect();
-    for strategy in [Strategy::LeastConnections, Strategy::LeastLatency, Strategy::PowerOfTwo, Strategy::HealthScore] {
+    for strategy in [
+        Strategy::LeastConnections,
+        Strategy::LeastLatency,
+        Strategy::PowerOfTwo,
+        Strategy::HealthScore,
+    ] {
         let view = view_of(pool_with(strategy), &nodes);
         let mut rng = Rng::from_seed(4);
         let context = client(1);
         let active: Vec<PickedNode> = (0..2_000)
-            .map(|_| view.pools[0].pick_node(&context, &AttemptedNodes::default(), &mut rng).unwrap())
+            .map(|_| {
+                view.pools[0]
+                    .pick_node(&context, &AttemptedNodes::default(), &mut rng)
+                    .unwrap()
+            })
             .collect();
         let most = view.pools[0].nodes.iter().map(|node| node.live.in_flight()).max();
-        assert!(most <= Some(14), "{strategy}: {most:?} where 10 are the mean of {}", active.len());
+        assert!(
+            most <= Some(14),
+            "{strategy}: {most:?} where 10 are the mean of {}",
+            active.len()
+        );
     }
 }
 
@@ -412,7 +581,12 @@ fn consistent_hashing_keeps_a_node_until_it_is_overloaded() {
     let many_connections: Vec<PickedNode> = (0..192).map(|_| take(&mut rng)).collect();
     for node in &pool.nodes {
         let bound = f64::from(pool.live.in_flight()) / 4.0 * 1.25 + 2.0;
-        assert!(f64::from(node.live.in_flight()) <= bound, "{}: {}", node.node.id, node.live.in_flight());
+        assert!(
+            f64::from(node.live.in_flight()) <= bound,
+            "{}: {}",
+            node.node.id,
+            node.live.in_flight()
+        );
     }
     drop((few_connections, many_connections));
     assert_eq!(take(&mut rng).node().node.id, preferred);
@@ -426,11 +600,19 @@ fn consistent_hashing_keeps_a_node_until_it_is_overloaded() {
         .id
         .clone();
     assert_ne!(substitute, preferred);
-    let restored =
-        after(&without_preferred, observed(&preferred, Some(Health::Up)), sys::now() + Duration::from_secs(60));
+    let restored = after(
+        &without_preferred,
+        observed(&preferred, Some(Health::Up)),
+        sys::now() + Duration::from_secs(60),
+    );
     let restored = restored.with_changes(ViewChanges::default(), sys::now() + Duration::from_secs(200));
     assert_eq!(
-        restored.pools[0].pick_node(&context, &AttemptedNodes::default(), &mut rng).unwrap().node().node.id,
+        restored.pools[0]
+            .pick_node(&context, &AttemptedNodes::default(), &mut rng)
+            .unwrap()
+            .node()
+            .node
+            .id,
         preferred
     );
 }
@@ -462,7 +644,8 @@ fn concurrent_picks_never_exceed_the_connection_limit() {
                 .collect();
         assert_eq!(active.len(), 6, "{strategy}: all slots can be used");
         assert_eq!(
-            pool.pick_node(&client(3), &AttemptedNodes::default(), &mut rng).unwrap_err(),
+            pool.pick_node(&client(3), &AttemptedNodes::default(), &mut rng)
+                .unwrap_err(),
             UnavailableError::Full
         );
     }
@@ -488,7 +671,11 @@ fn only_a_recovered_node_has_a_slow_start() {
     assert_eq!(weights(&whole), [10.0, 10.0]);
     assert_eq!(whole.due(), None);
 
-    let degraded = after(&whole, observed(&id("a"), Some(Health::Degraded)), later + Duration::from_secs(40));
+    let degraded = after(
+        &whole,
+        observed(&id("a"), Some(Health::Degraded)),
+        later + Duration::from_secs(40),
+    );
     assert_eq!(weights(&degraded), [5.0, 10.0]);
 }
 
@@ -496,7 +683,10 @@ fn only_a_recovered_node_has_a_slow_start() {
 fn a_node_has_a_local_status_and_a_health_score() {
     let view = with_latencies(pool_with(Strategy::Random), &[150]);
     let node = &view.pools[0].nodes[0];
-    assert_eq!((node.local(), node.health_score(), node.band().name()), (LocalStatus::Admitted, 71.43, "acceptable"));
+    assert_eq!(
+        (node.local(), node.health_score(), node.band().name()),
+        (LocalStatus::Admitted, 71.43, "acceptable")
+    );
     node.live.suspect();
     assert_eq!(node.local(), LocalStatus::Ejected);
 }
@@ -523,11 +713,28 @@ fn the_health_score_strategy_picks_the_highest_displayed_score() {
             memory_mb: (rng.below(3) > 0).then(|| rng.below(1_000) as f64),
         };
         let latency = Some(Duration::from_millis(rng.below(200) as u64));
-        let observation = Observation { vote: Some(Health::Up), latency, usage, ..Observation::default() };
-        view = after(&view, Event::Observed { node: key(name), observation }, sys::now());
-        let scores: BTreeMap<String, f64> =
-            view.pools[0].nodes.iter().map(|node| (node.node.id.to_string(), node.health_score())).collect();
-        let picked = view.pools[0].pick_node(&client(round), &AttemptedNodes::default(), &mut rng).unwrap();
+        let observation = Observation {
+            vote: Some(Health::Up),
+            latency,
+            usage,
+            ..Observation::default()
+        };
+        view = after(
+            &view,
+            Event::Observed {
+                node: key(name),
+                observation,
+            },
+            sys::now(),
+        );
+        let scores: BTreeMap<String, f64> = view.pools[0]
+            .nodes
+            .iter()
+            .map(|node| (node.node.id.to_string(), node.health_score()))
+            .collect();
+        let picked = view.pools[0]
+            .pick_node(&client(round), &AttemptedNodes::default(), &mut rng)
+            .unwrap();
         let best = scores.values().copied().fold(0.0, f64::max);
         let picked_score = scores[picked.node().node.id.as_str()];
         assert!(picked_score >= best, "{picked_score} was picked from {scores:?}");
@@ -546,9 +753,14 @@ fn a_preferred_node_is_replaced_unless_it_is_strict() {
         let (view, preferred) = (view_of(settings, &[("a", state), ("b", "U")]), id("a"));
         let name = view.pools[0].pool.name.clone();
         let node = Some(PreferredNode { id: &preferred, strict });
-        let request = PickRequest { node, ..PickRequest::one_of(&name, client(1)) };
+        let request = PickRequest {
+            node,
+            ..PickRequest::one_of(&name, client(1))
+        };
         let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1));
-        picked.map(|picked| picked.node().node.id.as_str().to_owned()).unwrap_or_default()
+        picked
+            .map(|picked| picked.node().node.id.as_str().to_owned())
+            .unwrap_or_default()
     };
     for (state, lenient, strict_open, strict_closed) in [
         ("U", "a", "a", "a"),
@@ -560,7 +772,11 @@ fn a_preferred_node_is_replaced_unless_it_is_strict() {
         ("x", "b", "", ""),
         ("o", "b", "", ""),
     ] {
-        let actual = [(false, PanicMode::Open), (true, PanicMode::Open), (true, PanicMode::Closed)];
+        let actual = [
+            (false, PanicMode::Open),
+            (true, PanicMode::Open),
+            (true, PanicMode::Closed),
+        ];
         let actual = actual.map(|(strict, panic)| pick(state, strict, panic));
         assert_eq!(actual, [lenient, strict_open, strict_closed], "{state}");
     }
@@ -568,13 +784,21 @@ fn a_preferred_node_is_replaced_unless_it_is_strict() {
 
 #[test]
 fn a_preferred_node_that_is_excluded_is_replaced_unless_it_is_strict() {
-    let (view, preferred) = (view_of(pool_with(Strategy::RoundRobin), &[("a", "U"), ("b", "U")]), id("a"));
+    let (view, preferred) = (
+        view_of(pool_with(Strategy::RoundRobin), &[("a", "U"), ("b", "U")]),
+        id("a"),
+    );
     view.node(&preferred).unwrap().1.live.set_excluded(true);
     let name = view.pools[0].pool.name.clone();
     for (strict, expected) in [(false, "b"), (true, "a")] {
         let node = Some(PreferredNode { id: &preferred, strict });
-        let request = PickRequest { node, ..PickRequest::one_of(&name, client(1)) };
-        let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap();
+        let request = PickRequest {
+            node,
+            ..PickRequest::one_of(&name, client(1))
+        };
+        let picked = view
+            .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
+            .unwrap();
         assert_eq!(picked.node().node.id, id(expected), "strict: {strict}");
     }
 }

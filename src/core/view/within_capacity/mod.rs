@@ -40,7 +40,17 @@ impl View {
         if !self.limits_regions() {
             return self.pick_node(request, attempted, rng);
         }
-        self.pick_node(&PickRequest { ask: PickContext { now: clock(), ..request.ask }, ..*request }, attempted, rng)
+        self.pick_node(
+            &PickRequest {
+                ask: PickContext {
+                    now: clock(),
+                    ..request.ask
+                },
+                ..*request
+            },
+            attempted,
+            rng,
+        )
     }
 }
 
@@ -53,7 +63,11 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        let RegionPick { home, was_guest, picked } = match &self.tiers.regions {
+        let RegionPick {
+            home,
+            was_guest,
+            picked,
+        } = match &self.tiers.regions {
             Some(by_region) => self.pick_in_region_order(by_region, regions, request, attempted, rng),
             None => self.pick_in_only_region(regions, request, attempted, rng),
         };
@@ -75,15 +89,27 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> RegionPick<'a> {
-        let none = RegionPick { home: None, was_guest: false, picked: Err(UnavailableError::NoNode) };
-        let Some(home) = &self.tiers.only_region else { return none };
-        if request.regions.is_some_and(|choice| choice.strict && !choice.prefer.contains(home)) {
+        let none = RegionPick {
+            home: None,
+            was_guest: false,
+            picked: Err(UnavailableError::NoNode),
+        };
+        let Some(home) = &self.tiers.only_region else {
+            return none;
+        };
+        if request
+            .regions
+            .is_some_and(|choice| choice.strict && !choice.prefer.contains(home))
+        {
             return none;
         }
         let admits = |picked: &PickedNode| {
             // Capacity does not apply to backup nodes and other replacements: without usable nodes it would be zero.
             node_rank(picked.node()) != NodeRank::Usable
-                || regions.counters().get(home).is_none_or(|live| live.try_admit(false, request.ask.now))
+                || regions
+                    .counters()
+                    .get(home)
+                    .is_none_or(|live| live.try_admit(false, request.ask.now))
         };
         let picked = self.pick_node(&request.ask, attempted, rng);
         let picked = picked.and_then(|picked| {
@@ -93,7 +119,11 @@ impl PoolView {
             picked.release_unused();
             Err(UnavailableError::OverCapacity)
         });
-        RegionPick { home: Some(home), was_guest: false, picked }
+        RegionPick {
+            home: Some(home),
+            was_guest: false,
+            picked,
+        }
     }
 
     fn pick_in_region_order<'a>(
@@ -110,22 +140,40 @@ impl PoolView {
         let near = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
         // A region without a usable node is chosen all the same: the region that replaces it gets the request as a
         // guest.
-        let chosen = if is_nearest { [None; 2] } else { by_region.choose_region_and_substitute(rng) };
-        let other_regions = near.into_iter().flatten().chain(chosen.into_iter().flatten()).chain(&by_region.names);
+        let chosen = if is_nearest {
+            [None; 2]
+        } else {
+            by_region.choose_region_and_substitute(rng)
+        };
+        let other_regions = near
+            .into_iter()
+            .flatten()
+            .chain(chosen.into_iter().flatten())
+            .chain(&by_region.names);
         let names = preferred.iter().chain(other_regions.filter(|_| strict.is_none()));
 
         let hash = self.strategy_hash(&request.ask);
         let may = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
         let (mut home, mut was_guest, mut is_full, mut is_over) = (None, false, false, false);
         for name in names {
-            let Some(tier) = by_region.tiers.get(name) else { continue };
+            let Some(tier) = by_region.tiers.get(name) else {
+                continue;
+            };
             let is_guest = *home.get_or_insert(name) != name;
             match self.pick_in_tier(tier, hash, rng, may) {
                 None => {}
                 Some(Ok(picked)) => {
                     was_guest |= is_guest;
-                    if regions.counters().get(name).is_none_or(|live| live.try_admit(is_guest, request.ask.now)) {
-                        return RegionPick { home, was_guest, picked: Ok(picked) };
+                    if regions
+                        .counters()
+                        .get(name)
+                        .is_none_or(|live| live.try_admit(is_guest, request.ask.now))
+                    {
+                        return RegionPick {
+                            home,
+                            was_guest,
+                            picked: Ok(picked),
+                        };
                     }
                     picked.release_unused();
                     is_over = true;
@@ -139,7 +187,11 @@ impl PoolView {
             (false, false, Some(choice)) => self.pick_fallback_in_regions(choice, hash, attempted, rng),
             (false, false, None) => self.pick_node(&request.ask, attempted, rng),
         };
-        RegionPick { home, was_guest, picked }
+        RegionPick {
+            home,
+            was_guest,
+            picked,
+        }
     }
 
     /// Counts a request that only this node can serve. It uses up capacity of the node's region, which leaves less for

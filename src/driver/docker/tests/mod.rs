@@ -94,13 +94,19 @@ impl FakeEngine {
         tokio::spawn(async move {
             let mut counts: HashMap<String, usize> = HashMap::new();
             while let Ok((mut stream, _)) = listener.accept().await {
-                let Some(line) = request_line(&mut stream).await else { continue };
+                let Some(line) = request_line(&mut stream).await else {
+                    continue;
+                };
                 let mut words = line.split(' ');
                 let (method, target) = (words.next().unwrap(), words.next().unwrap());
                 let login = words.nth(1).map(|login| format!(" {login}")).unwrap_or_default();
                 log.lock().unwrap().push(format!("{method} {target}{login}"));
                 let path = target.split('?').next().unwrap();
-                let path = if path.starts_with("/v1.") { &path[path[1..].find('/').unwrap() + 1..] } else { path };
+                let path = if path.starts_with("/v1.") {
+                    &path[path[1..].find('/').unwrap() + 1..]
+                } else {
+                    path
+                };
                 let request = format!("{method} {path}");
                 let earlier = counts.entry(request.clone()).or_default();
                 let response =
@@ -123,7 +129,11 @@ impl FakeEngine {
 
     fn settings(&self) -> DockerSettings {
         let engine = format!("http://{}", self.address).parse().unwrap();
-        DockerSettings { engine, stop_timeout: Duration::from_secs(1), ..DockerSettings::of_image("exit-node", 8000) }
+        DockerSettings {
+            engine,
+            stop_timeout: Duration::from_secs(1),
+            ..DockerSettings::of_image("exit-node", 8000)
+        }
     }
 
     async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
@@ -212,7 +222,10 @@ async fn start_working_engine(
 ) -> FakeEngine {
     FakeEngine::start(move |request, earlier| {
         respond_first(request, earlier).or_else(|| match request {
-            LIST => Some(EngineResponse::Json(200, json!([list_entry(OLD, "us-1", None, "running")]))),
+            LIST => Some(EngineResponse::Json(
+                200,
+                json!([list_entry(OLD, "us-1", None, "running")]),
+            )),
             CREATE => Some(EngineResponse::Json(201, json!({"Id": NEW, "Warnings": []}))),
             "POST /containers/bbbbbbbbbbbb/stop" | "POST /containers/aaaaaaaaaaaa/start" => {
                 Some(EngineResponse::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec()))
@@ -228,8 +241,16 @@ async fn start_working_engine(
 async fn assert_switch_fails(engine: &FakeEngine, expected: &str) {
     let failed = engine.act(&effect(DriverAction::Switch, 42)).await.expect_err(expected);
     assert!(failed.why.contains(expected), "{expected}: {}", failed.why);
-    assert!(failed.why.contains(&format!("http://{}", engine.address)), "{}", failed.why);
-    assert!(!failed.why.chars().any(char::is_control) && failed.why.chars().count() < 2_000, "{}", failed.why);
+    assert!(
+        failed.why.contains(&format!("http://{}", engine.address)),
+        "{}",
+        failed.why
+    );
+    assert!(
+        !failed.why.chars().any(char::is_control) && failed.why.chars().count() < 2_000,
+        "{}",
+        failed.why
+    );
 }
 
 /// The requests of a switch, in order.
@@ -248,9 +269,21 @@ async fn requests_to_a_silent_engine_time_out_at_every_step() {
         let engine = start_working_engine(move |request, _| (request == step).then_some(EngineResponse::Silence)).await;
         let began = sys::now();
         let last = STEPS.last() == Some(&step);
-        assert_switch_fails(&engine, if last { "it is not ready after 60 s" } else { "did not respond within" }).await;
+        assert_switch_fails(
+            &engine,
+            if last {
+                "it is not ready after 60 s"
+            } else {
+                "did not respond within"
+            },
+        )
+        .await;
         // Starting a container may take 60 s, and so may creating one.
-        assert!(began.elapsed() <= Duration::from_secs(75), "{step}: {:?}", began.elapsed());
+        assert!(
+            began.elapsed() <= Duration::from_secs(75),
+            "{step}: {:?}",
+            began.elapsed()
+        );
         tokio::time::resume();
     }
 }
@@ -260,8 +293,14 @@ async fn truncated_and_invalid_responses_are_errors_at_every_step() {
     let rubbish: [(&str, &[u8]); 4] = [
         ("sent an unexpected response", b""),
         ("sent an unexpected response", b"SSH-2.0-OpenSSH_9.2\r\n"),
-        ("sent an unexpected response", b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n[{"),
-        ("responded with 503: \\u{1b}[31m over there", b"HTTP/1.1 503 Busy\r\n\r\n\"\\u{1b}[31m\nover there"),
+        (
+            "sent an unexpected response",
+            b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n[{",
+        ),
+        (
+            "responded with 503: \\u{1b}[31m over there",
+            b"HTTP/1.1 503 Busy\r\n\r\n\"\\u{1b}[31m\nover there",
+        ),
     ];
     // The last step is repeated until its timeout.
     for step in &STEPS[..5] {
@@ -280,11 +319,18 @@ async fn truncated_and_invalid_responses_are_errors_at_every_step() {
             } else if *step == "GET /_ping" && bytes.starts_with(b"HTTP") {
                 assert_switch_fails(&engine, "its API version is missing").await;
             } else if no_body && bytes.starts_with(b"HTTP/1.1 200") {
-                engine.act(&effect(DriverAction::Switch, 42)).await.expect("the body of this response is ignored");
+                engine
+                    .act(&effect(DriverAction::Switch, 42))
+                    .await
+                    .expect("the body of this response is ignored");
             } else {
                 assert_switch_fails(
                     &engine,
-                    if expected.starts_with("responded") { "responded with 503: " } else { expected },
+                    if expected.starts_with("responded") {
+                        "responded with 503: "
+                    } else {
+                        expected
+                    },
                 )
                 .await;
             }
@@ -294,14 +340,22 @@ async fn truncated_and_invalid_responses_are_errors_at_every_step() {
 
 #[tokio::test]
 async fn endless_responses_are_cut_off() {
-    for (step, bytes) in [("GET /_ping", &b"x: y\r\n"[..]), (LIST, &b"[ "[..]), (CREATE, &b"{\"Id\": \""[..])] {
+    for (step, bytes) in [
+        ("GET /_ping", &b"x: y\r\n"[..]),
+        (LIST, &b"[ "[..]),
+        (CREATE, &b"{\"Id\": \""[..]),
+    ] {
         let engine =
             start_working_engine(move |request, _| (request == step).then_some(EngineResponse::Endless(bytes))).await;
         let outcome = engine.act(&effect(DriverAction::Switch, 42)).await;
         // The driver reads only the head of the response to a ping.
         assert_eq!(outcome.is_ok(), step == "GET /_ping", "{outcome:?}");
         if let Err(failed) = outcome {
-            assert!(failed.why.contains("its response is longer than 16777216 bytes"), "{}", failed.why);
+            assert!(
+                failed.why.contains("its response is longer than 16777216 bytes"),
+                "{}",
+                failed.why
+            );
         }
     }
     let endless_head = FakeEngine::start(|_, _| {
@@ -317,9 +371,17 @@ async fn unexpected_json_is_an_error() {
     for (step, body, expected) in [
         (LIST, json!({"not": "a list"}), "sent an unexpected response"),
         (LIST, json!([{"Id": 7}]), "sent an unexpected response"),
-        (CREATE, json!({"Id": "../../images", "Warnings": []}), "the id of the new container is missing"),
+        (
+            CREATE,
+            json!({"Id": "../../images", "Warnings": []}),
+            "the id of the new container is missing",
+        ),
         (CREATE, json!(null), "sent an unexpected response"),
-        ("GET /containers/aaaaaaaaaaaa/json", json!({"Id": "../x"}), "the details of a container are missing"),
+        (
+            "GET /containers/aaaaaaaaaaaa/json",
+            json!({"Id": "../x"}),
+            "the details of a container are missing",
+        ),
     ] {
         let engine =
             start_working_engine(move |request, _| (request == step).then(|| EngineResponse::Json(200, body.clone())))
@@ -343,11 +405,20 @@ async fn containers_of_other_nodes_are_not_touched() {
         (request == LIST).then(|| EngineResponse::Json(200, all))
     })
     .await;
-    engine.act(&effect(DriverAction::Switch, 42)).await.expect("the switch succeeds");
-    engine.act(&effect(DriverAction::Stop, 43)).await.expect("a stop without containers succeeds");
+    engine
+        .act(&effect(DriverAction::Switch, 42))
+        .await
+        .expect("the switch succeeds");
+    engine
+        .act(&effect(DriverAction::Stop, 43))
+        .await
+        .expect("a stop without containers succeeds");
     let requests = engine.requests();
     for container in ["cccccccccccc", "dddddddddddd", "eeeeeeeeeeee", "ffffffffffff"] {
-        assert!(!requests.iter().any(|request| request.contains(container)), "{requests:?}");
+        assert!(
+            !requests.iter().any(|request| request.contains(container)),
+            "{requests:?}"
+        );
     }
 }
 
@@ -370,7 +441,10 @@ async fn containers_of_other_clusters_are_not_touched() {
     let foreign = || owned_entry(list_entry(FOREIGN, "us-1", Some("i42"), "running"), "fra-1", 8);
     let name_conflict = json!({"message": "Conflict. The container name \"/us-1.i42\" is already in use"});
     let engine = start_working_engine(move |request, earlier| match request {
-        LIST => Some(EngineResponse::Json(200, json!([foreign(), list_entry(OLD, "us-1", None, "running")]))),
+        LIST => Some(EngineResponse::Json(
+            200,
+            json!([foreign(), list_entry(OLD, "us-1", None, "running")]),
+        )),
         CREATE if earlier == 0 => Some(EngineResponse::Json(409, name_conflict.clone())),
         "GET /containers/us-1.i42/json" => {
             let labels = &foreign()["Labels"];
@@ -381,13 +455,26 @@ async fn containers_of_other_clusters_are_not_touched() {
     });
     let engine = engine.await;
     let driver = engine.driver();
-    driver.act(&effect(DriverAction::Switch, 42)).await.expect("the switch succeeds");
+    driver
+        .act(&effect(DriverAction::Switch, 42))
+        .await
+        .expect("the switch succeeds");
     let nodes = driver.usage().await.expect("the engine lists its containers");
     assert_eq!(nodes.len(), 1);
     let requests = engine.requests();
-    assert!(requests.iter().any(|request| request.contains(&format!("/create?name=us-1.i42.{}", "07".repeat(16)))));
-    assert!(requests.iter().any(|request| request.contains(&format!("/{OLD}/stop"))), "{requests:?}");
-    assert!(!requests.iter().any(|request| request.contains(FOREIGN)), "{requests:?}");
+    assert!(
+        requests
+            .iter()
+            .any(|request| request.contains(&format!("/create?name=us-1.i42.{}", "07".repeat(16))))
+    );
+    assert!(
+        requests.iter().any(|request| request.contains(&format!("/{OLD}/stop"))),
+        "{requests:?}"
+    );
+    assert!(
+        !requests.iter().any(|request| request.contains(FOREIGN)),
+        "{requests:?}"
+    );
 }
 
 #[tokio::test]
@@ -411,7 +498,12 @@ async fn containers_belong_to_their_cluster_and_after_a_cleared_data_folder_to_t
 
 #[tokio::test]
 async fn containers_from_before_the_data_folder_was_cleared_are_replaced() {
-    for (node, is_replaced) in [("us-1", true), ("exits-i812", true), ("exits-2", false), ("web-i812", false)] {
+    for (node, is_replaced) in [
+        ("us-1", true),
+        ("exits-i812", true),
+        ("exits-2", false),
+        ("web-i812", false),
+    ] {
         let mut left = owned_entry(list_entry(OLD, node, Some("i42"), "running"), "ams-1", 8);
         left["Labels"]["evenkeel.before"] = json!("");
         let engine = start_working_engine(move |request, _| match request {
@@ -423,7 +515,10 @@ async fn containers_from_before_the_data_folder_was_cleared_are_replaced() {
         });
         let engine = engine.await;
         let driver = engine.driver();
-        driver.act(&effect(DriverAction::Start, 42)).await.expect("the start succeeds");
+        driver
+            .act(&effect(DriverAction::Start, 42))
+            .await
+            .expect("the start succeeds");
         let requests = engine.requests();
         let steps = ["/create", "/bbbbbbbbbbbb/stop", "DELETE", "/aaaaaaaaaaaa/start"];
         let positions = steps.map(|part| requests.iter().position(|request| request.contains(part)));
@@ -435,22 +530,39 @@ async fn containers_from_before_the_data_folder_was_cleared_are_replaced() {
 #[tokio::test]
 async fn too_many_containers_of_a_node_are_an_error() {
     let engine = start_working_engine(|request, _| {
-        let many: Vec<Value> =
-            (0..65).map(|number| list_entry(&format!("c{number}"), "us-1", Some("i7"), "exited")).collect();
+        let many: Vec<Value> = (0..65)
+            .map(|number| list_entry(&format!("c{number}"), "us-1", Some("i7"), "exited"))
+            .collect();
         (request == LIST).then(|| EngineResponse::Json(200, json!(many)))
     })
     .await;
     assert_switch_fails(&engine, "more than 64 containers have the label evenkeel.node=us-1").await;
-    assert_eq!(engine.requests().len(), 2, "there must be no request after the ping and the list");
+    assert_eq!(
+        engine.requests().len(),
+        2,
+        "there must be no request after the ping and the list"
+    );
 }
 
 #[tokio::test]
 async fn the_driver_uses_the_lower_api_version_of_both_sides() {
-    for (offered, path) in [("1.41", "/v1.41/"), ("1.99", "/v1.53/"), ("2.0", "/v1.53/"), ("1.9", "/v1.9/")] {
+    for (offered, path) in [
+        ("1.41", "/v1.41/"),
+        ("1.99", "/v1.53/"),
+        ("2.0", "/v1.53/"),
+        ("1.9", "/v1.9/"),
+    ] {
         let engine =
             start_working_engine(move |request, _| (request == "GET /_ping").then(|| ping_response(offered))).await;
-        engine.act(&effect(DriverAction::Switch, 42)).await.expect("the switch succeeds");
-        assert!(engine.requests()[1].starts_with(&format!("GET {path}")), "{:?}", engine.requests());
+        engine
+            .act(&effect(DriverAction::Switch, 42))
+            .await
+            .expect("the switch succeeds");
+        assert!(
+            engine.requests()[1].starts_with(&format!("GET {path}")),
+            "{:?}",
+            engine.requests()
+        );
     }
     for invalid in ["", "1", "one.two", "-1.41"] {
         assert_switch_fails(
@@ -468,52 +580,95 @@ async fn a_missing_image_is_pulled_once_if_pull_is_set() {
         start_working_engine(move |request, earlier| match request {
             CREATE if earlier == 0 => Some(missing()),
             "GET /images/exit-node/json" => Some(missing()),
-            "POST /images/create" => {
-                Some(EngineResponse::Bytes(format!("HTTP/1.1 200 OK\r\n\r\n{pull_output}").into_bytes()))
-            }
+            "POST /images/create" => Some(EngineResponse::Bytes(
+                format!("HTTP/1.1 200 OK\r\n\r\n{pull_output}").into_bytes(),
+            )),
             _ => None,
         })
     };
     let engine = start_engine_with_pull("{\"status\":\"Pulling\"}\r\n{\"status\":\"Done\"}\r\n").await;
-    assert_switch_fails(&engine, "has no image exit-node; pull it on this machine, or set pull = true").await;
+    assert_switch_fails(
+        &engine,
+        "has no image exit-node; pull it on this machine, or set pull = true",
+    )
+    .await;
 
     let engine = start_engine_with_pull("{\"status\":\"Pulling\"}\r\n{\"status\":\"Done\"}\r\n").await;
     let folder = tempfile::tempdir().unwrap();
     let login_file = folder.path().join("config.json");
     let auth = BASE64_STANDARD.encode("ada:hub-1");
-    std::fs::write(&login_file, json!({"auths": {"https://index.docker.io/v1/": {"auth": auth}}}).to_string()).unwrap();
-    let settings = DockerSettings { pull: true, registry_login_file: Some(login_file), ..engine.settings() };
+    std::fs::write(
+        &login_file,
+        json!({"auths": {"https://index.docker.io/v1/": {"auth": auth}}}).to_string(),
+    )
+    .unwrap();
+    let settings = DockerSettings {
+        pull: true,
+        registry_login_file: Some(login_file),
+        ..engine.settings()
+    };
     let driver = Docker::new(settings, owner("ams-1", 7)).unwrap();
-    driver.act(&effect(DriverAction::Switch, 42)).await.expect("the switch succeeds after the pull");
-    let pulls: Vec<String> =
-        engine.requests().into_iter().filter(|request| request.contains("/images/create")).collect();
+    driver
+        .act(&effect(DriverAction::Switch, 42))
+        .await
+        .expect("the switch succeeds after the pull");
+    let pulls: Vec<String> = engine
+        .requests()
+        .into_iter()
+        .filter(|request| request.contains("/images/create"))
+        .collect();
     assert_eq!(pulls.len(), 1);
     assert!(
         pulls[0].contains("fromImage=exit-node") && pulls[0].contains("tag=latest"),
         "only one tag may be pulled: {pulls:?}"
     );
-    let login = BASE64_URL_SAFE.decode(pulls[0].rsplit(' ').next().unwrap()).expect("the request has a login");
+    let login = BASE64_URL_SAFE
+        .decode(pulls[0].rsplit(' ').next().unwrap())
+        .expect("the request has a login");
     assert_eq!(serde_json::from_slice::<Value>(&login).unwrap()["password"], "hub-1");
 
     let engine = start_engine_with_pull("{\"errorDetail\":{\"message\":\"denied\"},\"error\":\"denied\"}\r\n").await;
-    let driver = Docker::new(DockerSettings { pull: true, ..engine.settings() }, owner("ams-1", 7)).unwrap();
-    let failed = driver.act(&effect(DriverAction::Switch, 42)).await.expect_err("the pull is denied");
-    assert!(failed.why.contains("cannot pull image exit-node") && failed.why.contains("denied"), "{}", failed.why);
-    assert!(!engine.requests().iter().any(|request| request.contains("/stop")), "no container may be stopped");
+    let driver = Docker::new(
+        DockerSettings {
+            pull: true,
+            ..engine.settings()
+        },
+        owner("ams-1", 7),
+    )
+    .unwrap();
+    let failed = driver
+        .act(&effect(DriverAction::Switch, 42))
+        .await
+        .expect_err("the pull is denied");
+    assert!(
+        failed.why.contains("cannot pull image exit-node") && failed.why.contains("denied"),
+        "{}",
+        failed.why
+    );
+    assert!(
+        !engine.requests().iter().any(|request| request.contains("/stop")),
+        "no container may be stopped"
+    );
 }
 
 #[tokio::test]
 async fn a_name_conflict_is_accepted_if_the_container_is_of_the_same_plan() {
     let name_conflict = || {
-        EngineResponse::Json(409, json!({"message": "Conflict. The container name \"/us-1.i42\" is already in use"}))
+        EngineResponse::Json(
+            409,
+            json!({"message": "Conflict. The container name \"/us-1.i42\" is already in use"}),
+        )
     };
     let engine = start_working_engine(move |request, _| match request {
         CREATE => Some(name_conflict()),
         "GET /containers/us-1.i42/json" => Some(inspect_response(NEW, &json!({"Status": "created"}))),
         _ => None,
     });
-    let done =
-        engine.await.act(&effect(DriverAction::Switch, 42)).await.expect("an earlier request created the container");
+    let done = engine
+        .await
+        .act(&effect(DriverAction::Switch, 42))
+        .await
+        .expect("an earlier request created the container");
     assert_eq!(done.address.as_deref(), Some("172.17.0.2:8000"));
 }
 
@@ -525,9 +680,18 @@ async fn a_container_that_does_not_become_ready_is_an_error() {
         })
     };
     for (state, expected) in [
-        (json!({"Status": "running", "Health": {"Status": "unhealthy"}}), "it is unhealthy"),
-        (json!({"Status": "exited", "ExitCode": 137, "OOMKilled": true}), "it was killed because it ran out of memory"),
-        (json!({"Status": "exited", "ExitCode": 3}), "it exited with code 3; its log is empty or cannot be read"),
+        (
+            json!({"Status": "running", "Health": {"Status": "unhealthy"}}),
+            "it is unhealthy",
+        ),
+        (
+            json!({"Status": "exited", "ExitCode": 137, "OOMKilled": true}),
+            "it was killed because it ran out of memory",
+        ),
+        (
+            json!({"Status": "exited", "ExitCode": 3}),
+            "it exited with code 3; its log is empty or cannot be read",
+        ),
     ] {
         assert_switch_fails(&start_engine_with_state(state).await, expected).await;
     }
@@ -540,29 +704,44 @@ async fn a_container_that_does_not_become_ready_is_an_error() {
         (json!({"Status": "paused"}), "it is paused"),
     ] {
         let engine = start_engine_with_state(state).await;
-        let settings = DockerSettings { start_timeout: Duration::from_secs(2), ..engine.settings() };
+        let settings = DockerSettings {
+            start_timeout: Duration::from_secs(2),
+            ..engine.settings()
+        };
         let failed = Docker::new(settings, owner("ams-1", 7))
             .unwrap()
             .act(&effect(DriverAction::Switch, 42))
             .await
             .expect_err(expected);
-        assert!(failed.why.contains("it is not ready after 2 s") && failed.why.contains(expected), "{}", failed.why);
+        assert!(
+            failed.why.contains("it is not ready after 2 s") && failed.why.contains(expected),
+            "{}",
+            failed.why
+        );
     }
     let gone = start_working_engine(|request, _| {
         let is_inspect = request == "GET /containers/aaaaaaaaaaaa/json";
         is_inspect.then(|| EngineResponse::Json(404, json!({"message": "No such container"})))
     });
-    let failed = gone.await.act(&effect(DriverAction::Switch, 42)).await.expect_err("the container is gone");
+    let failed = gone
+        .await
+        .act(&effect(DriverAction::Switch, 42))
+        .await
+        .expect_err("the container is gone");
     assert!(failed.why.contains("before it was ready"), "{}", failed.why);
 }
 
 #[tokio::test]
 async fn the_driver_waits_for_a_removal_that_is_in_progress() {
     let engine = FakeEngine::start(|request, earlier| match request {
-        LIST => Some(EngineResponse::Json(200, json!([list_entry(OLD, "us-1", Some("i1"), "removing")]))),
-        "DELETE /containers/bbbbbbbbbbbb" => {
-            Some(EngineResponse::Json(409, json!({"message": "removal of container is already in progress"})))
-        }
+        LIST => Some(EngineResponse::Json(
+            200,
+            json!([list_entry(OLD, "us-1", Some("i1"), "removing")]),
+        )),
+        "DELETE /containers/bbbbbbbbbbbb" => Some(EngineResponse::Json(
+            409,
+            json!({"message": "removal of container is already in progress"}),
+        )),
         "GET /containers/bbbbbbbbbbbb/json" if earlier < 2 => {
             Some(inspect_response(OLD, &json!({"Status": "removing"})))
         }
@@ -570,7 +749,10 @@ async fn the_driver_waits_for_a_removal_that_is_in_progress() {
         _ => None,
     });
     let engine = engine.await;
-    let done = engine.act(&effect(DriverAction::Stop, 42)).await.expect("the removal finishes");
+    let done = engine
+        .act(&effect(DriverAction::Stop, 42))
+        .await
+        .expect("the removal finishes");
     assert_eq!(done.note, "us-1.i1 removed");
 }
 
@@ -588,21 +770,39 @@ async fn usage_is_reported_in_time_even_if_some_stats_are_missing() {
                 {"Id": "d1", "Names": ["/d1"], "Labels": {"evenkeel.node": "us-4"}, "State": "running", "Health": {"Status": "healthy"}},
             ]),
         )),
-        "GET /containers/a2/stats" => {
-            Some(EngineResponse::Json(200, json!({"cpu_stats": cpu, "memory_stats": {"usage": 2_500_000}})))
-        }
+        "GET /containers/a2/stats" => Some(EngineResponse::Json(
+            200,
+            json!({"cpu_stats": cpu, "memory_stats": {"usage": 2_500_000}}),
+        )),
         "GET /containers/b1/stats" => Some(EngineResponse::Silence),
         _ => None,
     });
     let engine = engine.await;
     let began = sys::now();
     let used = engine.driver().usage().await.expect("the engine lists its containers");
-    assert!(began.elapsed() < Duration::from_secs(10), "it has waited for the timeout of a read");
+    assert!(
+        began.elapsed() < Duration::from_secs(10),
+        "it has waited for the timeout of a read"
+    );
     let reported: Vec<(&str, Option<f64>, Option<bool>)> = used
         .iter()
-        .map(|NodeUsage { node, memory_mb, is_healthy, .. }| (node.as_str(), *memory_mb, *is_healthy))
+        .map(
+            |NodeUsage {
+                 node,
+                 memory_mb,
+                 is_healthy,
+                 ..
+             }| (node.as_str(), *memory_mb, *is_healthy),
+        )
         .collect();
-    assert_eq!(reported, [("us-1", Some(2.5), None), ("us-2", None, None), ("us-4", None, Some(true))]);
+    assert_eq!(
+        reported,
+        [
+            ("us-1", Some(2.5), None),
+            ("us-2", None, None),
+            ("us-4", None, Some(true))
+        ]
+    );
     assert!(
         !engine.requests().iter().any(|request| request.contains("/a1/")),
         "only the latest container of a node is measured"
@@ -614,17 +814,27 @@ async fn usage_is_reported_in_time_even_if_some_stats_are_missing() {
 async fn all_containers_of_a_slow_engine_are_measured() {
     const CONTAINERS: usize = 60;
     let id = |number: usize| format!("a{number}");
-    let list: Vec<Value> =
-        (0..CONTAINERS).map(|number| list_entry(&id(number), &format!("us-{number}"), None, "running")).collect();
+    let list: Vec<Value> = (0..CONTAINERS)
+        .map(|number| list_entry(&id(number), &format!("us-{number}"), None, "running"))
+        .collect();
     let engine = FakeEngine::start(move |request, _| match request {
         LIST => Some(EngineResponse::Json(200, json!(list))),
-        _ if request.ends_with("/stats") => {
-            Some(EngineResponse::Late(Duration::from_secs(1), json!({"memory_stats": {"usage": 1_000_000}})))
-        }
+        _ if request.ends_with("/stats") => Some(EngineResponse::Late(
+            Duration::from_secs(1),
+            json!({"memory_stats": {"usage": 1_000_000}}),
+        )),
         _ => None,
     });
-    let used = engine.await.driver().usage().await.expect("the engine lists its containers");
-    assert_eq!(used.iter().filter(|node| node.memory_mb == Some(1.0)).count(), CONTAINERS);
+    let used = engine
+        .await
+        .driver()
+        .usage()
+        .await
+        .expect("the engine lists its containers");
+    assert_eq!(
+        used.iter().filter(|node| node.memory_mb == Some(1.0)).count(),
+        CONTAINERS
+    );
 }
 
 #[tokio::test]
@@ -638,21 +848,42 @@ async fn usage_fails_if_the_container_list_times_out() {
 async fn a_server_with_a_port_is_probed_over_tcp() {
     let driver = Docker::new(DockerSettings::of_image("exit-node", 8000), owner("ams-1", 7)).unwrap();
     let probe = async |server: Option<EffectServer>| {
-        driver.act(&Effect { to: server, ..effect(DriverAction::Probe, 42) }).await
+        driver
+            .act(&Effect {
+                to: server,
+                ..effect(DriverAction::Probe, 42)
+            })
+            .await
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     for host in ["127.0.0.1", "localhost"] {
-        let done = probe(Some(server("vpn-3", &format!("{host}:{port}"), &[]))).await.expect("the server listens");
+        let done = probe(Some(server("vpn-3", &format!("{host}:{port}"), &[])))
+            .await
+            .expect("the server listens");
         assert_eq!(done.note, format!("server vpn-3 accepts connections at {host}:{port}"));
     }
     drop(listener);
-    let failed =
-        probe(Some(server("vpn-3", &format!("127.0.0.1:{port}"), &[]))).await.expect_err("the server does not listen");
-    assert!(failed.why.starts_with(&format!("cannot connect to server vpn-3 at 127.0.0.1:{port}: ")), "{}", failed.why);
-    for (server, why) in [(Some(server("vpn-3", "127.0.0.1", &[])), "has no port"), (None, "the plan has no server")] {
+    let failed = probe(Some(server("vpn-3", &format!("127.0.0.1:{port}"), &[])))
+        .await
+        .expect_err("the server does not listen");
+    assert!(
+        failed
+            .why
+            .starts_with(&format!("cannot connect to server vpn-3 at 127.0.0.1:{port}: ")),
+        "{}",
+        failed.why
+    );
+    for (server, why) in [
+        (Some(server("vpn-3", "127.0.0.1", &[])), "has no port"),
+        (None, "the plan has no server"),
+    ] {
         let done = probe(server).await.expect("a skipped probe is no error");
-        assert!(done.note.starts_with("not probed: ") && done.note.contains(why), "{}", done.note);
+        assert!(
+            done.note.starts_with("not probed: ") && done.note.contains(why),
+            "{}",
+            done.note
+        );
     }
 }
 
@@ -664,7 +895,10 @@ async fn a_server_probe_times_out_after_three_seconds() {
     let address = socket.local_addr().unwrap().as_socket().unwrap();
     // This connection fills the backlog, so that later ones get no response.
     let _waits = TcpStream::connect(address).await.unwrap();
-    let probe = Effect { to: Some(server("vpn-3", &address.to_string(), &[])), ..effect(DriverAction::Probe, 42) };
+    let probe = Effect {
+        to: Some(server("vpn-3", &address.to_string(), &[])),
+        ..effect(DriverAction::Probe, 42)
+    };
     let driver = Docker::new(DockerSettings::of_image("exit-node", 8000), owner("ams-1", 7)).unwrap();
     tokio::time::pause();
     let began = sys::now();
@@ -677,7 +911,13 @@ async fn a_server_probe_times_out_after_three_seconds() {
 fn socket_addresses_are_valid_node_addresses() {
     for address in ["127.0.0.1:32768", "[fd00::2]:8000"] {
         assert_eq!(
-            address.parse::<SocketAddr>().unwrap().to_string().parse::<NodeAddress>().unwrap().to_string(),
+            address
+                .parse::<SocketAddr>()
+                .unwrap()
+                .to_string()
+                .parse::<NodeAddress>()
+                .unwrap()
+                .to_string(),
             address
         );
     }
@@ -694,7 +934,9 @@ fn secrets_do_not_include_public_texts() {
         ("URL", "https://me:hunter2@{server.host}/"),
         ("SERVER", "vpn-3-of-us"),
     ];
-    settings.environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    settings.environment = environment
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
     let driver = Docker::new(settings, owner("ams-1", 7)).unwrap();
     let secrets = |effect: &Effect| {
         let mut secrets = driver.secrets(effect);
@@ -705,8 +947,19 @@ fn secrets_do_not_include_public_texts() {
     let without_server = effect(DriverAction::Start, 42);
     assert_eq!(secrets(&without_server), ["t0k3n-of-all", "us-1 in us", "vpn-3-of-us"]);
     let to = server("vpn-3-of-us", "10.0.0.3:51820", &[("key", "abcdefgh=")]);
-    let effect = Effect { to: Some(to), ..without_server };
-    assert_eq!(secrets(&effect), ["abcdefgh=", "https://me:hunter2@10.0.0.3/", "t0k3n-of-all", "us-1 in us"]);
+    let effect = Effect {
+        to: Some(to),
+        ..without_server
+    };
+    assert_eq!(
+        secrets(&effect),
+        [
+            "abcdefgh=",
+            "https://me:hunter2@10.0.0.3/",
+            "t0k3n-of-all",
+            "us-1 in us"
+        ]
+    );
 }
 
 #[tokio::test]
@@ -717,10 +970,14 @@ async fn cpu_usage_is_relative_to_the_limit_of_the_container() {
         json!({"cpu_stats": {"cpu_usage": usage, "system_cpu_usage": seconds * 48_000_000_000, "online_cpus": 48}})
     };
     let engine = FakeEngine::start(move |request, earlier| match request {
-        LIST => Some(EngineResponse::Json(200, json!([list_entry("a1", "us-1", Some("i1"), "running")]))),
-        "GET /containers/a1/json" => {
-            Some(EngineResponse::Json(200, json!({"Id": "a1", "HostConfig": {"NanoCpus": 1_500_000_000}})))
-        }
+        LIST => Some(EngineResponse::Json(
+            200,
+            json!([list_entry("a1", "us-1", Some("i1"), "running")]),
+        )),
+        "GET /containers/a1/json" => Some(EngineResponse::Json(
+            200,
+            json!({"Id": "a1", "HostConfig": {"NanoCpus": 1_500_000_000}}),
+        )),
         "GET /containers/a1/stats" => Some(EngineResponse::Json(200, stats(1 + earlier as u64))),
         _ => None,
     });
@@ -743,6 +1000,10 @@ async fn cpu_usage_is_relative_to_the_limit_of_the_container() {
         Ok(100.0),
         "the usage is known after two samples"
     );
-    let inspections = engine.requests().iter().filter(|request| request.ends_with("/a1/json")).count();
+    let inspections = engine
+        .requests()
+        .iter()
+        .filter(|request| request.ends_with("/a1/json"))
+        .count();
     assert_eq!(inspections, 1, "the limit is read only once");
 }

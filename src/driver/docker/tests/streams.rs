@@ -20,9 +20,20 @@ async fn events_are_read_one_after_another_until_the_stream_ends() {
     let driver = engine.driver();
     let client = driver.connect().await.unwrap();
     let mut events = pin!(client.events());
-    let ended = events.next().await.unwrap().unwrap().expect("the event has a container");
-    assert_eq!((ended.id.as_str(), ended.has_ended, ended.is_removed), ("a1", true, false));
-    assert!(events.next().await.unwrap().unwrap().is_none(), "the event has no container");
+    let ended = events
+        .next()
+        .await
+        .unwrap()
+        .unwrap()
+        .expect("the event has a container");
+    assert_eq!(
+        (ended.id.as_str(), ended.has_ended, ended.is_removed),
+        ("a1", true, false)
+    );
+    assert!(
+        events.next().await.unwrap().unwrap().is_none(),
+        "the event has no container"
+    );
     let error = events.next().await.unwrap().unwrap_err().to_string();
     assert!(error.ends_with("the event stream ended"), "{error}");
     let filters = "/events?filters=%7B%22type%22%3A%5B%22container%22%5D%2C%22label%22%3A%5B%22evenkeel.node%22%5D";

@@ -40,8 +40,15 @@ impl Driver for Recorder {
         assert!(!self.panics.load(Ordering::Relaxed), "the test makes the driver panic");
         let _ = self.is_held.subscribe().wait_for(|is_held| !is_held).await;
         let succeeded = !lock(&self.failing).contains(&effect.action);
-        lock(&self.events).push(DriverEvent::Ended { effect: effect.clone(), succeeded });
-        if succeeded { Ok(done(effect)) } else { Err(EffectError::new(format!("no {}", effect.action))) }
+        lock(&self.events).push(DriverEvent::Ended {
+            effect: effect.clone(),
+            succeeded,
+        });
+        if succeeded {
+            Ok(done(effect))
+        } else {
+            Err(EffectError::new(format!("no {}", effect.action)))
+        }
     }
 
     async fn usage(&self) -> Result<Vec<NodeUsage>, EffectError> {
@@ -75,7 +82,10 @@ impl Recorder {
 }
 
 fn done(effect: &Effect) -> EffectResult {
-    EffectResult { address: Some("10.0.1.11:8000".to_owned()), note: format!("{} of {}", effect.action, effect.intent) }
+    EffectResult {
+        address: Some("10.0.1.11:8000".to_owned()),
+        note: format!("{} of {}", effect.action, effect.intent),
+    }
 }
 
 fn drivers(driver: &Arc<Recorder>) -> Drivers {
@@ -87,7 +97,10 @@ fn name(text: &str) -> DriverName {
 }
 
 fn act(effect: &Effect) -> ExecutorRequest {
-    ExecutorRequest::Act { driver: name("vpn"), effect: Box::new(effect.clone()) }
+    ExecutorRequest::Act {
+        driver: name("vpn"),
+        effect: Box::new(effect.clone()),
+    }
 }
 
 fn node_effect(id: &str, of: (u64, u64), action: DriverAction) -> Effect {
@@ -108,11 +121,17 @@ impl Setup {
     fn new(nodes: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         for id in nodes {
-            FenceFile::new(folder.path(), &node(id)).write(&Fence::new(node(id), term(1))).unwrap();
+            FenceFile::new(folder.path(), &node(id))
+                .write(&Fence::new(node(id), term(1)))
+                .unwrap();
         }
         let driver = Arc::new(Recorder::default());
         let executor = executor(&driver, folder.path());
-        Self { folder, driver, executor }
+        Self {
+            folder,
+            driver,
+            executor,
+        }
     }
 
     async fn request(&self, of: (u64, u64), action: DriverAction) -> ExecutorResponse {
@@ -130,13 +149,20 @@ impl Setup {
     }
 
     fn saved_fence(&self) -> Fence {
-        FenceFile::new(self.folder.path(), &node("web-1")).read().unwrap().unwrap()
+        FenceFile::new(self.folder.path(), &node("web-1"))
+            .read()
+            .unwrap()
+            .unwrap()
     }
 
     /// Makes writes of the fence of `web-1` fail or succeed: a folder in place of the temporary file stops even root.
     fn break_disk(&self, is_broken: bool) {
         let beside = self.folder.path().join("fence-web-1.record.new");
-        if is_broken { fs::create_dir(beside).unwrap() } else { fs::remove_dir(beside).unwrap() }
+        if is_broken {
+            fs::create_dir(beside).unwrap()
+        } else {
+            fs::remove_dir(beside).unwrap()
+        }
     }
 }
 
@@ -166,7 +192,10 @@ async fn repeated_requests_get_the_result_of_one_run() {
     let setup = Setup::new(&["web-1"]);
     let switch = effect((2, 7), DriverAction::Switch);
     for _ in 0..3 {
-        assert_eq!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Done(done(&switch)));
+        assert_eq!(
+            setup.request((2, 7), DriverAction::Switch).await,
+            ExecutorResponse::Done(done(&switch))
+        );
     }
     assert_eq!(
         setup.request((3, 7), DriverAction::Switch).await,
@@ -183,7 +212,10 @@ async fn a_slow_action_is_running_until_it_is_done() {
     setup.driver.hold(true);
     let requested_at = sys::now();
     for _ in 0..3 {
-        assert_eq!(setup.request((2, 7), DriverAction::Start).await, ExecutorResponse::Running);
+        assert_eq!(
+            setup.request((2, 7), DriverAction::Start).await,
+            ExecutorResponse::Running
+        );
     }
     assert!(sys::now() - requested_at <= 3 * RESPONSE_TIME_MAX);
     setup.driver.hold(false);
@@ -214,21 +246,36 @@ async fn requests_of_an_earlier_term_are_rejected_and_logged() {
     let (log, _guard) = capture_log();
     let setup = Setup::new(&["web-1"]);
     setup.request((5, 7), DriverAction::Switch).await;
-    let stale = ExecutorResponse::Stale { term: term(5), intent: Some(intent(7)) };
+    let stale = ExecutorResponse::Stale {
+        term: term(5),
+        intent: Some(intent(7)),
+    };
     assert_eq!(setup.request((4, 8), DriverAction::Switch).await, stale);
     assert_eq!(
-        setup.executor.order(ExecutorRequest::Fence { node: node("web-1"), term: term(4), challenge: 0 }).await,
+        setup
+            .executor
+            .order(ExecutorRequest::Fence {
+                node: node("web-1"),
+                term: term(4),
+                challenge: 0
+            })
+            .await,
         stale
     );
     assert_eq!(setup.driver.started(), [(5, DriverAction::Switch, false)]);
     let log = log.text();
-    let lines: Vec<_> =
-        log.lines().filter(|line| line.contains("Rejected a driver action from an earlier term")).collect();
+    let lines: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("Rejected a driver action from an earlier term"))
+        .collect();
     assert_eq!(lines.len(), 2, "{log}");
     for part in ["WARN", "node=web-1", "term=4", "highest=5"] {
         assert!(lines.iter().all(|line| line.contains(part)), "{part}: {lines:?}");
     }
-    assert!(lines[0].contains("intent=i8") && lines[0].contains("action=switch"), "{lines:?}");
+    assert!(
+        lines[0].contains("intent=i8") && lines[0].contains("action=switch"),
+        "{lines:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -236,7 +283,10 @@ async fn a_request_rejected_for_its_plan_still_raises_the_term() {
     let (log, _guard) = capture_log();
     let setup = Setup::new(&["web-1"]);
     setup.request((5, 7), DriverAction::Switch).await;
-    let stale = |of| ExecutorResponse::Stale { term: term(of), intent: Some(intent(7)) };
+    let stale = |of| ExecutorResponse::Stale {
+        term: term(of),
+        intent: Some(intent(7)),
+    };
     assert_eq!(setup.request((6, 6), DriverAction::Undo).await, stale(6));
     assert_eq!(setup.saved_fence().term(), term(6));
     assert_eq!(setup.request((5, 7), DriverAction::Undo).await, stale(6));
@@ -246,7 +296,11 @@ async fn a_request_rejected_for_its_plan_still_raises_the_term() {
 #[tokio::test(start_paused = true)]
 async fn a_missing_fence_is_created_only_with_the_right_challenge() {
     let setup = Setup::new(&[]);
-    let fence = |challenge| ExecutorRequest::Fence { node: node("web-1"), term: term(4), challenge };
+    let fence = |challenge| ExecutorRequest::Fence {
+        node: node("web-1"),
+        term: term(4),
+        challenge,
+    };
     let ExecutorResponse::NoFence { challenge } = setup.request((4, 7), DriverAction::Switch).await else {
         panic!("there must be no fence")
     };
@@ -265,8 +319,14 @@ async fn a_missing_fence_is_created_only_with_the_right_challenge() {
         ExecutorResponse::Fenced,
         "a repeated request must succeed, because the first response may have been lost"
     );
-    assert!(matches!(setup.request((3, 7), DriverAction::Switch).await, ExecutorResponse::Stale { .. }));
-    assert!(matches!(setup.request((4, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((3, 7), DriverAction::Switch).await,
+        ExecutorResponse::Stale { .. }
+    ));
+    assert!(matches!(
+        setup.request((4, 7), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,10 +334,19 @@ async fn each_process_and_each_node_has_its_own_challenge() {
     let mut setup = Setup::new(&[]);
     let mut challenges = BTreeSet::new();
     for seed in 0..2 {
-        setup.executor = Executor::new(drivers(&setup.driver), setup.folder.path().to_owned(), Rng::from_seed(seed));
+        setup.executor = Executor::new(
+            drivers(&setup.driver),
+            setup.folder.path().to_owned(),
+            Rng::from_seed(seed),
+        );
         for id in ["web-1", "web-2"] {
-            let response = setup.executor.order(act(&node_effect(id, (4, 7), DriverAction::Switch))).await;
-            let ExecutorResponse::NoFence { challenge } = response else { panic!("{response:?}") };
+            let response = setup
+                .executor
+                .order(act(&node_effect(id, (4, 7), DriverAction::Switch)))
+                .await;
+            let ExecutorResponse::NoFence { challenge } = response else {
+                panic!("{response:?}")
+            };
             challenges.insert(challenge);
         }
     }
@@ -294,40 +363,81 @@ async fn a_damaged_fence_is_set_aside_and_replaced() {
     let ExecutorResponse::NoFence { challenge } = setup.request((4, 7), DriverAction::Switch).await else {
         panic!("a damaged fence must not be used")
     };
-    assert_eq!(fs::read(setup.folder.path().join("fence-web-1.record.damaged")).unwrap(), bytes);
-    let fenced = setup.executor.order(ExecutorRequest::Fence { node: node("web-1"), term: term(4), challenge }).await;
+    assert_eq!(
+        fs::read(setup.folder.path().join("fence-web-1.record.damaged")).unwrap(),
+        bytes
+    );
+    let fenced = setup
+        .executor
+        .order(ExecutorRequest::Fence {
+            node: node("web-1"),
+            term: term(4),
+            challenge,
+        })
+        .await;
     assert_eq!(fenced, ExecutorResponse::Fenced);
-    assert!(matches!(setup.request((4, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((4, 7), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
 }
 
 #[tokio::test(start_paused = true)]
 async fn while_an_action_runs_later_terms_are_saved_and_no_other_action_starts() {
     let setup = Setup::new(&["web-1"]);
     setup.driver.hold(true);
-    assert_eq!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Running);
-    assert_eq!(setup.request((4, 7), DriverAction::Undo).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((2, 7), DriverAction::Switch).await,
+        ExecutorResponse::Running
+    );
+    assert_eq!(
+        setup.request((4, 7), DriverAction::Undo).await,
+        ExecutorResponse::Running
+    );
     assert_eq!(setup.saved_fence().term(), term(4));
     assert!(
-        matches!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Stale { .. }),
+        matches!(
+            setup.request((2, 7), DriverAction::Switch).await,
+            ExecutorResponse::Stale { .. }
+        ),
         "requests of the old leader must be rejected"
     );
-    assert_eq!(setup.request((5, 8), DriverAction::Switch).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((5, 8), DriverAction::Switch).await,
+        ExecutorResponse::Running
+    );
     assert_eq!(setup.saved_fence().term(), term(5));
     setup.driver.hold(false);
     assert!(
-        matches!(setup.request((5, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)),
+        matches!(
+            setup.request((5, 7), DriverAction::Switch).await,
+            ExecutorResponse::Done(_)
+        ),
         "plan 8 must not have started"
     );
-    assert!(matches!(setup.request((5, 7), DriverAction::Undo).await, ExecutorResponse::Done(_)));
-    assert!(matches!(setup.request((5, 8), DriverAction::Switch).await, ExecutorResponse::Done(_)));
-    let started = [(2, DriverAction::Switch, false), (5, DriverAction::Undo, false), (5, DriverAction::Switch, false)];
+    assert!(matches!(
+        setup.request((5, 7), DriverAction::Undo).await,
+        ExecutorResponse::Done(_)
+    ));
+    assert!(matches!(
+        setup.request((5, 8), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
+    let started = [
+        (2, DriverAction::Switch, false),
+        (5, DriverAction::Undo, false),
+        (5, DriverAction::Switch, false),
+    ];
     assert_eq!(setup.driver.started(), started);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_switch_does_not_run_after_its_undo() {
     let setup = Setup::new(&["web-1"]);
-    assert!(matches!(setup.request((2, 7), DriverAction::Undo).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((2, 7), DriverAction::Undo).await,
+        ExecutorResponse::Done(_)
+    ));
     assert!(failure_reason(&setup.request((2, 7), DriverAction::Switch).await).contains("the plan was rolled back"));
     assert_eq!(setup.driver.started(), [(2, DriverAction::Undo, false)]);
 }
@@ -342,11 +452,21 @@ async fn after_a_restart_only_interrupted_actions_run_again() {
         ExecutorResponse::Done(done(&effect((2, 7), DriverAction::Switch)))
     );
     setup.driver.hold(true);
-    assert_eq!(setup.request((3, 7), DriverAction::Finish).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((3, 7), DriverAction::Finish).await,
+        ExecutorResponse::Running
+    );
     setup.restart();
     setup.driver.hold(false);
-    assert!(matches!(setup.request((3, 7), DriverAction::Finish).await, ExecutorResponse::Done(_)));
-    let started = [(2, DriverAction::Switch, false), (3, DriverAction::Finish, false), (3, DriverAction::Finish, true)];
+    assert!(matches!(
+        setup.request((3, 7), DriverAction::Finish).await,
+        ExecutorResponse::Done(_)
+    ));
+    let started = [
+        (2, DriverAction::Switch, false),
+        (3, DriverAction::Finish, false),
+        (3, DriverAction::Finish, true),
+    ];
     assert_eq!(setup.driver.started(), started);
 }
 
@@ -354,11 +474,17 @@ async fn after_a_restart_only_interrupted_actions_run_again() {
 async fn an_old_executor_does_not_overwrite_the_fence_of_a_new_one() {
     let mut setup = Setup::new(&["web-1"]);
     setup.driver.hold(true);
-    assert_eq!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((2, 7), DriverAction::Switch).await,
+        ExecutorResponse::Running
+    );
     let old_driver = Arc::clone(&setup.driver);
     setup.driver = Arc::new(Recorder::default());
     setup.restart();
-    assert!(matches!(setup.request((4, 8), DriverAction::Switch).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((4, 8), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
     let written = setup.saved_fence();
     old_driver.hold(false);
     wait_until(|| matches!(lock(&old_driver.events).last(), Some(DriverEvent::Ended { .. }))).await;
@@ -370,7 +496,13 @@ async fn an_old_executor_does_not_overwrite_the_fence_of_a_new_one() {
 #[tokio::test(start_paused = true)]
 async fn the_leader_can_mark_an_action_as_repeated() {
     let setup = Setup::new(&["web-1"]);
-    setup.executor.order(act(&Effect { again: true, ..effect((2, 7), DriverAction::Switch) })).await;
+    setup
+        .executor
+        .order(act(&Effect {
+            again: true,
+            ..effect((2, 7), DriverAction::Switch)
+        }))
+        .await;
     assert_eq!(setup.driver.started(), [(2, DriverAction::Switch, true)]);
 }
 
@@ -380,11 +512,17 @@ async fn no_action_starts_if_the_fence_cannot_be_saved() {
     setup.break_disk(true);
     for action in DriverAction::ALL {
         let response = setup.request((2, 7), action).await;
-        assert!(is_unable(&response) && failure_reason(&response).contains("cannot be written"), "{response:?}");
+        assert!(
+            is_unable(&response) && failure_reason(&response).contains("cannot be written"),
+            "{response:?}"
+        );
     }
     assert_eq!(setup.driver.start_count(), 0);
     setup.break_disk(false);
-    assert!(matches!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((2, 7), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
     assert_eq!(setup.driver.started(), [(2, DriverAction::Switch, false)]);
 }
 
@@ -393,7 +531,10 @@ async fn a_result_that_cannot_be_saved_is_returned_and_saved_later() {
     let (log, _guard) = capture_log();
     let mut setup = Setup::new(&["web-1"]);
     setup.driver.hold(true);
-    assert_eq!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((2, 7), DriverAction::Switch).await,
+        ExecutorResponse::Running
+    );
     setup.break_disk(true);
     setup.driver.hold(false);
     let outcome = ExecutorResponse::Done(done(&effect((2, 7), DriverAction::Switch)));
@@ -401,7 +542,10 @@ async fn a_result_that_cannot_be_saved_is_returned_and_saved_later() {
         assert_eq!(setup.request((2, 7), DriverAction::Switch).await, outcome);
     }
     assert!(log.text().contains("Cannot save the result of a driver action to disk"));
-    assert!(is_unable(&setup.request((2, 7), DriverAction::Finish).await), "no new action may start");
+    assert!(
+        is_unable(&setup.request((2, 7), DriverAction::Finish).await),
+        "no new action may start"
+    );
     setup.break_disk(false);
     assert_eq!(setup.request((2, 7), DriverAction::Switch).await, outcome);
     setup.restart();
@@ -413,8 +557,14 @@ async fn a_result_that_cannot_be_saved_is_returned_and_saved_later() {
 async fn probes_are_fenced_and_each_result_is_returned_once() {
     let setup = Setup::new(&["web-1"]);
     setup.driver.hold(true);
-    let other_probe = Effect { to: Some(server("host-3", "10.0.0.3")), ..effect((2, 7), DriverAction::Probe) };
-    assert_eq!(setup.request((2, 7), DriverAction::Probe).await, ExecutorResponse::Running);
+    let other_probe = Effect {
+        to: Some(server("host-3", "10.0.0.3")),
+        ..effect((2, 7), DriverAction::Probe)
+    };
+    assert_eq!(
+        setup.request((2, 7), DriverAction::Probe).await,
+        ExecutorResponse::Running
+    );
     assert_eq!(setup.executor.order(act(&other_probe)).await, ExecutorResponse::Running);
     setup.driver.hold(false);
     let outcome = ExecutorResponse::Done(done(&other_probe));
@@ -423,22 +573,39 @@ async fn probes_are_fenced_and_each_result_is_returned_once() {
     assert_eq!(setup.executor.order(act(&other_probe)).await, outcome);
     assert_eq!(setup.driver.start_count(), 2);
     assert_eq!(setup.request((2, 7), DriverAction::Probe).await, outcome);
-    assert_eq!(setup.driver.start_count(), 2, "the result of the finished probe is returned");
+    assert_eq!(
+        setup.driver.start_count(),
+        2,
+        "the result of the finished probe is returned"
+    );
     assert_eq!(setup.request((2, 7), DriverAction::Probe).await, outcome);
-    assert_eq!(setup.driver.start_count(), 3, "the result was returned already, so there is a new probe");
+    assert_eq!(
+        setup.driver.start_count(),
+        3,
+        "the result was returned already, so there is a new probe"
+    );
     let started = setup.driver.started();
     assert!(started.iter().all(|(_, _, again)| !again), "{started:?}");
-    assert!(matches!(setup.request((1, 7), DriverAction::Probe).await, ExecutorResponse::Stale { intent: None, .. }));
+    assert!(matches!(
+        setup.request((1, 7), DriverAction::Probe).await,
+        ExecutorResponse::Stale { intent: None, .. }
+    ));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_old_probe_result_is_discarded() {
     let setup = Setup::new(&["web-1"]);
     setup.driver.hold(true);
-    assert_eq!(setup.request((2, 7), DriverAction::Probe).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((2, 7), DriverAction::Probe).await,
+        ExecutorResponse::Running
+    );
     setup.driver.hold(false);
     tokio::time::sleep(UNDELIVERED_FOR + Duration::from_secs(1)).await;
-    assert!(matches!(setup.request((2, 7), DriverAction::Probe).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((2, 7), DriverAction::Probe).await,
+        ExecutorResponse::Done(_)
+    ));
     assert_eq!(setup.driver.start_count(), 2);
 }
 
@@ -447,14 +614,29 @@ async fn a_failed_undo_is_reported_and_then_retried() {
     let setup = Setup::new(&["web-1"]);
     setup.driver.fail(&[DriverAction::Undo, DriverAction::Switch]);
     setup.driver.hold(true);
-    assert_eq!(setup.request((2, 7), DriverAction::Undo).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((2, 7), DriverAction::Undo).await,
+        ExecutorResponse::Running
+    );
     setup.driver.hold(false);
-    assert_eq!(failure_reason(&setup.request((2, 7), DriverAction::Undo).await), "no undo");
+    assert_eq!(
+        failure_reason(&setup.request((2, 7), DriverAction::Undo).await),
+        "no undo"
+    );
     assert_eq!(setup.driver.start_count(), 1);
     setup.driver.fail(&[]);
-    assert!(matches!(setup.request((2, 7), DriverAction::Undo).await, ExecutorResponse::Done(_)));
-    assert!(matches!(setup.request((2, 7), DriverAction::Undo).await, ExecutorResponse::Done(_)));
-    assert_eq!(setup.driver.started(), [(2, DriverAction::Undo, false), (2, DriverAction::Undo, true)]);
+    assert!(matches!(
+        setup.request((2, 7), DriverAction::Undo).await,
+        ExecutorResponse::Done(_)
+    ));
+    assert!(matches!(
+        setup.request((2, 7), DriverAction::Undo).await,
+        ExecutorResponse::Done(_)
+    ));
+    assert_eq!(
+        setup.driver.started(),
+        [(2, DriverAction::Undo, false), (2, DriverAction::Undo, true)]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -462,7 +644,10 @@ async fn a_failed_switch_is_not_retried() {
     let setup = Setup::new(&["web-1"]);
     setup.driver.fail(&[DriverAction::Switch]);
     for _ in 0..3 {
-        assert_eq!(failure_reason(&setup.request((2, 7), DriverAction::Switch).await), "no switch");
+        assert_eq!(
+            failure_reason(&setup.request((2, 7), DriverAction::Switch).await),
+            "no switch"
+        );
     }
     assert_eq!(setup.driver.start_count(), 1);
 }
@@ -479,7 +664,10 @@ async fn a_panic_of_the_driver_is_a_failure() {
     }
     setup.driver.panics.store(false, Ordering::Relaxed);
     assert!(
-        matches!(setup.request((2, 7), DriverAction::Undo).await, ExecutorResponse::Done(_)),
+        matches!(
+            setup.request((2, 7), DriverAction::Undo).await,
+            ExecutorResponse::Done(_)
+        ),
         "the node must not stay locked"
     );
     assert_eq!(setup.driver.start_count(), 2);
@@ -488,12 +676,24 @@ async fn a_panic_of_the_driver_is_a_failure() {
 #[tokio::test(start_paused = true)]
 async fn an_unknown_driver_is_an_error_and_records_no_action() {
     let setup = Setup::new(&["web-1"]);
-    let elsewhere =
-        ExecutorRequest::Act { driver: name("docker"), effect: Box::new(effect((3, 7), DriverAction::Switch)) };
+    let elsewhere = ExecutorRequest::Act {
+        driver: name("docker"),
+        effect: Box::new(effect((3, 7), DriverAction::Switch)),
+    };
     let response = setup.executor.order(elsewhere).await;
-    assert!(is_unable(&response) && failure_reason(&response).contains("no driver docker"), "{response:?}");
-    assert_eq!(setup.saved_fence(), Fence::new(node("web-1"), term(3)), "the term must be saved");
-    assert!(matches!(setup.request((3, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)));
+    assert!(
+        is_unable(&response) && failure_reason(&response).contains("no driver docker"),
+        "{response:?}"
+    );
+    assert_eq!(
+        setup.saved_fence(),
+        Fence::new(node("web-1"), term(3)),
+        "the term must be saved"
+    );
+    assert!(matches!(
+        setup.request((3, 7), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
     assert_eq!(setup.driver.started(), [(3, DriverAction::Switch, false)]);
 }
 
@@ -501,12 +701,21 @@ async fn an_unknown_driver_is_an_error_and_records_no_action() {
 async fn a_running_action_keeps_its_driver_when_drivers_change() {
     let setup = Setup::new(&["web-1"]);
     setup.driver.hold(true);
-    assert_eq!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Running);
+    assert_eq!(
+        setup.request((2, 7), DriverAction::Switch).await,
+        ExecutorResponse::Running
+    );
     let next = Arc::new(Recorder::default());
     setup.executor.set_drivers(drivers(&next));
     setup.driver.hold(false);
-    assert!(matches!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)));
-    assert!(matches!(setup.request((2, 7), DriverAction::Finish).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((2, 7), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
+    assert!(matches!(
+        setup.request((2, 7), DriverAction::Finish).await,
+        ExecutorResponse::Done(_)
+    ));
     assert_eq!(setup.driver.started(), [(2, DriverAction::Switch, false)]);
     assert_eq!(next.started(), [(2, DriverAction::Finish, false)]);
 }
@@ -518,23 +727,35 @@ async fn actions_on_different_nodes_run_concurrently_up_to_a_limit() {
     setup.driver.hold(true);
     for id in &names[..EFFECTS_MAX] {
         assert_eq!(
-            setup.executor.order(act(&node_effect(id, (2, 7), DriverAction::Switch))).await,
+            setup
+                .executor
+                .order(act(&node_effect(id, (2, 7), DriverAction::Switch)))
+                .await,
             ExecutorResponse::Running
         );
     }
     assert_eq!(setup.driver.start_count(), EFFECTS_MAX);
     let one_more = node_effect(&names[EFFECTS_MAX], (2, 7), DriverAction::Switch);
     let response = setup.executor.order(act(&one_more)).await;
-    assert!(is_unable(&response) && failure_reason(&response).contains("this peer is busy"), "{response:?}");
+    assert!(
+        is_unable(&response) && failure_reason(&response).contains("this peer is busy"),
+        "{response:?}"
+    );
     assert_eq!(setup.driver.start_count(), EFFECTS_MAX);
     setup.driver.hold(false);
     for id in &names[..EFFECTS_MAX] {
         assert!(matches!(
-            setup.executor.order(act(&node_effect(id, (2, 7), DriverAction::Switch))).await,
+            setup
+                .executor
+                .order(act(&node_effect(id, (2, 7), DriverAction::Switch)))
+                .await,
             ExecutorResponse::Done(_)
         ));
     }
-    assert!(matches!(setup.executor.order(act(&one_more)).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.executor.order(act(&one_more)).await,
+        ExecutorResponse::Done(_)
+    ));
     assert_eq!(setup.driver.started().last(), Some(&(2, DriverAction::Switch, false)));
 }
 
@@ -542,8 +763,9 @@ async fn actions_on_different_nodes_run_concurrently_up_to_a_limit() {
 async fn concurrent_requests_are_limited() {
     let setup = Setup::new(&["web-1"]);
     setup.driver.hold(true);
-    let pending: Vec<_> =
-        (0..=ORDERS_MAX).map(|_| setup.spawn_request(&effect((2, 7), DriverAction::Switch))).collect();
+    let pending: Vec<_> = (0..=ORDERS_MAX)
+        .map(|_| setup.spawn_request(&effect((2, 7), DriverAction::Switch)))
+        .collect();
     let mut rejected = 0;
     for response in pending {
         let response = response.await.unwrap();
@@ -562,20 +784,29 @@ async fn concurrent_requests_are_limited() {
 #[tokio::test(start_paused = true)]
 async fn fences_evicted_from_memory_stay_on_disk() {
     let setup = Setup::new(&["web-1", "busy"]);
-    assert!(matches!(setup.request((5, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)));
+    assert!(matches!(
+        setup.request((5, 7), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ));
     setup.driver.hold(true);
     let busy = node_effect("busy", (5, 7), DriverAction::Switch);
     assert_eq!(setup.executor.order(act(&busy)).await, ExecutorResponse::Running);
     for number in 0..NODES_REMEMBERED_MAX {
         let unknown = node_effect(&format!("stranger-{number}"), (2, 7), DriverAction::Switch);
-        assert!(matches!(setup.executor.order(act(&unknown)).await, ExecutorResponse::NoFence { .. }));
+        assert!(matches!(
+            setup.executor.order(act(&unknown)).await,
+            ExecutorResponse::NoFence { .. }
+        ));
     }
     {
         let nodes = lock(&setup.executor.0.nodes);
         assert_eq!(nodes.nodes.len(), NODES_REMEMBERED_MAX);
         assert!(!nodes.nodes.contains_key(&node("web-1")) && nodes.nodes.contains_key(&node("busy")));
     }
-    assert!(matches!(setup.request((4, 7), DriverAction::Switch).await, ExecutorResponse::Stale { .. }));
+    assert!(matches!(
+        setup.request((4, 7), DriverAction::Switch).await,
+        ExecutorResponse::Stale { .. }
+    ));
     assert_eq!(setup.executor.order(act(&busy)).await, ExecutorResponse::Running);
     assert_eq!(setup.driver.start_count(), 2);
 }
@@ -588,7 +819,10 @@ async fn a_request_fails_if_the_disk_hangs_and_does_not_run_later() {
     let made = std::process::Command::new("mkfifo").arg(&file).status().unwrap();
     assert!(made.success());
     let response = setup.request((2, 7), DriverAction::Switch).await;
-    assert!(is_unable(&response) && failure_reason(&response).contains("is too slow"), "{response:?}");
+    assert!(
+        is_unable(&response) && failure_reason(&response).contains("is too slow"),
+        "{response:?}"
+    );
     let fence = Fence::new(node("web-1"), term(1)).encode().unwrap();
     spawn_blocking(move || fs::write(file, fence)).await.unwrap().unwrap();
     let orders = || setup.executor.0.orders.available_permits();
@@ -597,7 +831,10 @@ async fn a_request_fails_if_the_disk_hangs_and_does_not_run_later() {
     }
     assert_eq!(setup.driver.start_count(), 0);
     // This is a real disk, which may be slow.
-    while !matches!(setup.request((2, 7), DriverAction::Switch).await, ExecutorResponse::Done(_)) {}
+    while !matches!(
+        setup.request((2, 7), DriverAction::Switch).await,
+        ExecutorResponse::Done(_)
+    ) {}
     assert_eq!(setup.driver.start_count(), 1);
 }
 
@@ -651,6 +888,9 @@ fn capture_log() -> (Log, tracing::subscriber::DefaultGuard) {
     LazyLock::force(&OTHERS);
     let log = Log::default();
     let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+    let subscriber = tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(move || writer.clone())
+        .finish();
     (log, tracing::subscriber::set_default(subscriber))
 }

@@ -12,7 +12,11 @@ use super::*;
 enum Event {
     /// A leader sends a request. `polls_max` is the number of polls after which it gives up; `None` means that it waits
     /// for the response.
-    Order { of: (u64, u64), action: DriverAction, polls_max: Option<u8> },
+    Order {
+        of: (u64, u64),
+        action: DriverAction,
+        polls_max: Option<u8>,
+    },
     /// Like `Order`, but the next event does not wait for the response.
     OrderAside { of: (u64, u64), action: DriverAction },
     /// The running action finishes.
@@ -31,7 +35,12 @@ enum Observation {
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
-    let order = || ((1..5_u64, 1..4_u64), (0..DriverAction::ALL.len()).prop_map(|at| DriverAction::ALL[at]));
+    let order = || {
+        (
+            (1..5_u64, 1..4_u64),
+            (0..DriverAction::ALL.len()).prop_map(|at| DriverAction::ALL[at]),
+        )
+    };
     let polls_max = prop_oneof![3 => Just(None), 1 => (0..12_u8).prop_map(Some)];
     let event = prop_oneof![
         4 => (order(), polls_max).prop_map(|((of, action), polls_max)| Event::Order { of, action, polls_max }),
@@ -54,8 +63,15 @@ impl Driver for ManualDriver {
     async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
         lock(&self.observations).push(Observation::Driver(DriverEvent::Started(effect.clone())));
         let succeeded = self.steps.lock().await.recv().await.unwrap_or(false);
-        lock(&self.observations).push(Observation::Driver(DriverEvent::Ended { effect: effect.clone(), succeeded }));
-        if succeeded { Ok(done(effect)) } else { Err(EffectError::new("no")) }
+        lock(&self.observations).push(Observation::Driver(DriverEvent::Ended {
+            effect: effect.clone(),
+            succeeded,
+        }));
+        if succeeded {
+            Ok(done(effect))
+        } else {
+            Err(EffectError::new("no"))
+        }
     }
 }
 
@@ -63,7 +79,11 @@ fn run_events(folder: &Path, events: &[Event]) -> Vec<Observation> {
     let observations = Arc::new(StdMutex::new(Vec::new()));
     for life in events.split(|event| matches!(event, Event::Restart)) {
         // Dropping the runtime cancels every task wherever it waits, like a kill.
-        let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .start_paused(true)
+            .build()
+            .unwrap();
         runtime.block_on(run_until_restart(folder, life, &observations));
         drop(runtime);
         lock(&observations).push(Observation::Restart);
@@ -73,9 +93,15 @@ fn run_events(folder: &Path, events: &[Event]) -> Vec<Observation> {
 
 async fn run_until_restart(folder: &Path, events: &[Event], observations: &Arc<StdMutex<Vec<Observation>>>) {
     let (step, steps) = tokio::sync::mpsc::channel(64);
-    let driver: Arc<dyn Driver> =
-        Arc::new(ManualDriver { observations: Arc::clone(observations), steps: Mutex::new(steps) });
-    let executor = Executor::new(BTreeMap::from([(name("vpn"), driver)]), folder.to_owned(), Rng::from_seed(1));
+    let driver: Arc<dyn Driver> = Arc::new(ManualDriver {
+        observations: Arc::clone(observations),
+        steps: Mutex::new(steps),
+    });
+    let executor = Executor::new(
+        BTreeMap::from([(name("vpn"), driver)]),
+        folder.to_owned(),
+        Rng::from_seed(1),
+    );
     let send_request = |of, action| {
         let (executor, observations, effect) = (executor.clone(), Arc::clone(observations), effect(of, action));
         async move {
@@ -85,8 +111,16 @@ async fn run_until_restart(folder: &Path, events: &[Event], observations: &Arc<S
     };
     for event in events {
         match *event {
-            Event::Order { of, action, polls_max: None } => send_request(of, action).await,
-            Event::Order { of, action, polls_max: Some(polls) } => {
+            Event::Order {
+                of,
+                action,
+                polls_max: None,
+            } => send_request(of, action).await,
+            Event::Order {
+                of,
+                action,
+                polls_max: Some(polls),
+            } => {
                 let mut pending = pin!(send_request(of, action));
                 for _ in 0..polls {
                     if poll_fn(|context| Poll::Ready(pending.as_mut().poll(context).is_ready())).await {
@@ -145,7 +179,10 @@ fn check(observations: &[Observation]) -> Result<(), TestCaseError> {
                     "a probe of term {} starts after term {highest_term}",
                     effect.term
                 );
-                prop_assert!(probes.iter().all(|probe| probe.to != effect.to), "two probes of one server run at once");
+                prop_assert!(
+                    probes.iter().all(|probe| probe.to != effect.to),
+                    "two probes of one server run at once"
+                );
                 probes.push(effect.clone());
             }
             Observation::Driver(DriverEvent::Ended { effect, .. }) if effect.action == DriverAction::Probe => {
@@ -160,11 +197,17 @@ fn check(observations: &[Observation]) -> Result<(), TestCaseError> {
                     "{step:?} of term {} starts after term {highest_term}",
                     effect.term
                 );
-                prop_assert!(!reported_done.contains(&step), "{step:?} starts after it was reported as done");
+                prop_assert!(
+                    !reported_done.contains(&step),
+                    "{step:?} starts after it was reported as done"
+                );
                 let later = started.keys().any(|(intent, _)| *intent > effect.intent);
                 prop_assert!(!later, "{step:?} starts after a later plan");
                 let undone = started.contains_key(&(effect.intent, DriverAction::Undo));
-                let is_new = matches!(effect.action, DriverAction::Switch | DriverAction::Start | DriverAction::Finish);
+                let is_new = matches!(
+                    effect.action,
+                    DriverAction::Switch | DriverAction::Start | DriverAction::Finish
+                );
                 prop_assert!(!(undone && is_new), "{step:?} starts after undo");
                 match started.get(&step) {
                     None => {}
@@ -207,14 +250,23 @@ proptest! {
 #[test]
 fn the_check_finds_every_violation() {
     let started = |of, action| Observation::Driver(DriverEvent::Started(effect(of, action)));
-    let finished = |of, action| Observation::Driver(DriverEvent::Ended { effect: effect(of, action), succeeded: true });
+    let finished = |of, action| {
+        Observation::Driver(DriverEvent::Ended {
+            effect: effect(of, action),
+            succeeded: true,
+        })
+    };
     let responded = |of| Observation::Answered(effect(of, DriverAction::Undo), ExecutorResponse::Running);
     let switch = |of| [started(of, DriverAction::Switch), finished(of, DriverAction::Switch)];
     for violation in [
         [&switch((2, 7))[..], &switch((2, 7))].concat(),
         [&switch((2, 7))[..], &[Observation::Restart], &switch((3, 7))].concat(),
         [&[responded((3, 7))][..], &switch((2, 7))].concat(),
-        [started((2, 7), DriverAction::Switch), started((2, 7), DriverAction::Finish)].to_vec(),
+        [
+            started((2, 7), DriverAction::Switch),
+            started((2, 7), DriverAction::Finish),
+        ]
+        .to_vec(),
         [&switch((2, 8))[..], &switch((2, 7))].concat(),
     ] {
         assert!(check(&violation).is_err(), "{violation:?}");

@@ -98,9 +98,14 @@ impl Decoder {
             _ if input.is_empty() => Ok(DecodeStep::More { skip: 0 }),
             Self::UntilEnd(allowed) => {
                 if let Some(allowed) = allowed {
-                    *allowed = allowed.checked_sub(input.len() as u64).ok_or(ProtocolError::BodyTooLarge)?;
+                    *allowed = allowed
+                        .checked_sub(input.len() as u64)
+                        .ok_or(ProtocolError::BodyTooLarge)?;
                 }
-                Ok(DecodeStep::Data { skip: 0, len: input.len() })
+                Ok(DecodeStep::Data {
+                    skip: 0,
+                    len: input.len(),
+                })
             }
             Self::Counted(left) => {
                 let len = usize::try_from(*left).unwrap_or(usize::MAX).min(input.len());
@@ -118,7 +123,11 @@ impl Decoder {
         if let Self::UntilEnd(_) = self {
             *self = Self::Ended;
         }
-        if self.remaining() == Some(0) { Ok(()) } else { Err(ProtocolError::Incomplete) }
+        if self.remaining() == Some(0) {
+            Ok(())
+        } else {
+            Err(ProtocolError::Incomplete)
+        }
     }
 }
 
@@ -126,8 +135,14 @@ impl Decoder {
 /// access to it have no effect in a trailer, and are dropped (RFC 9110 section 6.5.1). Fields for framing or routing
 /// are an error, because no legitimate sender puts them there.
 pub(crate) fn add_trailer(name: &[u8], value: &[u8], trailers: &mut Fields) -> Result<(), ProtocolError> {
-    const DROPPED: [&[u8]; 6] =
-        [b"authorization", b"cache-control", b"content-encoding", b"content-type", b"cookie", b"set-cookie"];
+    const DROPPED: [&[u8]; 6] = [
+        b"authorization",
+        b"cache-control",
+        b"content-encoding",
+        b"content-type",
+        b"cookie",
+        b"set-cookie",
+    ];
     match KnownField::from_name(name) {
         KnownField::ContentLength | KnownField::Host | KnownField::TransferEncoding => {
             return Err(ProtocolError::Trailer);

@@ -6,7 +6,10 @@ use super::*;
 type Decoded = (Vec<u8>, Vec<u8>, usize);
 
 fn to_lines(fields: &Fields) -> Vec<u8> {
-    fields.iter().flat_map(|field| [field.name, b": ", field.value, b"\r\n"].concat()).collect()
+    fields
+        .iter()
+        .flat_map(|field| [field.name, b": ", field.value, b"\r\n"].concat())
+        .collect()
 }
 
 /// Decodes a request body that arrives in pieces of `piece` bytes.
@@ -55,10 +58,21 @@ fn a_chunked_body_may_arrive_in_pieces_of_any_size() {
 #[test]
 fn a_chunked_body_ends_with_an_error_before_the_chunk_that_exceeds_its_limit() {
     let input = b"5\r\nhello\r\n6\r\n world\r\n0\r\n\r\n";
-    for (max_body, expected) in [(None, Ok(11)), (Some(11), Ok(11)), (Some(10), Err(ProtocolError::BodyTooLarge))] {
-        let request = RequestHead { length: Length::Chunked, ..RequestHead::default() };
+    for (max_body, expected) in [
+        (None, Ok(11)),
+        (Some(11), Ok(11)),
+        (Some(10), Err(ProtocolError::BodyTooLarge)),
+    ] {
+        let request = RequestHead {
+            length: Length::Chunked,
+            ..RequestHead::default()
+        };
         let mut decoder = Decoder::for_request(&request, max_body);
-        assert_eq!(decode_with(&mut decoder, input, 4).map(|(data, ..)| data.len()), expected, "{max_body:?}");
+        assert_eq!(
+            decode_with(&mut decoder, input, 4).map(|(data, ..)| data.len()),
+            expected,
+            "{max_body:?}"
+        );
     }
 }
 
@@ -69,7 +83,11 @@ fn a_chunk_size_may_have_leading_zeros() {
         let input = format!("{zeros}b\r\nhello world\r\n{zeros}\r\n\r\n");
         for piece in [1, 7, 4_096] {
             let (data, _, used) = decode(Length::Chunked, input.as_bytes(), piece).unwrap();
-            assert_eq!((&*data, used), (&b"hello world"[..], input.len()), "{input:?} in pieces of {piece}");
+            assert_eq!(
+                (&*data, used),
+                (&b"hello world"[..], input.len()),
+                "{input:?} in pieces of {piece}"
+            );
         }
     }
     let too_large = b"0001000000000000000\r\nhello\r\n";
@@ -78,9 +96,15 @@ fn a_chunk_size_may_have_leading_zeros() {
 
 #[test]
 fn harmless_header_fields_in_trailers_are_dropped() {
-    for name in
-        ["Set-Cookie", "date", "Content-Type", "Cache-Control", "X-Forwarded-For", "Connection", "Content_Length"]
-    {
+    for name in [
+        "Set-Cookie",
+        "date",
+        "Content-Type",
+        "Cache-Control",
+        "X-Forwarded-For",
+        "Connection",
+        "Content_Length",
+    ] {
         let input = format!("5\r\nhello\r\n0\r\nX-A: 1\r\n{name}: x\r\nX-B: 2\r\n\r\n");
         let (data, trailers, used) = decode(Length::Chunked, input.as_bytes(), 4_096).unwrap();
         assert_eq!((data, used), (b"hello".to_vec(), input.len()), "{name}");
@@ -150,8 +174,16 @@ fn harmless_chunk_errors_in_a_response_are_tolerated() {
     let rows: &[(&[u8], Tolerated, Option<ProtocolError>)] = &[
         (b"5\r\nhello\r\n0\r\n\r\n", Ok(None), None),
         (b"5  ;a=b\r\nhello\r\n0\r\n\r\n", Ok(None), None),
-        (b"05 \t\r\nhello\r\n0\r\n\r\n", Ok(Some(PaddedChunkSize)), Some(PaddedChunkSize)),
-        (b"5\r\nhello\r\n000    \r\n\r\n", Ok(Some(PaddedChunkSize)), Some(PaddedChunkSize)),
+        (
+            b"05 \t\r\nhello\r\n0\r\n\r\n",
+            Ok(Some(PaddedChunkSize)),
+            Some(PaddedChunkSize),
+        ),
+        (
+            b"5\r\nhello\r\n000    \r\n\r\n",
+            Ok(Some(PaddedChunkSize)),
+            Some(PaddedChunkSize),
+        ),
         (b"5\nhello\r\n0\r\n\r\n", Err(ChunkLineFeed), Some(ChunkLineFeed)),
         (b"5\r\nhello\n0\r\n\r\n", Err(ChunkLineFeed), Some(ChunkLineFeed)),
         (b"5\nhello\n0\n\n", Err(ChunkLineFeed), Some(ChunkLineFeed)),
@@ -163,7 +195,11 @@ fn harmless_chunk_errors_in_a_response_are_tolerated() {
                 let mut decoder = Decoder::for_response(Length::Chunked, tolerance);
                 let input = [*input, &b"NEXT"[..]].concat();
                 let (data, _, used) = decode_with(&mut decoder, &input, piece)?;
-                assert_eq!((&*data, &input[used..]), (&b"hello"[..], &b"NEXT"[..]), "{shown:?} in pieces of {piece}");
+                assert_eq!(
+                    (&*data, &input[used..]),
+                    (&b"hello"[..], &b"NEXT"[..]),
+                    "{shown:?} in pieces of {piece}"
+                );
                 assert_eq!((decoder.remaining(), decoder.end_input()), (Some(0), Ok(())));
                 Ok(decoder.tolerated_error())
             };
@@ -174,13 +210,20 @@ fn harmless_chunk_errors_in_a_response_are_tolerated() {
     for size in ["5\x0c", " 5", "5 a", "5\r", "5\x0b;a", ""] {
         let input = format!("{size}\r\nhello\r\n0\r\n\r\n");
         let mut decoder = Decoder::for_response(Length::Chunked, Lenient);
-        assert_eq!(decode_with(&mut decoder, input.as_bytes(), 4_096), Err(Chunk), "{size:?}");
+        assert_eq!(
+            decode_with(&mut decoder, input.as_bytes(), 4_096),
+            Err(Chunk),
+            "{size:?}"
+        );
     }
 }
 
 #[test]
 fn a_body_ends_where_its_length_says() {
-    assert_eq!(decode(Length::Counted(5), b"helloNEXT", 3).unwrap(), (b"hello".to_vec(), vec![], 5));
+    assert_eq!(
+        decode(Length::Counted(5), b"helloNEXT", 3).unwrap(),
+        (b"hello".to_vec(), vec![], 5)
+    );
     assert_eq!(decode(Length::Counted(5), b"hell", 3), Err(ProtocolError::Incomplete));
     assert_eq!(decode(Length::UntilClose, b"hello", 2).unwrap().0, b"hello");
     assert_eq!(decode(Length::None, b"NEXT", 4).unwrap().2, 0);

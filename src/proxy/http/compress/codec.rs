@@ -58,7 +58,9 @@ enum CodecInner {
 
 impl std::fmt::Debug for Codec {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Codec").field("holds", &self.holds).finish_non_exhaustive()
+        f.debug_struct("Codec")
+            .field("holds", &self.holds)
+            .finish_non_exhaustive()
     }
 }
 
@@ -66,16 +68,21 @@ impl Codec {
     /// Creates a compressor. `level` is from 1 to 9.
     pub(crate) fn new(algorithm: CompressionAlgorithm, level: u8, place: CodecPermit) -> Self {
         let inner = match algorithm {
-            CompressionAlgorithm::Gzip => {
-                CodecInner::Gzip(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(level.into())))
-            }
+            CompressionAlgorithm::Gzip => CodecInner::Gzip(flate2::write::GzEncoder::new(
+                Vec::new(),
+                flate2::Compression::new(level.into()),
+            )),
             CompressionAlgorithm::Brotli => {
                 let writer = brotli::CompressorWriter::new(Vec::new(), BROTLI_BUFFER_BYTES, level.into(), WINDOW_LOG);
                 CodecInner::Brotli(Box::new(writer))
             }
             CompressionAlgorithm::Zstd => new_zstd_encoder(level).map_or(CodecInner::Ended, CodecInner::Zstd),
         };
-        Self { inner, holds: false, _place: place }
+        Self {
+            inner,
+            holds: false,
+            _place: place,
+        }
     }
 
     /// Compresses a piece of data, and appends the output that is available to `out`.

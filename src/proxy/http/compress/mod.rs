@@ -53,7 +53,10 @@ impl Default for Compression {
 
 impl Compression {
     fn check(&self, s: &mut SectionReader<'_>) {
-        for (key, is_empty) in [("algorithms", self.algorithms.is_empty()), ("types", self.types.is_empty())] {
+        for (key, is_empty) in [
+            ("algorithms", self.algorithms.is_empty()),
+            ("types", self.types.is_empty()),
+        ] {
             if is_empty {
                 let hint = "add at least one, or remove the compression section";
                 s.error(key, "it is empty, so nothing would be compressed", hint);
@@ -121,7 +124,11 @@ impl FromStr for MediaPattern {
             && fields::is_token(sub.as_bytes())
             && !kind.contains('*')
             && sub.matches('*').count() <= 1;
-        if is_one { Ok(Self(text.to_ascii_lowercase())) } else { Err(MediaPatternError) }
+        if is_one {
+            Ok(Self(text.to_ascii_lowercase()))
+        } else {
+            Err(MediaPatternError)
+        }
     }
 }
 
@@ -134,7 +141,11 @@ impl fmt::Display for MediaPattern {
 impl MediaPattern {
     /// Returns true if the pattern matches this `Content-Type`.
     fn matches(&self, content_type: &[u8]) -> bool {
-        let kind = content_type.split(|&byte| byte == b';').next().unwrap_or_default().trim_ascii();
+        let kind = content_type
+            .split(|&byte| byte == b';')
+            .next()
+            .unwrap_or_default()
+            .trim_ascii();
         let pattern = self.0.as_bytes();
         match self.0.split_once('*') {
             None => kind.eq_ignore_ascii_case(pattern),
@@ -193,7 +204,9 @@ fn decide_compression(settings: &Compression, request: &RequestHead, response: &
     let has = |name: &str| fields.first_value(name.as_bytes()).is_some();
     let is_partial = matches!(response.status, 204 | 205 | 206 | 304) || has("content-range");
     // A digest of the original bytes would be wrong for the compressed ones.
-    let is_measured = ["content-digest", "repr-digest", "digest", "content-md5"].into_iter().any(has);
+    let is_measured = ["content-digest", "repr-digest", "digest", "content-md5"]
+        .into_iter()
+        .any(has);
     if request.is_http10
         || is_partial
         || is_measured
@@ -213,7 +226,9 @@ fn decide_compression(settings: &Compression, request: &RequestHead, response: &
     {
         return CompressionDecision::AsItIs;
     }
-    let Some(content_type) = fields.first_value(b"content-type") else { return CompressionDecision::AsItIs };
+    let Some(content_type) = fields.first_value(b"content-type") else {
+        return CompressionDecision::AsItIs;
+    };
     if !settings.types.iter().any(|pattern| pattern.matches(content_type)) {
         return CompressionDecision::AsItIs;
     }
@@ -251,7 +266,9 @@ fn revalidates_compressed_response(settings: &Compression, request: &RequestHead
     {
         return false;
     }
-    let Some(tag) = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")) else { return true };
+    let Some(tag) = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")) else {
+        return true;
+    };
     let mut has_strong = false;
     for value in field_values(request_fields, b"if-none-match") {
         for at in memchr::memmem::find_iter(value, tag) {
@@ -266,11 +283,16 @@ fn revalidates_compressed_response(settings: &Compression, request: &RequestHead
 
 /// Returns the values of all fields with this name, in upper or lower case.
 fn field_values<'f>(fields: &'f Fields, name: &'static [u8]) -> impl Iterator<Item = &'f [u8]> {
-    fields.iter().filter(move |field| field.name.eq_ignore_ascii_case(name)).map(|field| field.value)
+    fields
+        .iter()
+        .filter(move |field| field.name.eq_ignore_ascii_case(name))
+        .map(|field| field.value)
 }
 
 fn is_encoded(fields: &Fields) -> bool {
-    fields.first_value(b"content-encoding").is_some_and(|value| !value.eq_ignore_ascii_case(b"identity"))
+    fields
+        .first_value(b"content-encoding")
+        .is_some_and(|value| !value.eq_ignore_ascii_case(b"identity"))
 }
 
 /// Returns true if client or node forbid changes with `Cache-Control: no-transform` (RFC 9111 section 5.2).
@@ -290,7 +312,10 @@ fn add_vary(fields: &mut Fields) {
 /// Removes everything that is only valid for the original bytes. Compressed responses have no ranges, and may differ
 /// each time, so their `ETag` must be a weak one (RFC 9110 section 8.8.1).
 fn weaken_validators(fields: &mut Fields) {
-    let tag = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")).map(|tag| [b"W/", tag].concat());
+    let tag = fields
+        .first_value(b"etag")
+        .filter(|tag| tag.starts_with(b"\""))
+        .map(|tag| [b"W/", tag].concat());
     fields.drop_field(b"accept-ranges");
     if let Some(tag) = tag {
         fields.drop_field(b"etag");
@@ -299,7 +324,12 @@ fn weaken_validators(fields: &mut Fields) {
 }
 
 fn set_encoding_fields(algorithm: CompressionAlgorithm, response: &mut ResponseHead) {
-    let ResponseHead { fields, length, declared_length, .. } = response;
+    let ResponseHead {
+        fields,
+        length,
+        declared_length,
+        ..
+    } = response;
     weaken_validators(fields);
     fields.drop_field(b"content-encoding");
     fields.push(b"Content-Encoding", algorithm.name().as_bytes());
@@ -307,7 +337,12 @@ fn set_encoding_fields(algorithm: CompressionAlgorithm, response: &mut ResponseH
     if *length != Length::None {
         *length = Length::Chunked;
     }
-    debug_assert!(fields.values(KnownField::TransferEncoding).next().is_none_or(|_| *length != Length::None));
+    debug_assert!(
+        fields
+            .values(KnownField::TransferEncoding)
+            .next()
+            .is_none_or(|_| *length != Length::None)
+    );
 }
 
 /// The weight 1 of an encoding in `Accept-Encoding`. All weights are in thousandths.
@@ -330,14 +365,19 @@ fn choose_algorithm<'a>(
             default = Some(weight);
         } else if name.eq_ignore_ascii_case(b"identity") {
             plain = Some(weight);
-        } else if let Some(at) =
-            CompressionAlgorithm::ALL.iter().position(|algorithm| matches_coding_name(*algorithm, name))
+        } else if let Some(at) = CompressionAlgorithm::ALL
+            .iter()
+            .position(|algorithm| matches_coding_name(*algorithm, name))
         {
             weights[at] = Some(weight);
         }
     }
     let weight_of = |algorithm: CompressionAlgorithm| weights[algorithm as usize].or(default).unwrap_or(0);
-    let most = order.iter().map(|&algorithm| weight_of(algorithm)).max().filter(|&weight| weight > 0)?;
+    let most = order
+        .iter()
+        .map(|&algorithm| weight_of(algorithm))
+        .max()
+        .filter(|&weight| weight > 0)?;
     if plain.is_some_and(|plain| plain > most) {
         return None;
     }

@@ -50,14 +50,25 @@ fn the_client_preference_decides_and_the_listener_order_breaks_ties() {
 }
 
 fn request(method: Method, fields: &[(&str, &str)]) -> RequestHead {
-    let mut head = RequestHead { method, ..RequestHead::default() };
-    fields.iter().for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
+    let mut head = RequestHead {
+        method,
+        ..RequestHead::default()
+    };
+    fields
+        .iter()
+        .for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
     head
 }
 
 fn response(status: u16, length: Length, fields: &[(&str, &str)]) -> ResponseHead {
-    let mut head = ResponseHead { status, length, ..ResponseHead::default() };
-    fields.iter().for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
+    let mut head = ResponseHead {
+        status,
+        length,
+        ..ResponseHead::default()
+    };
+    fields
+        .iter()
+        .for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
     head
 }
 
@@ -75,8 +86,14 @@ fn only_eligible_responses_are_compressed() {
     let long = Length::Counted(2_000);
     assert!(is_compressed(&[], &response(200, long, &[json])));
     assert!(is_compressed(&[], &response(404, Length::Chunked, &[json])));
-    assert!(is_compressed(&[], &response(200, Length::UntilClose, &[json, ("Content-Encoding", "identity")])));
-    assert!(!is_compressed(&[("Cache-Control", "max-age=0, no-transform")], &response(200, long, &[json])));
+    assert!(is_compressed(
+        &[],
+        &response(200, Length::UntilClose, &[json, ("Content-Encoding", "identity")])
+    ));
+    assert!(!is_compressed(
+        &[("Cache-Control", "max-age=0, no-transform")],
+        &response(200, long, &[json])
+    ));
     for (status, length, field) in [
         (206, long, ("Content-Range", "bytes 0-1999/4000")),
         (200, long, ("Content-Range", "bytes 0-1999/4000")),
@@ -87,18 +104,41 @@ fn only_eligible_responses_are_compressed() {
         (200, long, ("Cache-Control", "public, No-Transform")),
         (200, long, ("Content-Digest", "sha-256=:AAAA:")),
     ] {
-        assert!(!is_compressed(&[], &response(status, length, &[json, field])), "{status} {length:?} {field:?}");
+        assert!(
+            !is_compressed(&[], &response(status, length, &[json, field])),
+            "{status} {length:?} {field:?}"
+        );
     }
-    for content_type in ["image/png", "application/octet-stream", "video/mp4", "application/zip", "json", ""] {
-        assert!(!is_compressed(&[], &response(200, long, &[("Content-Type", content_type)])), "{content_type}");
+    for content_type in [
+        "image/png",
+        "application/octet-stream",
+        "video/mp4",
+        "application/zip",
+        "json",
+        "",
+    ] {
+        assert!(
+            !is_compressed(&[], &response(200, long, &[("Content-Type", content_type)])),
+            "{content_type}"
+        );
     }
     assert!(!is_compressed(&[], &response(200, long, &[])), "no Content-Type");
-    for content_type in
-        ["text/html", "TEXT/CSS", "application/ld+json", "image/svg+xml;charset=utf-8", "text/event-stream"]
-    {
-        assert!(is_compressed(&[], &response(200, long, &[("Content-Type", content_type)])), "{content_type}");
+    for content_type in [
+        "text/html",
+        "TEXT/CSS",
+        "application/ld+json",
+        "image/svg+xml;charset=utf-8",
+        "text/event-stream",
+    ] {
+        assert!(
+            is_compressed(&[], &response(200, long, &[("Content-Type", content_type)])),
+            "{content_type}"
+        );
     }
-    let http10_request = RequestHead { is_http10: true, ..request(Method::Get, &[("Accept-Encoding", "gzip")]) };
+    let http10_request = RequestHead {
+        is_http10: true,
+        ..request(Method::Get, &[("Accept-Encoding", "gzip")])
+    };
     assert!(matches!(
         decide_compression(&settings, &http10_request, &response(200, long, &[json])),
         CompressionDecision::AsItIs
@@ -107,13 +147,22 @@ fn only_eligible_responses_are_compressed() {
 
 #[test]
 fn compression_updates_the_response_fields() {
-    let fields = [("Content-Length", "2000"), ("ETag", "\"abc\""), ("Accept-Ranges", "bytes"), ("Vary", "Origin")];
+    let fields = [
+        ("Content-Length", "2000"),
+        ("ETag", "\"abc\""),
+        ("Accept-Ranges", "bytes"),
+        ("Vary", "Origin"),
+    ];
     let mut head = response(200, Length::Counted(2_000), &fields);
     head.declared_length = Some(2_000);
     add_vary(&mut head.fields);
     set_encoding_fields(CompressionAlgorithm::Brotli, &mut head);
-    let remaining: Vec<(&[u8], &[u8])> =
-        head.fields.iter().filter(|field| !field.dropped).map(|field| (field.name, field.value)).collect();
+    let remaining: Vec<(&[u8], &[u8])> = head
+        .fields
+        .iter()
+        .filter(|field| !field.dropped)
+        .map(|field| (field.name, field.value))
+        .collect();
     let expected: [(&[u8], &[u8]); 5] = [
         (b"Content-Length", b"2000"),
         (b"Vary", b"Origin"),
@@ -122,9 +171,17 @@ fn compression_updates_the_response_fields() {
         (b"Content-Encoding", b"br"),
     ];
     assert_eq!(remaining, expected);
-    assert_eq!((head.length, head.declared_length), (Length::Chunked, None), "the original length is dropped");
+    assert_eq!(
+        (head.length, head.declared_length),
+        (Length::Chunked, None),
+        "the original length is dropped"
+    );
 
-    let mut with_vary = response(200, Length::Chunked, &[("Vary", "accept-encoding"), ("ETag", "W/\"x\"")]);
+    let mut with_vary = response(
+        200,
+        Length::Chunked,
+        &[("Vary", "accept-encoding"), ("ETag", "W/\"x\"")],
+    );
     add_vary(&mut with_vary.fields);
     set_encoding_fields(CompressionAlgorithm::Gzip, &mut with_vary);
     assert_eq!(with_vary.fields.iter().filter(|field| field.name == b"Vary").count(), 1);
@@ -150,13 +207,24 @@ fn a_304_has_the_weak_etag_of_the_compressed_response() {
         ("W/\"6\", \"7,a\"", false),
         ("*", true),
     ] {
-        assert_eq!(confirms(&[gzip, ("If-None-Match", validators)], &[tag]), expected, "{validators}");
-        assert!(!confirms(&[("If-None-Match", validators)], &[tag]), "{validators} without an encoding");
+        assert_eq!(
+            confirms(&[gzip, ("If-None-Match", validators)], &[tag]),
+            expected,
+            "{validators}"
+        );
+        assert!(
+            !confirms(&[("If-None-Match", validators)], &[tag]),
+            "{validators} without an encoding"
+        );
     }
     assert!(confirms(&[gzip, ("If-Modified-Since", "x")], &[tag]));
     assert!(confirms(&[gzip], &[]));
     let weak = ("If-None-Match", "W/\"7,a\"");
-    for field in [("Content-Type", "image/png"), ("Cache-Control", "no-transform"), ("Content-Encoding", "br")] {
+    for field in [
+        ("Content-Type", "image/png"),
+        ("Cache-Control", "no-transform"),
+        ("Content-Encoding", "br"),
+    ] {
         assert!(!confirms(&[gzip, weak], &[tag, field]), "{field:?}");
     }
     assert!(!confirms(&[gzip, weak, ("Cache-Control", "no-transform")], &[tag]));

@@ -42,7 +42,10 @@ const WRITTEN_BY_PEER: [KnownField; 2] = [KnownField::ContentLength, KnownField:
 /// response fields that these routes copy.
 pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlFlow<Reply> {
     let routes = connection.exchange.routed.decision.entries();
-    let routes: Vec<Arc<_>> = routes.filter(|entry| entry.route.then.check.is_some()).map(Arc::clone).collect();
+    let routes: Vec<Arc<_>> = routes
+        .filter(|entry| entry.route.then.check.is_some())
+        .map(Arc::clone)
+        .collect();
     for entry in routes {
         let Some(check) = &entry.route.then.check else { continue };
         let until = sys::now() + check.timeout;
@@ -70,7 +73,12 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlF
             }
         }
         let (status, reason) = (head.status, "rejected by the authorization server");
-        return Break(Reply::Local(LocalReply::Checked(AuthorizationResponse { status, fields, body, reason })));
+        return Break(Reply::Local(LocalReply::Checked(AuthorizationResponse {
+            status,
+            fields,
+            body,
+            reason,
+        })));
     }
     Continue(())
 }
@@ -80,7 +88,10 @@ fn replace_fields(request: &mut Fields, names: &[FieldName], response: &Fields) 
     for name in names {
         let name = name.as_str().as_bytes();
         request.drop_field_and_variants(name);
-        for field in response.iter().filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(name)) {
+        for field in response
+            .iter()
+            .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(name))
+        {
             request.push_own(field.name, field.value);
         }
     }
@@ -88,7 +99,10 @@ fn replace_fields(request: &mut Fields, names: &[FieldName], response: &Fields) 
 
 /// Copies the cookies that an authorization server sets for the client, such as a renewed login.
 fn copy_cookies(response: &Fields, out: &mut Vec<Vec<u8>>) {
-    for field in response.iter().filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(b"set-cookie")) {
+    for field in response
+        .iter()
+        .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(b"set-cookie"))
+    {
         out.push(field.value.to_vec());
     }
 }
@@ -113,13 +127,20 @@ async fn send_with_retries(
         (routed.client, routed.scheme(connection.context.listener)),
     );
     let client_ip = routed.client;
-    let ClientConnection { context, client, timer, .. } = connection;
+    let ClientConnection {
+        context, client, timer, ..
+    } = connection;
     let ConnectionContext { worker, listener, .. } = &*context;
     let response = async {
         let mut attempts = Attempts::default();
-        let first =
-            timeout_at(until.into(), pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false)).await;
-        let Ok(Ok(mut picked)) = first else { return Err(AttemptError::Connect) };
+        let first = timeout_at(
+            until.into(),
+            pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false),
+        )
+        .await;
+        let Ok(Ok(mut picked)) = first else {
+            return Err(AttemptError::Connect);
+        };
         let mut fresh_only = false;
         loop {
             let message = Subrequest::new(context, (&request, &[], client_ip), &picked, (&request.target, None));
@@ -142,7 +163,9 @@ async fn send_with_retries(
                     if sys::now() >= until || timeout_at(until.into(), retry).await != Ok(true) {
                         return Err(failure);
                     }
-                    let Ok(next) = pick_next_now(*worker, &pick_request, attempts.nodes()) else { return Err(failure) };
+                    let Ok(next) = pick_next_now(*worker, &pick_request, attempts.nodes()) else {
+                        return Err(failure);
+                    };
                     if attempts.decide_and_count_retry(&next, failure, &pick_request, sys::now()) == RetryDecision::No {
                         return Err(failure);
                     }

@@ -33,7 +33,13 @@ const FORWARDED_METHOD: &[u8] = b"X-Forwarded-Method";
 const FORWARDED_URI: &[u8] = b"X-Forwarded-Uri";
 /// Fields that describe the request of the client. Only this peer sets them: even a trusted proxy may have passed on
 /// what the client sent in them.
-const SET_HERE: [&[u8]; 5] = [ORIGINAL_METHOD, ORIGINAL_URI, ORIGINAL_URL, FORWARDED_METHOD, FORWARDED_URI];
+const SET_HERE: [&[u8]; 5] = [
+    ORIGINAL_METHOD,
+    ORIGINAL_URI,
+    ORIGINAL_URL,
+    FORWARDED_METHOD,
+    FORWARDED_URI,
+];
 
 /// Builds the head of the authorization request for a request of the client with this address and scheme. It asks
 /// the server at `path` about `target`.
@@ -73,7 +79,10 @@ pub(super) fn build_request_head(
         // The target `*` stands for the whole server, whose URL has no path.
         let path_and_query: &[u8] = if target.starts_with(b"/") { &target } else { &[] };
         let scheme = scheme.as_str().as_bytes();
-        fields.push_own(ORIGINAL_URL, &[scheme, b"://", &request.authority[..], path_and_query].concat());
+        fields.push_own(
+            ORIGINAL_URL,
+            &[scheme, b"://", &request.authority[..], path_and_query].concat(),
+        );
     }
     RequestHead {
         method: Method::Get,
@@ -107,13 +116,20 @@ mod tests {
             authority: b"shop.example".to_vec(),
             ..RequestHead::default()
         };
-        for name in SET_HERE.into_iter().chain([&b"X-Forwarded-Host"[..], b"X_Forwarded_Uri", b"x_original_url"]) {
+        for name in SET_HERE
+            .into_iter()
+            .chain([&b"X-Forwarded-Host"[..], b"X_Forwarded_Uri", b"x_original_url"])
+        {
             request.fields.push(name, b"/forged");
         }
         request.fields.push(b"X-Forwarded-Proto", b"https");
         request.fields.push(b"X-Real-IP", b"forged");
-        let head =
-            build_request_head(&request, &request.target, "/verify", origin.find_client(&request.fields, &proxies));
+        let head = build_request_head(
+            &request,
+            &request.target,
+            "/verify",
+            origin.find_client(&request.fields, &proxies),
+        );
         let mut out = Vec::new();
         let mut writer = HeadWriter::new(false, &mut out);
         write_client_fields(&head, origin, None, &mut writer);
@@ -123,8 +139,11 @@ mod tests {
             (head.method, &*head.target, &*head.authority),
             (Method::Get, &b"/verify"[..], &b"shop.example"[..])
         );
-        let mut fields: Vec<String> =
-            written.lines().filter(|line| line.starts_with(['X', 'x'])).map(str::to_owned).collect();
+        let mut fields: Vec<String> = written
+            .lines()
+            .filter(|line| line.starts_with(['X', 'x']))
+            .map(str::to_owned)
+            .collect();
         fields.sort_unstable();
         fields
     }
@@ -150,6 +169,9 @@ mod tests {
     #[test]
     fn the_url_of_a_request_for_the_whole_server_has_no_path() {
         let fields = describe_request("203.0.113.1", "*");
-        assert!(fields.contains(&"X-Original-URL: http://shop.example".to_owned()), "{fields:?}");
+        assert!(
+            fields.contains(&"X-Original-URL: http://shop.example".to_owned()),
+            "{fields:?}"
+        );
     }
 }

@@ -42,7 +42,11 @@ enum ChunkState {
 impl ChunkedDecoder {
     /// Creates a decoder for a body that may have this many bytes; `None`: any number.
     pub(crate) fn new(tolerance: Tolerance, allowed: Option<u64>) -> Self {
-        Self { tolerance, allowed, ..Self::default() }
+        Self {
+            tolerance,
+            allowed,
+            ..Self::default()
+        }
     }
 
     /// Returns true once the last chunk and the trailers were decoded.
@@ -68,7 +72,11 @@ impl ChunkedDecoder {
                     if let Some(allowed) = &mut self.allowed {
                         *allowed = allowed.checked_sub(size).ok_or(ProtocolError::BodyTooLarge)?;
                     }
-                    self.state = if size == 0 { ChunkState::Trailers } else { ChunkState::Data(size) };
+                    self.state = if size == 0 {
+                        ChunkState::Trailers
+                    } else {
+                        ChunkState::Data(size)
+                    };
                 }
                 ChunkState::Data(left) => {
                     if rest.is_empty() {
@@ -76,7 +84,11 @@ impl ChunkedDecoder {
                     }
                     let len = usize::try_from(left).unwrap_or(usize::MAX).min(rest.len());
                     let left = left - len as u64;
-                    self.state = if left == 0 { ChunkState::DataEnd } else { ChunkState::Data(left) };
+                    self.state = if left == 0 {
+                        ChunkState::DataEnd
+                    } else {
+                        ChunkState::Data(left)
+                    };
                     return Ok(DecodeStep::Data { skip, len });
                 }
                 ChunkState::DataEnd => match rest {
@@ -146,10 +158,14 @@ struct FramingLine<'i> {
 /// Returns the first line of `input`, or `None` if it is incomplete. The line may have at most `bytes_max` bytes.
 fn first_line(input: &[u8], bytes_max: usize) -> Result<Option<FramingLine<'_>>, ProtocolError> {
     match memchr::memchr(b'\n', &input[..input.len().min(bytes_max + 2)]) {
-        Some(end) if end > 0 && input[end - 1] == b'\r' => {
-            Ok(Some(FramingLine { text: &input[..end - 1], is_bare: false }))
-        }
-        Some(end) => Ok(Some(FramingLine { text: &input[..end], is_bare: true })),
+        Some(end) if end > 0 && input[end - 1] == b'\r' => Ok(Some(FramingLine {
+            text: &input[..end - 1],
+            is_bare: false,
+        })),
+        Some(end) => Ok(Some(FramingLine {
+            text: &input[..end],
+            is_bare: true,
+        })),
         None if input.len() >= bytes_max + 2 => Err(ProtocolError::ExtensionTooLong),
         None => Ok(None),
     }
@@ -158,7 +174,10 @@ fn first_line(input: &[u8], bytes_max: usize) -> Result<Option<FramingLine<'_>>,
 /// Parses `chunk-size [ chunk-ext ]` (RFC 9112 section 7.1) and ignores the extension. The second value is true if only
 /// white space follows the size.
 fn parse_chunk_size(line: &[u8]) -> Result<(u64, bool), ProtocolError> {
-    let digits = line.iter().position(|byte| !byte.is_ascii_hexdigit()).unwrap_or(line.len());
+    let digits = line
+        .iter()
+        .position(|byte| !byte.is_ascii_hexdigit())
+        .unwrap_or(line.len());
     let (digits, rest) = line.split_at(digits);
     // Some servers write the size with leading zeros, up to a fixed number of digits.
     let zeros = digits.iter().take_while(|&&digit| digit == b'0').count();

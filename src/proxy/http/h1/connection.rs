@@ -52,7 +52,11 @@ pub(crate) async fn serve(
     let is_http2 = matches!(&connection.client.io, Stream::Tls(tls) if tls.has_negotiated(b"h2"));
     let mut is_first = true;
     loop {
-        let head = if is_http2 { HeadResult::Http2 } else { connection.read_head(is_first).await };
+        let head = if is_http2 {
+            HeadResult::Http2
+        } else {
+            connection.read_head(is_first).await
+        };
         match head {
             HeadResult::Request => increment(&listener.counts.requests_total),
             HeadResult::Refused(refusal) => {
@@ -61,7 +65,11 @@ pub(crate) async fn serve(
             }
             HeadResult::Timeout => return connection.reject_unreadable_request(StatusReply::HEAD_TIMEOUT).await,
             HeadResult::Http2 => {
-                let ClientConnection { context: ConnectionContext { origin, .. }, client, .. } = connection;
+                let ClientConnection {
+                    context: ConnectionContext { origin, .. },
+                    client,
+                    ..
+                } = connection;
                 return Box::pin(h2::serve(worker, listener, settings, (client, origin, info))).await;
             }
             HeadResult::End => return connection.client.io.send_close_notify(),
@@ -93,7 +101,10 @@ impl<'a> ClientConnection<'a> {
         let mut origin = RequestOrigin::new(info.client, over_tls, &listener.settings().trusted_proxies);
         origin.tls = access_log_record::tls_version(&client.io);
         origin.has_server_name |= info.server_name.is_some();
-        Self::new(ConnectionContext::new(worker, listener, settings, (origin, info)), client)
+        Self::new(
+            ConnectionContext::new(worker, listener, settings, (origin, info)),
+            client,
+        )
     }
 
     /// Returns true if the connection can close at once after its only request. The client has no reason to send more,
@@ -107,7 +118,11 @@ impl<'a> ClientConnection<'a> {
     async fn read_head(&mut self, is_first: bool) -> HeadResult {
         let mut scan = HeadScanner::default();
         let waits_from = sys::now();
-        let idle = if is_first { self.context.settings.head_timeout } else { self.context.settings.keep_alive_timeout };
+        let idle = if is_first {
+            self.context.settings.head_timeout
+        } else {
+            self.context.settings.keep_alive_timeout
+        };
         let mut has_begun = is_first;
         let mut is_hurried = false;
         self.timer.set_deadline(waits_from + idle);

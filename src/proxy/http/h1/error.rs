@@ -22,7 +22,11 @@ pub(crate) enum Tolerance {
 impl Tolerance {
     /// Returns the tolerance for responses of this pool's nodes.
     pub(crate) fn for_pool(pool: &Pool) -> Self {
-        if pool.accept_invalid_responses { Self::Lenient } else { Self::Unambiguous }
+        if pool.accept_invalid_responses {
+            Self::Lenient
+        } else {
+            Self::Unambiguous
+        }
     }
 }
 

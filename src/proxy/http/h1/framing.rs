@@ -21,7 +21,11 @@ pub(crate) fn content_length(fields: &Fields) -> Result<Option<u64>, ProtocolErr
 
 fn parse_number(digits: &[u8]) -> Option<u64> {
     let is_number = (1..=LENGTH_DIGITS_MAX).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit);
-    is_number.then(|| digits.iter().fold(0_u64, |number, digit| number * 10 + u64::from(digit - b'0')))
+    is_number.then(|| {
+        digits
+            .iter()
+            .fold(0_u64, |number, digit| number * 10 + u64::from(digit - b'0'))
+    })
 }
 
 /// Returns the `Content-Length` of a response, and the error in it that was tolerated. Repeated equal lengths have a
@@ -49,7 +53,9 @@ fn response_content_length(
 
 /// Returns the length if all `Content-Length` fields, and all elements in them, have the same value.
 fn content_length_if_equal(fields: &Fields) -> Option<u64> {
-    let values = fields.values(KnownField::ContentLength).flat_map(|value| value.split(|&byte| byte == b','));
+    let values = fields
+        .values(KnownField::ContentLength)
+        .flat_map(|value| value.split(|&byte| byte == b','));
     let mut lengths = values.map(|value| parse_number(value.trim_ascii()));
     let first = lengths.next()??;
     lengths.all(|length| length == Some(first)).then_some(first)
@@ -73,9 +79,17 @@ fn parse_transfer_coding(fields: &Fields) -> Option<TransferCoding> {
         return Some(TransferCoding::Chunked);
     }
     let is_known = |coding: &[u8]| {
-        [&b"gzip"[..], b"x-gzip", b"deflate", b"compress", b"x-compress", b"br", b"zstd"]
-            .iter()
-            .any(|name| coding.eq_ignore_ascii_case(name))
+        [
+            &b"gzip"[..],
+            b"x-gzip",
+            b"deflate",
+            b"compress",
+            b"x-compress",
+            b"br",
+            b"zstd",
+        ]
+        .iter()
+        .any(|name| coding.eq_ignore_ascii_case(name))
     };
     let mut codings: Vec<&[u8]> = value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).collect();
     let last = codings.pop().unwrap_or_default();
@@ -122,7 +136,13 @@ pub(crate) fn set_response_body_length(
     tolerance: Tolerance,
     head: &mut ResponseHead,
 ) -> Result<Option<ProtocolError>, ProtocolError> {
-    let lenient = |error: ProtocolError| if tolerance == Tolerance::Lenient { Ok(Some(error)) } else { Err(error) };
+    let lenient = |error: ProtocolError| {
+        if tolerance == Tolerance::Lenient {
+            Ok(Some(error))
+        } else {
+            Err(error)
+        }
+    };
     let (length, mut tolerated) = response_content_length(&mut head.fields, tolerance)?;
     let coding = parse_transfer_coding(&head.fields);
     if coding.is_some() && is_http10 {

@@ -99,7 +99,11 @@ impl HeaderBlock {
         let digits @ [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] = self.get(Pseudo::Status).filter(|_| is_response)? else {
             return None;
         };
-        Some(digits.iter().fold(0, |status, digit| status * 10 + u16::from(digit - b'0')))
+        Some(
+            digits
+                .iter()
+                .fold(0, |status, digit| status * 10 + u16::from(digit - b'0')),
+        )
     }
 
     /// Returns true if the block has the form of a trailer section.

@@ -58,11 +58,17 @@ pub(crate) async fn serve(
     };
     if let Err(code) = poll_fn(|cx| connection.poll(cx)).await {
         let failures = &listener.failures;
-        increment(if code == ErrorCode::EnhanceYourCalm { &failures.http2_floods } else { &failures.http2_faults });
+        increment(if code == ErrorCode::EnhanceYourCalm {
+            &failures.http2_floods
+        } else {
+            &failures.http2_faults
+        });
         let (client, listener) = (origin.client, &listener.settings().name);
         tracing::debug!(%client, %listener, ?code, "An HTTP/2 connection failed.");
     }
-    let H2Connection { transport, handlers, .. } = connection;
+    let H2Connection {
+        transport, handlers, ..
+    } = connection;
     transport.close(&worker.buffers).await;
     // Requests notice the end of their stream the next time that they use it. Those that wait for a connection to a
     // node are dropped with their handlers.
@@ -114,7 +120,11 @@ impl H2Connection<'_> {
 
     fn accept(&self) -> Option<H2Stream> {
         let slot = self.transport.session.borrow_mut().accept()?;
-        Some(H2Stream::new(&self.transport.session, Rc::downgrade(&self.transport.socket), slot))
+        Some(H2Stream::new(
+            &self.transport.session,
+            Rc::downgrade(&self.transport.socket),
+            slot,
+        ))
     }
 
     /// Waits while the connection has no request. Ready once it ends because of that.
@@ -128,7 +138,8 @@ impl H2Connection<'_> {
                 _ => (self.settings.head_timeout, Some(&failures.timeouts_head)),
             };
             let shrinks = !self.handlers.is_empty() && SHRINK_AFTER < timeout;
-            self.timer.set_deadline(self.quiet_since + if shrinks { SHRINK_AFTER } else { timeout });
+            self.timer
+                .set_deadline(self.quiet_since + if shrinks { SHRINK_AFTER } else { timeout });
             ready!(self.timer.poll(cx));
             if shrinks {
                 self.handlers.clear();

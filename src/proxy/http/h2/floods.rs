@@ -25,7 +25,10 @@ pub(super) struct IdleFrameAllowance {
 
 impl IdleFrameAllowance {
     pub(super) fn new() -> Self {
-        Self { left: H2_IDLE_FRAMES_MAX, refilled: None }
+        Self {
+            left: H2_IDLE_FRAMES_MAX,
+            refilled: None,
+        }
     }
 
     /// Raises the allowance for a frame of a message that was sent. Received ones do not raise it, because a flood
@@ -41,7 +44,10 @@ impl IdleFrameAllowance {
     /// Counts a received idle frame. Returns the error for the connection if it exceeds the limit.
     pub(super) fn count(&mut self, now: Instant) -> Result<(), ErrorCode> {
         let since = *self.refilled.get_or_insert(now);
-        let earned = now.saturating_duration_since(since).as_secs().saturating_mul(H2_IDLE_FRAMES_PER_S.into());
+        let earned = now
+            .saturating_duration_since(since)
+            .as_secs()
+            .saturating_mul(H2_IDLE_FRAMES_PER_S.into());
         if earned > 0 {
             self.refilled = Some(now);
             self.raise(u32::try_from(earned).unwrap_or(u32::MAX));

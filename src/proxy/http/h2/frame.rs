@@ -84,9 +84,16 @@ impl<'i> Frame<'i> {
         if length > PAYLOAD_BYTES_MAX {
             return Err(ErrorCode::FrameSize);
         }
-        let Some((payload, rest)) = rest.split_at_checked(length) else { return Ok(None) };
+        let Some((payload, rest)) = rest.split_at_checked(length) else {
+            return Ok(None);
+        };
         *input = rest;
-        Ok(Some(Self { kind, flags, id: u32::from_be_bytes(id) & U31_MAX, payload }))
+        Ok(Some(Self {
+            kind,
+            flags,
+            id: u32::from_be_bytes(id) & U31_MAX,
+            payload,
+        }))
     }
 
     pub(super) fn has(&self, flag: u8) -> bool {
@@ -100,11 +107,16 @@ impl<'i> Frame<'i> {
 
     /// Returns the payload of DATA or HEADERS without padding and priority.
     pub(super) fn content(&self) -> Result<&'i [u8], ErrorCode> {
-        let padding = if self.has(flag::PADDED) { self.payload.first().copied().unwrap_or(0) } else { 0 };
+        let padding = if self.has(flag::PADDED) {
+            self.payload.first().copied().unwrap_or(0)
+        } else {
+            0
+        };
         let has_priority = self.kind == kind::HEADERS && self.has(flag::PRIORITY);
         let start = usize::from(self.has(flag::PADDED)) + if has_priority { 5 } else { 0 };
         let end = self.payload.len().checked_sub(padding.into());
-        end.and_then(|end| self.payload.get(start..end)).ok_or(ErrorCode::Protocol)
+        end.and_then(|end| self.payload.get(start..end))
+            .ok_or(ErrorCode::Protocol)
     }
 }
 
@@ -113,5 +125,7 @@ pub(super) fn write(kind: u8, flags: u8, id: u32, payload: &[u8], out: &mut Vec<
     debug_assert!(payload.len() <= PAYLOAD_BYTES_MAX, "the caller splits long payloads");
     let ([.., high, middle, low], [a, b, c, d]) = (payload.len().to_be_bytes(), id.to_be_bytes());
     out.extend_from_slice(&[high, middle, low, kind, flags, a, b, c, d]);
-    payload.chunks(COPY_PIECE_BYTES).for_each(|piece| out.extend_from_slice(piece));
+    payload
+        .chunks(COPY_PIECE_BYTES)
+        .for_each(|piece| out.extend_from_slice(piece));
 }

@@ -16,8 +16,15 @@ pub(crate) fn check_frames(bytes: &[u8]) {
 
 /// Returns the output of a session that gets these frames after the settings, in pieces of `piece_length` bytes.
 fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
-    let (mut session, now) = (Session::new(role, evenkeel_core::model::bounds::H2_STREAMS_MAX), sys::now());
-    let mut input = if role == Role::Server { frame::PREFACE.to_vec() } else { Vec::new() };
+    let (mut session, now) = (
+        Session::new(role, evenkeel_core::model::bounds::H2_STREAMS_MAX),
+        sys::now(),
+    );
+    let mut input = if role == Role::Server {
+        frame::PREFACE.to_vec()
+    } else {
+        Vec::new()
+    };
     frame::write(kind::SETTINGS, 0, 0, &[], &mut input);
     assert_eq!(session.receive(&std::mem::take(&mut input), now).map(drop), Ok(()));
     if role == Role::Client {
@@ -57,7 +64,12 @@ pub(crate) fn sample_frames() -> Vec<Vec<u8>> {
             (kind::DATA, flag::PADDED, 1, b"\x01hi\0"),
             (kind::WINDOW_UPDATE, 0, 1, &[0, 0, 1, 0]),
             (kind::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 9]),
-            (kind::HEADERS, flag::END_HEADERS | flag::END_STREAM, 1, b"\x40\x01a\x01b\xbe"),
+            (
+                kind::HEADERS,
+                flag::END_HEADERS | flag::END_STREAM,
+                1,
+                b"\x40\x01a\x01b\xbe",
+            ),
             (kind::PING, 0, 0, &[0; 8]),
             (kind::RST_STREAM, 0, 1, &[0, 0, 0, 7]),
             (kind::GOAWAY, 0, 0, &[0; 8]),

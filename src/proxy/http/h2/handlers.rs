@@ -75,9 +75,19 @@ impl Handlers {
     ) -> Self {
         let (worker, listener) = (Rc::clone(worker), Arc::clone(listener));
         let connection = RefCell::new(Waker::noop().clone());
-        let shared =
-            SharedState { worker, listener, origin, info, idle: RefCell::default(), busy: Cell::new(0), connection };
-        Self { tasks: JoinSet::new(), shared: Rc::new(shared) }
+        let shared = SharedState {
+            worker,
+            listener,
+            origin,
+            info,
+            idle: RefCell::default(),
+            busy: Cell::new(0),
+            connection,
+        };
+        Self {
+            tasks: JoinSet::new(),
+            shared: Rc::new(shared),
+        }
     }
 
     /// Gives a new stream to an idle handler, or to a new one.
@@ -100,7 +110,11 @@ impl Handlers {
     /// Returns ready if no request is in progress.
     pub(super) fn poll_idle(&self, cx: &Context<'_>) -> Poll<()> {
         self.shared.connection.borrow_mut().clone_from(cx.waker());
-        if self.shared.busy.get() == 0 { Poll::Ready(()) } else { Poll::Pending }
+        if self.shared.busy.get() == 0 {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 
     /// Returns true if there is no handler, not even an idle one.
@@ -118,8 +132,17 @@ impl Handlers {
 /// Handles the request of this stream, and then those that the connection gives to this handler.
 async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
     let (shared, mailbox) = (Rc::clone(&busy.0), Rc::new(Mailbox::default()));
-    let SharedState { worker, listener, origin, info, idle, .. } = &*shared;
-    let Protocol::Http(settings) = &listener.settings().protocol else { return };
+    let SharedState {
+        worker,
+        listener,
+        origin,
+        info,
+        idle,
+        ..
+    } = &*shared;
+    let Protocol::Http(settings) = &listener.settings().protocol else {
+        return;
+    };
     let _registration = worker.register_task().await;
     let context = ConnectionContext::new(worker, listener, settings, (*origin, info));
     let mut connection = ClientConnection::new(context, BufferedStream::new(Stream::Http2(stream)));
@@ -132,7 +155,11 @@ async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
         if matches!(&connection.client.io, Stream::Http2(stream) if stream.is_answered_early()) {
             connection.close().await;
         }
-        let ClientConnection { client: BufferedStream { io, input }, exchange, .. } = &mut connection;
+        let ClientConnection {
+            client: BufferedStream { io, input },
+            exchange,
+            ..
+        } = &mut connection;
         if let Stream::Http2(stream) = io {
             stream.finish();
         }
@@ -158,8 +185,15 @@ async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
 
 /// Handles the request of the stream that `connection` has.
 async fn handle_stream(connection: &mut ClientConnection<'_>) -> ConnectionAction {
-    let ClientConnection { context, client, exchange, .. } = &mut *connection;
-    let Stream::Http2(stream) = &mut client.io else { return ConnectionAction::Abort };
+    let ClientConnection {
+        context,
+        client,
+        exchange,
+        ..
+    } = &mut *connection;
+    let Stream::Http2(stream) = &mut client.io else {
+        return ConnectionAction::Abort;
+    };
     let parse = |block: &mut HeaderBlock| {
         head::parse_request(block, &mut context.worker.rng.borrow_mut(), &mut exchange.request)
     };

@@ -46,8 +46,10 @@ impl SharedConnection {
             Poll::Pending => Poll::Pending,
         })
         .await?;
-        let (worker, connection) =
-            (Rc::clone(worker), Self(Rc::clone(&transport.session), Rc::downgrade(&transport.socket)));
+        let (worker, connection) = (
+            Rc::clone(worker),
+            Self(Rc::clone(&transport.session), Rc::downgrade(&transport.socket)),
+        );
         spawn_local(async move {
             if let Err(code) = poll_fn(|cx| transport.poll(cx, &worker.buffers)).await {
                 tracing::debug!(?code, "A node has violated HTTP/2, so its connection is closed.");

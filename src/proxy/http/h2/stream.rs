@@ -34,7 +34,12 @@ pub(crate) struct H2Stream {
 impl H2Stream {
     /// Takes over the stream in this slot of a session.
     pub(super) fn new(session: &Rc<RefCell<Session>>, socket: Weak<RefCell<FrameSocket>>, slot: usize) -> Self {
-        Self { session: Rc::clone(session), socket, slot, deadline: None }
+        Self {
+            session: Rc::clone(session),
+            socket,
+            slot,
+            deadline: None,
+        }
     }
 
     /// Waits for the next received head, and returns what the function `parse` makes of it.
@@ -94,12 +99,20 @@ impl H2Stream {
 
     /// Becomes ready once the client has reset the stream, its connection has ended, or its deadline has passed.
     pub(crate) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready()) {
+        if self
+            .deadline
+            .as_mut()
+            .is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready())
+        {
             return Poll::Ready(());
         }
         let stream = &mut self.session.borrow_mut().slots[self.slot];
         stream.register(cx);
-        if stream.error.is_some() { Poll::Ready(()) } else { Poll::Pending }
+        if stream.error.is_some() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 
     /// Sends a head that a [`HeadWriter`] has written.
@@ -120,7 +133,9 @@ impl H2Stream {
     /// Adds the trailers of the received message to `trailers`, after its data has ended.
     pub(crate) fn take_trailers(&mut self, trailers: &mut Fields) -> Result<(), ProtocolError> {
         let session = &mut *self.session.borrow_mut();
-        let Some(block) = session.slots[self.slot].trailers.take() else { return Ok(()) };
+        let Some(block) = session.slots[self.slot].trailers.take() else {
+            return Ok(());
+        };
         for field in block.fields.iter() {
             // The metadata at the end of a gRPC response can have any name.
             if session.role == Role::Client && field.known == KnownField::Other {
@@ -173,11 +188,15 @@ impl AsyncWrite for H2Stream {
             session.slots[self.slot].register(cx);
             return Poll::Pending;
         }
-        if let Some(socket) =
-            self.socket.upgrade().filter(|_| count > 0 && session.output_bytes() >= H2_SEND_BUFFER_BYTES)
+        if let Some(socket) = self
+            .socket
+            .upgrade()
+            .filter(|_| count > 0 && session.output_bytes() >= H2_SEND_BUFFER_BYTES)
         {
             // The new frames have woken the task of the connection. It writes the rest, and notices errors.
-            let _ = socket.borrow_mut().poll_write(&mut Context::from_waker(Waker::noop()), session);
+            let _ = socket
+                .borrow_mut()
+                .poll_write(&mut Context::from_waker(Waker::noop()), session);
         }
         Poll::Ready(Ok(count))
     }

@@ -67,9 +67,17 @@ impl Transport {
     /// Begins HTTP/2 on a connection. `socket` contains the bytes that were already read.
     pub(super) fn new(session: Session, socket: BufferedStream<Stream>) -> Self {
         let session = Rc::new(RefCell::new(session));
-        let socket =
-            Rc::new(RefCell::new(FrameSocket { stream: socket, batch: Vec::new(), written: 0, bytes_written: 0 }));
-        Self { session, socket, is_writing: false }
+        let socket = Rc::new(RefCell::new(FrameSocket {
+            stream: socket,
+            batch: Vec::new(),
+            written: 0,
+            bytes_written: 0,
+        }));
+        Self {
+            session,
+            socket,
+            is_writing: false,
+        }
     }
 
     /// Reads and writes what is possible now. Ready once the connection has ended, with the error of the other side if
@@ -78,7 +86,9 @@ impl Transport {
         self.session.borrow_mut().set_writer(None);
         loop {
             if let Poll::Ready(ended) = self.poll_read(cx, buffers) {
-                self.session.borrow_mut().close(ended.err().unwrap_or(ErrorCode::NoError));
+                self.session
+                    .borrow_mut()
+                    .close(ended.err().unwrap_or(ErrorCode::NoError));
                 return Poll::Ready(ended);
             }
             let has_paused = !self.session.borrow().wants_input();

@@ -30,7 +30,9 @@ pub(super) fn add_handshake(request: &mut RequestHead, rng: &mut Rng) {
 /// Returns true if the response accepts the handshake of the request. Drops the field that shows it, which the client
 /// does not get (RFC 8441 section 5).
 pub(crate) fn take_acceptance(request: &RequestHead, response: &mut ResponseHead) -> bool {
-    let Some(key) = request.fields.first_value(KEY) else { return false };
+    let Some(key) = request.fields.first_value(KEY) else {
+        return false;
+    };
     let expected = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, GUID].concat()));
     let is_accepted = response.status == 101 && response.fields.first_value(ACCEPT) == Some(expected.as_bytes());
     response.fields.drop_field(ACCEPT);
@@ -47,7 +49,10 @@ mod tests {
         request.fields.push(KEY, b"dGhlIHNhbXBsZSBub25jZQ==");
         let right = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
         for (status, accept, expected) in [(101, right, true), (200, right, false), (101, "other", false)] {
-            let mut response = ResponseHead { status, ..ResponseHead::default() };
+            let mut response = ResponseHead {
+                status,
+                ..ResponseHead::default()
+            };
             response.fields.push(ACCEPT, accept.as_bytes());
             assert_eq!(take_acceptance(&request, &mut response), expected, "{status} {accept}");
             assert_eq!(response.fields.first_value(ACCEPT), None);

@@ -37,7 +37,12 @@ impl Visit<'_> {
     /// Returns a value with its signature.
     pub(super) fn sign(&self, purpose: &str, value: &impl Serialize, binding: &str) -> String {
         let payload = URL_SAFE_NO_PAD.encode(serde_json::to_vec(value).unwrap_or_default());
-        let tag = self.worker.shared.cookie_keys.load().sign(&self.signature_input(purpose, &payload, binding));
+        let tag = self
+            .worker
+            .shared
+            .cookie_keys
+            .load()
+            .sign(&self.signature_input(purpose, &payload, binding));
         format!("{payload}.{}", URL_SAFE_NO_PAD.encode(tag))
     }
 
@@ -51,7 +56,12 @@ impl Visit<'_> {
         let (payload, tag) = signed.split_once('.')?;
         let value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()?;
         let input = self.signature_input(purpose, payload, &binding(&value)?);
-        self.worker.shared.cookie_keys.load().verify(&input, &URL_SAFE_NO_PAD.decode(tag).ok()?).then_some(value)
+        self.worker
+            .shared
+            .cookie_keys
+            .load()
+            .verify(&input, &URL_SAFE_NO_PAD.decode(tag).ok()?)
+            .then_some(value)
     }
 
     /// Returns the signed message. Its first byte differs from that of the cookies of sticky sessions.
@@ -102,14 +112,20 @@ pub(super) fn delete_cookie(name: &str) -> String {
 }
 
 fn format_cookie(name: &str, value: &str, lifetime: Duration) -> String {
-    format!("{PREFIX}{name}={value}; Path=/; Max-Age={}; Secure; HttpOnly; SameSite=Lax", lifetime.as_secs())
+    format!(
+        "{PREFIX}{name}={value}; Path=/; Max-Age={}; Secure; HttpOnly; SameSite=Lax",
+        lifetime.as_secs()
+    )
 }
 
 /// Removes the cookies of logins from a request, and keeps the others.
 pub(in crate::http) fn remove_own_cookies(fields: &mut Fields) {
     let is_own = |cookie: &[u8]| cookie.starts_with(PREFIX.as_bytes());
     if cookies_in(fields).any(is_own) {
-        let others = cookies_in(fields).filter(|cookie| !is_own(cookie)).collect::<Vec<_>>().join(&b"; "[..]);
+        let others = cookies_in(fields)
+            .filter(|cookie| !is_own(cookie))
+            .collect::<Vec<_>>()
+            .join(&b"; "[..]);
         fields.drop_field(b"cookie");
         if !others.is_empty() {
             fields.push(b"Cookie", &others);
@@ -118,6 +134,10 @@ pub(in crate::http) fn remove_own_cookies(fields: &mut Fields) {
 }
 
 fn cookies_in(fields: &Fields) -> impl Iterator<Item = &[u8]> {
-    let fields = fields.iter().filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(b"cookie"));
-    fields.flat_map(|field| field.value.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
+    let fields = fields
+        .iter()
+        .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(b"cookie"));
+    fields
+        .flat_map(|field| field.value.split(|byte| *byte == b';'))
+        .map(<[u8]>::trim_ascii)
 }

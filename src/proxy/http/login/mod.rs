@@ -82,7 +82,12 @@ pub(super) async fn authenticate(
                 let Some(reason) = identity.find_refusal(login).or(lacks_role) else {
                     if let Some(role) = role {
                         let (name, token) = (identity.name.clone(), visit.sign("dashboard", &identity.name, ""));
-                        dashboard_user = Some(DashboardUser { name, role, token, client: visit.client });
+                        dashboard_user = Some(DashboardUser {
+                            name,
+                            role,
+                            token,
+                            client: visit.client,
+                        });
                     }
                     passed.push((login, identity));
                     continue;
@@ -99,14 +104,29 @@ pub(super) async fn authenticate(
     exchange.routed.is_preflight = is_preflight;
     let fields = &mut exchange.request.fields;
     remove_own_cookies(fields);
-    let is_of_user =
-        |(name, _): (String, _)| context.worker.shared.logins.password_hash(UserKind::Site, &name).is_some();
+    let is_of_user = |(name, _): (String, _)| {
+        context
+            .worker
+            .shared
+            .logins
+            .password_hash(UserKind::Site, &name)
+            .is_some()
+    };
     if (is_preflight || passed.iter().any(|(login, _)| login.oidc.is_none()))
-        && fields.first_value(b"authorization").and_then(parse_basic).is_some_and(is_of_user)
+        && fields
+            .first_value(b"authorization")
+            .and_then(parse_basic)
+            .is_some_and(is_of_user)
     {
         fields.drop_field(b"authorization");
     }
-    for (login, Identity { name, email, groups, .. }) in passed {
+    for (
+        login,
+        Identity {
+            name, email, groups, ..
+        },
+    ) in passed
+    {
         let groups: Vec<String> = groups.iter().map(|group| group.replace(',', "%2C")).collect();
         for (field, value) in login.fields.names().into_iter().zip([name, email, groups.join(",")]) {
             fields.drop_field_and_variants(field.as_str().as_bytes());
@@ -136,7 +156,9 @@ async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identity, Box<Repl
 
 /// Routes a request again, with the claims of its token. A token that is not valid has none.
 pub(in crate::http) async fn route_with_claims(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
-    let Some(token) = bearer_token(&exchange.request.fields) else { return };
+    let Some(token) = bearer_token(&exchange.request.fields) else {
+        return;
+    };
     if let Some(claims) = context.worker.shared.logins.verify_with_any_issuer(token).await {
         route_request(context, exchange, Some(&claims));
     }
@@ -148,7 +170,10 @@ async fn identify_by_token(
     name: &ProviderName,
     token: Option<&[u8]>,
 ) -> Result<Identity, Box<Reply>> {
-    let issuer = visit.logins().issuer(name.as_str()).ok_or_else(|| Reply::from(replies::NO_PROVIDER))?;
+    let issuer = visit
+        .logins()
+        .issuer(name.as_str())
+        .ok_or_else(|| Reply::from(replies::NO_PROVIDER))?;
     let token = token.ok_or_else(|| replies::challenge("Bearer", "a bearer token is required"))?;
     Ok(issuer.identify(token).await.map_err(|error| match error {
         TokenError::Invalid(reason) => replies::challenge("Bearer error=\"invalid_token\"", reason),
@@ -158,8 +183,12 @@ async fn identify_by_token(
 
 /// Returns the token in `Authorization`, unless there are several such fields: the node might read another one.
 fn bearer_token(fields: &Fields) -> Option<&[u8]> {
-    let mut all = fields.iter().filter(|field| field.name.eq_ignore_ascii_case(b"authorization"));
-    let (Some(field), None) = (all.next(), all.next()) else { return None };
+    let mut all = fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case(b"authorization"));
+    let (Some(field), None) = (all.next(), all.next()) else {
+        return None;
+    };
     let (scheme, token) = field.value.split_at_checked(7)?;
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }

@@ -41,16 +41,26 @@ pub(super) fn session_user(visit: &Visit<'_>, provider: &str, age_max: Duration)
 
 /// Returns the names of the providers for which a request has session cookies, valid or not.
 fn session_providers<'a>(visit: &'a Visit<'_>) -> impl Iterator<Item = &'a str> {
-    visit.own_cookies().filter_map(|(name, _)| name.strip_prefix(SESSION)?.strip_prefix('.'))
+    visit
+        .own_cookies()
+        .filter_map(|(name, _)| name.strip_prefix(SESSION)?.strip_prefix('.'))
 }
 
 /// Returns the reply for a request without a session, which sends a browser to the provider.
 pub(super) async fn ask_for_login(visit: &Visit<'_>, login: &Login, name: &ProviderName) -> Reply {
-    let Some(provider) = visit.logins().provider(name.as_str()) else { return replies::NO_PROVIDER.into() };
+    let Some(provider) = visit.logins().provider(name.as_str()) else {
+        return replies::NO_PROVIDER.into();
+    };
     if visit.is_page_load() {
-        begin_login(visit, login, name, &provider).await.unwrap_or_else(|| replies::PROVIDER_DOWN.into())
+        begin_login(visit, login, name, &provider)
+            .await
+            .unwrap_or_else(|| replies::PROVIDER_DOWN.into())
     } else {
-        replies::require_login(visit, if login.jwt.is_some() { "Bearer" } else { "Form" }, "a login is required")
+        replies::require_login(
+            visit,
+            if login.jwt.is_some() { "Bearer" } else { "Form" },
+            "a login is required",
+        )
     }
 }
 
@@ -67,7 +77,10 @@ async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, prov
     };
     let mut cookies = vec![visit.set_cookie(&cookie_name, PENDING_LIFETIME, &pending, &provider.binding())];
     // Browsers send the oldest cookie first.
-    let earlier: Vec<_> = visit.own_cookies().filter(|(name, _)| name.starts_with(PENDING)).collect();
+    let earlier: Vec<_> = visit
+        .own_cookies()
+        .filter(|(name, _)| name.starts_with(PENDING))
+        .collect();
     let mut bytes = 0;
     for (name, value) in earlier.into_iter().rev() {
         bytes += name.len() + value.len();
@@ -87,21 +100,38 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     let pending = pending.filter(|pending| is_younger(pending.since_ms, PENDING_LIFETIME));
     let Some((provider, pending)) = pending.and_then(|pending| Some((provider_of(&pending)?, pending))) else {
         // Back and reload repeat the answer of a login that has succeeded.
-        if session_providers(visit).take(PROVIDERS_MAX).any(|name| session_user(visit, name, Duration::MAX).is_some()) {
+        if session_providers(visit)
+            .take(PROVIDERS_MAX)
+            .any(|name| session_user(visit, name, Duration::MAX).is_some())
+        {
             return replies::redirect(&visit.url_of("/"), &[]);
         }
-        return replies::failure(400, "This login has expired", "It took too long, or began in another browser.");
+        return replies::failure(
+            400,
+            "This login has expired",
+            "It took too long, or began in another browser.",
+        );
     };
-    let (passwords, client) = (&visit.logins().passwords, LimitKey::client(visit.client, Ipv6Prefix::DEFAULT));
+    let (passwords, client) = (
+        &visit.logins().passwords,
+        LimitKey::client(visit.client, Ipv6Prefix::DEFAULT),
+    );
     if let Err(error) = passwords.check_limits(client, LoginAttempt::Token) {
         return StatusReply::for_password(error.into()).into();
     }
     let user = match &code {
-        Some(code) => provider.finish_login((code, issuer.as_deref()), &redirect_uri(visit), &pending.verifier).await,
+        Some(code) => {
+            provider
+                .finish_login((code, issuer.as_deref()), &redirect_uri(visit), &pending.verifier)
+                .await
+        }
         None => Err(describe_refusal(query)),
     };
     match user.and_then(|user| session_cookie(visit, &pending, user, &provider.binding())) {
-        Ok(cookie) => replies::redirect(&visit.url_of(&pending.return_path), &[cookie, delete_cookie(&cookie_name)]),
+        Ok(cookie) => replies::redirect(
+            &visit.url_of(&pending.return_path),
+            &[cookie, delete_cookie(&cookie_name)],
+        ),
         Err(error) => {
             passwords.record_failure(client, LoginAttempt::Token);
             tracing::warn!(oidc = %pending.provider, from = %visit.client, error,
@@ -121,14 +151,26 @@ fn describe_refusal(query: &[u8]) -> String {
     let [error, description] =
         ["error", "error_description"].map(|name| sanitize_line(&form_value(query, name).unwrap_or_default()));
     let advice = "; give the client these scopes at the provider, or set `scopes` in [[oidc]] to those that it has";
-    let reason = if description.is_empty() { error.clone() } else { format!("{error} ({description})") };
-    format!("the provider has declined: {reason}{}", if error == "invalid_scope" { advice } else { "" })
+    let reason = if description.is_empty() {
+        error.clone()
+    } else {
+        format!("{error} ({description})")
+    };
+    format!(
+        "the provider has declined: {reason}{}",
+        if error == "invalid_scope" { advice } else { "" }
+    )
 }
 
 /// Returns the value of `Set-Cookie` for a session. If the groups do not fit, it has only those that routes name.
 fn session_cookie(visit: &Visit<'_>, pending: &PendingLogin, user: Identity, binding: &str) -> Result<String, String> {
-    let (name, mut session) =
-        (format!("{SESSION}.{}", pending.provider), LoginSession { user, since_ms: sys::wall_now_ms() });
+    let (name, mut session) = (
+        format!("{SESSION}.{}", pending.provider),
+        LoginSession {
+            user,
+            since_ms: sys::wall_now_ms(),
+        },
+    );
     let to_cookie = |session: &LoginSession| {
         Some(visit.set_cookie(&name, pending.session, session, binding)).filter(|of| of.len() <= COOKIE_BYTES_MAX)
     };
@@ -136,8 +178,12 @@ fn session_cookie(visit: &Visit<'_>, pending: &PendingLogin, user: Identity, bin
         visit.worker.with_view(|view| {
             let actions = || view.routes().entries().iter().map(|entry| &entry.route.then);
             let of_logins = actions().flat_map(|then| &then.login).flat_map(|login| &login.groups);
-            let of_roles = actions().flat_map(|then| &then.dashboard).flat_map(DashboardRoles::names);
-            session.user.keep_named_groups(&of_logins.chain(of_roles).cloned().collect::<Vec<_>>());
+            let of_roles = actions()
+                .flat_map(|then| &then.dashboard)
+                .flat_map(DashboardRoles::names);
+            session
+                .user
+                .keep_named_groups(&of_logins.chain(of_roles).cloned().collect::<Vec<_>>());
         });
         to_cookie(&session)
     });
@@ -153,7 +199,12 @@ pub(super) async fn log_out(visit: &Visit<'_>) -> Reply {
     {
         return replies::redirect(&url, &cookies);
     }
-    replies::page(200, "You are logged out", "<p><a href=\"/\">Log in again</a></p>", &cookies)
+    replies::page(
+        200,
+        "You are logged out",
+        "<p><a href=\"/\">Log in again</a></p>",
+        &cookies,
+    )
 }
 
 fn redirect_uri(visit: &Visit<'_>) -> String {

@@ -46,8 +46,17 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
     let reason = match visit.field("authorization").and_then(parse_basic) {
         None => "a login is required",
         Some((name, password)) => {
-            match visit.logins().check_password(UserKind::Site, &name, password, visit.client).await {
-                Ok(_) => return Ok(Identity { name, ..Identity::default() }),
+            match visit
+                .logins()
+                .check_password(UserKind::Site, &name, password, visit.client)
+                .await
+            {
+                Ok(_) => {
+                    return Ok(Identity {
+                        name,
+                        ..Identity::default()
+                    });
+                }
                 Err(PasswordError::Wrong) => "wrong user name or password",
                 Err(error) => return Err(Reply::from(StatusReply::for_password(error)).into()),
             }
@@ -62,15 +71,30 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
         show_form((401, reason), &visit.sign("form", &state, ""), "")
     } else {
         // For a request of a page, the browser would show a dialog of its own.
-        replies::require_login(visit, if visit.field("sec-fetch-site").is_some() { "Form" } else { BASIC }, reason)
+        replies::require_login(
+            visit,
+            if visit.field("sec-fetch-site").is_some() {
+                "Form"
+            } else {
+                BASIC
+            },
+            reason,
+        )
     }))
 }
 
 /// Reads the body of a request, if it is as short as that of a form.
 pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) -> Option<Zeroizing<Vec<u8>>> {
-    let ClientConnection { context, client, exchange, .. } = connection;
+    let ClientConnection {
+        context,
+        client,
+        exchange,
+        ..
+    } = connection;
     let request = &mut exchange.request;
-    let Length::Counted(length @ ..=FORM_BYTES_MAX) = request.length else { return None };
+    let Length::Counted(length @ ..=FORM_BYTES_MAX) = request.length else {
+        return None;
+    };
     let mut form = Zeroizing::new(Vec::with_capacity(usize::try_from(length).ok()?));
     let keep = |data: &[u8]| {
         form.extend_from_slice(data);
@@ -87,7 +111,12 @@ pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) ->
 pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
     let [signed, name, password] = ["state", "user", "password"].map(|name| form_value(form, name).unwrap_or_default());
     let state = visit.verify("form", &signed, |_: &FormState| Some(String::new()));
-    let Some(FormState { return_path, session, since_ms }) = state.filter(|_| is_from_same_site(visit)) else {
+    let Some(FormState {
+        return_path,
+        session,
+        since_ms,
+    }) = state.filter(|_| is_from_same_site(visit))
+    else {
         // Back and reload may ask for this path without the form.
         if session_user(visit, Duration::MAX).is_some() {
             return replies::redirect(&visit.url_of("/"), &[]);
@@ -98,9 +127,19 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
         return replies::redirect(&visit.url_of(&return_path), &[]);
     }
     let name = name.trim().to_owned();
-    let error = match visit.logins().check_password(UserKind::Site, &name, password.into(), visit.client).await {
+    let error = match visit
+        .logins()
+        .check_password(UserKind::Site, &name, password.into(), visit.client)
+        .await
+    {
         Ok(hash) => {
-            let value = LoginSession { user: Identity { name, ..Identity::default() }, since_ms: sys::wall_now_ms() };
+            let value = LoginSession {
+                user: Identity {
+                    name,
+                    ..Identity::default()
+                },
+                since_ms: sys::wall_now_ms(),
+            };
             let cookie = visit.set_cookie(SESSION, session, &value, &hash.to_string());
             return replies::redirect(&visit.url_of(&return_path), &[cookie]);
         }
@@ -117,8 +156,14 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
 
 /// Returns false if a page of another site has sent the form, to log the browser in as somebody else.
 fn is_from_same_site(visit: &Visit<'_>) -> bool {
-    let has_own_origin = || visit.field("origin").is_none_or(|origin| origin == visit.url_of("").as_bytes());
-    visit.field("sec-fetch-site").map_or_else(has_own_origin, |site| site == b"same-origin")
+    let has_own_origin = || {
+        visit
+            .field("origin")
+            .is_none_or(|origin| origin == visit.url_of("").as_bytes())
+    };
+    visit
+        .field("sec-fetch-site")
+        .map_or_else(has_own_origin, |site| site == b"same-origin")
 }
 
 /// Returns the page with the form. `state` has a valid signature, so it has no character that needs escaping.

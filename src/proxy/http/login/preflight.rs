@@ -39,5 +39,10 @@ pub(in crate::http) fn reduce_to_cors(connection: &mut ClientConnection<'_>, rep
         }
     };
     let reason = "CORS preflight without a login";
-    Reply::Local(LocalReply::Checked(AuthorizationResponse { status, fields, body: Vec::new(), reason }))
+    Reply::Local(LocalReply::Checked(AuthorizationResponse {
+        status,
+        fields,
+        body: Vec::new(),
+        reason,
+    }))
 }

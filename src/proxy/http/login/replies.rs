@@ -10,10 +10,16 @@ use crate::http::local_reply::{AuthorizationResponse, LocalReply};
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
 
-pub(super) const NO_PROVIDER: StatusReply =
-    StatusReply { status: 503, reason: "the login is not set up at this load balancer", retry_after_s: None };
-pub(super) const PROVIDER_DOWN: StatusReply =
-    StatusReply { status: 503, reason: "the login provider is unavailable", retry_after_s: Some(1) };
+pub(super) const NO_PROVIDER: StatusReply = StatusReply {
+    status: 503,
+    reason: "the login is not set up at this load balancer",
+    retry_after_s: None,
+};
+pub(super) const PROVIDER_DOWN: StatusReply = StatusReply {
+    status: 503,
+    reason: "the login provider is unavailable",
+    retry_after_s: Some(1),
+};
 
 /// Adds the fragment of a page to the address of its form. Browsers keep it over the redirect that follows.
 pub(super) const KEEP_FRAGMENT: &str = "<script>document.forms[0].action+=location.hash</script>";
@@ -48,12 +54,25 @@ pub(super) fn page_with_reason(
         "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
          <title>{heading}</title><style>{STYLE}</style><main><h1>{heading}</h1>{html}</main></html>\n"
     );
-    with_cookies(AuthorizationResponse { status, fields, body: body.into(), reason }, cookies)
+    with_cookies(
+        AuthorizationResponse {
+            status,
+            fields,
+            body: body.into(),
+            reason,
+        },
+        cookies,
+    )
 }
 
 /// Returns a page that says why a login has not worked, and offers another try at the start page.
 pub(super) fn failure(status: u16, heading: &'static str, advice: &str) -> Reply {
-    page(status, heading, &format!("<p>{advice}</p><p><a href=\"/\">Go to the start page</a></p>"), &[])
+    page(
+        status,
+        heading,
+        &format!("<p>{advice}</p><p><a href=\"/\">Go to the start page</a></p>"),
+        &[],
+    )
 }
 
 /// Returns a redirect that sets these cookies.
@@ -61,14 +80,21 @@ pub(super) fn redirect(url: &str, cookies: &[String]) -> Reply {
     let mut fields = Fields::default();
     fields.push(b"Location", url.as_bytes());
     with_cookies(
-        AuthorizationResponse { status: 303, fields, body: Vec::new(), reason: "redirected by a login" },
+        AuthorizationResponse {
+            status: 303,
+            fields,
+            body: Vec::new(),
+            reason: "redirected by a login",
+        },
         cookies,
     )
 }
 
 fn with_cookies(mut response: AuthorizationResponse, cookies: &[String]) -> Reply {
     response.fields.push(b"Cache-Control", b"no-store");
-    cookies.iter().for_each(|cookie| response.fields.push(b"Set-Cookie", cookie.as_bytes()));
+    cookies
+        .iter()
+        .for_each(|cookie| response.fields.push(b"Set-Cookie", cookie.as_bytes()));
     Reply::Local(LocalReply::Checked(response))
 }
 
@@ -76,7 +102,14 @@ fn with_cookies(mut response: AuthorizationResponse, cookies: &[String]) -> Repl
 pub(super) fn challenge(challenge: &str, reason: &'static str) -> Reply {
     let mut fields = Fields::default();
     fields.push(b"WWW-Authenticate", challenge.as_bytes());
-    Reply::Local(LocalReply::Instead(StatusReply { status: 401, reason, retry_after_s: None }, fields))
+    Reply::Local(LocalReply::Instead(
+        StatusReply {
+            status: 401,
+            reason,
+            retry_after_s: None,
+        },
+        fields,
+    ))
 }
 
 /// Returns 401 for a request that cannot begin a login. A browser that has sent a form gets a link that can.
@@ -97,7 +130,12 @@ pub(super) fn forbid(visit: &Visit<'_>, user: &Identity, reason: &'static str) -
         );
         return page_with_reason((403, reason), "No access", &html, &[]);
     }
-    StatusReply { status: 403, reason, retry_after_s: None }.into()
+    StatusReply {
+        status: 403,
+        reason,
+        retry_after_s: None,
+    }
+    .into()
 }
 
 /// Returns the reply for a request without HTTPS. Only at the usual port is it known where HTTPS is.
@@ -106,5 +144,10 @@ pub(super) fn require_https(visit: &Visit<'_>) -> Reply {
     if visit.is_page_load() && !authority.is_empty() && host_of(authority) == authority {
         return redirect(&visit.url_of(visit.return_path()), &[]);
     }
-    StatusReply { status: 403, reason: "the login needs HTTPS", retry_after_s: None }.into()
+    StatusReply {
+        status: 403,
+        reason: "the login needs HTTPS",
+        retry_after_s: None,
+    }
+    .into()
 }

@@ -27,7 +27,12 @@ pub(super) struct Visit<'a> {
 impl<'a> Visit<'a> {
     pub(super) fn new(context: &ConnectionContext<'a>, Exchange { request, routed, .. }: &'a Exchange) -> Self {
         let is_secure = routed.scheme(context.listener).is_secure();
-        Self { worker: context.worker, request, client: routed.client, is_secure }
+        Self {
+            worker: context.worker,
+            request,
+            client: routed.client,
+            is_secure,
+        }
     }
 
     pub(super) fn logins(&self) -> &'a Logins {
@@ -41,7 +46,8 @@ impl<'a> Visit<'a> {
     /// Returns true if a person sees the response. A navigation that a service worker passes on has another mode, and
     /// still asks for HTML.
     pub(super) fn wants_page(&self) -> bool {
-        self.field("accept").is_some_and(|types| types.starts_with(b"text/html"))
+        self.field("accept")
+            .is_some_and(|types| types.starts_with(b"text/html"))
             || self.field("sec-fetch-mode").is_some_and(|mode| mode == b"navigate")
     }
 
@@ -58,7 +64,10 @@ impl<'a> Visit<'a> {
     /// Returns the path and query to which the browser returns after its login.
     pub(super) fn return_path(&self) -> &'a str {
         let is_usable = |path: &&str| path.starts_with('/') && path.len() <= RETURN_PATH_BYTES_MAX;
-        std::str::from_utf8(&self.request.target).ok().filter(is_usable).unwrap_or("/")
+        std::str::from_utf8(&self.request.target)
+            .ok()
+            .filter(is_usable)
+            .unwrap_or("/")
     }
 }
 

@@ -67,15 +67,28 @@ impl ResponseSource {
     /// Frees the node for other requests after the whole response was read. Keeps its connection open where possible.
     pub(super) fn release(&mut self, context: &ConnectionContext<'_>, exchange: &Exchange, now: Instant) {
         let Some(node) = self.connection.take() else { return };
-        let Exchange { request, response, upload, download, .. } = exchange;
+        let Exchange {
+            request,
+            response,
+            upload,
+            download,
+            ..
+        } = exchange;
         match download.tolerated_error() {
             None if upload.is_done() && response.persistent => {
-                node.keep(context.worker, &self.picked, now, response.may_precede_stray_body(request));
+                node.keep(
+                    context.worker,
+                    &self.picked,
+                    now,
+                    response.may_precede_stray_body(request),
+                );
             }
             // After an error, the node may see the end of this response elsewhere.
             error => {
                 drop(node);
-                error.into_iter().for_each(|error| log_tolerated_response(&self.picked, error));
+                error
+                    .into_iter()
+                    .for_each(|error| log_tolerated_response(&self.picked, error));
             }
         }
         self.picked.release();
@@ -132,8 +145,18 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
 
     /// Moves both bodies as far as possible. Returns the state of the response, or why the request ends before it.
     fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Result<Poll<Result<(), PumpError>>, ForwardingResult> {
-        let ClientConnection { context, client, exchange, .. } = &mut *self.connection;
-        let Exchange { request, upload, download, .. } = exchange;
+        let ClientConnection {
+            context,
+            client,
+            exchange,
+            ..
+        } = &mut *self.connection;
+        let Exchange {
+            request,
+            upload,
+            download,
+            ..
+        } = exchange;
         let buffers = &context.worker.buffers;
         let Some(UpstreamConnection { stream, .. }) = self.upstream.connection.as_deref_mut() else {
             return Ok(download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0));
@@ -179,11 +202,17 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
 
     /// Begins or ends the stall of the response, after it has moved as far as possible.
     fn update_stall(&mut self) {
-        let ClientConnection { context, exchange: Exchange { download, .. }, .. } = &*self.connection;
+        let ClientConnection {
+            context,
+            exchange: Exchange { download, .. },
+            ..
+        } = &*self.connection;
         let (is_blocked, written) = (download.waits_for() == PumpSide::Sink, download.bytes_written());
         self.stall.take_if(|stall| !is_blocked || stall.is_over(written));
         if is_blocked {
-            let stall = self.stall.get_or_insert_with(|| Stall::new(sys::now(), written, context.settings));
+            let stall = self
+                .stall
+                .get_or_insert_with(|| Stall::new(sys::now(), written, context.settings));
             // No limit of a node bounds the number of these responses, so they count at once.
             if self.upstream.connection.is_none() {
                 stall.count_memory(download.output_capacity());
@@ -194,8 +223,17 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
     /// Returns true if the response has to end because its client does not read it.
     fn must_end_stall(&mut self, now: Instant) -> bool {
         let Some(stall) = &mut self.stall else { return false };
-        let ClientConnection { context, client, exchange, .. } = &*self.connection;
-        let ResponseSource { picked, connection: node, .. } = &*self.upstream;
+        let ClientConnection {
+            context,
+            client,
+            exchange,
+            ..
+        } = &*self.connection;
+        let ResponseSource {
+            picked,
+            connection: node,
+            ..
+        } = &*self.upstream;
         let bytes = exchange.download.output_capacity() + node.as_deref().map_or(0, UpstreamConnection::input_capacity);
         let is_window_closed = matches!(&client.io, Stream::Http2(stream) if stream.is_window_closed());
         let must_give_way = node.is_some() && stall.must_give_way(context.settings, is_window_closed, now);
@@ -208,7 +246,12 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             Ok(downloaded) => downloaded,
             Err(result) => return Poll::Ready(result),
         };
-        let ClientConnection { context, client, exchange: Exchange { upload, .. }, .. } = &mut *self.connection;
+        let ClientConnection {
+            context,
+            client,
+            exchange: Exchange { upload, .. },
+            ..
+        } = &mut *self.connection;
         let buffers = &context.worker.buffers;
         match downloaded {
             Poll::Ready(Ok(())) => return Poll::Ready(ForwardingResult::Whole),
@@ -234,7 +277,12 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         }
         self.update_stall();
         loop {
-            let ClientConnection { context, client, timer, exchange } = &mut *self.connection;
+            let ClientConnection {
+                context,
+                client,
+                timer,
+                exchange,
+            } = &mut *self.connection;
             let progress = exchange.upload.progress() + exchange.download.progress();
             if progress != self.progress {
                 self.progress = progress;
@@ -243,10 +291,18 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             let idle_timeout = context.settings.stream_idle_timeout;
             // While data is on its way to the client, a reset shows whether it is gone. It may read slowly.
             let may_be_gone = self.client_ended && exchange.download.waits_for() == PumpSide::Source;
-            let idle_timeout = if may_be_gone { idle_timeout.min(HALF_CLOSED_TIMEOUT) } else { idle_timeout };
+            let idle_timeout = if may_be_gone {
+                idle_timeout.min(HALF_CLOSED_TIMEOUT)
+            } else {
+                idle_timeout
+            };
             let deadline = self.progressed + idle_timeout;
             let look_at = holds_client_up.then(|| self.progressed.max(self.checked_at) + LOOK_INTERVAL);
-            let look_at = self.stall.as_ref().map(|stall| stall.next_check(self.checked_at)).or(look_at);
+            let look_at = self
+                .stall
+                .as_ref()
+                .map(|stall| stall.next_check(self.checked_at))
+                .or(look_at);
             timer.set_deadline(look_at.map_or(deadline, |look_at| look_at.min(deadline)));
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
@@ -292,7 +348,11 @@ impl Stall {
     fn new(now: Instant, bytes_written: u64, settings: &HttpSettings) -> Self {
         let due = settings.body_rate_min.saturating_mul(grace(settings).as_secs()).max(1);
         let memory = BodyMemory::new(&STALLED_RESPONSES);
-        Self { since: now, ends_at_bytes: bytes_written.saturating_add(due), memory }
+        Self {
+            since: now,
+            ends_at_bytes: bytes_written.saturating_add(due),
+            memory,
+        }
     }
 
     /// Returns true if the client has read enough since the stall began.

@@ -30,7 +30,11 @@ use crate::listener_counters::increment;
 /// client has got none of it, or gets the status of a gRPC call after it.
 pub(super) async fn forward_response(
     connection: &mut ClientConnection<'_>,
-    UpstreamRequest { picked, connection: node, upload_broken }: UpstreamRequest,
+    UpstreamRequest {
+        picked,
+        connection: node,
+        upload_broken,
+    }: UpstreamRequest,
 ) -> Result<ConnectionAction, Reply> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     record_response(context, exchange, &picked);
@@ -40,8 +44,14 @@ pub(super) async fn forward_response(
         && context.keeps_connection()
         && !(upload_open && exchange.request.expects_continue);
     let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.is_http2);
-    let has_arrived = decoder.remaining().is_some_and(|left| left <= node.stream.input.len() as u64);
-    let mut upstream = ResponseSource { picked, connection: Some(node), upload_broken };
+    let has_arrived = decoder
+        .remaining()
+        .is_some_and(|left| left <= node.stream.input.len() as u64);
+    let mut upstream = ResponseSource {
+        picked,
+        connection: Some(node),
+        upload_broken,
+    };
     let now = sys::now();
     let plan = start_response(context, exchange, decoder, may_persist, now);
     // With a `Content-Length`, chunks or frames, the client detects by itself that a response is incomplete.
@@ -73,10 +83,22 @@ pub(super) async fn forward_response(
         ForwardingResult::Cut(error) => {
             let is_malformed = matches!(error, PumpError::Body(fault) if fault != ProtocolError::Incomplete);
             let counts = &connection.context.listener.failures;
-            increment(if is_malformed { &counts.answers_malformed } else { &counts.answers_cut });
-            let is_of_node = upstream.connection.as_ref().is_none_or(|of| of.setup.carry_error().is_none());
+            increment(if is_malformed {
+                &counts.answers_malformed
+            } else {
+                &counts.answers_cut
+            });
+            let is_of_node = upstream
+                .connection
+                .as_ref()
+                .is_none_or(|of| of.setup.carry_error().is_none());
             if is_of_node {
-                upstream.picked.node().live.counts.count_incomplete_response(connection.exchange.response.status);
+                upstream
+                    .picked
+                    .node()
+                    .live
+                    .counts
+                    .count_incomplete_response(connection.exchange.response.status);
             }
             tracing::debug!(node = %upstream.picked.node().node.id, %error, "A response was cut off.");
             let cause = match error {
@@ -84,7 +106,10 @@ pub(super) async fn forward_response(
                 PumpError::Read(_) => upstream.connection.as_deref().map(UpstreamConnection::read_error),
                 PumpError::Write(_) | PumpError::Compress(_) => None,
             };
-            cause.into_iter().filter(|_| is_of_node).for_each(|cause| log_rejected_response(&upstream.picked, cause));
+            cause
+                .into_iter()
+                .filter(|_| is_of_node)
+                .for_each(|cause| log_rejected_response(&upstream.picked, cause));
             cause.map_or(StatusReply::BROKEN, StatusReply::for_response_error)
         }
         ForwardingResult::ClientGone => return Err(Reply::ClientGone),
@@ -117,18 +142,35 @@ pub(super) async fn forward_response(
         }
     };
     if connection.exchange.download.bytes_written() == 0 || connection.exchange.grpc.is_some() {
-        connection.exchange.timeline.record_failure(&upstream.picked, error.reason);
+        connection
+            .exchange
+            .timeline
+            .record_failure(&upstream.picked, error.reason);
         return Err(Reply::Last(error));
     }
     if error.is_failure() {
-        record_failed_body(&connection.context, &mut connection.exchange, &upstream.picked, (status, error.reason));
+        record_failed_body(
+            &connection.context,
+            &mut connection.exchange,
+            &upstream.picked,
+            (status, error.reason),
+        );
     }
-    Ok(if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort })
+    Ok(if cut_shows {
+        ConnectionAction::Close
+    } else {
+        ConnectionAction::Abort
+    })
 }
 
 /// Ends a request whose response was forwarded completely. Keeps the client connection open where possible.
 async fn finish_request(connection: &mut ClientConnection<'_>, plan: ResponsePlan) -> ConnectionAction {
-    let ClientConnection { context, client, exchange, .. } = &mut *connection;
+    let ClientConnection {
+        context,
+        client,
+        exchange,
+        ..
+    } = &mut *connection;
     if !plan.persistent || !exchange.request.persistent {
         return ConnectionAction::Close;
     }
@@ -138,7 +180,11 @@ async fn finish_request(connection: &mut ClientConnection<'_>, plan: ResponsePla
     // The response is complete before the whole request body was sent, so the rest of the body is not needed.
     let decoder = exchange.upload.stop(client);
     let is_drained = Box::pin(drain_body(client, &context.worker.buffers, decoder)).await;
-    if is_drained { ConnectionAction::Request } else { ConnectionAction::Close }
+    if is_drained {
+        ConnectionAction::Request
+    } else {
+        ConnectionAction::Close
+    }
 }
 
 fn count_bytes(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) {

@@ -30,16 +30,24 @@ pub(super) fn is_ambiguous(
         return false;
     }
     let sent = path::without_query(target);
-    let (Some(paths), other_host) = (readings::find_paths(sent), readings::find_authority(sent)) else { return true };
+    let (Some(paths), other_host) = (readings::find_paths(sent), readings::find_authority(sent)) else {
+        return true;
+    };
     // Routes name the paths of clients, so each reading is translated back. One that leaves the `to` of a rewrite may
     // be anything.
     let applied = AppliedRewrites::new(decision, resolve_dot_segments(&facts.request.target));
-    let Some(mut paths) = paths.into_iter().map(|read| applied.undo(read)).collect::<Option<Vec<_>>>() else {
+    let Some(mut paths) = paths
+        .into_iter()
+        .map(|read| applied.undo(read))
+        .collect::<Option<Vec<_>>>()
+    else {
         return true;
     };
     // Authorization servers get the path before the rewrites, and applications may get it in a header.
     if let Some(original) = applied.original_target() {
-        let Some(more) = readings::find_paths(path::without_query(original)) else { return true };
+        let Some(more) = readings::find_paths(path::without_query(original)) else {
+            return true;
+        };
         paths.extend(more);
     }
 
@@ -47,12 +55,17 @@ pub(super) fn is_ambiguous(
         paths.iter().any(|path| {
             facts.path = Cow::Owned(path.clone());
             let other = routes.find(&*facts, &mut rng.clone()).decision();
-            other.routes().any(|route| counts(route) && lacks_protection(decision, &route.then))
+            other
+                .routes()
+                .any(|route| counts(route) && lacks_protection(decision, &route.then))
         })
     };
     meets_other(facts, |_| true)
         || other_host.is_some_and(|authority| {
-            facts.server_name = facts.server_name.take().map(|_| Cow::Owned(host_of(&authority).to_vec()));
+            facts.server_name = facts
+                .server_name
+                .take()
+                .map(|_| Cow::Owned(host_of(&authority).to_vec()));
             facts.authority = Cow::Owned(authority);
             // A route that rejects all unknown hosts would reject `//images/logo.png`.
             let counts = |route: &Route| !route.then.rejects() || route.when.names_hosts();

@@ -86,13 +86,18 @@ impl RoutingResult {
 impl FieldEdits<'_> {
     /// Returns true if routes remove fields with this name.
     pub(crate) fn removes(&self, name: &[u8]) -> bool {
-        self.decision.routes().any(|route| removes_field((self.of)(&route.then), name))
+        self.decision
+            .routes()
+            .any(|route| removes_field((self.of)(&route.then), name))
     }
 
     /// Writes the fields that routes add to a message head.
     pub(crate) fn write_added_fields(&self, out: &mut HeadWriter<'_>) {
         if self.cookies != NO_COOKIES {
-            self.cookies.into_iter().flatten().for_each(|cookie| out.field(b"Set-Cookie", cookie));
+            self.cookies
+                .into_iter()
+                .flatten()
+                .for_each(|cookie| out.field(b"Set-Cookie", cookie));
             // A shared cache could send the cookies of this response to every client.
             out.field(b"Cache-Control", b"private");
         }
@@ -103,7 +108,11 @@ impl FieldEdits<'_> {
         for route in self.decision.routes() {
             let changes = (self.of)(&route.then);
             let stays = |field: &&FieldValue| {
-                let mut later = self.decision.routes().skip_while(|other| other.name != route.name).skip(1);
+                let mut later = self
+                    .decision
+                    .routes()
+                    .skip_while(|other| other.name != route.name)
+                    .skip(1);
                 !later.any(|other| removes_field((self.of)(&other.then), field.name.as_bytes()))
             };
             for FieldValue { name, value } in changes.set.iter().chain(&changes.add).filter(stays) {
@@ -114,8 +123,14 @@ impl FieldEdits<'_> {
 }
 
 fn removes_field(changes: &FieldChanges, name: &[u8]) -> bool {
-    changes.remove.iter().any(|gone| eq_ignore_case_and_separator(gone.as_str().as_bytes(), name))
-        || changes.set.iter().any(|set| eq_ignore_case_and_separator(set.name.as_bytes(), name))
+    changes
+        .remove
+        .iter()
+        .any(|gone| eq_ignore_case_and_separator(gone.as_str().as_bytes(), name))
+        || changes
+            .set
+            .iter()
+            .any(|set| eq_ignore_case_and_separator(set.name.as_bytes(), name))
 }
 
 #[cfg(test)]
@@ -145,17 +160,29 @@ mod tests {
             tls: None,
         };
         let listeners = listen::bind(&[settings], 1, &[]).unwrap();
-        let allow = FieldValue { name: "Allow".into(), value: "GET".parse().unwrap() };
-        let answer_fields = FieldChanges { set: vec![allow], ..FieldChanges::default() };
+        let allow = FieldValue {
+            name: "Allow".into(),
+            value: "GET".parse().unwrap(),
+        };
+        let answer_fields = FieldChanges {
+            set: vec![allow],
+            ..FieldChanges::default()
+        };
         let route = Route {
             name: "read-only".parse().unwrap(),
             site: None,
             priority: Route::PRIORITY_DEFAULT,
             enabled: true,
             when: Conditions::default(),
-            then: Actions { answer_fields, ..Actions::default() },
+            then: Actions {
+                answer_fields,
+                ..Actions::default()
+            },
         };
-        let request = RequestHead { target: b"/".to_vec(), ..RequestHead::default() };
+        let request = RequestHead {
+            target: b"/".to_vec(),
+            ..RequestHead::default()
+        };
         let routed = RoutingResult::default();
         let facts = routed.facts(&listeners[0], &request);
         let decision = Table::of(&[route]).find(&facts, &mut Rng::from_seed(1)).decision();
@@ -166,9 +193,10 @@ mod tests {
             cookies: NO_COOKIES,
             more: NO_MORE,
         };
-        for (edits, allowed) in
-            [(None, "Allow: GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"), (Some(&edits), "Allow: GET")]
-        {
+        for (edits, allowed) in [
+            (None, "Allow: GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"),
+            (Some(&edits), "Allow: GET"),
+        ] {
             let reply = LocalReply::Status(StatusReply::for_blocked_request(405));
             let message = reply.encode(&request, true, (&crate::ErrorPages::default(), None), ("", edits));
             let written = String::from_utf8_lossy(message.head());

@@ -42,7 +42,15 @@ impl FileProtections {
         let request = facts.request;
         let applied = AppliedRewrites::new(decision, resolve_dot_segments(&request.target));
         let rewrites = routes.file_rewrites(host_of(&request.authority));
-        let mut search = Search { routes, decision, files, applied, rewrites: &rewrites, facts, rng };
+        let mut search = Search {
+            routes,
+            decision,
+            files,
+            applied,
+            rewrites: &rewrites,
+            facts,
+            rng,
+        };
         let mut found = Self::default();
 
         let requested = path::normalize(path::without_query(target));
@@ -54,7 +62,9 @@ impl FileProtections {
                 found.of_file.extend(search.find_at_all_paths(original));
             }
         }
-        found.of_file.retain(|protection| !search.is_exception_of(&protection.entry));
+        found
+            .of_file
+            .retain(|protection| !search.is_exception_of(&protection.entry));
 
         if let Some(fallback) = &files.fallback {
             found.of_fallback = search.find_at_all_paths(&file_path(fallback.as_bytes()));
@@ -108,8 +118,10 @@ impl<'s> Search<'s, '_> {
     /// Looks at the further paths that rewrites give to the file.
     fn find_at_other_paths(&mut self, file: &[u8]) -> Vec<FileProtection> {
         // Whoever shows a whole folder to admins does not want them to need the logins of its parts too.
-        let has_own_login =
-            self.decision.routes().any(|route| route.then.login.is_some() || route.then.check.is_some());
+        let has_own_login = self
+            .decision
+            .routes()
+            .any(|route| route.then.login.is_some() || route.then.check.is_some());
         if self.rewrites.is_empty() || has_own_login {
             return Vec::new();
         }
@@ -117,7 +129,9 @@ impl<'s> Search<'s, '_> {
         let reachable = self.applied.destination();
         let mut missing = Vec::new();
         for way in self.ways_to_folder() {
-            let Some(client_path) = path_through(way, file) else { continue };
+            let Some(client_path) = path_through(way, file) else {
+                continue;
+            };
 
             for protection in self.find_at(&client_path, file) {
                 // An open route that leads only to files with this protection can only be meant to publish them.
@@ -137,7 +151,10 @@ impl<'s> Search<'s, '_> {
             if lacks_protection(self.decision, &entry.route.then) {
                 let mut target = Vec::new();
                 path::encode(client_path, &mut target);
-                missing.push(FileProtection { entry: Arc::clone(entry), target });
+                missing.push(FileProtection {
+                    entry: Arc::clone(entry),
+                    target,
+                });
             }
         }
 
@@ -175,7 +192,9 @@ impl<'s> Search<'s, '_> {
     }
 
     fn covers(&mut self, protection: &Arc<RouteEntry>, client_path: &[u8]) -> bool {
-        self.route(client_path).entries().any(|entry| Arc::ptr_eq(entry, protection))
+        self.route(client_path)
+            .entries()
+            .any(|entry| Arc::ptr_eq(entry, protection))
     }
 
     fn route(&mut self, client_path: &[u8]) -> MatchedRoutes<'s> {

@@ -112,9 +112,18 @@ impl RoutingResult {
         let (client, scheme) = origin.find_client(&request.fields, &listener.settings().trusted_proxies);
         let client_scheme = Some(scheme);
         if view.routes().is_empty() {
-            return Self { client, client_scheme, ..Self::default() };
+            return Self {
+                client,
+                client_scheme,
+                ..Self::default()
+            };
         }
-        let place = RegionSources { view, settings, is_trusted: origin.trusted, geo };
+        let place = RegionSources {
+            view,
+            settings,
+            is_trusted: origin.trusted,
+            geo,
+        };
         let server_name = origin.has_server_name.then(|| host_of(&request.authority));
         let mut facts = HttpRequestFacts {
             place: Some(place),
@@ -127,12 +136,18 @@ impl RoutingResult {
         let rng_before = rng.clone();
         let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
         let any = |is: fn(&Actions) -> bool| decision.routes().any(|route| is(&route.then));
-        let (edits_request, edits_response) =
-            (any(|then| !then.request_fields.is_empty()), any(|then| !then.answer_fields.is_empty()));
-        let (requires_authorization, is_mirrored) =
-            (any(|then| then.check.is_some() || then.login.is_some()), any(|then| then.mirror.is_some()));
+        let (edits_request, edits_response) = (
+            any(|then| !then.request_fields.is_empty()),
+            any(|then| !then.answer_fields.is_empty()),
+        );
+        let (requires_authorization, is_mirrored) = (
+            any(|then| then.check.is_some() || then.login.is_some()),
+            any(|then| then.mirror.is_some()),
+        );
         // The limit of a site counts, and else the last one.
-        let limits = decision.routes().filter_map(|route| Some((route.site.is_some(), route.then.max_body?)));
+        let limits = decision
+            .routes()
+            .filter_map(|route| Some((route.site.is_some(), route.then.max_body?)));
         let max_body = limits.max_by_key(|(is_of_site, _)| *is_of_site).map(|(_, bytes)| bytes);
         let judged = resolve_dot_segments(&request.target);
         let rewritten = match any(|then| then.rewrite.is_some()) {
@@ -203,7 +218,10 @@ impl RoutingResult {
 
     /// Returns the target about which the authorization server of a route is asked: the one that the route protects.
     pub(crate) fn protected_target<'a>(&'a self, entry: &RouteEntry, request: &'a RequestHead) -> &'a [u8] {
-        let of_file = self.file_protections.iter().find(|protection| protection.entry.route.name == entry.route.name);
+        let of_file = self
+            .file_protections
+            .iter()
+            .find(|protection| protection.entry.route.name == entry.route.name);
         of_file.map_or(&request.target, |protection| &protection.target)
     }
 
@@ -225,8 +243,15 @@ impl RoutingResult {
         (settings, origin, geo): (&HttpSettings, RequestOrigin, &GeoCell),
         request: &RequestHead,
     ) -> Option<&RegionName> {
-        let place = RegionSources { view, settings, is_trusted: origin.trusted, geo };
-        self.region.get_or_init(|| place.find_region(request, self.client)).as_ref()
+        let place = RegionSources {
+            view,
+            settings,
+            is_trusted: origin.trusted,
+            geo,
+        };
+        self.region
+            .get_or_init(|| place.find_region(request, self.client))
+            .as_ref()
     }
 
     /// Returns true if a copy of the request body is kept while the body is sent, for another node or a mirror.
@@ -241,7 +266,11 @@ impl RoutingResult {
 
     /// Returns the security headers for the response.
     pub(crate) fn security_headers(&self, settings: &HttpSettings) -> SecurityHeaders {
-        let of_route = self.decision.routes().filter_map(|route| route.then.security_headers).last();
+        let of_route = self
+            .decision
+            .routes()
+            .filter_map(|route| route.then.security_headers)
+            .last();
         of_route.unwrap_or(settings.security_headers)
     }
 }
@@ -297,7 +326,12 @@ impl RegionSources<'_> {
         let from_header = || {
             let name = self.settings.region_header.as_ref().filter(|_| self.is_trusted)?;
             let value = request.fields.first_value(name.as_str().as_bytes())?;
-            std::str::from_utf8(value).ok()?.trim().to_ascii_lowercase().parse().ok()
+            std::str::from_utf8(value)
+                .ok()?
+                .trim()
+                .to_ascii_lowercase()
+                .parse()
+                .ok()
         };
         let listed = find_address_region(self.view.regions(), self.geo, client).cloned();
         listed.or_else(from_header)
@@ -340,12 +374,14 @@ impl RequestFacts for HttpRequestFacts<'_> {
     }
 
     fn is_listed(&self, list: &ListName) -> bool {
-        self.place.is_some_and(|place| place.view.client_lists().contains(list, self.client))
+        self.place
+            .is_some_and(|place| place.view.client_lists().contains(list, self.client))
     }
 
     fn has_claim(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
         self.lacks_claims.set(self.claims.is_none());
-        self.claims.is_some_and(|claims| claims.values(name).iter().any(|value| is_it(value.as_bytes())))
+        self.claims
+            .is_some_and(|claims| claims.values(name).iter().any(|value| is_it(value.as_bytes())))
     }
 
     fn region(&self) -> Option<&RegionName> {
@@ -360,13 +396,20 @@ impl RequestFacts for HttpRequestFacts<'_> {
 
     fn head(&self) -> Option<RequestTarget<'_>> {
         let RequestHead { method, target, .. } = self.request;
-        Some(RequestTarget { method: method.as_bytes(), authority: &self.authority, target, path: &self.path })
+        Some(RequestTarget {
+            method: method.as_bytes(),
+            authority: &self.authority,
+            target,
+            path: &self.path,
+        })
     }
 
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
         let fields = self.request.fields.iter();
         // Programs that get fields as variables (CGI, WSGI) treat `x_tier` as `x-tier`. This must not bypass a
         // condition.
-        fields.filter(|field| eq_ignore_case_and_separator(field.name, name.as_bytes())).any(|field| is_it(field.value))
+        fields
+            .filter(|field| eq_ignore_case_and_separator(field.name, name.as_bytes()))
+            .any(|field| is_it(field.value))
     }
 }

@@ -24,7 +24,11 @@ fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
     // Two slashes would form an empty segment. At the start of a path, some programs take the following segment for a
     // host.
     let changed = |rest: &[u8]| {
-        let slashes = if rewrite.to.ends_with('/') { rest.iter().take_while(|&&byte| byte == b'/').count() } else { 0 };
+        let slashes = if rewrite.to.ends_with('/') {
+            rest.iter().take_while(|&&byte| byte == b'/').count()
+        } else {
+            0
+        };
         [rewrite.to.as_bytes(), &rest[slashes..], query].concat()
     };
     let next = match path.strip_prefix(rewrite.prefix.as_bytes()) {
@@ -87,7 +91,10 @@ pub(super) fn adds_slash(rewrite: &Rewrite) -> bool {
 
 /// Returns the path that a rewrite changes to `read`; `None` if there is none. `old` is the target that it was given.
 pub(super) fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
-    let (prefix, to) = (path::normalize(rewrite.prefix.as_bytes()), path::normalize(rewrite.to.as_bytes()));
+    let (prefix, to) = (
+        path::normalize(rewrite.prefix.as_bytes()),
+        path::normalize(rewrite.to.as_bytes()),
+    );
     let rest = read
         .strip_prefix(&*to)
         .or_else(|| read.strip_prefix(&*readings::decode_except_slashes(rewrite.to.as_bytes())))?;

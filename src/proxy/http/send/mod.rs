@@ -71,7 +71,11 @@ pub(super) async fn send_request(
     prepare_upload(&connection.context, &mut connection.exchange, upstream);
     upstream.picked.count_request();
     let response_timeout = upstream.picked.pool().pool.response_timeout;
-    let continue_by = connection.exchange.request.expects_continue.then(|| started + CONTINUE_WAIT);
+    let continue_by = connection
+        .exchange
+        .request
+        .expects_continue
+        .then(|| started + CONTINUE_WAIT);
     let mut sending = RequestSender {
         started,
         response_timeout,
@@ -127,20 +131,29 @@ struct RequestSender<'s, 'a> {
 
 impl RequestSender<'_, '_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SendResult> {
-        if self.connection.context.worker.is_drain_expired(&self.upstream.picked.node().live) {
+        if self
+            .connection
+            .context
+            .worker
+            .is_drain_expired(&self.upstream.picked.node().live)
+        {
             count_closed_by_drain(self.connection.context.listener, &self.upstream.picked.node().live);
             return Poll::Ready(SendResult::Failed(AttemptError::Drained, StatusReply::DRAINED));
         }
         loop {
-            if let Some(sent) =
-                self.poll_upload(cx).or_else(|| self.poll_response(cx)).or_else(|| self.poll_client_disconnect(cx))
+            if let Some(sent) = self
+                .poll_upload(cx)
+                .or_else(|| self.poll_response(cx))
+                .or_else(|| self.poll_client_disconnect(cx))
             {
                 return Poll::Ready(sent);
             }
             // No other response can follow a part of an interim response.
             if !self.hedged.is_empty() && self.interim.is_empty() {
                 let ClientConnection { context, exchange, .. } = &mut *self.connection;
-                self.first = self.hedged.poll(cx, context.worker, &exchange.request, &mut exchange.response);
+                self.first = self
+                    .hedged
+                    .poll(cx, context.worker, &exchange.request, &mut exchange.response);
                 if self.first.is_some() {
                     return Poll::Ready(SendResult::Answered);
                 }
@@ -158,7 +171,12 @@ impl RequestSender<'_, '_> {
         if !matches!(self.upload, UploadState::Running) {
             return None;
         }
-        let ClientConnection { context, client, timer, exchange } = &mut *self.connection;
+        let ClientConnection {
+            context,
+            client,
+            timer,
+            exchange,
+        } = &mut *self.connection;
         let upload = &mut exchange.upload;
         match upload.poll(
             cx,
@@ -175,7 +193,11 @@ impl RequestSender<'_, '_> {
                 let silence =
                     is_watched.then(|| SilenceMonitor::for_response(now, &node.live).for_session(is_in_session));
                 let timeout = now + self.response_timeout;
-                timer.set_deadline(silence.as_ref().map_or(timeout, |silence| silence.next_check().min(timeout)));
+                timer.set_deadline(
+                    silence
+                        .as_ref()
+                        .map_or(timeout, |silence| silence.next_check().min(timeout)),
+                );
                 self.silence = silence;
                 self.upload = UploadState::Ended(now);
                 if !upload.has_replay_copy() {
@@ -247,7 +269,12 @@ impl RequestSender<'_, '_> {
     }
 
     fn forward_interim_response(&mut self) {
-        let ClientConnection { context, timer, exchange, .. } = &mut *self.connection;
+        let ClientConnection {
+            context,
+            timer,
+            exchange,
+            ..
+        } = &mut *self.connection;
         if exchange.response.status == 100 {
             // The client sends its body from now on.
             self.clock.restart(sys::now());
@@ -282,7 +309,11 @@ impl RequestSender<'_, '_> {
         if matches!(self.upload, UploadState::Running) || self.client_ended {
             return None;
         }
-        match self.connection.client.poll_presence_by_reading(cx, &self.connection.context.worker.buffers) {
+        match self
+            .connection
+            .client
+            .poll_presence_by_reading(cx, &self.connection.context.worker.buffers)
+        {
             ClientPresence::Here => {}
             ClientPresence::Gone => return Some(SendResult::ClientGone),
             ClientPresence::Ended => {
@@ -312,12 +343,20 @@ impl RequestSender<'_, '_> {
     /// Returns the time until which a wait that began at `since` may be due to the path through another peer, and not
     /// to the node; `None`: it is over, or the connection is direct.
     fn path_doubted_until(&self, since: Instant, now: Instant) -> Option<Instant> {
-        self.upstream.connection.setup.carrier.as_ref().map(|_| since + PATH_SILENCE_MAX).filter(|until| now < *until)
+        self.upstream
+            .connection
+            .setup
+            .carrier
+            .as_ref()
+            .map(|_| since + PATH_SILENCE_MAX)
+            .filter(|until| now < *until)
     }
 
     /// Postpones a timeout until the peer in between shows that it lives, or its path is lost. Returns true if it does.
     fn waits_for_path(&mut self) -> bool {
-        let Some(carrier) = &self.upstream.connection.setup.carrier else { return false };
+        let Some(carrier) = &self.upstream.connection.setup.carrier else {
+            return false;
+        };
         let (packets, now) = (carrier.path.packets_received(), sys::now());
         let before = self.path_seen.replace((packets, now));
         let is_alive = before.is_some_and(|(count, at)| count != packets && now < at + 4 * PATH_LOOK_INTERVAL);
@@ -382,7 +421,9 @@ impl RequestSender<'_, '_> {
             self.check_upload_silence(now);
         }
         if waits_for == PumpSide::Source && self.clock.continue_by.is_some_and(|deadline| now < deadline) {
-            let deadline = self.clock.next_check(settings, &self.connection.exchange.upload, self.silence.as_ref());
+            let deadline = self
+                .clock
+                .next_check(settings, &self.connection.exchange.upload, self.silence.as_ref());
             self.connection.timer.set_deadline(deadline);
             return None;
         }
@@ -438,7 +479,9 @@ impl RequestSender<'_, '_> {
             return;
         }
         let (node, since) = (self.upstream.picked.node(), self.clock.progressed);
-        let silence = self.silence.get_or_insert_with(|| SilenceMonitor::for_upload(since, &node.live));
+        let silence = self
+            .silence
+            .get_or_insert_with(|| SilenceMonitor::for_upload(since, &node.live));
         let times = &self.upstream.picked.pool().live.times;
         if silence.check_node(now, &node.live, node.connect_time(), times) == SilenceAction::Suspect {
             self.connection.context.worker.report_silent_node(node);
@@ -464,20 +507,30 @@ impl RequestSender<'_, '_> {
         };
         let now = sys::now();
         let doubted_until = self.path_doubted_until(sent.unwrap_or(self.started), now);
-        let Some(silence) = self.silence.as_mut().filter(|_| now < timeout) else { return ControlFlow::Continue(()) };
+        let Some(silence) = self.silence.as_mut().filter(|_| now < timeout) else {
+            return ControlFlow::Continue(());
+        };
         if let Some(until) = doubted_until {
             self.connection.timer.set_deadline(until.min(timeout));
             return ControlFlow::Break(None);
         }
         let node = self.upstream.picked.node();
-        let action = silence.check_node(now, &node.live, node.connect_time(), &self.upstream.picked.pool().live.times);
+        let action = silence.check_node(
+            now,
+            &node.live,
+            node.connect_time(),
+            &self.upstream.picked.pool().live.times,
+        );
         let (worker, exchange) = (self.connection.context.worker, &self.connection.exchange);
         let may_leave = match action {
             SilenceAction::Wait => true,
             SilenceAction::Suspect => worker.report_silent_node(node),
             SilenceAction::Repeat => {
                 let is_confirmed = node.live.is_unresponsive() || worker.is_still_checked(node);
-                is_confirmed && self.elsewhere.may_use_other_node(exchange, &self.upstream.picked, sent.is_some())
+                is_confirmed
+                    && self
+                        .elsewhere
+                        .may_use_other_node(exchange, &self.upstream.picked, sent.is_some())
             }
         };
         if !may_leave {
@@ -507,9 +560,16 @@ impl RequestSender<'_, '_> {
         }
         let UpstreamConnection { idle_time, stream, .. } = &*self.upstream.connection;
         if let (AttemptError::StaleConnection, Some(idle_time), false) = (failure, *idle_time, stream.io.is_http2()) {
-            context.worker.idle.borrow_mut().record_unexpected_close(&self.upstream.picked.node().live, idle_time);
+            context
+                .worker
+                .idle
+                .borrow_mut()
+                .record_unexpected_close(&self.upstream.picked.node().live, idle_time);
         }
-        SendResult::Failed(failure, StatusReply::for_response_error(self.upstream.connection.read_error()))
+        SendResult::Failed(
+            failure,
+            StatusReply::for_response_error(self.upstream.connection.read_error()),
+        )
     }
 
     fn reject_response(&self, error: ProtocolError) -> SendResult {

@@ -12,8 +12,15 @@ impl RequestSender<'_, '_> {
     /// Updates the statistics of the node and the state of the client connection.
     pub(super) fn record_result(&mut self, sent: &SendResult) {
         let now = sys::now();
-        let sent_at = if let UploadState::Ended(ended) = self.upload { ended } else { now };
-        self.connection.exchange.timeline.record_times([self.started, sent_at, now]);
+        let sent_at = if let UploadState::Ended(ended) = self.upload {
+            ended
+        } else {
+            now
+        };
+        self.connection
+            .exchange
+            .timeline
+            .record_times([self.started, sent_at, now]);
         if self.client_ended {
             self.connection.end_after_pipelined_requests();
         }
@@ -34,7 +41,8 @@ impl RequestSender<'_, '_> {
         match (sent, &self.upload) {
             (SendResult::Answered, UploadState::Ended(ended)) => {
                 let time = now.saturating_duration_since(*ended);
-                node.live.record_response_time(grpc::status_for_node(&self.connection.exchange), time);
+                node.live
+                    .record_response_time(grpc::status_for_node(&self.connection.exchange), time);
                 node.live.note_response(*ended, now);
                 self.upstream.picked.pool().live.times.note(time);
             }

@@ -70,18 +70,31 @@ pub(crate) enum SilenceAction {
 
 /// Returns the time without any response after which a node with this usual response time is suspected.
 pub(crate) fn silence_timeout(usual_response_time: Option<Duration>) -> Duration {
-    usual_response_time.map_or(SUSPECTED_MIN, |usual| usual.saturating_mul(SUSPECTED_TIMES).max(SUSPECTED_MIN))
+    usual_response_time.map_or(SUSPECTED_MIN, |usual| {
+        usual.saturating_mul(SUSPECTED_TIMES).max(SUSPECTED_MIN)
+    })
 }
 
 /// Returns the time for the health check of a suspected node. `latency`: the time for connecting to it.
 fn health_check_timeout(latency: Option<Duration>) -> Duration {
-    latency.unwrap_or_default().saturating_mul(CHECKED_TIMES).max(CHECKED_MIN)
+    latency
+        .unwrap_or_default()
+        .saturating_mul(CHECKED_TIMES)
+        .max(CHECKED_MIN)
 }
 
 impl SilenceMonitor {
     fn new(since: Instant, patience: Duration, hang_check: Option<Instant>) -> Self {
         let due = since + patience;
-        Self { since, patience, due, hang_check, may_be_trial: true, is_counted: false, is_leaving_hanging_node: false }
+        Self {
+            since,
+            patience,
+            due,
+            hang_check,
+            may_be_trial: true,
+            is_counted: false,
+            is_leaving_hanging_node: false,
+        }
     }
 
     /// Starts to monitor a node that has to respond since this time.
@@ -99,13 +112,20 @@ impl SilenceMonitor {
     /// Keeps the request at this node until the node is known to hang, if `is_in_session` is true. Another node may not
     /// know the session, so it would respond soon, but with an error or a login page.
     pub(super) fn for_session(self, is_in_session: bool) -> Self {
-        Self { may_be_trial: !is_in_session, ..self }
+        Self {
+            may_be_trial: !is_in_session,
+            ..self
+        }
     }
 
     /// Starts to monitor a node that has to continue an upload since this time. That may take longer than a response,
     /// because the node may have to write to a disk.
     pub(super) fn for_upload(since: Instant, node: &NodeActivity) -> Self {
-        Self::new(since, silence_timeout(node.response_time()).max(2 * LOOK_INTERVAL), None)
+        Self::new(
+            since,
+            silence_timeout(node.response_time()).max(2 * LOOK_INTERVAL),
+            None,
+        )
     }
 
     /// Returns true if the node seems to hang: a request that it received at `sent` has waited for longer than usual,
@@ -113,7 +133,10 @@ impl SilenceMonitor {
     /// still hang. This takes a lock, so use it only for requests without a response.
     pub(super) fn is_hanging(node: &NodeActivity, sent: Instant, now: Instant) -> bool {
         now >= sent + silence_timeout(node.response_time())
-            && node.silences().last_response_to_request(node.last_response()).is_none_or(|last| last < sent)
+            && node
+                .silences()
+                .last_response_to_request(node.last_response())
+                .is_none_or(|last| last < sent)
     }
 
     /// Returns the time of the next look at the node.
@@ -132,7 +155,11 @@ impl SilenceMonitor {
     ) -> SilenceAction {
         let action = self.check_for_hang(now, node, times);
         self.is_leaving_hanging_node = action == SilenceAction::Repeat;
-        if action == SilenceAction::Wait { self.check_for_silence(now, node, latency) } else { action }
+        if action == SilenceAction::Wait {
+            self.check_for_silence(now, node, latency)
+        } else {
+            action
+        }
     }
 
     /// Counts that the request was sent to another node, as the last check permitted.
@@ -141,7 +168,9 @@ impl SilenceMonitor {
         if !self.is_leaving_hanging_node {
             history.count_retry();
         } else if !node.is_hanging() {
-            history.hang.start_trial(self.since, node.latest_answered_request(), now);
+            history
+                .hang
+                .start_trial(self.since, node.latest_answered_request(), now);
         }
     }
 
@@ -167,7 +196,9 @@ impl SilenceMonitor {
             self.is_counted = true;
             history.hang.count_unanswered(self.since, latest_answered);
         }
-        let silent_since = history.hang.silent_since(latest_answered, times.share_of_slow(patience));
+        let silent_since = history
+            .hang
+            .silent_since(latest_answered, times.share_of_slow(patience));
         let Some(silent_since) =
             silent_since.filter(|_| is_after && self.may_be_trial && history.hang.may_start_trial(now))
         else {

@@ -54,7 +54,10 @@ pub(crate) struct FileCache {
 impl FileCache {
     /// Creates the empty cache of one of this number of workers.
     pub(crate) fn new(workers: NonZeroUsize) -> Rc<Self> {
-        Rc::new(Self { workers: workers.get(), ..Self::default() })
+        Rc::new(Self {
+            workers: workers.get(),
+            ..Self::default()
+        })
     }
 
     /// Returns the content of a folder at the path of a request. Waits for its disk for at most `time_max`.
@@ -95,7 +98,11 @@ impl FileCache {
     /// Returns the permits for threads that wait for the disk of a folder.
     pub(super) fn threads(&self, folder: &StaticFolder) -> Arc<Semaphore> {
         let mut threads = self.threads.borrow_mut();
-        Arc::clone(threads.entry(folder.name.clone()).or_insert_with(|| Arc::new(Semaphore::new(THREADS_MAX))))
+        Arc::clone(
+            threads
+                .entry(folder.name.clone())
+                .or_insert_with(|| Arc::new(Semaphore::new(THREADS_MAX))),
+        )
     }
 
     /// Returns a new slot, which other requests share if the cache has room for it.
@@ -127,10 +134,15 @@ impl FileCache {
     /// of all workers take at most a sixteenth of the descriptors that the process may have.
     fn bytes_of(&self, entry: &FolderEntry) -> usize {
         let of_open_file = || {
-            let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+            let limit = getrlimit(Resource::Nofile)
+                .current
+                .and_then(|limit| usize::try_from(limit).ok());
             BYTES_MAX / (limit.unwrap_or(usize::MAX) / 16 / self.workers).clamp(1, OPEN_FILES_MAX)
         };
-        entry.files().map(|file| file.memory_bytes().unwrap_or_else(of_open_file)).sum()
+        entry
+            .files()
+            .map(|file| file.memory_bytes().unwrap_or_else(of_open_file))
+            .sum()
     }
 
     fn reserve(&self, bytes: usize) -> bool {
@@ -149,10 +161,19 @@ mod tests {
     #[test]
     fn the_cache_is_limited_and_is_emptied_without_a_request() {
         let root = tempfile::tempdir().unwrap();
-        let folder = StaticFolder { name: "site".parse().unwrap(), root: root.path().to_owned() };
-        std::fs::File::create(root.path().join("large")).unwrap().set_len(1 << 20).unwrap();
+        let folder = StaticFolder {
+            name: "site".parse().unwrap(),
+            root: root.path().to_owned(),
+        };
+        std::fs::File::create(root.path().join("large"))
+            .unwrap()
+            .set_len(1 << 20)
+            .unwrap();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build_local(tokio::runtime::LocalOptions::default());
+        let runtime = runtime
+            .enable_time()
+            .start_paused(true)
+            .build_local(tokio::runtime::LocalOptions::default());
         runtime.unwrap().block_on(async {
             let cache = FileCache::new(NonZeroUsize::MIN);
             let look_up = async |slashes: usize| {
@@ -161,7 +182,11 @@ mod tests {
             };
             let first = look_up(1).await;
             for slashes in 2..400 {
-                assert_eq!(look_up(slashes).await.files().count(), 1, "a full cache still serves files");
+                assert_eq!(
+                    look_up(slashes).await.files().count(),
+                    1,
+                    "a full cache still serves files"
+                );
             }
             assert!(
                 (2..OPEN_FILES_MAX).contains(&cache.slots.borrow().len()),

@@ -48,11 +48,17 @@ impl FileRequest {
     pub async fn look_up(&self) -> FileFinding {
         let Some(root) = &self.root else {
             let reason = "The settings of this peer do not define the folder; add it as [[files]]";
-            return FileFinding { status: 404, file: None, reason: Some(reason.to_owned()) };
+            return FileFinding {
+                status: 404,
+                file: None,
+                reason: Some(reason.to_owned()),
+            };
         };
 
         let requested = look_up(root, &self.target).await;
-        let (404, Some(fallback)) = (requested.status, &self.files.fallback) else { return requested };
+        let (404, Some(fallback)) = (requested.status, &self.files.fallback) else {
+            return requested;
+        };
         let fallback = look_up(root, fallback.as_bytes()).await;
 
         let mut reasons: Vec<String> = requested.reason.into_iter().chain(fallback.reason).collect();
@@ -60,7 +66,10 @@ impl FileRequest {
         for route in &self.fallback_protections {
             reasons.push(format!("Route {route} protects the fallback file, and so applies too"));
         }
-        FileFinding { reason: Some(reasons.join(". ")), ..fallback }
+        FileFinding {
+            reason: Some(reasons.join(". ")),
+            ..fallback
+        }
     }
 }
 
@@ -70,13 +79,28 @@ async fn look_up(root: &Path, target: &[u8]) -> FileFinding {
 
     let root = root.to_owned();
     let opening = on_disk_thread(Arc::clone(&THREADS), move || Ok(FolderEntry::open(&root, &requested)));
-    let opened = timeout(DISK_TIME_MAX, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let opened = timeout(DISK_TIME_MAX, opening)
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
 
     let (status, reason) = match opened.unwrap_or_else(FolderEntry::Broken) {
-        FolderEntry::Files { .. } => return FileFinding { status: 200, file: Some(file), reason: None },
+        FolderEntry::Files { .. } => {
+            return FileFinding {
+                status: 200,
+                file: Some(file),
+                reason: None,
+            };
+        }
         FolderEntry::Folder => (307, format!("{file} is a folder, so its URL needs a slash at the end")),
-        FolderEntry::Missing(missing) => (404, format!("Cannot serve {}: {}", missing.path, missing.cause.describe())),
+        FolderEntry::Missing(missing) => (
+            404,
+            format!("Cannot serve {}: {}", missing.path, missing.cause.describe()),
+        ),
         FolderEntry::Broken(error) => (500, format!("Cannot read {file}: {error}; check the disk")),
     };
-    FileFinding { status, file: None, reason: Some(reason) }
+    FileFinding {
+        status,
+        file: None,
+        reason: Some(reason),
+    }
 }

@@ -88,14 +88,25 @@ impl StaticFile {
                 FileContent::Open { file, is_in_memory }
             }
         };
-        let since_1970 = metadata.modified()?.duration_since(UNIX_EPOCH).ok().filter(|time| *time < DATES_END);
+        let since_1970 = metadata
+            .modified()?
+            .duration_since(UNIX_EPOCH)
+            .ok()
+            .filter(|time| *time < DATES_END);
         let validators = since_1970.map(|time| match &content {
             FileContent::Memory(bytes) => Validators::from_content(time, bytes),
             FileContent::Open { .. } => Validators::new(time, length),
         });
 
         let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Ok(Self { content, length, modified, media_type, encoding, validators })
+        Ok(Self {
+            content,
+            length,
+            modified,
+            media_type,
+            encoding,
+            validators,
+        })
     }
 
     /// Returns true if the original of this compressed copy has changed after the copy was made.
@@ -110,9 +121,15 @@ impl StaticFile {
     /// Returns true if the open file was overwritten, so that its bytes no longer match its length and validators. The
     /// kernel answers from its memory, also for a network file system.
     pub(super) fn has_changed(&self) -> bool {
-        let FileContent::Open { file, .. } = &self.content else { return false };
-        let now =
-            statx(file, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::SIZE | StatxFlags::MTIME);
+        let FileContent::Open { file, .. } = &self.content else {
+            return false;
+        };
+        let now = statx(
+            file,
+            c"",
+            AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC,
+            StatxFlags::SIZE | StatxFlags::MTIME,
+        );
         !now.is_ok_and(|now| {
             now.stx_size == self.length && (now.stx_mtime.tv_sec, now.stx_mtime.tv_nsec.into()) == self.modified
         })
@@ -120,7 +137,11 @@ impl StaticFile {
 
     /// Returns the memory for the bytes of the file; `None`: it needs a file descriptor instead.
     pub(super) fn memory_bytes(&self) -> Option<usize> {
-        if let FileContent::Memory(bytes) = &self.content { Some(bytes.len()) } else { None }
+        if let FileContent::Memory(bytes) = &self.content {
+            Some(bytes.len())
+        } else {
+            None
+        }
     }
 }
 
@@ -137,14 +158,26 @@ impl Validators {
     /// Creates the validators of a file of this length that was last changed at this time after 1970.
     pub(super) fn new(since_1970: Duration, length: u64) -> Self {
         let modified = HttpDate::from(UNIX_EPOCH + since_1970);
-        let tag = format!("\"{:x}.{:08x}-{length:x}\"", since_1970.as_secs(), since_1970.subsec_nanos());
-        Self { tag, modified, modified_text: modified.to_string() }
+        let tag = format!(
+            "\"{:x}.{:08x}-{length:x}\"",
+            since_1970.as_secs(),
+            since_1970.subsec_nanos()
+        );
+        Self {
+            tag,
+            modified,
+            modified_text: modified.to_string(),
+        }
     }
 
     /// Creates validators whose tag depends only on the content, because some builds give all files a fixed time.
     fn from_content(since_1970: Duration, content: &[u8]) -> Self {
         let modified = HttpDate::from(UNIX_EPOCH + since_1970);
         let tag = format!("\"{:016x}-{:x}\"", hash_bytes(content), content.len());
-        Self { tag, modified, modified_text: modified.to_string() }
+        Self {
+            tag,
+            modified,
+            modified_text: modified.to_string(),
+        }
     }
 }

@@ -81,7 +81,9 @@ impl FolderEntry {
 
 /// Returns the relative path of the file for the decoded path of a request.
 pub(super) fn path_in_folder(decoded: &[u8]) -> PathBuf {
-    let names = decoded.split(|&byte| byte == b'/').filter(|name| !matches!(*name, b"" | b"."));
+    let names = decoded
+        .split(|&byte| byte == b'/')
+        .filter(|name| !matches!(*name, b"" | b"."));
     let mut inside: PathBuf = names.map(OsStr::from_bytes).collect();
 
     // Routes read `/report%2F` as `/report/`, so it must not be the file `/report`.
@@ -93,7 +95,9 @@ pub(super) fn path_in_folder(decoded: &[u8]) -> PathBuf {
 
 /// Returns the reason why no file with this relative path may be served.
 fn find_refusal(inside: &Path) -> Option<MissingCause> {
-    let Some(inside) = inside.to_str() else { return Some(MissingCause::InvalidName) };
+    let Some(inside) = inside.to_str() else {
+        return Some(MissingCause::InvalidName);
+    };
 
     for (depth, name) in inside.split('/').enumerate() {
         if name.starts_with('.') && (depth, name) != (0, WELL_KNOWN) {
@@ -121,7 +125,9 @@ fn open_copies(folder: &Dir, inside: &Path, original: &StaticFile) -> Vec<Arc<St
 
 /// Returns the value of `Content-Type` for a file with this name.
 fn media_type(file: &Path) -> String {
-    let guessed = mime_guess::from_path(file).first_raw().unwrap_or("application/octet-stream");
+    let guessed = mime_guess::from_path(file)
+        .first_raw()
+        .unwrap_or("application/octet-stream");
     let needs_charset = guessed.starts_with("text/") && !guessed.contains(';');
     [guessed, if needs_charset { "; charset=utf-8" } else { "" }].concat()
 }
@@ -133,11 +139,17 @@ fn open_file(
     encoding: Option<CompressionAlgorithm>,
 ) -> io::Result<StaticFile> {
     // Otherwise, opening a named pipe would wait for its other end. Pipes are not served anyway.
-    let opened =
-        folder.open_with(name, OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()));
+    let opened = folder.open_with(
+        name,
+        OpenOptions::new()
+            .read(true)
+            .custom_flags(OFlags::NONBLOCK.bits().cast_signed()),
+    );
     // The files of a folder can be readable although their list is not.
     let is_folder = |error: &io::Error| error.kind() == ErrorKind::PermissionDenied && folder.is_dir(name);
-    let file = opened.map_err(|error| if is_folder(&error) { Errno::ISDIR.into() } else { error })?.into_std();
+    let file = opened
+        .map_err(|error| if is_folder(&error) { Errno::ISDIR.into() } else { error })?
+        .into_std();
     match file.metadata()? {
         found if found.is_file() => StaticFile::load(file, &found, media_type.to_owned(), encoding),
         found => Err(if found.is_dir() { Errno::ISDIR } else { Errno::NXIO }.into()),
@@ -156,7 +168,13 @@ mod tests {
         let (root, outside) = (folder.path().join("site"), folder.path().join("secret"));
         std::fs::create_dir_all(root.join(".git")).unwrap();
         std::fs::create_dir_all(root.join(".well-known/sub/.well-known")).unwrap();
-        for file in ["a", ".env", ".git/config", ".well-known/a", ".well-known/sub/.well-known/a"] {
+        for file in [
+            "a",
+            ".env",
+            ".git/config",
+            ".well-known/a",
+            ".well-known/sub/.well-known/a",
+        ] {
             std::fs::write(root.join(file), "x").unwrap();
         }
         std::fs::write(&outside, "x").unwrap();
@@ -202,7 +220,11 @@ mod tests {
         std::fs::set_permissions(&closed, std::fs::Permissions::from_mode(0o600)).unwrap();
         let opened =
             evenkeel_testing::without_privileges(|| FolderEntry::open(root.path(), b"/a%0AERROR%20forged/file"));
-        let FolderEntry::Missing(MissingFile { path: file, cause: MissingCause::Forbidden }) = opened else {
+        let FolderEntry::Missing(MissingFile {
+            path: file,
+            cause: MissingCause::Forbidden,
+        }) = opened
+        else {
             panic!("{opened:?}")
         };
         assert!(file.ends_with("/a ERROR forged"), "{file}");
@@ -222,8 +244,12 @@ mod tests {
     fn a_file_from_before_1970_is_served_without_validators() {
         let root = tempfile::tempdir().unwrap();
         let file = std::fs::File::create(root.path().join("old")).unwrap();
-        file.set_modified(std::time::UNIX_EPOCH - std::time::Duration::from_secs(60)).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH - std::time::Duration::from_secs(60))
+            .unwrap();
         let opened = FolderEntry::open(root.path(), b"/old");
-        assert!(opened.files().next().is_some_and(|file| file.validators.is_none()), "{opened:?}");
+        assert!(
+            opened.files().next().is_some_and(|file| file.validators.is_none()),
+            "{opened:?}"
+        );
     }
 }

@@ -35,8 +35,15 @@ pub(super) enum MissingCause {
 impl MissingFile {
     /// Describes a file. This may wait for the disk.
     pub(super) fn new(file: &Path, cause: MissingCause) -> Self {
-        let closed = if cause == MissingCause::Forbidden { closed_folder(file) } else { None };
-        Self { path: show_path(closed.as_deref().unwrap_or(file)), cause }
+        let closed = if cause == MissingCause::Forbidden {
+            closed_folder(file)
+        } else {
+            None
+        };
+        Self {
+            path: show_path(closed.as_deref().unwrap_or(file)),
+            cause,
+        }
     }
 }
 
@@ -64,7 +71,10 @@ impl MissingCause {
 
     /// Returns true if the folder needs a correction. Any client can bring about the other causes.
     pub(super) fn is_fault_of_folder(self) -> bool {
-        matches!(self, Self::NoRoot | Self::Forbidden | Self::LinkLeavesFolder | Self::LinkLoop)
+        matches!(
+            self,
+            Self::NoRoot | Self::Forbidden | Self::LinkLeavesFolder | Self::LinkLoop
+        )
     }
 
     /// Returns what is wrong, and what to do.

@@ -95,7 +95,10 @@ pub(super) async fn find_file(
     let mut entry = look_up(context, folder, target).await;
 
     // Protections are left only if the file was deleted just now. The client has not passed them.
-    let fallback = files.fallback.as_deref().filter(|_| routed.fallback_protections.is_empty());
+    let fallback = files
+        .fallback
+        .as_deref()
+        .filter(|_| routed.fallback_protections.is_empty());
     let mut is_fallback = false;
     if let (FolderEntry::Missing(missing), Some(fallback)) = (&*entry, fallback) {
         if missing.cause.is_fault_of_folder() {
@@ -129,14 +132,28 @@ pub(super) async fn find_file(
 
     let is_start_page = is_fallback || names_fallback(files, target);
     let cache_control = cache_control(files, is_start_page, is_private(context, exchange));
-    Ok(FoundFile { selected, multipart, cache_control, threads: worker.files.threads(folder) })
+    Ok(FoundFile {
+        selected,
+        multipart,
+        cache_control,
+        threads: worker.files.threads(folder),
+    })
 }
 
 /// Returns true if a request asks for a static file that is not there.
 pub(super) async fn is_missing(context: &ConnectionContext<'_>, exchange: &Exchange) -> bool {
     let Exchange { request, routed, .. } = exchange;
-    let Some(files) = routed.decision.files() else { return false };
-    let Some(folder) = context.settings.folders.iter().find(|folder| folder.name == files.folder) else { return false };
+    let Some(files) = routed.decision.files() else {
+        return false;
+    };
+    let Some(folder) = context
+        .settings
+        .folders
+        .iter()
+        .find(|folder| folder.name == files.folder)
+    else {
+        return false;
+    };
 
     let entry = look_up(context, folder, routed.target_for_node(request)).await;
     matches!(*entry, FolderEntry::Missing(_))
@@ -149,7 +166,15 @@ pub(crate) fn supports_method(method: &Method) -> bool {
 
 /// Returns the content of a folder for a request target.
 async fn look_up(context: &ConnectionContext<'_>, folder: &StaticFolder, target: &[u8]) -> Rc<FolderEntry> {
-    context.worker.files.look_up(folder, path::without_query(target), context.settings.stream_idle_timeout).await
+    context
+        .worker
+        .files
+        .look_up(
+            folder,
+            path::without_query(target),
+            context.settings.stream_idle_timeout,
+        )
+        .await
 }
 
 /// Returns the file in the best encoding that the client accepts, and the part of it that the client gets.
@@ -163,7 +188,9 @@ fn select(
         |file: &StaticFile| Selection::new(&request.fields, has_ranges, file.length, file.validators.as_ref());
 
     let algorithms: Vec<_> = compressed.iter().filter_map(|file| file.encoding).collect();
-    let chosen = algorithms.first().and_then(|_| negotiate_named_algorithm(&algorithms, &request.fields));
+    let chosen = algorithms
+        .first()
+        .and_then(|_| negotiate_named_algorithm(&algorithms, &request.fields));
     if let Some(copy) = compressed.iter().find(|file| file.encoding == chosen) {
         let selection = select_from(copy);
         // Clients would apply `Content-Encoding` to the whole multipart body.
@@ -202,7 +229,12 @@ pub(super) async fn send_file(connection: &mut ClientConnection<'_>, found: Foun
     let parts = found.multipart.map(|multipart| multipart.parts).unwrap_or_default();
     let sent = write_body(connection, FileReader::new(body, parts, found.threads)).await;
     let bytes_sent = connection.exchange.download.body_bytes_sent();
-    connection.context.listener.counts.bytes_sent.fetch_add(bytes_sent, Relaxed);
+    connection
+        .context
+        .listener
+        .counts
+        .bytes_sent
+        .fetch_add(bytes_sent, Relaxed);
     let end = match sent {
         FileSendResult::Whole if plan.persistent => return ConnectionAction::Request,
         FileSendResult::Whole => return ConnectionAction::Close,
@@ -234,7 +266,9 @@ fn folder_redirect_target(target: &[u8]) -> Vec<u8> {
 fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut ResponseHead) {
     response.status = found.status();
     response.reason.clear();
-    response.reason.extend_from_slice(reason_phrase(response.status).as_bytes());
+    response
+        .reason
+        .extend_from_slice(reason_phrase(response.status).as_bytes());
     (response.persistent, response.is_http2) = (true, false);
     let fields = &mut response.fields;
     fields.clear();
@@ -254,16 +288,25 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
     if let Some(length) = response.declared_length {
         fields.push(b"Content-Length", length.to_string().as_bytes());
     }
-    if let Some(value) = found.cache_control.as_ref().filter(|_| matches!(response.status, 200 | 206 | 304)) {
+    if let Some(value) = found
+        .cache_control
+        .as_ref()
+        .filter(|_| matches!(response.status, 200 | 206 | 304))
+    {
         fields.push(b"Cache-Control", value.as_bytes());
     }
-    response.length =
-        response.declared_length.filter(|_| request.method != Method::Head).map_or(Length::None, Length::Counted);
+    response.length = response
+        .declared_length
+        .filter(|_| request.method != Method::Head)
+        .map_or(Length::None, Length::Counted);
 }
 
 /// Returns true if a target is the path of the fallback file, or of the folder whose index that file is.
 fn names_fallback(files: &StaticFiles, target: &[u8]) -> bool {
-    files.fallback.as_ref().is_some_and(|fallback| file_path(fallback.as_bytes()) == file_path(target))
+    files
+        .fallback
+        .as_ref()
+        .is_some_and(|fallback| file_path(fallback.as_bytes()) == file_path(target))
 }
 
 /// Returns true if the client may have proved who it is, so that a shared cache must not give the response to others.
@@ -302,7 +345,12 @@ enum FileSendResult {
 async fn write_body(connection: &mut ClientConnection<'_>, body: FileReader) -> FileSendResult {
     let mut from = BufferedStream::new(body);
     let mut progress = 0;
-    let ClientConnection { context, client, timer, exchange } = connection;
+    let ClientConnection {
+        context,
+        client,
+        timer,
+        exchange,
+    } = connection;
     let (download, buffers) = (&mut exchange.download, &context.worker.buffers);
     let idle = context.settings.stream_idle_timeout;
     timer.set_deadline(sys::now() + idle);
@@ -353,7 +401,11 @@ mod tests {
             ("//css", "/css/"),
             ("/a%20b/c", "/a%20b/c/"),
         ] {
-            assert_eq!(folder_redirect_target(target.as_bytes()), location.as_bytes(), "{target}");
+            assert_eq!(
+                folder_redirect_target(target.as_bytes()),
+                location.as_bytes(),
+                "{target}"
+            );
         }
     }
 }

@@ -10,8 +10,11 @@ use crate::http::compress::CompressionAlgorithm;
 pub(super) const INDEX: &str = "index.html";
 
 /// The endings of compressed files beside their original, the preferred one first.
-pub(super) const ENDINGS: [(&str, CompressionAlgorithm); 3] =
-    [(".zst", CompressionAlgorithm::Zstd), (".br", CompressionAlgorithm::Brotli), (".gz", CompressionAlgorithm::Gzip)];
+pub(super) const ENDINGS: [(&str, CompressionAlgorithm); 3] = [
+    (".zst", CompressionAlgorithm::Zstd),
+    (".br", CompressionAlgorithm::Brotli),
+    (".gz", CompressionAlgorithm::Gzip),
+];
 
 /// Returns the normalized path of the file for a request target.
 pub(crate) fn file_path(target: &[u8]) -> Cow<'_, [u8]> {
@@ -24,5 +27,7 @@ pub(crate) fn file_path(target: &[u8]) -> Cow<'_, [u8]> {
 
 /// Returns the path of the original, if this is the path of a compressed copy.
 pub(crate) fn original_of(file: &[u8]) -> Option<&[u8]> {
-    ENDINGS.iter().find_map(|(ending, _)| file.strip_suffix(ending.as_bytes()))
+    ENDINGS
+        .iter()
+        .find_map(|(ending, _)| file.strip_suffix(ending.as_bytes()))
 }

@@ -56,7 +56,10 @@ fn parse_position(text: &str) -> Option<u64> {
 /// Adds a range, and merges it with those that it touches. The order stays that of the request.
 fn add_range(ranges: &mut Vec<Range<u64>>, mut new: Range<u64>) {
     let mut place = ranges.len();
-    while let Some(at) = ranges.iter().position(|range| range.start <= new.end && new.start <= range.end) {
+    while let Some(at) = ranges
+        .iter()
+        .position(|range| range.start <= new.end && new.start <= range.end)
+    {
         let touched = ranges.remove(at);
         new = touched.start.min(new.start)..touched.end.max(new.end);
         place = place.min(at);
@@ -89,17 +92,33 @@ impl Multipart {
 
         let mut parts = VecDeque::with_capacity(ranges.len() + 1);
         for range in ranges {
-            let fields = format!("Content-Type: {}\r\nContent-Range: {}", file.media_type, content_range(range, file));
+            let fields = format!(
+                "Content-Type: {}\r\nContent-Range: {}",
+                file.media_type,
+                content_range(range, file)
+            );
             let head = format!("\r\n--{boundary}\r\n{fields}\r\n\r\n");
-            parts.push_back(BodyPart { head: head.into(), range: range.clone() });
+            parts.push_back(BodyPart {
+                head: head.into(),
+                range: range.clone(),
+            });
         }
-        parts.push_back(BodyPart { head: format!("\r\n--{boundary}--\r\n").into(), range: 0..0 });
+        parts.push_back(BodyPart {
+            head: format!("\r\n--{boundary}--\r\n").into(),
+            range: 0..0,
+        });
 
-        Self { media_type: format!("multipart/byteranges; boundary={boundary}"), parts }
+        Self {
+            media_type: format!("multipart/byteranges; boundary={boundary}"),
+            parts,
+        }
     }
 
     /// Returns the length of the body in bytes.
     pub(super) fn length(&self) -> u64 {
-        self.parts.iter().map(|part| part.head.len() as u64 + (part.range.end - part.range.start)).sum()
+        self.parts
+            .iter()
+            .map(|part| part.head.len() as u64 + (part.range.end - part.range.start))
+            .sum()
     }
 }

@@ -50,12 +50,20 @@ impl FileReader {
         parts: VecDeque<BodyPart>,
         threads: Arc<Semaphore>,
     ) -> Self {
-        Self { rest, parts, threads, reading: None, read: Bytes::new() }
+        Self {
+            rest,
+            parts,
+            threads,
+            reading: None,
+            read: Bytes::new(),
+        }
     }
 
     /// Returns the head of the next part, if there is one. After all of it, the bytes of that part are next.
     fn read_part_head(&mut self, into: &mut ReadBuf<'_>) {
-        let (Some(part), Some((_, rest))) = (self.parts.front_mut(), &mut self.rest) else { return };
+        let (Some(part), Some((_, rest))) = (self.parts.front_mut(), &mut self.rest) else {
+            return;
+        };
 
         let count = part.head.len().min(into.remaining());
         into.put_slice(&part.head.split_to(count));
@@ -123,7 +131,9 @@ impl AsyncRead for FileReader {
             self.read_part_head(buf);
             return Poll::Ready(Ok(()));
         };
-        let length = buf.remaining().min(usize::try_from(rest.end - rest.start).unwrap_or(usize::MAX));
+        let length = buf
+            .remaining()
+            .min(usize::try_from(rest.end - rest.start).unwrap_or(usize::MAX));
         let count = ready!(self.poll_read_at(cx, &file, rest.start, buf.initialize_unfilled_to(length)))?;
         buf.advance(count);
         self.rest = Some((file, rest.start + count as u64..rest.end));

@@ -37,14 +37,16 @@ impl Selection {
             let date: HttpDate = std::str::from_utf8(value(name)?).ok()?.parse().ok()?;
             Some(validators?.modified > date)
         };
-        if value("if-match")
-            .map_or_else(|| is_modified_since("if-unmodified-since") == Some(true), |tags| !has_tag(tags, false))
-        {
+        if value("if-match").map_or_else(
+            || is_modified_since("if-unmodified-since") == Some(true),
+            |tags| !has_tag(tags, false),
+        ) {
             return Self::PreconditionFailed;
         }
-        if value("if-none-match")
-            .map_or_else(|| is_modified_since("if-modified-since") == Some(false), |tags| has_tag(tags, true))
-        {
+        if value("if-none-match").map_or_else(
+            || is_modified_since("if-modified-since") == Some(false),
+            |tags| has_tag(tags, true),
+        ) {
             return Self::NotModified;
         }
         // `If-Range` must name the file of which the client has the rest.
@@ -52,7 +54,9 @@ impl Selection {
             validators.is_some_and(|of| [of.tag.as_bytes(), of.modified_text.as_bytes()].contains(&named))
         };
         let range = value("range").filter(|_| has_ranges && value("if-range").is_none_or(is_this_file));
-        let Some(ranges) = range.and_then(|range| parse_ranges(range, length)) else { return Self::Whole(length) };
+        let Some(ranges) = range.and_then(|range| parse_ranges(range, length)) else {
+            return Self::Whole(length);
+        };
         match &ranges[..] {
             [] => Self::Unsatisfiable,
             [range] => Self::Part(range.clone()),
@@ -89,7 +93,9 @@ impl Selection {
             Self::Unsatisfiable => add("Content-Range", &format!("bytes */{}", file.length)),
             Self::Whole(_) | Self::Part(_) => {
                 add("Content-Type", &file.media_type);
-                file.encoding.into_iter().for_each(|encoding| add("Content-Encoding", encoding.name()));
+                file.encoding
+                    .into_iter()
+                    .for_each(|encoding| add("Content-Encoding", encoding.name()));
             }
         }
         if let Self::Part(range) = self {
@@ -118,8 +124,15 @@ mod tests {
     /// Returns the selection from a file of 10 bytes.
     fn select(request: &[(&str, &str)]) -> Selection {
         let mut fields = Fields::default();
-        request.iter().for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
-        Selection::new(&fields, true, 10, Some(&Validators::new(Duration::new(1_000_000_000, 7), 10)))
+        request
+            .iter()
+            .for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
+        Selection::new(
+            &fields,
+            true,
+            10,
+            Some(&Validators::new(Duration::new(1_000_000_000, 7), 10)),
+        )
     }
 
     #[test]
@@ -146,8 +159,20 @@ mod tests {
         ] {
             assert_eq!(select(&[("Range", range)]), expected, "{range}");
         }
-        let ignored = ["items=0-5", "bytes=abc", "bytes=5-2", "bytes=0-1,4-3", "bytes=-", "bytes=", "0-5", ""];
-        for range in ignored.into_iter().chain(["bytes=+1-2", &format!("bytes={}", "1-2,".repeat(65))]) {
+        let ignored = [
+            "items=0-5",
+            "bytes=abc",
+            "bytes=5-2",
+            "bytes=0-1,4-3",
+            "bytes=-",
+            "bytes=",
+            "0-5",
+            "",
+        ];
+        for range in ignored
+            .into_iter()
+            .chain(["bytes=+1-2", &format!("bytes={}", "1-2,".repeat(65))])
+        {
             assert_eq!(select(&[("Range", range)]), Whole(10), "{range}");
         }
     }

@@ -74,18 +74,29 @@ pub(super) async fn forward_with_retries(
         None => match request.pick_node(connection).await {
             Some(Ok(picked)) => picked,
             Some(Err(none)) => {
-                connection.exchange.timeline.record_no_node(&target.pool, none.describe());
+                connection
+                    .exchange
+                    .timeline
+                    .record_no_node(&target.pool, none.describe());
                 // Nothing was sent, as after a failed attempt to connect.
                 return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(none));
             }
             None => {
-                connection.exchange.timeline.record_no_node(&target.pool, "the request waited in the queue");
+                connection
+                    .exchange
+                    .timeline
+                    .record_no_node(&target.pool, "the request waited in the queue");
                 return PoolOutcome::Reply(Reply::ClientGone);
             }
         },
     };
     if picked.pool().live.has_hanging_nodes() {
-        probe_hanging_node(&connection.context, &connection.exchange, &picked, request.pick_parameters().0);
+        probe_hanging_node(
+            &connection.context,
+            &connection.exchange,
+            &picked,
+            request.pick_parameters().0,
+        );
     }
     let mut hedged = HedgedRequests::default();
     loop {
@@ -120,7 +131,10 @@ async fn try_node(
         is_replayable: exchange.request.is_always_replayable(),
         fresh_only: request.fresh_only,
         may_go_ahead: exchange.request.has_short_body(),
-        proxy_header: connection.context.own_connections.proxy_header(&picked, exchange.routed.client),
+        proxy_header: connection
+            .context
+            .own_connections
+            .proxy_header(&picked, exchange.routed.client),
     };
     let reached = reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await;
     let opened = match reached.map(|(opened, idle_time)| Box::new(UpstreamConnection::new(&picked, opened, idle_time)))
@@ -131,7 +145,11 @@ async fn try_node(
     if let Some(carrier) = &opened.setup.carrier {
         connection.exchange.record(|note| note.record_carrier(carrier));
     }
-    let mut upstream = UpstreamRequest { picked, connection: opened, upload_broken: false };
+    let mut upstream = UpstreamRequest {
+        picked,
+        connection: opened,
+        upload_broken: false,
+    };
     let elsewhere = request.alternative_finder(&upstream.picked);
     let reply = match send::send_request(connection, &mut upstream, &elsewhere, hedged).await {
         SendResult::Answered => {
@@ -153,8 +171,13 @@ async fn try_node(
             return Continue(next);
         }
         SendResult::Silent(received_at, next, permit) => {
-            connection.exchange.record(|note| note.record_failed_attempt(StatusReply::SILENT.reason));
-            connection.exchange.timeline.record_failure(&upstream.picked, StatusReply::SILENT.reason);
+            connection
+                .exchange
+                .record(|note| note.record_failed_attempt(StatusReply::SILENT.reason));
+            connection
+                .exchange
+                .timeline
+                .record_failure(&upstream.picked, StatusReply::SILENT.reason);
             connection.exchange.stop_upload(&mut connection.client);
             request.attempts.record_retry_after_silence(&upstream.picked, permit);
             request.fresh_only = false;
@@ -163,13 +186,20 @@ async fn try_node(
         }
         SendResult::Failed(failure, reply) => {
             connection.exchange.stop_upload(&mut connection.client);
-            let refusal = upstream.connection.setup.carry_error().filter(|error| *error != CarryError::Lost);
+            let refusal = upstream
+                .connection
+                .setup
+                .carry_error()
+                .filter(|error| *error != CarryError::Lost);
             drop(upstream.connection);
             if let Some(refusal) = refusal.filter(|_| connection.exchange.replay.is_replayable()) {
                 let error = ConnectError::from_carrier(refusal, upstream.picked.pool().pool.connect_timeout);
                 return Box::pin(request.decide_after_connect_error(connection, upstream.picked, error)).await;
             }
-            connection.exchange.timeline.record_failure(&upstream.picked, reply.reason);
+            connection
+                .exchange
+                .timeline
+                .record_failure(&upstream.picked, reply.reason);
             return Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await;
         }
         SendResult::Switched => {
@@ -179,7 +209,10 @@ async fn try_node(
         SendResult::ClientFault(reply) => Reply::Last(reply),
         SendResult::ClientGone => {
             if failure_record::is_slow(&connection.context, &connection.exchange, &upstream.picked) {
-                connection.exchange.timeline.record_failure(&upstream.picked, "no response yet");
+                connection
+                    .exchange
+                    .timeline
+                    .record_failure(&upstream.picked, "no response yet");
             }
             Reply::ClientGone
         }
@@ -219,16 +252,29 @@ async fn await_silent_nodes(
     let deadline = hedged.last_deadline()?.min(sys::now() + WAIT_AFTER_ERROR_MAX);
     let mut response = ResponseHead::default();
     let waited = {
-        let ClientConnection { context, client, timer, exchange } = &mut *connection;
+        let ClientConnection {
+            context,
+            client,
+            timer,
+            exchange,
+        } = &mut *connection;
         let worker = context.worker;
         let first_response = poll_fn(|cx| match hedged.poll(cx, worker, &exchange.request, &mut response) {
             None if !hedged.is_empty() => Poll::Pending,
             first => Poll::Ready(first),
         });
-        run_until_disconnect(client, timer, &worker.buffers, pin!(timeout_at(deadline.into(), first_response))).await
+        run_until_disconnect(
+            client,
+            timer,
+            &worker.buffers,
+            pin!(timeout_at(deadline.into(), first_response)),
+        )
+        .await
     };
     hedged.cancel_all();
-    let Some(waited) = waited else { return Some(PoolOutcome::Reply(Reply::ClientGone)) };
+    let Some(waited) = waited else {
+        return Some(PoolOutcome::Reply(Reply::ClientGone));
+    };
     let first = waited.ok().flatten()?;
     if let Some(failed) = failed {
         connection.exchange.record_discarded_response(&failed.picked);
@@ -242,7 +288,12 @@ async fn await_silent_nodes(
 /// Reads and discards the response whose head was received, if it is short, and keeps the connection to the node for
 /// other requests. The client does not wait for that.
 pub(super) fn drain_response(connection: &ClientConnection<'_>, upstream: UpstreamRequest) {
-    let Exchange { request, response, upload, .. } = &connection.exchange;
+    let Exchange {
+        request,
+        response,
+        upload,
+        ..
+    } = &connection.exchange;
     // A node that did not get the whole request would take the next one for the rest of it.
     if !upload.is_done() || !response.persistent {
         return;
@@ -250,7 +301,9 @@ pub(super) fn drain_response(connection: &ClientConnection<'_>, upstream: Upstre
     let (worker, decoder) = (Rc::clone(connection.context.worker), Decoder::new(response.length));
     let may_receive_more = response.may_precede_stray_body(request);
     spawn_local(async move {
-        let UpstreamRequest { picked, mut connection, .. } = upstream;
+        let UpstreamRequest {
+            picked, mut connection, ..
+        } = upstream;
         if drain_body(&mut connection.stream, &worker.buffers, decoder).await {
             connection.keep(&worker, &picked, sys::now(), may_receive_more);
         }
@@ -284,7 +337,9 @@ fn probe_hanging_node(
         return;
     }
     let now = sys::now();
-    let Some(hanging) = picked.pick_hanging_node(pick_request, now) else { return };
+    let Some(hanging) = picked.pick_hanging_node(pick_request, now) else {
+        return;
+    };
     let edits = routed.request_edits(listener, request);
     let message = Subrequest::new(
         context,

@@ -82,8 +82,12 @@ impl<'w> PendingRequest<'w> {
         &self,
         connection: &mut ClientConnection<'_>,
     ) -> Option<Result<PickedNode, NoNodeError>> {
-        let ClientConnection { context: ConnectionContext { worker, listener, .. }, client, timer, exchange } =
-            connection;
+        let ClientConnection {
+            context: ConnectionContext { worker, listener, .. },
+            client,
+            timer,
+            exchange,
+        } = connection;
         let is_browser = || exchange.request.wants_page();
         let pick = pick_or_wait(worker, listener, &self.pick_request, self.attempts.nodes(), is_browser);
         run_until_disconnect(client, timer, &worker.buffers, pin!(pick)).await
@@ -151,7 +155,9 @@ impl<'w> PendingRequest<'w> {
         let fallback_target = UpstreamTarget::new(&fallback.pool);
         let inputs = PickInputs::from_request(context, exchange, &fallback_target);
         let pick_request = inputs.pick_request(&fallback_target);
-        pick_now(context.worker, &pick_request, &AttemptedNodes::default()).ok().map(ResponseAction::FallBack)
+        pick_now(context.worker, &pick_request, &AttemptedNodes::default())
+            .ok()
+            .map(ResponseAction::FallBack)
     }
 
     /// Returns true if a fallback pool gets the requests that end with this status.
@@ -188,7 +194,8 @@ impl<'w> PendingRequest<'w> {
             ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_) => StatusReply::NO_NODE,
             _ => StatusReply::NOT_REACHED,
         };
-        self.decide_after_failure(connection, picked, AttemptError::from(&error), reply).await
+        self.decide_after_failure(connection, picked, AttemptError::from(&error), reply)
+            .await
     }
 
     /// Decides whether another attempt follows a failed one, and picks the node for it. The client gets `reply` if this
@@ -220,7 +227,11 @@ impl<'w> PendingRequest<'w> {
             RetryTarget::OtherNode => self.fresh_only = false,
         }
         let worker = connection.context.worker;
-        if !self.attempts.record_failure_and_wait_for_retry(worker, picked, failure, &self.pick_request).await {
+        if !self
+            .attempts
+            .record_failure_and_wait_for_retry(worker, picked, failure, &self.pick_request)
+            .await
+        {
             return failed;
         }
         // If there is no other node, the client gets the reply without a pause.
@@ -232,7 +243,10 @@ impl<'w> PendingRequest<'w> {
             next => next.ok(),
         };
         let Some(next) = next else { return failed };
-        match self.attempts.decide_and_count_retry(&next, failure, &self.pick_request, sys::now()) {
+        match self
+            .attempts
+            .decide_and_count_retry(&next, failure, &self.pick_request, sys::now())
+        {
             RetryDecision::No => return failed,
             RetryDecision::AtOnce => {}
             RetryDecision::AfterPause => pause_before_retry(&connection.context).await,
@@ -254,7 +268,9 @@ impl<'w> PendingRequest<'w> {
             return picked;
         }
         self.attempts.add_node(&picked);
-        let Ok(next) = pick_now(context.worker, &self.pick_request, self.attempts.nodes()) else { return picked };
+        let Ok(next) = pick_now(context.worker, &self.pick_request, self.attempts.nodes()) else {
+            return picked;
+        };
         self.fresh_only = false;
         next
     }

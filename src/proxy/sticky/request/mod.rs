@@ -29,7 +29,11 @@ pub(crate) struct SessionCookie {
 /// Returns the hash by which the load balancing strategy of the pool picks a node. `None`: the request does not have
 /// the hashed value, or the strategy uses no hash.
 pub(crate) fn strategy_hash(head: &RequestHead, pool: &Pool) -> Option<u64> {
-    if pool.strategy == Strategy::ConsistentHash { hash_request_value(head, &pool.hash) } else { None }
+    if pool.strategy == Strategy::ConsistentHash {
+        hash_request_value(head, &pool.hash)
+    } else {
+        None
+    }
 }
 
 /// Returns the session affinity of a request, and its valid cookie. A cookie for a node that the route does not allow
@@ -42,12 +46,20 @@ pub(crate) fn session_affinity(
     keys: &CookieKeys,
     now_s: u64,
 ) -> (Affinity, Option<SessionCookie>) {
-    let by_fallback = || pool.pool.sticky_fallback().iter().find_map(|key| hash_request_value(head, key));
+    let by_fallback = || {
+        pool.pool
+            .sticky_fallback()
+            .iter()
+            .find_map(|key| hash_request_value(head, key))
+    };
     match pool.pool.sticky_by() {
         None => (Affinity::Free, None),
         Some(Sticky::Key(key)) => {
             let key_hash = hash_request_value(head, key).or_else(by_fallback);
-            (Affinity::Key(key_hash.unwrap_or_else(|| hash::hash_address(client))), None)
+            (
+                Affinity::Key(key_hash.unwrap_or_else(|| hash::hash_address(client))),
+                None,
+            )
         }
         Some(Sticky::Cookie(cookie)) => {
             let of_pool = |opened: VerifiedCookie| {
@@ -57,12 +69,19 @@ pub(crate) fn session_affinity(
                     return None;
                 }
                 // A cookie from the time when the node was a single machine is replaced.
-                let ends_s = if node.cookie_id() == opened.node { opened.ends_s } else { now_s };
+                let ends_s = if node.cookie_id() == opened.node {
+                    opened.ends_s
+                } else {
+                    now_s
+                };
                 Some(SessionCookie { home: node.key, ends_s })
             };
             let values = cookie_fields(head).flat_map(|field| query::cookie_values(field, cookie.name.as_bytes()));
             let values = values.take(COOKIES_MAX);
-            match values.filter_map(|value| verify_cookie(keys, &pool.pool.name, value, now_s)).find_map(of_pool) {
+            match values
+                .filter_map(|value| verify_cookie(keys, &pool.pool.name, value, now_s))
+                .find_map(of_pool)
+            {
                 Some(cookie) => (Affinity::Node(cookie.home), Some(cookie)),
                 None => (by_fallback().map_or(Affinity::Free, Affinity::Key), None),
             }
@@ -83,7 +102,9 @@ pub(crate) fn new_session_cookie(
     keys: &CookieKeys,
     (now_s, is_secure): (u64, bool),
 ) -> Option<Vec<u8>> {
-    let Some(Sticky::Cookie(cookie)) = pool.pool.sticky_by() else { return None };
+    let Some(Sticky::Cookie(cookie)) = pool.pool.sticky_by() else {
+        return None;
+    };
     let stays =
         current.filter(|current| current.home != node.key && view.keeps_session_at(&pool.pool.name, current.home));
     if stays.is_some() || !node.keeps_sessions() {
@@ -94,18 +115,32 @@ pub(crate) fn new_session_cookie(
     if knows.filter(is_young).is_some() {
         return None;
     }
-    let value = sign_cookie(keys, &pool.pool.name, &node.cookie_id(), now_s.saturating_add(cookie.max_age().as_secs()));
+    let value = sign_cookie(
+        keys,
+        &pool.pool.name,
+        &node.cookie_id(),
+        now_s.saturating_add(cookie.max_age().as_secs()),
+    );
     Some(format_set_cookie(cookie, &value, is_secure))
 }
 
 fn format_set_cookie(cookie: &StickyCookie, value: &str, is_secure: bool) -> Vec<u8> {
-    let StickyCookie { name, path, domain, same_site, .. } = cookie;
+    let StickyCookie {
+        name,
+        path,
+        domain,
+        same_site,
+        ..
+    } = cookie;
     let mut out = Vec::with_capacity(256);
     let mut write = |text: std::fmt::Arguments<'_>| {
         let written = out.write_fmt(text);
         debug_assert!(written.is_ok(), "a Vec takes everything");
     };
-    write(format_args!("{name}={value}; Path={path}; Max-Age={}; HttpOnly", cookie.max_age().as_secs()));
+    write(format_args!(
+        "{name}={value}; Path={path}; Max-Age={}; HttpOnly",
+        cookie.max_age().as_secs()
+    ));
     write(format_args!("; SameSite={}", same_site.as_attribute()));
     if let Some(domain) = domain {
         write(format_args!("; Domain={domain}"));
@@ -117,17 +152,25 @@ fn format_set_cookie(cookie: &StickyCookie, value: &str, is_secure: bool) -> Vec
 }
 
 fn cookie_fields(head: &RequestHead) -> impl Iterator<Item = &[u8]> {
-    head.fields.iter().filter(|field| field.name.eq_ignore_ascii_case(b"cookie")).map(|field| field.value)
+    head.fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case(b"cookie"))
+        .map(|field| field.value)
 }
 
 fn hash_request_value(head: &RequestHead, key: &HashKey) -> Option<u64> {
     // An empty value identifies no client: all clients that send one would get the same node.
     let is_set = |value: &&[u8]| !value.is_empty();
-    let cookie =
-        |name: &str| cookie_fields(head).find_map(|field| query::find_cookie(field, name.as_bytes())).filter(is_set);
+    let cookie = |name: &str| {
+        cookie_fields(head)
+            .find_map(|field| query::find_cookie(field, name.as_bytes()))
+            .filter(is_set)
+    };
     let parameter = |name: &str| {
         let question = memchr::memchr(b'?', &head.target)?;
-        query::parameter_values(&head.target[question + 1..], name.as_bytes()).next().filter(is_set)
+        query::parameter_values(&head.target[question + 1..], name.as_bytes())
+            .next()
+            .filter(is_set)
     };
     let value = match key {
         HashKey::ClientIp | HashKey::MqttClientId => None,

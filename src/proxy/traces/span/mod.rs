@@ -17,7 +17,9 @@ use crate::access_log::{AccessLogRecord, ExchangeEnd, LoggedRequest};
 const TEXT_BYTES_MAX: usize = 1_024;
 
 /// The HTTP methods that the OpenTelemetry conventions define. Any other method is reported as `_OTHER`.
-const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
+const METHODS: [&str; 9] = [
+    "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH",
+];
 const OTHER_METHOD: &str = "_OTHER";
 
 /// A trace span that has ended.
@@ -76,13 +78,20 @@ impl From<u16> for AttributeValue {
 
 /// Returns the trace spans of the request in `record`, which started at `began`.
 pub(super) fn spans_of_exchange(trace: &RequestTrace, record: &AccessLogRecord<'_>, began: Instant) -> Vec<Span> {
-    let AccessLogRecord { request: Some(request), .. } = record else { return Vec::new() };
+    let AccessLogRecord {
+        request: Some(request), ..
+    } = record
+    else {
+        return Vec::new();
+    };
     let of_tries = trace
         .tries
         .iter()
         .enumerate()
         .map(|(number, attempt)| client_span(trace, number, attempt, request, record, began));
-    std::iter::once(server_span(trace, request, record)).chain(of_tries).collect()
+    std::iter::once(server_span(trace, request, record))
+        .chain(of_tries)
+        .collect()
 }
 
 fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &AccessLogRecord<'_>) -> Span {
@@ -106,13 +115,28 @@ fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &Acces
         ("evenkeel.end", note.end.name().into()),
     ];
     let mut add = |name, value: Option<AttributeValue>| attributes.extend(value.map(|value| (name, value)));
-    add("http.request.method_original", (method == OTHER_METHOD).then(|| truncated_text(request.method)));
+    add(
+        "http.request.method_original",
+        (method == OTHER_METHOD).then(|| truncated_text(request.method)),
+    );
     let host = host_of(request.authority);
     add("server.address", (!host.is_empty()).then(|| truncated_text(host)));
-    add("user_agent.original", request.fields.first_value_including_dropped(b"user-agent").map(truncated_text));
+    add(
+        "user_agent.original",
+        request
+            .fields
+            .first_value_including_dropped(b"user-agent")
+            .map(truncated_text),
+    );
     add("http.response.status_code", note.status.map(AttributeValue::from));
-    add("rpc.grpc.status_code", note.grpc_status.map(|status| u16::from(status.code()).into()));
-    add("evenkeel.route", record.route.map(RouteName::as_str).map(AttributeValue::from));
+    add(
+        "rpc.grpc.status_code",
+        note.grpc_status.map(|status| u16::from(status.code()).into()),
+    );
+    add(
+        "evenkeel.route",
+        record.route.map(RouteName::as_str).map(AttributeValue::from),
+    );
     add("evenkeel.pool", note.pool.as_ref().map(|pool| pool.as_str().into()));
     add("evenkeel.node", note.node.as_ref().map(|node| node.as_str().into()));
     add("evenkeel.own", note.own.map(AttributeValue::from));
@@ -124,7 +148,14 @@ fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &Acces
     };
     let wall = SystemTime::from(record.began);
     let kind = Kind::Served;
-    build_span(trace, (trace.span, trace.parent, kind), name, (wall, wall + record.duration), error, attributes)
+    build_span(
+        trace,
+        (trace.span, trace.parent, kind),
+        name,
+        (wall, wall + record.duration),
+        error,
+        attributes,
+    )
 }
 
 fn client_span(
@@ -136,7 +167,9 @@ fn client_span(
     exchange_began: Instant,
 ) -> Span {
     let wall = |at: Instant| SystemTime::from(record.began) + at.saturating_duration_since(exchange_began);
-    let ended = attempt.ended.map_or_else(|| SystemTime::from(record.began) + record.duration, wall);
+    let ended = attempt
+        .ended
+        .map_or_else(|| SystemTime::from(record.began) + record.duration, wall);
     let method = known_method(request);
     let mut attributes: Vec<(&'static str, AttributeValue)> = vec![
         ("http.request.method", method.into()),
@@ -146,16 +179,29 @@ fn client_span(
         ("evenkeel.pool", attempt.pool.as_str().into()),
         ("evenkeel.node", attempt.node.as_str().into()),
     ];
-    attributes.extend(attempt.through.as_ref().map(|peer| ("evenkeel.through", peer.as_str().into())));
+    attributes.extend(
+        attempt
+            .through
+            .as_ref()
+            .map(|peer| ("evenkeel.through", peer.as_str().into())),
+    );
     if number > 0 {
         attributes.push(("http.request.resend_count", (number as u64).into()));
     }
-    attributes.extend(attempt.status.map(|status| ("http.response.status_code", status.into())));
+    attributes.extend(
+        attempt
+            .status
+            .map(|status| ("http.response.status_code", status.into())),
+    );
     let broke = attempt.ended.is_none() && !matches!(record.note.end, ExchangeEnd::Whole | ExchangeEnd::ClientGone);
     let error = match (attempt.status, attempt.failure) {
         (Some(status @ 400..), _) => Some(status.to_string()),
         (Some(_), _) => broke.then(|| record.note.end.name().to_owned()),
-        (None, failure) => Some(failure.unwrap_or("the request ended before the node responded").to_owned()),
+        (None, failure) => Some(
+            failure
+                .unwrap_or("the request ended before the node responded")
+                .to_owned(),
+        ),
     };
     let times = (wall(attempt.began), ended);
     build_span(
@@ -177,11 +223,24 @@ fn build_span(
     mut attributes: Vec<(&'static str, AttributeValue)>,
 ) -> Span {
     attributes.extend(error.clone().map(|error| ("error.type", error.into())));
-    Span { trace: trace.id, id, parent, kind, name, began, ended, error, attributes }
+    Span {
+        trace: trace.id,
+        id,
+        parent,
+        kind,
+        name,
+        began,
+        ended,
+        error,
+        attributes,
+    }
 }
 
 fn known_method(request: &LoggedRequest<'_>) -> &'static str {
-    METHODS.into_iter().find(|method| method.as_bytes() == request.method).unwrap_or(OTHER_METHOD)
+    METHODS
+        .into_iter()
+        .find(|method| method.as_bytes() == request.method)
+        .unwrap_or(OTHER_METHOD)
 }
 
 /// Returns the HTTP method as it occurs in the name of a span.
@@ -193,7 +252,12 @@ fn method_for_span_name(method: &'static str) -> &'static str {
 fn attempt_url(attempt: &TracedAttempt) -> AttributeValue {
     let scheme = if attempt.address.tls { "https://" } else { "http://" };
     truncated_text(
-        &[scheme.as_bytes(), attempt.address.authority().as_bytes(), &without_secrets(&attempt.target)].concat(),
+        &[
+            scheme.as_bytes(),
+            attempt.address.authority().as_bytes(),
+            &without_secrets(&attempt.target),
+        ]
+        .concat(),
     )
 }
 

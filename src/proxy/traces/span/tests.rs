@@ -8,7 +8,10 @@ use crate::http::fields::Fields;
 use crate::traces::{SamplingAuthority, TraceSettings};
 
 fn attribute<'s>(span: &'s Span, name: &str) -> Option<&'s AttributeValue> {
-    span.attributes.iter().find(|(key, _)| *key == name).map(|(_, value)| value)
+    span.attributes
+        .iter()
+        .find(|(key, _)| *key == name)
+        .map(|(_, value)| value)
 }
 
 /// Returns the spans of a request of 50 ms. Each element of `attempts` is the status and failure of one attempt, and
@@ -69,18 +72,46 @@ fn spans(
 
 #[test]
 fn each_attempt_is_a_child_span_of_the_request() {
-    let note = ExchangeNote { status: Some(200), ..ExchangeNote::default() };
-    let found = spans(b"GET", b"/cart?token=secret#x", &note, &[(None, Some("the node broke off")), (Some(200), None)]);
-    let [server_span, first, second] = &found[..] else { panic!("{found:?}") };
-    assert_eq!((server_span.kind, server_span.parent, server_span.error.as_deref()), (Kind::Served, None, None));
-    assert_eq!((first.parent, second.parent), (Some(server_span.id), Some(server_span.id)));
-    assert_eq!((first.error.as_deref(), second.error.as_deref()), (Some("the node broke off"), None));
+    let note = ExchangeNote {
+        status: Some(200),
+        ..ExchangeNote::default()
+    };
+    let found = spans(
+        b"GET",
+        b"/cart?token=secret#x",
+        &note,
+        &[(None, Some("the node broke off")), (Some(200), None)],
+    );
+    let [server_span, first, second] = &found[..] else {
+        panic!("{found:?}")
+    };
+    assert_eq!(
+        (server_span.kind, server_span.parent, server_span.error.as_deref()),
+        (Kind::Served, None, None)
+    );
+    assert_eq!(
+        (first.parent, second.parent),
+        (Some(server_span.id), Some(server_span.id))
+    );
+    assert_eq!(
+        (first.error.as_deref(), second.error.as_deref()),
+        (Some("the node broke off"), None)
+    );
     let ms = |from: SystemTime, to: SystemTime| to.duration_since(from).unwrap().as_millis();
     assert_eq!(ms(server_span.began, server_span.ended), 50);
-    assert_eq!((ms(server_span.began, first.began), ms(first.began, first.ended)), (0, 10));
-    assert_eq!((ms(server_span.began, second.began), ms(second.began, second.ended)), (10, 40));
+    assert_eq!(
+        (ms(server_span.began, first.began), ms(first.began, first.ended)),
+        (0, 10)
+    );
+    assert_eq!(
+        (ms(server_span.began, second.began), ms(second.began, second.ended)),
+        (10, 40)
+    );
     assert_eq!(attribute(first, "http.request.resend_count"), None);
-    assert_eq!(attribute(second, "http.request.resend_count"), Some(&AttributeValue::Number(1)));
+    assert_eq!(
+        attribute(second, "http.request.resend_count"),
+        Some(&AttributeValue::Number(1))
+    );
     assert_eq!(attribute(second, "url.full"), Some(&"http://10.0.0.1/cart".into()));
     assert_eq!(
         attribute(server_span, "url.path"),
@@ -100,11 +131,19 @@ fn only_failures_of_nodes_and_peers_mark_a_span_as_failed() {
         (None, ExchangeEnd::ClientGone, None),
         (None, ExchangeEnd::PeerEnded, Some("peer_ended")),
     ] {
-        let note = ExchangeNote { status, end, ..ExchangeNote::default() };
+        let note = ExchangeNote {
+            status,
+            end,
+            ..ExchangeNote::default()
+        };
         let found = spans(b"GET", b"/", &note, &[(status, None)]);
         assert_eq!(found[0].error.as_deref(), error, "{status:?} {end:?}");
         if end == ExchangeEnd::NodeCut {
-            assert_eq!(found[1].error.as_deref(), error, "the span of the attempt has the same error");
+            assert_eq!(
+                found[1].error.as_deref(),
+                error,
+                "the span of the attempt has the same error"
+            );
         }
     }
 }
@@ -114,7 +153,12 @@ fn a_client_cannot_choose_span_names_or_send_oversized_attributes() {
     let found = spans(b"BREW", &[b'/'; 9_000], &ExchangeNote::default(), &[]);
     assert_eq!(found[0].name, "HTTP");
     assert_eq!(attribute(&found[0], "http.request.method"), Some(&"_OTHER".into()));
-    assert_eq!(attribute(&found[0], "http.request.method_original"), Some(&"BREW".into()));
-    let Some(AttributeValue::Text(path)) = attribute(&found[0], "url.path") else { panic!("no url.path") };
+    assert_eq!(
+        attribute(&found[0], "http.request.method_original"),
+        Some(&"BREW".into())
+    );
+    let Some(AttributeValue::Text(path)) = attribute(&found[0], "url.path") else {
+        panic!("no url.path")
+    };
     assert_eq!(path.len(), TEXT_BYTES_MAX);
 }

@@ -21,7 +21,10 @@ pub(super) struct SimulatedEnd {
 
 impl SimulatedEnd {
     pub(super) fn opposite(self) -> Self {
-        Self { side: 1 - self.side, ..self }
+        Self {
+            side: 1 - self.side,
+            ..self
+        }
     }
 }
 
@@ -42,12 +45,18 @@ pub(super) struct EndState {
 impl NetworkState {
     /// Creates one end of a connection, with its timers.
     pub(super) fn open_end(&mut self, end: SimulatedEnd, address: SocketAddr, token: ConnectionToken, now: Instant) {
-        let Some(process) = self.peers.get_mut(&address) else { return };
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
         process.ends.insert(token, end);
         let timing = process.timing;
         if let Some(connection) = self.connections.get_mut(&end.connection) {
-            connection.sides[end.side] =
-                Some(EndState { token, silence: SilenceTimer::new(timing, now), packets: 0, is_accepted: false });
+            connection.sides[end.side] = Some(EndState {
+                token,
+                silence: SilenceTimer::new(timing, now),
+                packets: 0,
+                is_accepted: false,
+            });
         }
         self.schedule(now + timing.keep_alive, NetworkEvent::KeepAlive { end });
         self.schedule(now, NetworkEvent::Idle { end });
@@ -63,10 +72,16 @@ impl NetworkState {
 
     /// Removes one end, and reports the reason to its link machine.
     pub(super) fn remove_end(&mut self, end: SimulatedEnd, why: CloseReason, now: Instant) {
-        let Some(connection) = self.connections.get(&end.connection) else { return };
+        let Some(connection) = self.connections.get(&end.connection) else {
+            return;
+        };
         let address = connection.addresses[end.side];
-        let Some(EndState { token, is_accepted, .. }) = self.take_end(end, now) else { return };
-        let Some(process) = self.peers.get_mut(&address) else { return };
+        let Some(EndState { token, is_accepted, .. }) = self.take_end(end, now) else {
+            return;
+        };
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
         let lost: Vec<SequenceNumber> = process
             .pending_requests
             .iter()
@@ -90,7 +105,11 @@ impl NetworkState {
             };
             process.machine.on_connection_closed(token, how, now);
         } else {
-            let refused = refused.map(|reason| DialRefusal { reason, by_other: true, peer: None });
+            let refused = refused.map(|reason| DialRefusal {
+                reason,
+                by_other: true,
+                peer: None,
+            });
             process.machine.on_connect_failed(token, refused, now);
         }
         self.execute_outputs(address, now);
@@ -101,7 +120,12 @@ impl NetworkState {
         let connection = self.connections.get_mut(&end.connection)?;
         let state = connection.sides[end.side].take()?;
         let address = connection.addresses[end.side];
-        self.schedule(now + REMOVED_AFTER, NetworkEvent::RemoveConnection { connection: end.connection });
+        self.schedule(
+            now + REMOVED_AFTER,
+            NetworkEvent::RemoveConnection {
+                connection: end.connection,
+            },
+        );
         if let Some(process) = self.peers.get_mut(&address) {
             process.ends.remove(&state.token);
         }

@@ -75,7 +75,13 @@ struct SimulatedPeer {
 /// An event that will take place in the simulated network.
 enum NetworkEvent {
     /// A packet is sent, perhaps again, by this start of the peer.
-    Try { from: SimulatedEnd, run: Option<SequenceNumber>, packet: SimulatedPacket, first_try: Instant, tries: u32 },
+    Try {
+        from: SimulatedEnd,
+        run: Option<SequenceNumber>,
+        packet: SimulatedPacket,
+        first_try: Instant,
+        tries: u32,
+    },
     /// A packet arrives.
     Arrive { at: SimulatedEnd, packet: SimulatedPacket },
     /// An end that still exists sends a keep-alive.
@@ -85,7 +91,11 @@ enum NetworkEvent {
     /// A dial has timed out.
     GiveUp { end: SimulatedEnd },
     /// A ping has timed out.
-    NoPong { address: SocketAddr, run: SequenceNumber, ping: SequenceNumber },
+    NoPong {
+        address: SocketAddr,
+        run: SequenceNumber,
+        ping: SequenceNumber,
+    },
     /// A replaced connection is closed.
     Close { end: SimulatedEnd, why: CloseReason },
     /// A deadline of a link machine has come.
@@ -190,7 +200,12 @@ impl NetworkState {
 
     /// Removes a peer with the ends of its connections, so that their timers do not reach its successor.
     pub(super) fn kill(&mut self, address: SocketAddr) {
-        for end in self.peers.remove(&address).into_iter().flat_map(|process| process.ends.into_values()) {
+        for end in self
+            .peers
+            .remove(&address)
+            .into_iter()
+            .flat_map(|process| process.ends.into_values())
+        {
             self.take_end(end, sys::now());
         }
     }
@@ -237,7 +252,9 @@ impl NetworkState {
     }
 
     pub(super) fn snapshot(&self, address: SocketAddr) -> LinksSnapshot {
-        let Some(process) = self.peers.get(&address) else { return LinksSnapshot::default() };
+        let Some(process) = self.peers.get(&address) else {
+            return LinksSnapshot::default();
+        };
         process.machine.snapshot(sys::now(), |token, link| {
             let state = process.ends.get(&token).and_then(|end| self.end_state(*end));
             link.datagrams_received = state.map_or(0, |state| state.packets);
@@ -252,9 +269,10 @@ impl NetworkState {
     }
 
     pub(super) fn subscribe(&mut self, address: SocketAddr) -> LinkEvents {
-        self.peers
-            .get_mut(&address)
-            .map_or_else(|| LinkSubscribers::default().subscribe(), |process| process.subscribers.subscribe())
+        self.peers.get_mut(&address).map_or_else(
+            || LinkSubscribers::default().subscribe(),
+            |process| process.subscribers.subscribe(),
+        )
     }
 
     pub(super) fn set_cluster_id(&mut self, address: SocketAddr, cluster_id: ClusterId, now: Instant) {
@@ -268,7 +286,9 @@ impl NetworkState {
     }
 
     pub(super) fn close(&mut self, address: SocketAddr, now: Instant) {
-        let Some(process) = self.peers.get_mut(&address) else { return };
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
         process.machine.close();
         let ends: Vec<SimulatedEnd> = process.ends.values().copied().collect();
         for end in ends {
@@ -314,13 +334,21 @@ impl NetworkState {
             }
             return;
         }
-        let Some(address) = self.address_of_event(&event) else { return };
+        let Some(address) = self.address_of_event(&event) else {
+            return;
+        };
         if let Some(paused) = self.peers.get_mut(&address).and_then(|process| process.paused.as_mut()) {
             paused.push(event);
             return;
         }
         match event {
-            NetworkEvent::Try { from, run, packet, first_try, tries } => {
+            NetworkEvent::Try {
+                from,
+                run,
+                packet,
+                first_try,
+                tries,
+            } => {
                 // A dead peer sends nothing again, but its last farewell is still sent.
                 if matches!(packet, SimulatedPacket::Close(_)) || self.run_number_at(address) == run {
                     self.try_to_send(from, packet, first_try, tries, now);
@@ -335,10 +363,16 @@ impl NetworkState {
                 }
             }
             NetworkEvent::Idle { end } => {
-                let Some(idle) = self.running_peer_at(end).map(|process| process.timing.idle) else { return };
+                let Some(idle) = self.running_peer_at(end).map(|process| process.timing.idle) else {
+                    return;
+                };
                 let Some(state) = self.end_state_mut(end) else { return };
                 // The start of a connection has its own timeout.
-                match state.silence.look(state.packets, now).or((!state.is_accepted).then_some(now + idle)) {
+                match state
+                    .silence
+                    .look(state.packets, now)
+                    .or((!state.is_accepted).then_some(now + idle))
+                {
                     Some(next) => self.schedule(next, NetworkEvent::Idle { end }),
                     None => self.remove_end(end, CloseReason::Reset, now),
                 }
@@ -388,19 +422,36 @@ impl NetworkState {
         tries: u32,
         now: Instant,
     ) {
-        let Some(connection) = self.connections.get(&from.connection) else { return };
+        let Some(connection) = self.connections.get(&from.connection) else {
+            return;
+        };
         let (here, there) = (connection.addresses[from.side], connection.addresses[1 - from.side]);
         let path = self.path_between(here, there);
         let is_lost = self.rng.fraction() < path.loss || self.cuts.contains(&(here, there));
         if !is_lost {
-            self.schedule(now + path.delay, NetworkEvent::Arrive { at: from.opposite(), packet });
+            self.schedule(
+                now + path.delay,
+                NetworkEvent::Arrive {
+                    at: from.opposite(),
+                    packet,
+                },
+            );
             return;
         }
         let Some(limit) = packet.retry_limit() else { return };
         let retry_at = now + (RETRY_FIRST + 4 * path.delay) * (1 << tries.min(10));
         if retry_at.duration_since(first_try) <= limit {
             let run = self.run_number_at(here);
-            self.schedule(retry_at, NetworkEvent::Try { from, run, packet, first_try, tries: tries + 1 });
+            self.schedule(
+                retry_at,
+                NetworkEvent::Try {
+                    from,
+                    run,
+                    packet,
+                    first_try,
+                    tries: tries + 1,
+                },
+            );
         } else if let SimulatedPacket::Message(channel, _) = packet {
             self.update_counts(here, channel, |counts| {
                 counts.sent -= 1;
@@ -410,9 +461,21 @@ impl NetworkState {
     }
 
     fn send_packet(&mut self, from: SimulatedEnd, packet: SimulatedPacket, now: Instant) {
-        let address = self.connections.get(&from.connection).map(|connection| connection.addresses[from.side]);
+        let address = self
+            .connections
+            .get(&from.connection)
+            .map(|connection| connection.addresses[from.side]);
         let run = address.and_then(|address| self.run_number_at(address));
-        self.schedule(now, NetworkEvent::Try { from, run, packet, first_try: now, tries: 0 });
+        self.schedule(
+            now,
+            NetworkEvent::Try {
+                from,
+                run,
+                packet,
+                first_try: now,
+                tries: 0,
+            },
+        );
     }
 
     /// Returns the number of the start of the peer at an address.
@@ -437,7 +500,8 @@ impl NetworkState {
     /// Returns the peer at an end, if the end still exists.
     fn running_peer_at(&self, end: SimulatedEnd) -> Option<&SimulatedPeer> {
         self.end_state(end)?;
-        self.peers.get(&self.connections.get(&end.connection)?.addresses[end.side])
+        self.peers
+            .get(&self.connections.get(&end.connection)?.addresses[end.side])
     }
 
     fn update_counts(

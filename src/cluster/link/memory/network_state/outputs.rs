@@ -20,7 +20,9 @@ impl NetworkState {
             self.execute_output(address, output, now);
         }
         self.send_queued_messages(address, now);
-        let Some(process) = self.peers.get_mut(&address) else { return };
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
         if let Some(deadline) = process.machine.next_deadline(now)
             && process.deadline.is_none_or(|current| deadline < current)
         {
@@ -36,7 +38,9 @@ impl NetworkState {
             Output::Dial { token, address: there } => self.dial(address, token, there, now),
             Output::Ping { old, newcomer } => {
                 let ping = self.next_number();
-                let Some(process) = self.peers.get_mut(&address) else { return };
+                let Some(process) = self.peers.get_mut(&address) else {
+                    return;
+                };
                 process.pinging.insert(ping, (old, newcomer));
                 let run = process.run;
                 if let Some(end) = end(self, old) {
@@ -66,7 +70,13 @@ impl NetworkState {
             }
             Output::Retire { token } => {
                 if let Some(end) = end(self, token) {
-                    self.schedule(now + RETIRED_FOR, NetworkEvent::Close { end, why: CloseReason::Retired });
+                    self.schedule(
+                        now + RETIRED_FOR,
+                        NetworkEvent::Close {
+                            end,
+                            why: CloseReason::Retired,
+                        },
+                    );
                 }
             }
             Output::Close { token, reason } => {
@@ -85,19 +95,38 @@ impl NetworkState {
     fn dial(&mut self, from: SocketAddr, token: ConnectionToken, to: SocketAddr, now: Instant) {
         let connection = self.next_number();
         let end = SimulatedEnd { connection, side: 0 };
-        self.connections.insert(connection, SimulatedConnection { sides: [None, None], addresses: [from, to] });
+        self.connections.insert(
+            connection,
+            SimulatedConnection {
+                sides: [None, None],
+                addresses: [from, to],
+            },
+        );
         self.open_end(end, from, token, now);
-        let Some(Ok(hello)) = self.with_machine(from, |machine| machine.own_hello().encode()) else { return };
+        let Some(Ok(hello)) = self.with_machine(from, |machine| machine.own_hello().encode()) else {
+            return;
+        };
         // First, the TLS handshake takes one round trip.
         let handshake = self.path_between(from, to).delay + self.path_between(to, from).delay;
         let packet = SimulatedPacket::Hello(hello.into());
         let run = self.run_number_at(from);
-        self.schedule(now + handshake, NetworkEvent::Try { from: end, run, packet, first_try: now, tries: 0 });
+        self.schedule(
+            now + handshake,
+            NetworkEvent::Try {
+                from: end,
+                run,
+                packet,
+                first_try: now,
+                tries: 0,
+            },
+        );
         self.schedule(now + GREETING_LIMIT, NetworkEvent::GiveUp { end });
     }
 
     fn send_queued_messages(&mut self, address: SocketAddr, now: Instant) {
-        let Some(process) = self.peers.get_mut(&address) else { return };
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
         let ends: Vec<(ConnectionToken, SimulatedEnd)> =
             process.ends.iter().map(|(token, end)| (*token, *end)).collect();
         for (token, end) in ends {

@@ -60,6 +60,8 @@ impl SimulatedPacket {
 }
 
 pub(super) fn hello_response_packet(response: &HelloResponse) -> SimulatedPacket {
-    let message = response.encode().expect("the bounds of ids and software leave room: model::limits asserts it");
+    let message = response
+        .encode()
+        .expect("the bounds of ids and software leave room: model::limits asserts it");
     SimulatedPacket::HelloResponse(message.into())
 }

@@ -22,7 +22,9 @@ impl NetworkState {
         self.trace.write_u64(at.connection);
         self.trace.write(bytes);
 
-        let Some(connection) = self.connections.get(&at.connection) else { return };
+        let Some(connection) = self.connections.get(&at.connection) else {
+            return;
+        };
         let address = connection.addresses[at.side];
         if !self.peers.contains_key(&address) {
             return;
@@ -54,8 +56,10 @@ impl NetworkState {
                 self.on_request(ResponseTarget { end: at, request }, address, token, bytes, now);
             }
             SimulatedPacket::Response(request, response) => {
-                let pending =
-                    self.peers.get_mut(&address).and_then(|process| process.pending_requests.remove(&request));
+                let pending = self
+                    .peers
+                    .get_mut(&address)
+                    .and_then(|process| process.pending_requests.remove(&request));
                 if let Some((_, sender)) = pending {
                     let _ = sender.send(response.ok_or(PeerRequestError::NotTaken));
                 }
@@ -68,28 +72,50 @@ impl NetworkState {
 
     /// Processes the hello of a peer that dials.
     fn on_hello(&mut self, at: SimulatedEnd, bytes: &[u8], now: Instant) {
-        let Some(connection) = self.connections.get(&at.connection) else { return };
+        let Some(connection) = self.connections.get(&at.connection) else {
+            return;
+        };
         let (address, remote) = (connection.addresses[at.side], connection.addresses[1 - at.side]);
         let Ok(hello) = Hello::decode(bytes) else { return };
-        let Some(token) = self.with_machine(address, LinkMachine::new_token) else { return };
+        let Some(token) = self.with_machine(address, LinkMachine::new_token) else {
+            return;
+        };
         self.open_end(at, address, token, now);
-        let newcomer = NewConnection { token, side: ConnectionSide::Accepted, remote, hello, is_named: true };
+        let newcomer = NewConnection {
+            token,
+            side: ConnectionSide::Accepted,
+            remote,
+            hello,
+            is_named: true,
+        };
         self.with_machine(address, |machine| machine.on_hello(newcomer, now));
         self.execute_outputs(address, now);
     }
 
     /// Processes the response to a hello.
     fn on_hello_response(&mut self, at: SimulatedEnd, token: ConnectionToken, bytes: &[u8], now: Instant) {
-        let Some(connection) = self.connections.get(&at.connection) else { return };
+        let Some(connection) = self.connections.get(&at.connection) else {
+            return;
+        };
         let (address, remote) = (connection.addresses[at.side], connection.addresses[1 - at.side]);
         match HelloResponse::decode(bytes) {
             Ok(HelloResponse::Welcome(hello)) => {
-                let newcomer = NewConnection { token, side: ConnectionSide::Dialed, remote, hello, is_named: true };
+                let newcomer = NewConnection {
+                    token,
+                    side: ConnectionSide::Dialed,
+                    remote,
+                    hello,
+                    is_named: true,
+                };
                 self.with_machine(address, |machine| machine.on_hello(newcomer, now));
             }
             Ok(HelloResponse::Refused { reason, by }) => {
                 self.take_end(at, now);
-                let refused = DialRefusal { reason, by_other: true, peer: Some(by) };
+                let refused = DialRefusal {
+                    reason,
+                    by_other: true,
+                    peer: Some(by),
+                };
                 self.with_machine(address, |machine| machine.on_connect_failed(token, Some(refused), now));
             }
             Err(_) => self.close_end(at, CloseReason::Refused(RejectReason::Malformed), now),
@@ -98,11 +124,19 @@ impl NetworkState {
     }
 
     fn deliver_message(&mut self, address: SocketAddr, token: ConnectionToken, channel: Channel, bytes: Bytes) {
-        let Some(process) = self.peers.get_mut(&address) else { return };
-        let Some((from, sender)) = process.machine.peer_of_connection(token) else { return };
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
+        let Some((from, sender)) = process.machine.peer_of_connection(token) else {
+            return;
+        };
         let length = bytes.len() as u64;
-        let is_accepted =
-            process.inbox_senders.deliver_message(ReceivedMessage { from, address: sender, channel, bytes });
+        let is_accepted = process.inbox_senders.deliver_message(ReceivedMessage {
+            from,
+            address: sender,
+            channel,
+            bytes,
+        });
         self.update_counts(address, channel, |counts| {
             counts.received += 1;
             counts.bytes_received += length;
@@ -118,8 +152,12 @@ impl NetworkState {
         bytes: Bytes,
         now: Instant,
     ) {
-        let Some(process) = self.peers.get_mut(&address) else { return };
-        let Some((from, _)) = process.machine.peer_of_connection(token) else { return };
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
+        let Some((from, _)) = process.machine.peer_of_connection(token) else {
+            return;
+        };
         let length = bytes.len() as u64;
         let response = process.inbox_senders.deliver_request(from, bytes);
         self.update_counts(address, Channel::Query, |counts| {
@@ -134,7 +172,10 @@ impl NetworkState {
     }
 
     pub(super) fn on_ping_result(&mut self, address: SocketAddr, ping: SequenceNumber, answered: bool, now: Instant) {
-        let pinging = self.peers.get_mut(&address).and_then(|process| process.pinging.remove(&ping));
+        let pinging = self
+            .peers
+            .get_mut(&address)
+            .and_then(|process| process.pinging.remove(&ping));
         if let Some((old, newcomer)) = pinging {
             self.with_machine(address, |machine| machine.on_ping_result(old, newcomer, answered, now));
             self.execute_outputs(address, now);

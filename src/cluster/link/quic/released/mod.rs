@@ -31,7 +31,9 @@ fn released_peers_can_connect() {
     let text = |name: Vec<u8>| String::from_utf8(name).unwrap();
     let protocols: Vec<String> = Protocols::OWN.alpn_names().into_iter().map(text).collect();
     let mut samples = vec![
-        Sample::text("key", key.clone(), key.to_text().to_string(), |text| text.parse().map_err(|_| text.to_owned())),
+        Sample::text("key", key.clone(), key.to_text().to_string(), |text| {
+            text.parse().map_err(|_| text.to_owned())
+        }),
         Sample::computed("key/fingerprint", key.fingerprint()),
         Sample::computed("key/of_cookies", hex(key.cookie_key().as_slice())),
         Sample::computed("key/of_resets", hex(reset.reset.as_slice())),
@@ -51,5 +53,9 @@ fn released_peers_can_connect() {
     let rejections = RejectReason::ALL
         .map(|reason| Sample::computed(&format!("close/{}", reason.name()), close::close_code(reason)));
     samples.extend(channels.into_iter().chain(rejections));
-    check(concat!(env!("CARGO_MANIFEST_DIR"), "/link/quic/released"), &samples, &[]);
+    check(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/link/quic/released"),
+        &samples,
+        &[],
+    );
 }

@@ -13,7 +13,9 @@ impl Fixture {
                     valid_for: Duration::from_secs(ttl_s),
                     ..ResolvedName::default()
                 }),
-                None => Err(NameError::TimedOut { name: name.name.to_string() }),
+                None => Err(NameError::TimedOut {
+                    name: name.name.to_string(),
+                }),
             };
             self.monitor.on_name_resolved(number, answer, self.now);
         }
@@ -37,15 +39,21 @@ fn two_nodes() -> (Fixture, Instant) {
     fixture.names(&[("fr.test", &["10.0.0.1"]), ("de.test", &["10.0.0.2"])], 60);
     let end = fixture.now + 60 * SECOND;
     fixture.check_all();
-    assert_eq!((fixture.vote("fr"), fixture.vote("de")), (Some(Health::Up), Some(Health::Up)));
+    assert_eq!(
+        (fixture.vote("fr"), fixture.vote("de")),
+        (Some(Health::Up), Some(Health::Up))
+    );
     (fixture, end)
 }
 
 /// Resolves the name of node `de` early, as with a shorter TTL.
 fn resolve_de_early(fixture: &mut Fixture, to: &str) {
     let number = fixture.monitor.nodes[fixture.monitor.numbers[&id("de")]].name.unwrap();
-    let answer =
-        ResolvedName { addresses: vec![to.parse().unwrap()], valid_for: 60 * SECOND, ..ResolvedName::default() };
+    let answer = ResolvedName {
+        addresses: vec![to.parse().unwrap()],
+        valid_for: 60 * SECOND,
+        ..ResolvedName::default()
+    };
     fixture.monitor.on_name_resolved(number, Ok(answer), fixture.now);
     fixture.drain_outputs();
 }
@@ -59,7 +67,9 @@ fn a_node_loses_its_address_when_another_name_resolves_to_it() {
     assert_eq!(fixture.resolved[&id("de")], sockets(&["10.0.0.1:80"]));
     assert_eq!(fixture.vote("fr"), Some(Health::Down));
     assert!(
-        fixture.last_result("fr").contains("10.0.0.1:80 is now that of node \"de\""),
+        fixture
+            .last_result("fr")
+            .contains("10.0.0.1:80 is now that of node \"de\""),
         "{}",
         fixture.last_result("fr")
     );
@@ -69,7 +79,10 @@ fn a_node_loses_its_address_when_another_name_resolves_to_it() {
     assert_eq!(fixture.resolved[&id("fr")], sockets(&["10.0.0.2:80"]));
     assert_eq!(fixture.resolved[&id("de")], sockets(&["10.0.0.1:80"]));
     fixture.check_all();
-    assert_eq!((fixture.vote("fr"), fixture.vote("de")), (Some(Health::Up), Some(Health::Up)));
+    assert_eq!(
+        (fixture.vote("fr"), fixture.vote("de")),
+        (Some(Health::Up), Some(Health::Up))
+    );
 }
 
 #[test]
@@ -92,7 +105,10 @@ fn a_cached_dns_response_does_not_give_an_address_back() {
     assert_eq!(fixture.resolved[&id("fr")], sockets(&["10.0.0.1:80"]));
     assert_eq!(fixture.resolved[&id("de")], sockets(&["10.0.0.1:80"]));
     fixture.check_all();
-    assert_eq!((fixture.vote("fr"), fixture.vote("de")), (Some(Health::Up), Some(Health::Up)));
+    assert_eq!(
+        (fixture.vote("fr"), fixture.vote("de")),
+        (Some(Health::Up), Some(Health::Up))
+    );
 }
 
 #[test]
@@ -110,7 +126,8 @@ fn two_pools(web: &str, api: &str) -> Catalog {
     let pool = |name: &str, address: &str| {
         let mut pool = Pool::new(name.parse().unwrap());
         pool.checks = tcp().into();
-        pool.nodes.push(Node::new(id(&format!("{name}-1")), address.parse().unwrap()));
+        pool.nodes
+            .push(Node::new(id(&format!("{name}-1")), address.parse().unwrap()));
         pool
     };
     Catalog::new(vec![pool("web", web), pool("api", api)]).unwrap()
@@ -140,9 +157,15 @@ fn a_new_node_takes_over_an_expired_address_but_not_a_current_one() {
         fixture.names(&[], 60);
         fixture.now += 11 * SECOND;
         fixture.names(&[], 60);
-        assert_eq!(fixture.resolved[&id("web-1")], sockets(&["10.0.0.1:80"]), "no other node has the address");
+        assert_eq!(
+            fixture.resolved[&id("web-1")],
+            sockets(&["10.0.0.1:80"]),
+            "no other node has the address"
+        );
 
-        fixture.monitor.apply_catalog(&two_pools("web.test:80", "10.0.0.1:80"), |_| true, fixture.now);
+        fixture
+            .monitor
+            .apply_catalog(&two_pools("web.test:80", "10.0.0.1:80"), |_| true, fixture.now);
         fixture.drain_outputs();
         assert_eq!(fixture.resolved[&id("web-1")].is_empty(), is_expired);
         fixture.now += 6 * SECOND;

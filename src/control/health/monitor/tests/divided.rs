@@ -10,7 +10,10 @@ fn nodes_observed_by_other_peers_are_not_checked() {
     fixture.check(Ok(Health::Up));
     fixture.drain_outputs();
     assert!(fixture.monitor.is_first_round_done());
-    assert_eq!((fixture.vote(&here), fixture.vote(&elsewhere)), (Some(Health::Up), None));
+    assert_eq!(
+        (fixture.vote(&here), fixture.vote(&elsewhere)),
+        (Some(Health::Up), None)
+    );
     assert_eq!(fixture.last_result(&elsewhere), "observed by other peers");
     for _ in 0..20 {
         fixture.skip();
@@ -27,7 +30,13 @@ fn a_suspected_node_of_other_observers_is_checked_without_a_vote() {
     fixture.suspect(&elsewhere, SuspicionCause::Gone);
     for _ in 0..3 {
         let request = fixture.next_check();
-        assert_eq!((request.index, fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0)), (1, None));
+        assert_eq!(
+            (
+                request.index,
+                fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0)
+            ),
+            (1, None)
+        );
         assert_eq!(fixture.vote(&elsewhere), None, "only observers vote");
     }
     let request = fixture.next_check();
@@ -54,11 +63,17 @@ fn member_changes_update_the_schedule_and_keep_known_state() {
             break;
         }
     }
-    assert!(waited > Duration::ZERO && waited <= Check::default().interval, "{waited:?}");
+    assert!(
+        waited > Duration::ZERO && waited <= Check::default().interval,
+        "{waited:?}"
+    );
     assert_eq!(fixture.vote(&elsewhere), Some(Health::Up));
     // The other peers return, so this peer no longer votes on the node.
     fixture.monitor.set_members(members(&MANY), |_| true, fixture.now);
-    assert_eq!((fixture.vote(&here), fixture.vote(&elsewhere)), (Some(Health::Up), None));
+    assert_eq!(
+        (fixture.vote(&here), fixture.vote(&elsewhere)),
+        (Some(Health::Up), None)
+    );
     assert!(fixture.observed[&id(&elsewhere)].reached_before);
     // The other peers leave again, and the state of the node is unknown, so it is checked at once.
     fixture.now += PAUSE_MIN;
@@ -89,7 +104,14 @@ fn a_starting_peer_waits_for_members_and_checks_only_its_share() {
     let start = sys::now();
     let start_monitor = || {
         let alone = members(&["own"]);
-        HealthMonitor::new(&catalog(tcp(), &nodes), HashMap::new(), alone, start + 400 * MS, Rng::from_seed(1), start)
+        HealthMonitor::new(
+            &catalog(tcp(), &nodes),
+            HashMap::new(),
+            alone,
+            start + 400 * MS,
+            Rng::from_seed(1),
+            start,
+        )
     };
     let count_due_checks = |monitor: &mut HealthMonitor, now: Instant| {
         assert!(monitor.next_due().is_none_or(|next| next <= now), "the checks are due");
@@ -100,11 +122,18 @@ fn a_starting_peer_waits_for_members_and_checks_only_its_share() {
     assert_eq!(monitor.next_due(), Some(start + 400 * MS));
     assert!(monitor.take_due_check(start + 399 * MS).is_none());
     let alone = count_due_checks(&mut monitor, start + 400 * MS);
-    assert!(alone >= 200.min(CHECKS_IN_FLIGHT_MAX), "without other members, only {alone} nodes are checked");
+    assert!(
+        alone >= 200.min(CHECKS_IN_FLIGHT_MAX),
+        "without other members, only {alone} nodes are checked"
+    );
 
     let mut monitor = start_monitor();
     monitor.set_members(members(&MANY[..2]), |_| false, start + 50 * MS);
-    assert_eq!(monitor.next_due(), Some(start + 150 * MS), "the monitor waits for more members");
+    assert_eq!(
+        monitor.next_due(),
+        Some(start + 150 * MS),
+        "the monitor waits for more members"
+    );
     monitor.set_members(members(&MANY), |_| false, start + 100 * MS);
     assert_eq!(monitor.next_due(), Some(start + 200 * MS));
     let share = count_due_checks(&mut monitor, start + 200 * MS);
@@ -112,7 +141,11 @@ fn a_starting_peer_waits_for_members_and_checks_only_its_share() {
 
     let mut monitor = start_monitor();
     monitor.set_members(members(&MANY), |_| false, start + 390 * MS);
-    assert_eq!(monitor.next_due(), Some(start + 400 * MS), "the wait for members is limited");
+    assert_eq!(
+        monitor.next_due(),
+        Some(start + 400 * MS),
+        "the wait for members is limited"
+    );
 }
 
 /// Simulates twenty peers and ten healthy nodes.
@@ -125,7 +158,9 @@ fn three_of_twenty_peers_observe_a_node_and_a_dead_observer_is_replaced() {
     let catalog = catalog(tcp(), &nodes);
     let start = sys::now();
     let members_of = |own: usize, dead: Option<usize>| {
-        let other_ids = (0..20).filter(|other| *other != own && Some(*other) != dead).map(|other| ids[other].as_str());
+        let other_ids = (0..20)
+            .filter(|other| *other != own && Some(*other) != dead)
+            .map(|other| ids[other].as_str());
         let all: Vec<&str> = std::iter::once(ids[own].as_str()).chain(other_ids).collect();
         members(&all)
     };
@@ -149,10 +184,17 @@ fn three_of_twenty_peers_observe_a_node_and_a_dead_observer_is_replaced() {
             while now < until {
                 while let Some(request) = monitor.take_due_check(now) {
                     checks.push((own, request.index, now));
-                    let finding = Finding { connect: Some(MS), ..Finding::new(Ok(Health::Up), "ok".into()) };
+                    let finding = Finding {
+                        connect: Some(MS),
+                        ..Finding::new(Ok(Health::Up), "ok".into())
+                    };
                     monitor.on_check_result(
                         request.index,
-                        CheckResult { began: now, finding, responding: Some(0) },
+                        CheckResult {
+                            began: now,
+                            finding,
+                            responding: Some(0),
+                        },
                         now,
                     );
                 }
@@ -168,12 +210,18 @@ fn three_of_twenty_peers_observe_a_node_and_a_dead_observer_is_replaced() {
     let checks = run(&mut monitors, None, settled, end);
     for node in 0..10 {
         let rate = checks.iter().filter(|(_, index, _)| *index == node).count() as f64 / f64::from(intervals);
-        assert!((rate - 3.0).abs() <= 0.3, "n{node} is checked {rate} times per interval");
+        assert!(
+            (rate - 3.0).abs() <= 0.3,
+            "n{node} is checked {rate} times per interval"
+        );
     }
 
     let dead = checks.iter().find(|(_, index, _)| *index == 0).unwrap().0;
     let observers = |checks: &[(usize, usize, Instant)], node: usize| {
-        let of = checks.iter().filter(|(_, index, _)| *index == node).map(|(own, _, _)| *own);
+        let of = checks
+            .iter()
+            .filter(|(_, index, _)| *index == node)
+            .map(|(own, _, _)| *own);
         of.collect::<BTreeSet<_>>()
     };
     for own in (0..20).filter(|own| *own != dead) {
@@ -183,7 +231,13 @@ fn three_of_twenty_peers_observe_a_node_and_a_dead_observer_is_replaced() {
     for node in 0..10 {
         let (before, now_observing) = (observers(&checks, node), observers(&after, node));
         assert_eq!(now_observing.len(), 3, "n{node}");
-        let stayed = before.iter().filter(|own| **own != dead).all(|own| now_observing.contains(own));
-        assert!(stayed && (before == now_observing || before.contains(&dead)), "n{node}: {before:?} {now_observing:?}");
+        let stayed = before
+            .iter()
+            .filter(|own| **own != dead)
+            .all(|own| now_observing.contains(own));
+        assert!(
+            stayed && (before == now_observing || before.contains(&dead)),
+            "n{node}: {before:?} {now_observing:?}"
+        );
     }
 }

@@ -9,7 +9,10 @@ impl Fixture {
     fn hints(&mut self) -> Vec<String> {
         let hints = self.monitor.take_due_hints(self.now + 20 * MS);
         let nodes = |hint: &Hint| hint.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
-        hints.iter().map(|hint| format!("{}: {}", hint.to, nodes(hint))).collect()
+        hints
+            .iter()
+            .map(|hint| format!("{}: {}", hint.to, nodes(hint)))
+            .collect()
     }
 }
 
@@ -23,7 +26,10 @@ fn failures_are_hinted_at_once_and_at_most_once_a_second() {
     fixture.check(Ok(Health::Up));
     fixture.check(Ok(Health::Up));
     fixture.check(Ok(Health::Up));
-    assert_eq!((fixture.vote("a"), fixture.vote("z")), (Some(Health::Up), Some(Health::Up)));
+    assert_eq!(
+        (fixture.vote("a"), fixture.vote("z")),
+        (Some(Health::Up), Some(Health::Up))
+    );
     // Traffic raises a suspicion, and the check confirms it.
     fixture.suspect("a", SuspicionCause::Gone);
     assert_eq!(fixture.hints(), ["b: a", "c: a"]);
@@ -31,7 +37,11 @@ fn failures_are_hinted_at_once_and_at_most_once_a_second() {
     let request = fixture.take_check();
     fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0);
     assert_eq!(fixture.vote("a"), Some(Health::Down));
-    assert_eq!(fixture.hints(), Vec::<String>::new(), "a hint was sent within the last second");
+    assert_eq!(
+        fixture.hints(),
+        Vec::<String>::new(),
+        "a hint was sent within the last second"
+    );
     // The first failed check of a node without a suspicion also causes a hint.
     loop {
         let request = fixture.next_check();
@@ -40,12 +50,19 @@ fn failures_are_hinted_at_once_and_at_most_once_a_second() {
             break;
         }
     }
-    assert_eq!((fixture.vote("z"), fixture.hints()), (Some(Health::Up), vec!["b: z".to_owned(), "c: z".to_owned()]));
+    assert_eq!(
+        (fixture.vote("z"), fixture.hints()),
+        (Some(Health::Up), vec!["b: z".to_owned(), "c: z".to_owned()])
+    );
     fixture.now += Duration::from_secs(5);
     while let Some(request) = fixture.monitor.take_due_check(fixture.now) {
         fixture.finish_check(&request, fixture.now, Err(CheckFailure::Soft), 0);
     }
-    assert_eq!(fixture.hints(), Vec::<String>::new(), "repeated failures cause no more hints");
+    assert_eq!(
+        fixture.hints(),
+        Vec::<String>::new(),
+        "repeated failures cause no more hints"
+    );
 }
 
 #[test]
@@ -122,7 +139,11 @@ fn a_hint_triggers_a_check_and_only_its_result_counts() {
         fixture.monitor.on_hint(&id("a"), fixture.now);
         assert_eq!(fixture.vote("a"), Some(Health::Up), "a hint alone changes no vote");
         assert_eq!(fixture.check(result), Duration::ZERO);
-        assert_eq!((fixture.vote("a"), fixture.hints()), (Some(vote), Vec::new()), "{result:?}");
+        assert_eq!(
+            (fixture.vote("a"), fixture.hints()),
+            (Some(vote), Vec::new()),
+            "{result:?}"
+        );
     }
     fixture.monitor.on_hint(&id("nobody"), fixture.now);
     // The node is already checked frequently.
@@ -209,27 +230,41 @@ fn a_broken_exchange_with_an_unreachable_node_of_other_observers_raises_a_suspic
     fixture.check(Ok(Health::Up));
     fixture.break_exchange(&elsewhere);
     let request = fixture.take_check();
-    assert_eq!(fixture.finish_check(&request, fixture.now, Err(CheckFailure::Soft), 0), None);
+    assert_eq!(
+        fixture.finish_check(&request, fixture.now, Err(CheckFailure::Soft), 0),
+        None
+    );
     fixture.now += PAUSE_MIN;
     fixture.break_exchange(&elsewhere);
     let request = fixture.take_check();
     let changed = fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0);
     assert_eq!(changed, Some((id(&elsewhere), SuspicionChange::Raised)));
-    assert!(fixture.hints().iter().all(|hint| hint.ends_with(&elsewhere)), "hints go to the observers of the node");
+    assert!(
+        fixture.hints().iter().all(|hint| hint.ends_with(&elsewhere)),
+        "hints go to the observers of the node"
+    );
     assert!(fixture.is_suspected(&elsewhere));
 }
 
 #[test]
 fn hints_tell_which_nodes_are_silent() {
-    let mut fixture =
-        Fixture::with_peers(&catalog(tcp(), &[("a", "10.0.0.1:80"), ("z", "10.0.0.2:80")]), HashMap::new(), &FEW);
+    let mut fixture = Fixture::with_peers(
+        &catalog(tcp(), &[("a", "10.0.0.1:80"), ("z", "10.0.0.2:80")]),
+        HashMap::new(),
+        &FEW,
+    );
     fixture.check(Ok(Health::Up));
     fixture.check(Ok(Health::Up));
     fixture.suspect("a", SuspicionCause::Silent);
     fixture.suspect("z", SuspicionCause::Gone);
     let hints = fixture.monitor.take_due_hints(fixture.now + 20 * MS);
     assert_eq!(hints.len(), 2, "{hints:?}");
-    assert!(hints.iter().all(|hint| hint.nodes == [id("a"), id("z")] && hint.silent == [id("a")]), "{hints:?}");
+    assert!(
+        hints
+            .iter()
+            .all(|hint| hint.nodes == [id("a"), id("z")] && hint.silent == [id("a")]),
+        "{hints:?}"
+    );
 }
 
 #[test]
@@ -239,7 +274,10 @@ fn a_silence_hint_raises_a_suspicion_unless_the_node_responds() {
     fixture.now += PAUSE_MIN;
     fixture.monitor.on_silence_hint(&id("a"), fixture.now);
     let (request, began) = (fixture.take_check(), fixture.now);
-    assert!(request.check.needs_response(), "a frozen node still accepts connections");
+    assert!(
+        request.check.needs_response(),
+        "a frozen node still accepts connections"
+    );
     assert_eq!(request.check.timeout, RESPONSE_MIN);
     // Peers also send a plain hint, for versions that do not know silence hints.
     fixture.monitor.on_hint(&id("a"), fixture.now);
@@ -257,7 +295,10 @@ fn a_silence_hint_raises_a_suspicion_unless_the_node_responds() {
     // The next check has the whole timeout of the configured check.
     assert_eq!(fixture.skip(), PAUSE_MIN);
     let request = fixture.take_check();
-    assert_eq!((request.check.needs_response(), request.check.timeout), (true, tcp().timeout));
+    assert_eq!(
+        (request.check.needs_response(), request.check.timeout),
+        (true, tcp().timeout)
+    );
     assert_eq!(
         fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         Some((id("a"), SuspicionChange::Disproved))
@@ -295,8 +336,14 @@ fn a_failed_check_confirms_that_a_node_is_silent() {
 
 #[test]
 fn a_silent_node_still_has_to_respond_with_the_expected_text() {
-    let expected = TcpCheck { expect: b"{node}".as_slice().into(), ..TcpCheck::default() };
-    let mut fixture = Fixture::new(&catalog(Check::of(CheckKind::Tcp(expected.clone())), &[("a", "10.0.0.1:80")]));
+    let expected = TcpCheck {
+        expect: b"{node}".as_slice().into(),
+        ..TcpCheck::default()
+    };
+    let mut fixture = Fixture::new(&catalog(
+        Check::of(CheckKind::Tcp(expected.clone())),
+        &[("a", "10.0.0.1:80")],
+    ));
     fixture.check(Ok(Health::Up));
     fixture.suspect("a", SuspicionCause::Silent);
     // Another server may have its address by now, and would respond to any request.

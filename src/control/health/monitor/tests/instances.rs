@@ -50,14 +50,21 @@ fn each_address_is_checked_on_its_own() {
     fixture.check_machines(&["10.0.0.2:80"]);
     assert!(fixture.monitor.is_first_round_done());
     assert_eq!(fixture.vote("web"), Some(Health::Degraded));
-    assert_eq!(fixture.last_result("web"), "2 of 3 addresses respond: Err(Hard) from 10.0.0.2:80");
+    assert_eq!(
+        fixture.last_result("web"),
+        "2 of 3 addresses respond: Err(Hard) from 10.0.0.2:80"
+    );
     let key = |fixture: &Fixture, at: usize| fixture.monitor.nodes[fixture.monitor.nodes[0].machines[at]].key;
     let (first, third) = (key(&fixture, 0), key(&fixture, 2));
     fixture.now += SECOND;
     fixture.monitor.on_suspicion(first, SuspicionCause::Gone, fixture.now);
     assert!(fixture.monitor.is_suspected(first) && !fixture.monitor.is_suspected(third));
     fixture.check_machines(&["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
-    assert_eq!(fixture.vote("web"), Some(Health::Degraded), "only the suspected machine was checked");
+    assert_eq!(
+        fixture.vote("web"),
+        Some(Health::Degraded),
+        "only the suspected machine was checked"
+    );
     // A hint of another peer names only the node.
     fixture.now += SECOND;
     fixture.monitor.on_hint(&id("web"), fixture.now);
@@ -70,7 +77,10 @@ fn a_missing_address_is_used_until_another_one_is_up() {
     let mut fixture = fixture();
     fixture.run(SECOND, &["10.0.0.1", "10.0.0.2"], &[]);
     fixture.name(&["10.0.0.8", "10.0.0.9"]);
-    assert_eq!(fixture.machines(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.8:80", "10.0.0.9:80"]);
+    assert_eq!(
+        fixture.machines(),
+        ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.8:80", "10.0.0.9:80"]
+    );
     fixture.check_machines(&[]);
     assert_eq!(fixture.machines(), ["10.0.0.8:80", "10.0.0.9:80"]);
     assert_eq!((fixture.monitor.machine_count, fixture.monitor.keys.len()), (2, 3));
@@ -88,7 +98,11 @@ fn a_resolver_that_fails_for_ten_minutes_changes_nothing() {
     fixture.run(SECOND, &["10.0.0.1", "10.0.0.2"], &[]);
     fixture.machines.clear();
     fixture.run(600 * SECOND, &[], &[]);
-    assert_eq!((fixture.vote("web"), fixture.machines().len()), (Some(Health::Up), 0), "no change was sent");
+    assert_eq!(
+        (fixture.vote("web"), fixture.machines().len()),
+        (Some(Health::Up), 0),
+        "no change was sent"
+    );
     assert_eq!(fixture.monitor.nodes[0].machines.len(), 2);
 }
 
@@ -98,14 +112,28 @@ fn a_service_that_shrinks_to_one_machine_keeps_its_vote() {
     fixture.run(SECOND, &["10.0.0.1"], &[]);
     assert_eq!((fixture.machines().len(), fixture.vote("web")), (0, Some(Health::Up)));
     fixture.name(&["10.0.0.1", "10.0.0.2"]);
-    assert_eq!(fixture.vote("web"), Some(Health::Up), "the known machine keeps its vote");
+    assert_eq!(
+        fixture.vote("web"),
+        Some(Health::Up),
+        "the known machine keeps its vote"
+    );
     let checks = [fixture.take_check(), fixture.take_check()];
-    assert_eq!(checks.each_ref().map(|check| check.targets[0].address)[..], sockets(&["10.0.0.1:80", "10.0.0.2:80"]));
+    assert_eq!(
+        checks.each_ref().map(|check| check.targets[0].address)[..],
+        sockets(&["10.0.0.1:80", "10.0.0.2:80"])
+    );
     fixture.now += SECOND;
     fixture.name(&["10.0.0.2", "::1"]);
-    assert_eq!(fixture.machines(), ["10.0.0.1:80", "10.0.0.2:80"], "the other machine has no result yet");
+    assert_eq!(
+        fixture.machines(),
+        ["10.0.0.1:80", "10.0.0.2:80"],
+        "the other machine has no result yet"
+    );
     fixture.finish_check(&checks[1], fixture.now, Ok(Health::Up), 0);
-    assert_eq!((fixture.vote("web"), fixture.monitor.machine_count), (Some(Health::Up), 0));
+    assert_eq!(
+        (fixture.vote("web"), fixture.monitor.machine_count),
+        (Some(Health::Up), 0)
+    );
     assert_eq!(fixture.resolved[&id("web")], sockets(&["10.0.0.2:80", "[::1]:80"]));
 }
 
@@ -120,7 +148,10 @@ fn former_addresses_serve_until_the_only_new_one_does() {
             fixture
         };
         let mut late = moving_for(29 * SECOND);
-        assert!(matches!(late.vote("web"), Some(Health::Up | Health::Degraded)), "{former:?}");
+        assert!(
+            matches!(late.vote("web"), Some(Health::Up | Health::Degraded)),
+            "{former:?}"
+        );
         if former.len() == 1 {
             assert_eq!(late.resolved[&id("web")], sockets(&["10.0.0.1:80", "10.0.0.9:80"]));
         }
@@ -129,7 +160,11 @@ fn former_addresses_serve_until_the_only_new_one_does() {
 
         let mut ready = moving_for(5 * SECOND);
         ready.run(2 * SECOND, &name, &[]);
-        assert_eq!((ready.vote("web"), ready.monitor.machine_count), (Some(Health::Up), 0), "{former:?}");
+        assert_eq!(
+            (ready.vote("web"), ready.monitor.machine_count),
+            (Some(Health::Up), 0),
+            "{former:?}"
+        );
         assert_eq!(ready.resolved[&id("web")], sockets(&address));
     }
     // An address that is dead as well is not kept.
@@ -142,19 +177,29 @@ fn former_addresses_serve_until_the_only_new_one_does() {
 #[test]
 fn ipv6_is_used_only_if_no_ipv4_address_responds() {
     let mut fixture = fixture();
-    let (all, ipv4) = (["10.0.0.1", "10.0.0.2", "fd00::1", "fd00::2"], ["10.0.0.1:80", "10.0.0.2:80"]);
+    let (all, ipv4) = (
+        ["10.0.0.1", "10.0.0.2", "fd00::1", "fd00::2"],
+        ["10.0.0.1:80", "10.0.0.2:80"],
+    );
     fixture.run(SECOND, &all, &[]);
     assert_eq!(fixture.machines(), ipv4);
     // IPv4 responded before, so this is more likely a short failure.
     fixture.run(12 * SECOND, &all, &ipv4);
-    assert_eq!((fixture.machines(), fixture.vote("web")), (ipv4.map(str::to_owned).into(), Some(Health::Down)));
+    assert_eq!(
+        (fixture.machines(), fixture.vote("web")),
+        (ipv4.map(str::to_owned).into(), Some(Health::Down))
+    );
     fixture.run(10 * SECOND, &all, &ipv4);
     assert_eq!(fixture.machines(), ["[fd00::1]:80", "[fd00::2]:80"]);
     assert_eq!(fixture.vote("web"), Some(Health::Up));
 
     let mut fixture = self::fixture();
     fixture.run(SECOND, &all, &ipv4);
-    assert_eq!(fixture.machines(), ["[fd00::1]:80", "[fd00::2]:80"], "IPv4 has never responded");
+    assert_eq!(
+        fixture.machines(),
+        ["[fd00::1]:80", "[fd00::2]:80"],
+        "IPv4 has never responded"
+    );
 }
 
 #[test]
@@ -163,14 +208,24 @@ fn ipv4_is_used_again_when_it_responds() {
     let (ipv4, ipv6) = (["10.0.0.1:80", "10.0.0.2:80"], ["[fd00::1]:80", "[fd00::2]:80"]);
     let mut fixture = fixture();
     fixture.run(5 * SECOND, &all, &[ipv4, ipv6].concat());
-    assert_eq!((fixture.machines(), fixture.vote("web")), (ipv4.map(str::to_owned).into(), Some(Health::Down)));
+    assert_eq!(
+        (fixture.machines(), fixture.vote("web")),
+        (ipv4.map(str::to_owned).into(), Some(Health::Down))
+    );
     fixture.run(2 * SECOND, &all, &ipv6);
-    assert_eq!(fixture.vote("web"), Some(Health::Up), "IPv4 is checked while IPv6 is tried");
+    assert_eq!(
+        fixture.vote("web"),
+        Some(Health::Up),
+        "IPv4 is checked while IPv6 is tried"
+    );
 
     fixture.run(25 * SECOND, &all, &ipv4);
     assert_eq!(fixture.machines(), ipv6);
     fixture.run(12 * SECOND, &all, &[]);
-    assert_eq!((fixture.machines(), fixture.vote("web")), (ipv4.map(str::to_owned).into(), Some(Health::Up)));
+    assert_eq!(
+        (fixture.machines(), fixture.vote("web")),
+        (ipv4.map(str::to_owned).into(), Some(Health::Up))
+    );
 
     // IPv4 fails again soon, so it is not reliable.
     fixture.run(11 * SECOND, &all, &ipv4);
@@ -179,7 +234,11 @@ fn ipv4_is_used_again_when_it_responds() {
     assert_eq!(fixture.machines(), ipv6);
     fixture.run(300 * SECOND, &all, &[]);
     assert_eq!(fixture.machines(), ipv4);
-    assert_eq!((fixture.monitor.machine_count, fixture.monitor.keys.len()), (2, 3), "no other machine is left");
+    assert_eq!(
+        (fixture.monitor.machine_count, fixture.monitor.keys.len()),
+        (2, 3),
+        "no other machine is left"
+    );
 }
 
 #[test]
@@ -214,11 +273,24 @@ fn a_node_that_responds_only_over_ipv6_stays_up_when_its_name_gets_another_addre
 #[test]
 fn a_restart_keeps_the_machines() {
     let up = |last: u8| {
-        let observation = Observation { vote: Some(Health::Up), checks_total: 9, ..Observation::default() };
-        (Instance { addresses: vec![SocketAddr::from(([10, 0, 0, last], 80))], rank: None }, observation)
+        let observation = Observation {
+            vote: Some(Health::Up),
+            checks_total: 9,
+            ..Observation::default()
+        };
+        (
+            Instance {
+                addresses: vec![SocketAddr::from(([10, 0, 0, last], 80))],
+                rank: None,
+            },
+            observation,
+        )
     };
     let saved = SavedNodeState {
-        observation: Observation { vote: Some(Health::Up), ..Observation::default() },
+        observation: Observation {
+            vote: Some(Health::Up),
+            ..Observation::default()
+        },
         addresses: sockets(&["10.0.0.1:80", "10.0.0.2:80"]),
         machines: vec![up(1), up(2)],
     };
@@ -229,10 +301,24 @@ fn a_restart_keeps_the_machines() {
     assert_eq!(fixture.monitor.machine_count, 2);
 
     // Changed checks apply to each machine, and a removed node removes them.
-    let slower = catalog(Check { interval: 90 * SECOND, ..tcp() }, &[("web", "web.test:80")]);
+    let slower = catalog(
+        Check {
+            interval: 90 * SECOND,
+            ..tcp()
+        },
+        &[("web", "web.test:80")],
+    );
     fixture.monitor.apply_catalog(&slower, |_| true, fixture.now);
-    assert!(fixture.monitor.checks.iter().all(|checked| checked.check.interval == 90 * SECOND));
-    fixture.monitor.apply_catalog(&catalog(tcp(), &[("other", "10.0.0.9:80")]), |_| true, fixture.now);
+    assert!(
+        fixture
+            .monitor
+            .checks
+            .iter()
+            .all(|checked| checked.check.interval == 90 * SECOND)
+    );
+    fixture
+        .monitor
+        .apply_catalog(&catalog(tcp(), &[("other", "10.0.0.9:80")]), |_| true, fixture.now);
     assert_eq!((fixture.monitor.machine_count, fixture.monitor.keys.len()), (0, 1));
 }
 
@@ -242,8 +328,13 @@ fn a_new_process_uses_saved_addresses_while_no_name_server_responds() {
         let mut before = fixture();
         before.run(SECOND, answer, &[]);
         let mut fixture = fixture();
-        fixture.monitor.set_saved_names(Arc::new(before.monitor.names_to_save()));
-        fixture.monitor.take_due_name(fixture.now).expect("a query that gets no response");
+        fixture
+            .monitor
+            .set_saved_names(Arc::new(before.monitor.names_to_save()));
+        fixture
+            .monitor
+            .take_due_name(fixture.now)
+            .expect("a query that gets no response");
         fixture.run(SECOND, &[], &[]);
         assert!(!fixture.monitor.is_first_round_done(), "a response may still arrive");
         fixture.run(2 * SECOND, &[], &[]);
@@ -263,8 +354,13 @@ fn a_machine_without_votes_is_checked_by_everyone_who_knows_it() {
     let nodes = catalog(tcp(), &[(&name.unwrap(), "web.test:80")]);
     let mut fixture = Fixture::with_peers(&nodes, HashMap::new(), &MANY);
     fixture.name(&["10.0.0.1", "10.0.0.2"]);
-    assert!(fixture.monitor.take_due_check(fixture.now).is_none(), "other peers observe the node");
+    assert!(
+        fixture.monitor.take_due_check(fixture.now).is_none(),
+        "other peers observe the node"
+    );
     let machine = fixture.monitor.nodes[0].machines[1];
-    fixture.monitor.observe_machine(fixture.monitor.nodes[machine].key, fixture.now);
+    fixture
+        .monitor
+        .observe_machine(fixture.monitor.nodes[machine].key, fixture.now);
     assert_eq!(fixture.take_check().targets[0].address, "10.0.0.2:80".parse().unwrap());
 }

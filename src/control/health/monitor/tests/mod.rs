@@ -22,7 +22,10 @@ const MS: Duration = Duration::from_millis(1);
 fn catalog(check: Check, nodes: &[(&str, &str)]) -> Catalog {
     let mut pool = Pool::new("web".parse().unwrap());
     pool.checks = check.into();
-    pool.nodes = nodes.iter().map(|(id, address)| Node::new(id.parse().unwrap(), address.parse().unwrap())).collect();
+    pool.nodes = nodes
+        .iter()
+        .map(|(id, address)| Node::new(id.parse().unwrap(), address.parse().unwrap()))
+        .collect();
     Catalog::new(vec![pool]).unwrap()
 }
 
@@ -40,7 +43,10 @@ fn key(text: &str, address: &str) -> NodeKey {
 
 /// The members of the cluster. The first one is the local peer.
 fn members(ids: &[&str]) -> Arc<Members> {
-    let member = |id: &&str| Member { id: id.parse().unwrap(), region: RegionName::default() };
+    let member = |id: &&str| Member {
+        id: id.parse().unwrap(),
+        region: RegionName::default(),
+    };
     Arc::new(Members::new(member(&ids[0]), ids[1..].iter().map(member)))
 }
 
@@ -78,7 +84,10 @@ impl Fixture {
             resolved: HashMap::new(),
             machines: HashMap::new(),
             swept: None,
-            ids: catalog.nodes().map(|(_, node)| (NodeKey::of(&node.id, &node.address), node.id.clone())).collect(),
+            ids: catalog
+                .nodes()
+                .map(|(_, node)| (NodeKey::of(&node.id, &node.address), node.id.clone()))
+                .collect(),
             hint_count: 0,
         }
     }
@@ -91,7 +100,10 @@ impl Fixture {
 
     /// Returns whether this is one of several machines behind a host name.
     fn is_machine(&self, key: NodeKey) -> bool {
-        self.monitor.keys.get(&key).is_some_and(|number| self.monitor.nodes[*number].expansion.machine.is_some())
+        self.monitor
+            .keys
+            .get(&key)
+            .is_some_and(|number| self.monitor.nodes[*number].expansion.machine.is_some())
     }
 
     fn suspect(&mut self, node: &str, cause: SuspicionCause) {
@@ -107,7 +119,12 @@ impl Fixture {
     }
 
     fn drain_outputs(&mut self) {
-        self.ids.extend(self.monitor.keys.iter().map(|(key, number)| (*key, self.monitor.nodes[*number].id.clone())));
+        self.ids.extend(
+            self.monitor
+                .keys
+                .iter()
+                .map(|(key, number)| (*key, self.monitor.nodes[*number].id.clone())),
+        );
         while let Some(output) = self.monitor.take_output() {
             match output {
                 Event::Observed { node, .. } if self.is_machine(node) => None,
@@ -168,9 +185,20 @@ impl Fixture {
         responding: usize,
     ) -> Option<(NodeId, SuspicionChange)> {
         let text = format!("{result:?} from {}", request.targets[responding].address);
-        let finding = Finding { connect: Some(MS), ..Finding::new(result, text) };
+        let finding = Finding {
+            connect: Some(MS),
+            ..Finding::new(result, text)
+        };
         let responding = result.is_ok().then_some(responding);
-        let changed = self.monitor.on_check_result(request.index, CheckResult { began, finding, responding }, self.now);
+        let changed = self.monitor.on_check_result(
+            request.index,
+            CheckResult {
+                began,
+                finding,
+                responding,
+            },
+            self.now,
+        );
         changed.map(|(node, suspicion)| (self.monitor.nodes[self.monitor.keys[&node]].id.clone(), suspicion))
     }
 
@@ -189,7 +217,11 @@ impl Fixture {
         while self.monitor.next_due().is_some_and(|due| due <= end) {
             let request = self.next_check();
             counts[request.index] += 1;
-            let result = if is_up(request.index) { Ok(Health::Up) } else { Err(CheckFailure::Hard) };
+            let result = if is_up(request.index) {
+                Ok(Health::Up)
+            } else {
+                Err(CheckFailure::Hard)
+            };
             self.finish_check(&request, self.now, result, 0);
         }
         self.now = end;
@@ -199,10 +231,16 @@ impl Fixture {
     fn name(&mut self, answer: &[&str]) {
         let (number, _) = self.monitor.take_due_name(self.now).expect("a name is due");
         let answer = if answer.is_empty() {
-            Err(NameError::TimedOut { name: "web.test".into() })
+            Err(NameError::TimedOut {
+                name: "web.test".into(),
+            })
         } else {
             let addresses = answer.iter().map(|ip| ip.parse().unwrap()).collect();
-            Ok(ResolvedName { addresses, valid_for: Duration::from_secs(1), ..ResolvedName::default() })
+            Ok(ResolvedName {
+                addresses,
+                valid_for: Duration::from_secs(1),
+                ..ResolvedName::default()
+            })
         };
         self.monitor.on_name_resolved(number, answer, self.now);
     }
@@ -210,9 +248,16 @@ impl Fixture {
 
 /// A catalog with this number of nodes: `n0`, `n1`, …
 fn large_catalog(count: usize) -> Catalog {
-    let nodes: Vec<_> =
-        (0..count).map(|number| (format!("n{number}"), format!("10.0.1.1:{}", 8_000 + number))).collect();
-    catalog(tcp(), &nodes.iter().map(|(id, address)| (id.as_str(), address.as_str())).collect::<Vec<_>>())
+    let nodes: Vec<_> = (0..count)
+        .map(|number| (format!("n{number}"), format!("10.0.1.1:{}", 8_000 + number)))
+        .collect();
+    catalog(
+        tcp(),
+        &nodes
+            .iter()
+            .map(|(id, address)| (id.as_str(), address.as_str()))
+            .collect::<Vec<_>>(),
+    )
 }
 
 fn sockets(addresses: &[&str]) -> Vec<SocketAddr> {
@@ -230,8 +275,14 @@ fn the_first_round_checks_every_node_at_once() {
     fixture.drain_outputs();
     assert!(!fixture.monitor.is_first_round_done());
     fixture.finish_check(&second, fixture.now, Err(CheckFailure::Hard), 0);
-    assert!(!fixture.monitor.is_first_round_done(), "the round ends only when the observations were sent");
-    assert_eq!((fixture.vote("a"), fixture.vote("b")), (Some(Health::Up), Some(Health::Down)));
+    assert!(
+        !fixture.monitor.is_first_round_done(),
+        "the round ends only when the observations were sent"
+    );
+    assert_eq!(
+        (fixture.vote("a"), fixture.vote("b")),
+        (Some(Health::Up), Some(Health::Down))
+    );
     assert!(fixture.monitor.is_first_round_done());
 }
 
@@ -294,14 +345,24 @@ fn suspicions_trigger_checks_at_a_limited_rate() {
     fixture.suspect("a", SuspicionCause::Gone);
     assert_eq!(fixture.skip(), PAUSE_MIN);
     let request = fixture.take_check();
-    assert_eq!(fixture.finish_check(&request, fixture.now, Err(CheckFailure::Soft), 0), None);
-    assert_eq!(fixture.vote("a"), Some(Health::Down), "one failed check marks a suspected node down");
+    assert_eq!(
+        fixture.finish_check(&request, fixture.now, Err(CheckFailure::Soft), 0),
+        None
+    );
+    assert_eq!(
+        fixture.vote("a"),
+        Some(Health::Down),
+        "one failed check marks a suspected node down"
+    );
     fixture.suspect("nobody", SuspicionCause::Gone);
 }
 
 #[test]
 fn a_broken_exchange_triggers_a_check_but_no_suspicion() {
-    let check = Check { fall: 3.try_into().unwrap(), ..tcp() };
+    let check = Check {
+        fall: 3.try_into().unwrap(),
+        ..tcp()
+    };
     let mut fixture = Fixture::new(&catalog(check, &[("a", "10.0.0.1:80")]));
     fixture.check(Ok(Health::Up));
     for bad in 1..=3 {
@@ -334,7 +395,10 @@ fn a_suspicion_during_a_check_triggers_another_check() {
     fixture.skip();
     let request = fixture.take_check();
     fixture.suspect("a", SuspicionCause::Gone);
-    assert!(fixture.monitor.take_due_check(fixture.now).is_none(), "a node has one check at a time");
+    assert!(
+        fixture.monitor.take_due_check(fixture.now).is_none(),
+        "a node has one check at a time"
+    );
     assert_eq!(
         fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         None,
@@ -359,10 +423,21 @@ fn failures_while_this_peer_was_delayed_do_not_count() {
     assert!(fixture.monitor.record_wakeup(began + 100 * MS, fixture.now));
     fixture.finish_check(&request, began, Err(CheckFailure::Soft), 0);
     assert_eq!(fixture.vote("a"), Some(Health::Up));
-    assert!(fixture.last_result("a").starts_with("not counted, because this peer itself was delayed"));
+    assert!(
+        fixture
+            .last_result("a")
+            .starts_with("not counted, because this peer itself was delayed")
+    );
     fixture.now += MS;
-    assert!(fixture.check(Err(CheckFailure::Soft)) <= Duration::from_millis(1_100), "the check is repeated soon");
-    assert_eq!(fixture.vote("a"), Some(Health::Down), "the result of the repeated check counts");
+    assert!(
+        fixture.check(Err(CheckFailure::Soft)) <= Duration::from_millis(1_100),
+        "the check is repeated soon"
+    );
+    assert_eq!(
+        fixture.vote("a"),
+        Some(Health::Down),
+        "the result of the repeated check counts"
+    );
 }
 
 #[test]
@@ -381,10 +456,20 @@ fn an_aborted_check_changes_no_vote_and_is_repeated() {
 #[test]
 fn disabled_nodes_are_not_checked_and_draining_ones_are() {
     let mut pool = Pool::new("web".parse().unwrap());
-    for (name, admin) in
-        [("off", AdminState::Disabled), ("leaving", AdminState::Draining { begun: Revision::ZERO, timeout: None })]
-    {
-        pool.nodes.push(Node { admin, ..Node::new(id(name), "10.0.0.1:80".parse().unwrap()) });
+    for (name, admin) in [
+        ("off", AdminState::Disabled),
+        (
+            "leaving",
+            AdminState::Draining {
+                begun: Revision::ZERO,
+                timeout: None,
+            },
+        ),
+    ] {
+        pool.nodes.push(Node {
+            admin,
+            ..Node::new(id(name), "10.0.0.1:80".parse().unwrap())
+        });
     }
     let mut fixture = Fixture::new(&Catalog::new(vec![pool]).unwrap());
     fixture.check(Ok(Health::Up));
@@ -413,15 +498,29 @@ fn nodes_without_checks_are_checked_only_on_suspicion() {
 #[test]
 fn the_first_round_waits_for_the_names_of_nodes_without_checks() {
     for (ips, address) in [(&["10.0.0.1"][..], true), (&[], false)] {
-        let mut fixture =
-            Fixture::new(&catalog(Check::of(CheckKind::None), &[("a", "web.test:80"), ("b", "10.0.0.2:80")]));
+        let mut fixture = Fixture::new(&catalog(
+            Check::of(CheckKind::None),
+            &[("a", "web.test:80"), ("b", "10.0.0.2:80")],
+        ));
         fixture.drain_outputs();
-        assert!(!fixture.monitor.is_first_round_done(), "the address of node a is unknown");
+        assert!(
+            !fixture.monitor.is_first_round_done(),
+            "the address of node a is unknown"
+        );
         fixture.name(ips);
-        assert!(!fixture.monitor.is_first_round_done(), "the address was not sent to the view yet");
+        assert!(
+            !fixture.monitor.is_first_round_done(),
+            "the address was not sent to the view yet"
+        );
         fixture.drain_outputs();
         assert!(fixture.monitor.is_first_round_done());
-        assert_eq!(fixture.resolved.get(&id("a")).is_some_and(|addresses| !addresses.is_empty()), address);
+        assert_eq!(
+            fixture
+                .resolved
+                .get(&id("a"))
+                .is_some_and(|addresses| !addresses.is_empty()),
+            address
+        );
     }
 }
 
@@ -430,7 +529,10 @@ fn names_are_resolved_before_checks_and_the_responding_address_comes_first() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "web.test:80"), ("b", "web.test:81")]));
     assert!(fixture.monitor.take_due_check(fixture.now).is_none());
     fixture.name(&["10.0.0.1", "fd00::1"]);
-    assert!(fixture.monitor.take_due_name(fixture.now).is_none(), "two nodes with the same name need one lookup");
+    assert!(
+        fixture.monitor.take_due_name(fixture.now).is_none(),
+        "two nodes with the same name need one lookup"
+    );
     fixture.drain_outputs();
     assert_eq!(fixture.resolved[&id("b")], sockets(&["10.0.0.1:81", "[fd00::1]:81"]));
     let request = fixture.take_check();
@@ -468,7 +570,11 @@ fn an_unresolvable_node_is_down_until_its_name_resolves() {
     assert!(fixture.last_result("a").starts_with("name does not resolve: "));
     assert_eq!(fixture.resolved[&id("a")], []);
     assert!(fixture.monitor.is_first_round_done());
-    assert_eq!(fixture.skip(), Duration::from_secs(5), "only the lookup of the name is due");
+    assert_eq!(
+        fixture.skip(),
+        Duration::from_secs(5),
+        "only the lookup of the name is due"
+    );
     fixture.name(&["10.0.0.1"]);
     fixture.check(Ok(Health::Up));
     fixture.check(Ok(Health::Up));
@@ -481,8 +587,16 @@ fn an_unresolvable_node_is_down_until_its_name_resolves() {
 
 #[test]
 fn a_restart_keeps_votes_and_addresses() {
-    let nodes = catalog(tcp(), &[("a", "web.test:80"), ("b", "web.test:81"), ("c", "10.0.0.9:80")]);
-    let up = Observation { vote: Some(Health::Up), checks_total: 9, streak: 9, ..Observation::default() };
+    let nodes = catalog(
+        tcp(),
+        &[("a", "web.test:80"), ("b", "web.test:81"), ("c", "10.0.0.9:80")],
+    );
+    let up = Observation {
+        vote: Some(Health::Up),
+        checks_total: 9,
+        streak: 9,
+        ..Observation::default()
+    };
     let saved = HashMap::from([
         (
             key("a", "web.test:80"),
@@ -494,11 +608,18 @@ fn a_restart_keeps_votes_and_addresses() {
         ),
         (
             key("c", "10.0.0.9:80"),
-            SavedNodeState { observation: up, addresses: sockets(&["10.0.0.9:80"]), machines: Vec::new() },
+            SavedNodeState {
+                observation: up,
+                addresses: sockets(&["10.0.0.9:80"]),
+                machines: Vec::new(),
+            },
         ),
     ]);
     let mut fixture = Fixture::resumed(&nodes, saved);
-    assert_eq!((fixture.vote("a"), fixture.vote("b"), fixture.vote("c")), (Some(Health::Up), None, Some(Health::Up)));
+    assert_eq!(
+        (fixture.vote("a"), fixture.vote("b"), fixture.vote("c")),
+        (Some(Health::Up), None, Some(Health::Up))
+    );
     assert_eq!(fixture.take_check().targets[0].address, "[fd00::1]:80".parse().unwrap());
     assert_eq!(
         fixture.take_check().targets[0].address,
@@ -507,7 +628,10 @@ fn a_restart_keeps_votes_and_addresses() {
     );
     fixture.take_check();
     fixture.name(&["10.0.0.1", "fd00::1"]);
-    assert!(fixture.monitor.take_due_check(fixture.now).is_none(), "no address has changed");
+    assert!(
+        fixture.monitor.take_due_check(fixture.now).is_none(),
+        "no address has changed"
+    );
 }
 
 #[test]
@@ -516,7 +640,9 @@ fn only_the_latest_observation_of_a_node_is_sent() {
     for _ in 0..50 {
         fixture.check(Ok(Health::Up));
     }
-    let Some(Event::Observed { observation, .. }) = fixture.monitor.take_output() else { panic!() };
+    let Some(Event::Observed { observation, .. }) = fixture.monitor.take_output() else {
+        panic!()
+    };
     assert_eq!(observation.checks_total, 50);
     assert_eq!(fixture.monitor.take_output(), None);
 }

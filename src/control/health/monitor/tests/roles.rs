@@ -26,14 +26,22 @@ impl Fixture {
                 let finding = match roles[request.index] {
                     Some(role) => {
                         let replication = Some(ReplicationState { role, timeline });
-                        Finding { connect: Some(MS), replication, ..Finding::new(Ok(Health::Up), String::new()) }
+                        Finding {
+                            connect: Some(MS),
+                            replication,
+                            ..Finding::new(Ok(Health::Up), String::new())
+                        }
                     }
                     None => Finding::new(Err(CheckFailure::Soft), String::new()),
                 };
                 let responding = finding.result.is_ok().then_some(0);
                 self.monitor.on_check_result(
                     request.index,
-                    CheckResult { began: self.now, finding, responding },
+                    CheckResult {
+                        began: self.now,
+                        finding,
+                        responding,
+                    },
                     self.now,
                 );
             }
@@ -78,7 +86,11 @@ fn a_pool_without_a_primary_is_checked_often_and_less_after_a_minute() {
     fixture.serve(lost, [REPLICA, REPLICA], 1);
     fixture.monitor.expedite_database_checks(|_| Some(lost), lost);
     let [first, _] = fixture.serve(lost + Duration::from_secs(60), [REPLICA, REPLICA], 1);
-    assert!(first[0] - lost <= PAUSE_MIN && first.len() >= 200, "{} checks", first.len());
+    assert!(
+        first[0] - lost <= PAUSE_MIN && first.len() >= 200,
+        "{} checks",
+        first.len()
+    );
     let [first, _] = fixture.serve(lost + Duration::from_secs(120), [REPLICA, REPLICA], 1);
     assert!((100..=140).contains(&first.len()), "{} checks", first.len());
     fixture.monitor.expedite_database_checks(|_| None, fixture.now);

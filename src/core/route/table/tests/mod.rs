@@ -78,13 +78,22 @@ impl RequestFacts for Request {
         })
     }
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
-        self.fields.iter().any(|(field, value)| field.eq_ignore_ascii_case(name) && is_it(value.as_bytes()))
+        self.fields
+            .iter()
+            .any(|(field, value)| field.eq_ignore_ascii_case(name) && is_it(value.as_bytes()))
     }
 }
 
 fn route(name: &str, priority: u16, when: Conditions) -> Route {
     let then = Actions::to_pool("web".parse().unwrap());
-    Route { name: name.parse().unwrap(), site: None, priority, enabled: true, when, then }
+    Route {
+        name: name.parse().unwrap(),
+        site: None,
+        priority,
+        enabled: true,
+        when,
+        then,
+    }
 }
 
 fn when(hosts: &[&str], paths: &[&str]) -> Conditions {
@@ -97,7 +106,11 @@ fn when(hosts: &[&str], paths: &[&str]) -> Conditions {
 
 fn found(table: &Table, request: &Request) -> String {
     let decision = table.find(request, &mut Rng::from_seed(1)).decision();
-    decision.routes().map(|route| route.name.as_str()).collect::<Vec<_>>().join(" ")
+    decision
+        .routes()
+        .map(|route| route.name.as_str())
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
@@ -107,7 +120,10 @@ fn the_first_matching_route_by_priority_and_order_is_used() {
         route("shop", 50, when(&["shop.example"], &[])),
         route("api", 10, when(&[], &["/api/*"])),
         route("late-api", 10, when(&[], &["/api/*"])),
-        Route { enabled: false, ..route("off", 1, Conditions::default()) },
+        Route {
+            enabled: false,
+            ..route("off", 1, Conditions::default())
+        },
     ]);
     for (url, name) in [
         ("a.example/", "rest"),
@@ -152,45 +168,90 @@ fn every_condition_is_checked() {
     type Change = fn(&mut Request);
     let rows: [(Conditions, Change, Change); 14] = [
         (
-            Conditions { listeners: vec!["web".parse().unwrap()], ..plain() },
+            Conditions {
+                listeners: vec!["web".parse().unwrap()],
+                ..plain()
+            },
             |_| {},
             |r| r.listener = "tls".parse().unwrap(),
         ),
-        (Conditions { scheme: Some(Scheme::Http), ..plain() }, |_| {}, |r| r.scheme = Scheme::Https),
-        (Conditions { methods: vec!["GET".parse().unwrap()], ..plain() }, |_| {}, |r| r.method = "POST".into()),
         (
-            Conditions { headers: vec![header("Upgrade", &["websocket"], true)], ..plain() },
+            Conditions {
+                scheme: Some(Scheme::Http),
+                ..plain()
+            },
+            |_| {},
+            |r| r.scheme = Scheme::Https,
+        ),
+        (
+            Conditions {
+                methods: vec!["GET".parse().unwrap()],
+                ..plain()
+            },
+            |_| {},
+            |r| r.method = "POST".into(),
+        ),
+        (
+            Conditions {
+                headers: vec![header("Upgrade", &["websocket"], true)],
+                ..plain()
+            },
             |r| r.fields.push(("UPGRADE", "WebSocket")),
             |r| r.fields.push(("upgrade", "h2c")),
         ),
-        (Conditions { headers: vec![header("x-a", &[], false)], ..plain() }, |r| r.fields.push(("X-A", "")), |_| {}),
         (
-            Conditions { cookies: vec![named("sid", &["v2*"], false)], ..plain() },
+            Conditions {
+                headers: vec![header("x-a", &[], false)],
+                ..plain()
+            },
+            |r| r.fields.push(("X-A", "")),
+            |_| {},
+        ),
+        (
+            Conditions {
+                cookies: vec![named("sid", &["v2*"], false)],
+                ..plain()
+            },
             |r| r.fields.push(("Cookie", "a=1; sid=v2.7")),
             |r| r.fields.push(("Cookie", "xsid=v2.7; sid=v1")),
         ),
         (
-            Conditions { queries: vec![named("id", &["2"], false)], ..plain() },
+            Conditions {
+                queries: vec![named("id", &["2"], false)],
+                ..plain()
+            },
             |_| {},
             |r| r.target = "/cart?id=3".into(),
         ),
         (
-            Conditions { queries: vec![named("name", &["a b"], false)], ..plain() },
+            Conditions {
+                queries: vec![named("name", &["a b"], false)],
+                ..plain()
+            },
             |_| {},
             |r| r.target = "/cart".into(),
         ),
         (
-            Conditions { user_agents: vec!["iPhone".into()], ..plain() },
+            Conditions {
+                user_agents: vec!["iPhone".into()],
+                ..plain()
+            },
             |r| r.fields.push(("User-Agent", "Mozilla/5.0 (iPhone; CPU)")),
             |r| r.fields.push(("User-Agent", "Mozilla/5.0 (iphone)")),
         ),
         (
-            Conditions { clients: vec!["203.0.113.0/24".parse().unwrap()], ..plain() },
+            Conditions {
+                clients: vec!["203.0.113.0/24".parse().unwrap()],
+                ..plain()
+            },
             |_| {},
             |r| r.client = "198.51.100.1".parse().unwrap(),
         ),
         (
-            Conditions { regions: vec!["eu".parse().unwrap()], ..plain() },
+            Conditions {
+                regions: vec!["eu".parse().unwrap()],
+                ..plain()
+            },
             |r| r.region = Some("eu".parse().unwrap()),
             |r| r.region = Some("us".parse().unwrap()),
         ),
@@ -208,11 +269,21 @@ fn every_condition_is_checked() {
             |r| r.now = "2026-03-27T18:00:00Z".parse().unwrap(),
         ),
         (
-            Conditions { any: vec![when(&[], &["/x"]), when(&[], &["/cart"])], ..plain() },
+            Conditions {
+                any: vec![when(&[], &["/x"]), when(&[], &["/cart"])],
+                ..plain()
+            },
             |_| {},
             |r| r.path = b"/y".to_vec(),
         ),
-        (Conditions { not: vec![when(&[], &["/x", "/y"])], ..plain() }, |_| {}, |r| r.path = b"/y".to_vec()),
+        (
+            Conditions {
+                not: vec![when(&[], &["/x", "/y"])],
+                ..plain()
+            },
+            |_| {},
+            |r| r.path = b"/y".to_vec(),
+        ),
     ];
     for (number, (conditions, matching, not_matching)) in rows.into_iter().enumerate() {
         let table = Table::of(&[route("it", 1, conditions)]);
@@ -224,8 +295,18 @@ fn every_condition_is_checked() {
 #[test]
 fn a_share_of_clients_is_stable_and_differs_between_routes() {
     let share = |name: &str, percent| {
-        let share = TrafficShare { percent: Percent::new(percent).unwrap(), of: ShareBasis::Clients };
-        Table::of(&[route(name, 1, Conditions { share: Some(share), ..Conditions::default() })])
+        let share = TrafficShare {
+            percent: Percent::new(percent).unwrap(),
+            of: ShareBasis::Clients,
+        };
+        Table::of(&[route(
+            name,
+            1,
+            Conditions {
+                share: Some(share),
+                ..Conditions::default()
+            },
+        )])
     };
     let clients = |table: &Table| -> Vec<u32> {
         let is_in = |n: &u32| {
@@ -244,8 +325,18 @@ fn a_share_of_clients_is_stable_and_differs_between_routes() {
 
 #[test]
 fn a_share_of_requests_is_random() {
-    let share = TrafficShare { percent: Percent::new(25.0).unwrap(), of: ShareBasis::Requests };
-    let table = Table::of(&[route("it", 1, Conditions { share: Some(share), ..Conditions::default() })]);
+    let share = TrafficShare {
+        percent: Percent::new(25.0).unwrap(),
+        of: ShareBasis::Requests,
+    };
+    let table = Table::of(&[route(
+        "it",
+        1,
+        Conditions {
+            share: Some(share),
+            ..Conditions::default()
+        },
+    )]);
     let mut rng = Rng::from_seed(7);
     let request = Request::get("a/");
     let matched = (0..4_000).filter(|_| table.find(&request, &mut rng).has_end()).count();
@@ -254,14 +345,20 @@ fn a_share_of_requests_is_random() {
 
 #[test]
 fn tcp_connections_match_only_routes_of_their_listener() {
-    let of_listener = |conditions| Conditions { listeners: vec!["mqtt".parse().unwrap()], ..conditions };
+    let of_listener = |conditions| Conditions {
+        listeners: vec!["mqtt".parse().unwrap()],
+        ..conditions
+    };
     let table = Table::of(&[
         route("all", 1, Conditions::default()),
         route("host", 2, of_listener(when(&["a.example"], &[]))),
         route(
             "client",
             3,
-            of_listener(Conditions { clients: vec!["10.0.0.0/8".parse().unwrap()], ..Conditions::default() }),
+            of_listener(Conditions {
+                clients: vec!["10.0.0.0/8".parse().unwrap()],
+                ..Conditions::default()
+            }),
         ),
         route("rest", 4, of_listener(Conditions::default())),
     ]);
@@ -274,7 +371,13 @@ fn tcp_connections_match_only_routes_of_their_listener() {
     };
     assert_eq!(found(&table, &connection("10.1.2.3")), "client");
     assert_eq!(found(&table, &connection("192.0.2.1")), "rest");
-    assert_eq!(found(&table, &connection("192.0.2.1").with(|request| request.listener = "tcp".parse().unwrap())), "");
+    assert_eq!(
+        found(
+            &table,
+            &connection("192.0.2.1").with(|request| request.listener = "tcp".parse().unwrap())
+        ),
+        ""
+    );
 }
 
 #[test]
@@ -284,24 +387,46 @@ fn earlier_connections_may_have_taken_another_share_time_or_region() {
         request.listener = "db".parse().unwrap();
         request.region = Some("ams".parse().unwrap());
     });
-    let everybody = || Conditions { listeners: vec!["db".parse().unwrap()], ..Conditions::default() };
-    let share =
-        |of| Conditions { share: Some(TrafficShare { percent: Percent::new(10.0).unwrap(), of }), ..everybody() };
-    let region = |name: &str| Conditions { regions: vec![name.parse().unwrap()], ..everybody() };
-    let client = |range: &str| Conditions { clients: vec![range.parse().unwrap()], ..everybody() };
+    let everybody = || Conditions {
+        listeners: vec!["db".parse().unwrap()],
+        ..Conditions::default()
+    };
+    let share = |of| Conditions {
+        share: Some(TrafficShare {
+            percent: Percent::new(10.0).unwrap(),
+            of,
+        }),
+        ..everybody()
+    };
+    let region = |name: &str| Conditions {
+        regions: vec![name.parse().unwrap()],
+        ..everybody()
+    };
+    let client = |range: &str| Conditions {
+        clients: vec![range.parse().unwrap()],
+        ..everybody()
+    };
     let window = crate::model::TimeWindow {
         from: "22:00".parse().unwrap(),
         to: "06:00".parse().unwrap(),
         days: Vec::new(),
         zone: "UTC".parse().unwrap(),
     };
-    let night = Conditions { times: vec![window], ..everybody() };
-    let except = |not: Conditions| Conditions { not: vec![not], ..everybody() };
+    let night = Conditions {
+        times: vec![window],
+        ..everybody()
+    };
+    let except = |not: Conditions| Conditions {
+        not: vec![not],
+        ..everybody()
+    };
     let one_of = |any: Vec<Conditions>| Conditions { any, ..everybody() };
     let ends = |when: &Conditions, connection: &Request| -> Vec<String> {
         let table = Table::of(&[route("it", 1, when.clone())]);
         let ends = table.find_possible_final_routes(connection);
-        ends.iter().map(|end| end.as_ref().map_or("", |entry| entry.route.name.as_str()).into()).collect()
+        ends.iter()
+            .map(|end| end.as_ref().map_or("", |entry| entry.route.name.as_str()).into())
+            .collect()
     };
     for (when, expected) in [
         (everybody(), &["it"][..]),
@@ -312,13 +437,25 @@ fn earlier_connections_may_have_taken_another_share_time_or_region() {
         (region("waw"), &[""]),
         (client("203.0.113.0/24"), &["it"]),
         (client("10.0.0.0/8"), &[""]),
-        (Conditions { clients: vec!["10.0.0.0/8".parse().unwrap()], ..night.clone() }, &[""]),
+        (
+            Conditions {
+                clients: vec!["10.0.0.0/8".parse().unwrap()],
+                ..night.clone()
+            },
+            &[""],
+        ),
         (except(client("203.0.113.0/24")), &[""]),
         (except(client("10.0.0.0/8")), &["it"]),
         (except(night.clone()), &["it", ""]),
         (one_of(vec![client("10.0.0.0/8"), night.clone()]), &["it", ""]),
         (one_of(vec![client("203.0.113.0/24"), night]), &["it"]),
-        (Conditions { scheme: Some(Scheme::Https), ..everybody() }, &[""]),
+        (
+            Conditions {
+                scheme: Some(Scheme::Https),
+                ..everybody()
+            },
+            &[""],
+        ),
     ] {
         assert_eq!(ends(&when, &connection), expected, "{when:?}");
     }
@@ -338,8 +475,12 @@ fn a_route_can_have_many_hosts_and_paths() {
         ..Conditions::default()
     };
     let table = Table::of(&[route("many", 1, many)]);
-    let at =
-        |url: &str, listener: &str| found(&table, &Request::get(url).with(|r| r.listener = listener.parse().unwrap()));
+    let at = |url: &str, listener: &str| {
+        found(
+            &table,
+            &Request::get(url).with(|r| r.listener = listener.parse().unwrap()),
+        )
+    };
     assert_eq!(at("h63.example/p63/x", "l63"), "many");
     assert_eq!(at("h64.example/p63/x", "l63"), "");
     assert_eq!(at("h63.example/p64/x", "l63"), "");
@@ -438,9 +579,23 @@ fn hosts_with_nul_bytes_do_not_match_other_routes() {
 fn a_trailing_dot_of_a_host_is_ignored() {
     let hosts = |host: &str| when(&[host], &[]);
     let table = Table::of(&[
-        route("any", 1, Conditions { any: vec![hosts("adm.test.")], ..Conditions::default() }),
+        route(
+            "any",
+            1,
+            Conditions {
+                any: vec![hosts("adm.test.")],
+                ..Conditions::default()
+            },
+        ),
         route("star", 2, when(&["*.adm2.test."], &[])),
-        route("not", 3, Conditions { not: vec![hosts("ok.adm3.test.")], ..when(&["*.adm3.test"], &[]) }),
+        route(
+            "not",
+            3,
+            Conditions {
+                not: vec![hosts("ok.adm3.test.")],
+                ..when(&["*.adm3.test"], &[])
+            },
+        ),
         route("many", 4, when(&["a.many.test."], &["/a*b"; 1])),
     ]);
     for (url, name) in [
@@ -460,11 +615,30 @@ fn a_trailing_dot_of_a_host_is_ignored() {
 fn a_route_may_repeat_a_listener() {
     let listeners = vec!["db".parse().unwrap(); 2];
     let twice = Route {
-        then: Actions { end: None, ..Actions::to_pool("web".parse().unwrap()) },
-        ..route("r", 1, Conditions { listeners, ..Conditions::default() })
+        then: Actions {
+            end: None,
+            ..Actions::to_pool("web".parse().unwrap())
+        },
+        ..route(
+            "r",
+            1,
+            Conditions {
+                listeners,
+                ..Conditions::default()
+            },
+        )
     };
     let connection =
         Request::get("a/").with(|request| (request.listener, request.is_http) = ("db".parse().unwrap(), false));
     assert_eq!(found(&Table::of(std::slice::from_ref(&twice)), &connection), "r");
-    assert_eq!(found(&Table::of(&[twice]), &Request { is_http: true, ..connection }), "r");
+    assert_eq!(
+        found(
+            &Table::of(&[twice]),
+            &Request {
+                is_http: true,
+                ..connection
+            }
+        ),
+        "r"
+    );
 }

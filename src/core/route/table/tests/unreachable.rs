@@ -18,22 +18,64 @@ fn unreachable(routes: &[Route]) -> Vec<String> {
 }
 
 fn at(listener: &str, when: Conditions) -> Conditions {
-    Conditions { listeners: vec![listener.parse().unwrap()], ..when }
+    Conditions {
+        listeners: vec![listener.parse().unwrap()],
+        ..when
+    }
 }
 
 #[test]
 fn a_route_after_a_wider_one_is_unreachable() {
-    let no_end = |route: Route| Route { then: Actions { end: None, ..Actions::default() }, ..route };
+    let no_end = |route: Route| Route {
+        then: Actions {
+            end: None,
+            ..Actions::default()
+        },
+        ..route
+    };
     for (routes, found) in [
-        (vec![route("api", 1, when(&[], &["/api/*"])), route("v2", 1, when(&[], &["/api/v2/*"]))], &["v2 by api"][..]),
-        (vec![route("api", 2, when(&[], &["/api/*"])), route("v2", 1, when(&[], &["/api/v2/*"]))], &[]),
-        (vec![route("all", 1, Conditions::default()), route("host", 1, when(&["a.example"], &[]))], &["host by all"]),
-        (vec![route("host", 1, when(&["a.example"], &[])), route("all", 1, Conditions::default())], &[]),
         (
-            vec![route("root", 1, when(&[], &["/*"])), no_end(route("fields", 1, Conditions::default()))],
+            vec![
+                route("api", 1, when(&[], &["/api/*"])),
+                route("v2", 1, when(&[], &["/api/v2/*"])),
+            ],
+            &["v2 by api"][..],
+        ),
+        (
+            vec![
+                route("api", 2, when(&[], &["/api/*"])),
+                route("v2", 1, when(&[], &["/api/v2/*"])),
+            ],
+            &[],
+        ),
+        (
+            vec![
+                route("all", 1, Conditions::default()),
+                route("host", 1, when(&["a.example"], &[])),
+            ],
+            &["host by all"],
+        ),
+        (
+            vec![
+                route("host", 1, when(&["a.example"], &[])),
+                route("all", 1, Conditions::default()),
+            ],
+            &[],
+        ),
+        (
+            vec![
+                route("root", 1, when(&[], &["/*"])),
+                no_end(route("fields", 1, Conditions::default())),
+            ],
             &["fields by root"],
         ),
-        (vec![no_end(route("fields", 1, when(&[], &["/*"]))), route("a", 1, when(&[], &["/a"]))], &[]),
+        (
+            vec![
+                no_end(route("fields", 1, when(&[], &["/*"]))),
+                route("a", 1, when(&[], &["/a"])),
+            ],
+            &[],
+        ),
         (
             vec![
                 route("a", 1, when(&["*.example"], &["/a/*"])),
@@ -49,17 +91,36 @@ fn a_route_after_a_wider_one_is_unreachable() {
                 route(
                     "any",
                     1,
-                    Conditions { any: vec![when(&[], &["/a/1"]), when(&[], &["/a/2"])], ..Conditions::default() },
+                    Conditions {
+                        any: vec![when(&[], &["/a/1"]), when(&[], &["/a/2"])],
+                        ..Conditions::default()
+                    },
                 ),
             ],
             &["any by a"],
         ),
-        (vec![route("never", 1, Conditions { not: vec![when(&[], &["/a/*"])], ..when(&[], &["/a/b"]) })], &["never"]),
+        (
+            vec![route(
+                "never",
+                1,
+                Conditions {
+                    not: vec![when(&[], &["/a/*"])],
+                    ..when(&[], &["/a/b"])
+                },
+            )],
+            &["never"],
+        ),
         (
             vec![
-                Route { enabled: false, ..route("off", 1, Conditions::default()) },
+                Route {
+                    enabled: false,
+                    ..route("off", 1, Conditions::default())
+                },
                 route("a", 1, when(&[], &["/a"])),
-                Route { enabled: false, ..route("also-off", 2, when(&[], &["/a"])) },
+                Route {
+                    enabled: false,
+                    ..route("also-off", 2, when(&[], &["/a"]))
+                },
             ],
             &[],
         ),
@@ -70,12 +131,22 @@ fn a_route_after_a_wider_one_is_unreachable() {
 
 #[test]
 fn a_route_for_connections_is_reachable_after_one_for_requests() {
-    let clients = |range: &str| Conditions { clients: vec![range.parse().unwrap()], ..Conditions::default() };
+    let clients = |range: &str| Conditions {
+        clients: vec![range.parse().unwrap()],
+        ..Conditions::default()
+    };
     let after = |first: Conditions, listener: &str| {
-        unreachable(&[route("first", 1, first), route("second", 2, at(listener, clients("10.1.0.0/16")))])
+        unreachable(&[
+            route("first", 1, first),
+            route("second", 2, at(listener, clients("10.1.0.0/16"))),
+        ])
     };
     assert_eq!(after(clients("10.0.0.0/8"), "web"), ["second by first"]);
-    assert_eq!(after(clients("10.0.0.0/8"), "mqtt"), [""; 0], "the first route only matches HTTP requests");
+    assert_eq!(
+        after(clients("10.0.0.0/8"), "mqtt"),
+        [""; 0],
+        "the first route only matches HTTP requests"
+    );
     assert_eq!(after(at("mqtt", clients("10.0.0.0/8")), "mqtt"), ["second by first"]);
     assert_eq!(after(at("mqtt", when(&[], &["/*"])), "mqtt"), [""; 0]);
 }
@@ -93,8 +164,10 @@ fn routes_can_cover_all_requests_of_a_listener() {
     assert!(!table.covers_every_request());
 
     // A route that names no listener applies to HTTP requests only.
-    let table =
-        Table::of(&[route("all", 1, Conditions::default()), route("mqtt", 2, at("mqtt", Conditions::default()))]);
+    let table = Table::of(&[
+        route("all", 1, Conditions::default()),
+        route("mqtt", 2, at("mqtt", Conditions::default())),
+    ]);
     let takes_connections_of = |listener: &str| table.covers_tcp_listener(&listener.parse().unwrap());
     assert_eq!(["mqtt", "db"].map(takes_connections_of), [true, false]);
     assert!(table.covers_every_request() && table.covers_listener(&"web".parse().unwrap()));
@@ -106,7 +179,9 @@ fn the_search_ends_early_with_many_routes() {
         clients: vec![format!("10.0.{}.{}", number / 250, number % 250).parse().unwrap()],
         ..Conditions::default()
     };
-    let routes: Vec<Route> = (0..3_000).map(|number| route(&format!("r{number}"), 1, by_client(number))).collect();
+    let routes: Vec<Route> = (0..3_000)
+        .map(|number| route(&format!("r{number}"), 1, by_client(number)))
+        .collect();
     assert_eq!(unreachable(&routes), [""; 0]);
 }
 

@@ -31,7 +31,10 @@ fn peer(text: &str) -> PeerId {
 }
 
 fn members(peers: &[PeerId]) -> Arc<Members> {
-    let member = |id: &PeerId| Member { id: id.clone(), region: RegionName::default() };
+    let member = |id: &PeerId| Member {
+        id: id.clone(),
+        region: RegionName::default(),
+    };
     Arc::new(Members::new(member(&peer("own")), peers.iter().map(member)))
 }
 
@@ -65,10 +68,17 @@ fn letter(verdict: Verdict) -> char {
 
 fn pool(nodes: usize) -> Pool {
     let mut pool = Pool::new("p".parse().unwrap());
-    pool.checks = Check { interval: SECOND, ..Check::default() }.into();
+    pool.checks = Check {
+        interval: SECOND,
+        ..Check::default()
+    }
+    .into();
     pool.strategy = Strategy::LeastConnections;
     for number in 0..nodes {
-        pool.nodes.push(Node::new(format!("n{number}").parse().unwrap(), "192.0.2.1:80".parse().unwrap()));
+        pool.nodes.push(Node::new(
+            format!("n{number}").parse().unwrap(),
+            "192.0.2.1:80".parse().unwrap(),
+        ));
     }
     pool
 }
@@ -76,7 +86,10 @@ fn pool(nodes: usize) -> Pool {
 impl Stage {
     /// Creates a view from one line per peer with one letter per node. The first line is of this peer.
     fn new(lines: &[&str]) -> Self {
-        let peers: Vec<PeerId> = ["b", "c", "d", "e", "f", "g"][..lines.len() - 1].iter().map(|id| peer(id)).collect();
+        let peers: Vec<PeerId> = ["b", "c", "d", "e", "f", "g"][..lines.len() - 1]
+            .iter()
+            .map(|id| peer(id))
+            .collect();
         Self::of(pool(lines[0].len()), peers, lines)
     }
 
@@ -98,12 +111,26 @@ impl Stage {
         let mut events: Vec<Event> = lines[0]
             .chars()
             .enumerate()
-            .map(|(number, letter)| Event::Observed { node: self.key(number), observation: observation(letter) })
+            .map(|(number, letter)| Event::Observed {
+                node: self.key(number),
+                observation: observation(letter),
+            })
             .collect();
         for (observer, line) in self.peers.iter().zip(&lines[1..]) {
-            let nodes = line.chars().enumerate().map(|(number, letter)| (self.key(number), report(letter))).collect();
-            events.push(Event::Heard { observer: observer.clone(), page: 0, nodes });
-            events.push(Event::Swept { observer: observer.clone(), at: self.now });
+            let nodes = line
+                .chars()
+                .enumerate()
+                .map(|(number, letter)| (self.key(number), report(letter)))
+                .collect();
+            events.push(Event::Heard {
+                observer: observer.clone(),
+                page: 0,
+                nodes,
+            });
+            events.push(Event::Swept {
+                observer: observer.clone(),
+                at: self.now,
+            });
         }
         events.push(Event::OwnSwept { at: self.now });
         self.tell(events);
@@ -119,13 +146,20 @@ impl Stage {
         let at = self.now;
         self.tell(sweeping.iter().map(|name| match *name {
             "own" => Event::OwnSwept { at },
-            name => Event::Swept { observer: peer(name), at },
+            name => Event::Swept {
+                observer: peer(name),
+                at,
+            },
         }));
     }
 
     /// Returns the verdicts, one letter per node.
     fn verdicts(&self) -> String {
-        self.view.pools[0].nodes.iter().map(|node| letter(node.state.verdict)).collect()
+        self.view.pools[0]
+            .nodes
+            .iter()
+            .map(|node| letter(node.state.verdict))
+            .collect()
     }
 
     fn doubtful(&self) -> Vec<String> {
@@ -138,7 +172,9 @@ impl Stage {
         let mut ids = std::collections::BTreeSet::new();
         for number in 0..100 {
             let context = PickContext::of(IpAddr::V4(Ipv4Addr::from_bits(number)), sys::now());
-            let picked = self.view.pools[0].pick_node(&context, &AttemptedNodes::default(), &mut rng).unwrap();
+            let picked = self.view.pools[0]
+                .pick_node(&context, &AttemptedNodes::default(), &mut rng)
+                .unwrap();
             ids.insert(picked.node().node.id.to_string());
         }
         ids.into_iter().collect()
@@ -155,8 +191,18 @@ fn key_of(number: usize) -> NodeKey {
 }
 
 fn observation(letter: char) -> Observation {
-    let NodeHealthReport { vote, reached_before, latency, .. } = report(letter);
-    Observation { vote, reached_before, latency, ..Observation::default() }
+    let NodeHealthReport {
+        vote,
+        reached_before,
+        latency,
+        ..
+    } = report(letter);
+    Observation {
+        vote,
+        reached_before,
+        latency,
+        ..Observation::default()
+    }
 }
 
 #[test]
@@ -173,7 +219,10 @@ fn only_the_peer_that_cannot_reach_a_node_avoids_it() {
     assert_eq!(stage.doubtful(), Vec::<String>::new());
     // If no other node is usable, the unreachable node is still picked.
     let mut stage = Stage::new(&["DDDDD", "UDDDD", "UDDDD", "UDDDD", "UDDDD"]);
-    assert_eq!((stage.verdicts(), stage.picked()), ("UDDDD".to_owned(), vec!["n0".to_owned()]));
+    assert_eq!(
+        (stage.verdicts(), stage.picked()),
+        ("UDDDD".to_owned(), vec!["n0".to_owned()])
+    );
     stage.votes(&["DDDDD"; 5]);
     assert_eq!(stage.picked().len(), 5);
 }
@@ -185,11 +234,18 @@ fn a_locally_unreachable_node_is_used_after_backups_unless_panic_is_closed() {
         settings.panic = panic;
         settings.nodes[1].backup = true;
         let mut stage = Stage::of(settings, vec![peer("b"), peer("c")], &["DUD", "UUD", "UUD"]);
-        assert_eq!((stage.verdicts(), stage.picked()), ("UUD".to_owned(), vec!["n1".to_owned()]));
+        assert_eq!(
+            (stage.verdicts(), stage.picked()),
+            ("UUD".to_owned(), vec!["n1".to_owned()])
+        );
         stage.votes(&["DDD", "UDD", "UDD"]);
         let context = PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now());
         let picked = stage.view.pools[0].pick_node(&context, &AttemptedNodes::default(), &mut Rng::from_seed(1));
-        let expected = if panic == PanicMode::Open { Ok(id(0)) } else { Err(UnavailableError::NoNode) };
+        let expected = if panic == PanicMode::Open {
+            Ok(id(0))
+        } else {
+            Err(UnavailableError::NoNode)
+        };
         assert_eq!(picked.map(|picked| picked.node().node.id.clone()), expected);
     }
 }
@@ -234,7 +290,10 @@ fn votes_of_a_peer_that_reaches_no_node_do_not_count() {
     for lines in [["DDDD", "UUUU", "UUUU"], ["UUUU", "DDDD", "UUUU"]] {
         let stage = Stage::new(&lines);
         let expected = if lines[0] == "DDDD" { "own" } else { "b" };
-        assert_eq!((stage.verdicts(), stage.doubtful()), ("UUUU".to_owned(), vec![expected.to_owned()]));
+        assert_eq!(
+            (stage.verdicts(), stage.doubtful()),
+            ("UUUU".to_owned(), vec![expected.to_owned()])
+        );
         assert_eq!(stage.picked().len(), 4);
     }
     // The vote of a doubtful peer would take the first node down, but does not count.
@@ -242,16 +301,31 @@ fn votes_of_a_peer_that_reaches_no_node_do_not_count() {
     assert_eq!(stage.verdicts(), "UUUU");
     // The peer reaches nodes again, and its vote counts again.
     stage.votes(&["UUUU", "DUUU", "DUUU"]);
-    assert_eq!((stage.verdicts(), stage.doubtful()), ("DUUU".to_owned(), Vec::<String>::new()));
+    assert_eq!(
+        (stage.verdicts(), stage.doubtful()),
+        ("DUUU".to_owned(), Vec::<String>::new())
+    );
 }
 
 #[test]
 fn a_peer_without_a_route_to_some_nodes_is_not_doubtful() {
     // Only b checks the last node.
     let mut stage = Stage::new(&["UUU-", "---U"]);
-    let unreached = |number| (key_of(number), NodeHealthReport { reached_before: false, ..report('D') });
+    let unreached = |number| {
+        (
+            key_of(number),
+            NodeHealthReport {
+                reached_before: false,
+                ..report('D')
+            },
+        )
+    };
     let nodes = (0..3).map(unreached).chain([(key_of(3), report('U'))]).collect();
-    stage.tell([Event::Heard { observer: peer("b"), page: 0, nodes }]);
+    stage.tell([Event::Heard {
+        observer: peer("b"),
+        page: 0,
+        nodes,
+    }]);
     assert_eq!(stage.doubtful(), Vec::<String>::new());
     stage.pass(31 * SECOND, &["own", "b"]);
     assert_eq!(stage.verdicts(), "UUUU");
@@ -270,8 +344,14 @@ fn votes_expire_without_sweeps() {
     let opinions = stage.view.opinions(&id(0)).unwrap();
     let shown: Vec<(&str, bool)> = opinions.iter().map(|of| (of.peer.as_str(), of.fresh)).collect();
     assert_eq!(shown, [("b", false), ("c", true), ("own", true)]);
-    let event = Event::Swept { observer: peer("b"), at: stage.now };
-    assert!(stage.view.affects_picks(&event), "a sweep of a silent peer changes the view");
+    let event = Event::Swept {
+        observer: peer("b"),
+        at: stage.now,
+    };
+    assert!(
+        stage.view.affects_picks(&event),
+        "a sweep of a silent peer changes the view"
+    );
     stage.pass(SECOND, &["b"]);
     assert_eq!(stage.verdicts(), "D");
 }
@@ -279,7 +359,11 @@ fn votes_expire_without_sweeps() {
 #[test]
 fn votes_stay_fresh_for_two_check_intervals() {
     let mut rare = pool(1);
-    rare.checks = Check { interval: 10 * SECOND, ..Check::default() }.into();
+    rare.checks = Check {
+        interval: 10 * SECOND,
+        ..Check::default()
+    }
+    .into();
     let mut stage = Stage::of(rare, vec![peer("b"), peer("c")], &["U", "D", "D"]);
     stage.pass(19 * SECOND, &["own"]);
     assert_eq!(stage.verdicts(), "D");
@@ -293,7 +377,11 @@ fn reports_do_not_count_before_the_first_sweep() {
     stage.tell([Event::Members(members(&["b", "c", "x", "y"].map(peer)))]);
     for name in ["x", "y"] {
         let nodes = vec![(stage.key(0), report('D'))];
-        stage.tell([Event::Heard { observer: peer(name), page: 0, nodes }]);
+        stage.tell([Event::Heard {
+            observer: peer(name),
+            page: 0,
+            nodes,
+        }]);
     }
     assert_eq!(stage.verdicts(), "U");
     stage.pass(SECOND, &["x", "y"]);
@@ -323,7 +411,13 @@ fn votes_of_a_dead_peer_do_not_count_until_it_returns() {
     stage.tell([Event::Members(members(&[peer("b"), peer("c")]))]);
     assert_eq!(stage.verdicts(), "D");
     // The reports of a restarted peer are dropped.
-    stage.tell([Event::Forgotten { observer: peer("c") }, Event::Swept { observer: peer("c"), at: stage.now }]);
+    stage.tell([
+        Event::Forgotten { observer: peer("c") },
+        Event::Swept {
+            observer: peer("c"),
+            at: stage.now,
+        },
+    ]);
     assert_eq!(stage.verdicts(), "U");
     assert_eq!(stage.view.opinions(&id(0)).unwrap().len(), 2);
 }
@@ -333,7 +427,11 @@ fn without_votes_the_last_verdict_holds_for_30_seconds() {
     let mut stage = Stage::new(&["-", "D", "D"]);
     stage.pass(FRESH_MIN, &["own"]);
     assert_eq!(stage.verdicts(), "D");
-    assert_eq!(stage.view.due(), Some(stage.now + FRESH_MIN), "the vote of this peer expires next");
+    assert_eq!(
+        stage.view.due(),
+        Some(stage.now + FRESH_MIN),
+        "the vote of this peer expires next"
+    );
     stage.pass(29 * SECOND, &["own"]);
     assert_eq!(stage.verdicts(), "D");
     stage.pass(SECOND, &["own"]);
@@ -349,8 +447,13 @@ fn a_node_can_move_between_pages_that_arrive_in_any_order() {
         page,
         nodes: nodes.iter().map(|&number| (stage.key(number), report('D'))).collect(),
     };
-    let report_counts =
-        |stage: &Stage| -> Vec<usize> { stage.view.pools[0].nodes.iter().map(|node| node.reports.len()).collect() };
+    let report_counts = |stage: &Stage| -> Vec<usize> {
+        stage.view.pools[0]
+            .nodes
+            .iter()
+            .map(|node| node.reports.len())
+            .collect()
+    };
     for together in [true, false] {
         for order in [[0, 1], [1, 0]] {
             let mut stage = Stage::new(&["UUU", "DDD"]);
@@ -374,14 +477,42 @@ fn a_node_can_move_between_pages_that_arrive_in_any_order() {
 fn invalid_reports_are_dropped_and_counted() {
     let mut stage = Stage::new(&["UU", "UU"]);
     let unknown = NodeKey::from_bytes([7; 6]);
-    let nodes = vec![(unknown, report('D')), (stage.key(0), report('D')), (stage.key(0), report('D'))];
-    stage.tell([Event::Heard { observer: peer("b"), page: 0, nodes: nodes.clone() }]);
-    assert_eq!(stage.view.dropped_reports(), 2, "an unknown node and a duplicate are dropped");
-    stage.tell([Event::Heard { observer: peer("b"), page: u16::MAX, nodes: nodes.clone() }]);
+    let nodes = vec![
+        (unknown, report('D')),
+        (stage.key(0), report('D')),
+        (stage.key(0), report('D')),
+    ];
+    stage.tell([Event::Heard {
+        observer: peer("b"),
+        page: 0,
+        nodes: nodes.clone(),
+    }]);
+    assert_eq!(
+        stage.view.dropped_reports(),
+        2,
+        "an unknown node and a duplicate are dropped"
+    );
+    stage.tell([Event::Heard {
+        observer: peer("b"),
+        page: u16::MAX,
+        nodes: nodes.clone(),
+    }]);
     assert_eq!(stage.view.dropped_reports(), 5);
-    stage.tell([Event::Heard { observer: peer("own"), page: 0, nodes }]);
-    assert_eq!(stage.view.dropped_reports(), 8, "reports in the name of this peer are dropped");
-    assert_eq!(stage.view.pools[0].nodes[1].reports.len(), 0, "the new page no longer contains the node");
+    stage.tell([Event::Heard {
+        observer: peer("own"),
+        page: 0,
+        nodes,
+    }]);
+    assert_eq!(
+        stage.view.dropped_reports(),
+        8,
+        "reports in the name of this peer are dropped"
+    );
+    assert_eq!(
+        stage.view.pools[0].nodes[1].reports.len(),
+        0,
+        "the new page no longer contains the node"
+    );
 }
 
 #[test]
@@ -389,14 +520,21 @@ fn a_live_observer_replaces_a_dead_one_when_the_table_is_full() {
     let mut stage = Stage::new(&["U", "U"]);
     for number in 0..300 {
         let nodes = vec![(stage.key(0), report('D'))];
-        stage.tell([Event::Heard { observer: peer(&format!("x{number}")), page: 0, nodes }]);
+        stage.tell([Event::Heard {
+            observer: peer(&format!("x{number}")),
+            page: 0,
+            nodes,
+        }]);
     }
     assert_eq!(stage.view.observers.iter().count(), PEERS_MAX);
     assert_eq!(stage.view.pools[0].nodes[0].reports.len(), PEERS_MAX - 1);
     assert!(stage.view.dropped_reports() >= 300 - PEERS_MAX as u64);
     let late = peer("x299");
     stage.tell([Event::Members(members(&[peer("b"), late.clone()]))]);
-    stage.tell([Event::Swept { observer: late.clone(), at: stage.now }]);
+    stage.tell([Event::Swept {
+        observer: late.clone(),
+        at: stage.now,
+    }]);
     assert!(stage.view.observers.find(&late).is_some());
     assert_eq!(stage.view.pools[0].nodes[0].reports.len(), PEERS_MAX - 2);
 }
@@ -405,23 +543,44 @@ fn a_live_observer_replaces_a_dead_one_when_the_table_is_full() {
 fn the_latency_of_a_node_is_the_median_over_observers() {
     let mut stage = Stage::new(&["U", "U", "U", "U"]);
     let ms = |ms| Some(Duration::from_millis(ms));
-    let own = Observation { latency: ms(40), ..observation('U') };
-    let mut events = vec![Event::Observed { node: key_of(0), observation: own }];
+    let own = Observation {
+        latency: ms(40),
+        ..observation('U')
+    };
+    let mut events = vec![Event::Observed {
+        node: key_of(0),
+        observation: own,
+    }];
     for (name, latency) in [("b", ms(10)), ("c", ms(900)), ("d", None)] {
         let nodes = vec![(stage.key(0), NodeHealthReport { latency, ..report('U') })];
-        events.push(Event::Heard { observer: peer(name), page: 0, nodes });
+        events.push(Event::Heard {
+            observer: peer(name),
+            page: 0,
+            nodes,
+        });
     }
     stage.tell(events);
     assert_eq!(stage.view.pools[0].nodes[0].latency, ms(40));
     stage.tell([Event::Members(members(&["c", "d"].map(peer)))]);
-    assert_eq!(stage.view.pools[0].nodes[0].latency, ms(40), "the lower of two latencies is used");
+    assert_eq!(
+        stage.view.pools[0].nodes[0].latency,
+        ms(40),
+        "the lower of two latencies is used"
+    );
     stage.pass(40 * SECOND, &[]);
-    assert_eq!(stage.view.pools[0].nodes[0].latency, ms(40), "without new reports, the last value is kept");
+    assert_eq!(
+        stage.view.pools[0].nodes[0].latency,
+        ms(40),
+        "without new reports, the last value is kept"
+    );
 }
 
 #[test]
 fn the_region_with_the_lowest_latency_is_measured_from_this_peer() {
-    let member = |id: &str, region: &str| Member { id: peer(id), region: region.parse().unwrap() };
+    let member = |id: &str, region: &str| Member {
+        id: peer(id),
+        region: region.parse().unwrap(),
+    };
     let mut pool = pool(2);
     pool.region_strategy = RegionStrategy::LeastLatency;
     pool.nodes[0].region = Some("eu".parse().unwrap());
@@ -429,22 +588,48 @@ fn the_region_with_the_lowest_latency_is_measured_from_this_peer() {
     let mut stage = Stage::of(pool, vec![peer("b")], &["-U", "U-"]);
     let ms = |ms| Some(Duration::from_millis(ms));
     let observed = |number, latency| {
-        let observation = Observation { latency, ..observation('U') };
-        Event::Observed { node: key_of(number), observation }
+        let observation = Observation {
+            latency,
+            ..observation('U')
+        };
+        Event::Observed {
+            node: key_of(number),
+            observation,
+        }
     };
-    let nodes = vec![(key_of(0), NodeHealthReport { latency: ms(1), ..report('U') })];
+    let nodes = vec![(
+        key_of(0),
+        NodeHealthReport {
+            latency: ms(1),
+            ..report('U')
+        },
+    )];
     stage.tell([
         Event::Members(Arc::new(Members::new(member("own", "us"), [member("b", "eu")]))),
-        Event::Heard { observer: peer("b"), page: 0, nodes },
+        Event::Heard {
+            observer: peer("b"),
+            page: 0,
+            nodes,
+        },
         observed(1, ms(5)),
     ]);
     let picked = |stage: &Stage| {
-        let (pool, context) = ("p".parse().unwrap(), PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), stage.now));
+        let (pool, context) = (
+            "p".parse().unwrap(),
+            PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), stage.now),
+        );
         let request = PickRequest::one_of(&pool, context);
-        let picked = stage.view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap();
+        let picked = stage
+            .view
+            .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
+            .unwrap();
         picked.node().node.id.clone()
     };
-    assert_eq!(picked(&stage), id(1), "the latency within the other region does not matter");
+    assert_eq!(
+        picked(&stage),
+        id(1),
+        "the latency within the other region does not matter"
+    );
     stage.tell([observed(0, ms(2))]);
     assert_eq!(picked(&stage), id(0));
 }
@@ -453,15 +638,28 @@ fn the_region_with_the_lowest_latency_is_measured_from_this_peer() {
 fn the_resource_usage_of_a_node_is_the_median_over_observers() {
     let mut stage = Stage::new(&["U", "U", "U"]);
     let usage_report = |cpu: f64, letter| NodeHealthReport {
-        usage: ResourceUsage { cpu_percent: Some(cpu), memory_mb: None },
+        usage: ResourceUsage {
+            cpu_percent: Some(cpu),
+            memory_mb: None,
+        },
         ..report(letter)
     };
     let events = [("b", 90.0), ("c", 30.0)].map(|(name, cpu)| {
         let nodes = vec![(stage.key(0), usage_report(cpu, 'U'))];
-        Event::Heard { observer: peer(name), page: 0, nodes }
+        Event::Heard {
+            observer: peer(name),
+            page: 0,
+            nodes,
+        }
     });
     stage.tell(events);
-    assert_eq!(stage.view.pools[0].nodes[0].usage, ResourceUsage { cpu_percent: Some(30.0), memory_mb: None });
+    assert_eq!(
+        stage.view.pools[0].nodes[0].usage,
+        ResourceUsage {
+            cpu_percent: Some(30.0),
+            memory_mb: None
+        }
+    );
 }
 
 #[test]
@@ -473,20 +671,38 @@ fn the_newest_timeline_determines_the_postgres_role() {
             .iter()
             .zip(["b", "c", "d"])
             .map(|(&(role, timeline), name)| {
-                let report = NodeHealthReport { replication: Some(ReplicationState { role, timeline }), ..report('U') };
-                Event::Heard { observer: peer(name), page: 0, nodes: vec![(stage.key(0), report)] }
+                let report = NodeHealthReport {
+                    replication: Some(ReplicationState { role, timeline }),
+                    ..report('U')
+                };
+                Event::Heard {
+                    observer: peer(name),
+                    page: 0,
+                    nodes: vec![(stage.key(0), report)],
+                }
             })
             .collect();
         stage.tell(events);
-        stage.view.pools[0].nodes[0].replication.map(|reported| (reported.role, reported.timeline))
+        stage.view.pools[0].nodes[0]
+            .replication
+            .map(|reported| (reported.role, reported.timeline))
     };
     assert_eq!(role_after(&[]), None);
     let behind = replica(Some(900));
     // Only one observer has seen the promotion so far.
-    assert_eq!(role_after(&[(behind, 3), (primary, 4), (behind, 3)]), Some((primary, 4)));
+    assert_eq!(
+        role_after(&[(behind, 3), (primary, 4), (behind, 3)]),
+        Some((primary, 4))
+    );
     assert_eq!(role_after(&[(primary, 4), (behind, 4)]), Some((behind, 4)));
-    assert_eq!(role_after(&[(primary, 4), (behind, 4), (primary, 4)]), Some((primary, 4)));
-    assert_eq!(role_after(&[(replica(None), 4), (replica(Some(7)), 4), (behind, 4)]), Some((replica(Some(7)), 4)));
+    assert_eq!(
+        role_after(&[(primary, 4), (behind, 4), (primary, 4)]),
+        Some((primary, 4))
+    );
+    assert_eq!(
+        role_after(&[(replica(None), 4), (replica(Some(7)), 4), (behind, 4)]),
+        Some((replica(Some(7)), 4))
+    );
 }
 
 #[test]
@@ -498,25 +714,47 @@ fn a_report_copies_only_the_changed_node() {
     };
     let now = sys::now();
     let peers = vec![peer("b"), peer("c")];
-    let view = first_view(&Catalog::new(vec![pool(100), other_pool]).unwrap(), members(&peers), now);
+    let view = first_view(
+        &Catalog::new(vec![pool(100), other_pool]).unwrap(),
+        members(&peers),
+        now,
+    );
     let mut stage = Stage { view, now, peers };
     let all = "U".repeat(100);
     stage.votes(&[&all, &all, &all]);
     let before = stage.view.clone();
-    let nodes: Vec<_> =
-        (0..100).map(|number| (stage.key(number), report(if number == 7 { 'D' } else { 'U' }))).collect();
-    stage.tell([Event::Heard { observer: peer("b"), page: 0, nodes: nodes.clone() }]);
+    let nodes: Vec<_> = (0..100)
+        .map(|number| (stage.key(number), report(if number == 7 { 'D' } else { 'U' })))
+        .collect();
+    stage.tell([Event::Heard {
+        observer: peer("b"),
+        page: 0,
+        nodes: nodes.clone(),
+    }]);
     let changed_nodes = |stage: &Stage| -> Vec<usize> {
         let pairs = before.pools[0].nodes.iter().zip(&stage.view.pools[0].nodes).enumerate();
-        pairs.filter(|(_, (old, new))| !Arc::ptr_eq(old, new)).map(|(at, _)| at).collect()
+        pairs
+            .filter(|(_, (old, new))| !Arc::ptr_eq(old, new))
+            .map(|(at, _)| at)
+            .collect()
     };
     assert_eq!(changed_nodes(&stage), [7]);
     assert!(Arc::ptr_eq(&before.pools[1], &stage.view.pools[1]));
-    assert!(stage.view.pools[0].picks_like(&before.pools[0]), "the verdict has not changed");
+    assert!(
+        stage.view.pools[0].picks_like(&before.pools[0]),
+        "the verdict has not changed"
+    );
     let pool = Arc::clone(&stage.view.pools[0]);
-    stage.tell([Event::Heard { observer: peer("b"), page: 0, nodes }]);
+    stage.tell([Event::Heard {
+        observer: peer("b"),
+        page: 0,
+        nodes,
+    }]);
     stage.pass(SECOND, &["own", "b", "c"]);
-    assert!(Arc::ptr_eq(&pool, &stage.view.pools[0]), "repeated reports and sweeps do not copy the pool");
+    assert!(
+        Arc::ptr_eq(&pool, &stage.view.pools[0]),
+        "repeated reports and sweeps do not copy the pool"
+    );
 }
 
 #[test]
@@ -524,12 +762,25 @@ fn nodes_count_as_checked_after_reports_of_other_peers() {
     let mut checked = Stage::new(&["---", "---", "---", "---", "---", "---", "---"]);
     checked.pass(FRESH_MIN, &["own"]);
     assert!(!checked.view.is_checked());
-    let observation = Observation { checks_total: 1, ..observation('D') };
-    checked.tell([Event::Observed { node: key_of(0), observation }]);
+    let observation = Observation {
+        checks_total: 1,
+        ..observation('D')
+    };
+    checked.tell([Event::Observed {
+        node: key_of(0),
+        observation,
+    }]);
     assert!(!checked.view.is_checked(), "the health of the other nodes is unknown");
     let nodes = (0..3).map(|number| (checked.key(number), report('U'))).collect();
-    checked.tell([Event::Heard { observer: peer("b"), page: 0, nodes }]);
-    assert!(!checked.view.is_checked(), "reports of a peer without a sweep do not count");
+    checked.tell([Event::Heard {
+        observer: peer("b"),
+        page: 0,
+        nodes,
+    }]);
+    assert!(
+        !checked.view.is_checked(),
+        "reports of a peer without a sweep do not count"
+    );
     checked.pass(Duration::ZERO, &["b"]);
     assert!(checked.view.is_checked());
 }
@@ -539,17 +790,26 @@ fn nodes_count_as_checked_after_reports_of_other_peers() {
 #[test]
 fn a_node_without_an_address_counts_as_checked_if_other_peers_report_it_as_down() {
     let mut stage = Stage::new(&["-", "-", "-"]);
-    stage.tell([Event::Resolved { node: key_of(0), addresses: Vec::new() }]);
+    stage.tell([Event::Resolved {
+        node: key_of(0),
+        addresses: Vec::new(),
+    }]);
     assert!(!stage.view.is_checked());
     stage.votes(&["-", "D", "D"]);
     assert_eq!((stage.verdicts().as_str(), stage.view.is_checked()), ("D", true));
     stage.votes(&["-", "U", "U"]);
-    assert!(!stage.view.is_checked(), "the node works, but its address is unknown here");
+    assert!(
+        !stage.view.is_checked(),
+        "the node works, but its address is unknown here"
+    );
 }
 
 #[test]
 fn only_peers_in_the_region_of_a_node_vote_on_it() {
-    let member = |id: &PeerId, region: &str| Member { id: id.clone(), region: region.parse().unwrap() };
+    let member = |id: &PeerId, region: &str| Member {
+        id: id.clone(),
+        region: region.parse().unwrap(),
+    };
     let peers = [("b", "eu"), ("c", "us"), ("d", "us"), ("e", "us")];
     for (region, lines, expected) in [
         (Some("eu"), ["D", "D", "U", "U", "U"], "D"),
@@ -565,13 +825,20 @@ fn only_peers_in_the_region_of_a_node_vote_on_it() {
         pool.nodes[0].region = region.map(|region| region.parse().unwrap());
         let mut stage = Stage::of(pool, peers.map(|(id, _)| peer(id)).to_vec(), &lines);
         let regions = peers.map(|(id, region)| member(&peer(id), region));
-        stage.tell([Event::Members(Arc::new(Members::new(member(&peer("own"), "eu"), regions)))]);
+        stage.tell([Event::Members(Arc::new(Members::new(
+            member(&peer("own"), "eu"),
+            regions,
+        )))]);
         assert_eq!(stage.verdicts(), expected, "{region:?} {lines:?}");
         // All peers move to one region, and the verdict is updated.
         let here = peers.map(|(id, _)| member(&peer(id), "eu"));
         stage.tell([Event::Members(Arc::new(Members::new(member(&peer("own"), "eu"), here)))]);
         let downs = lines.iter().filter(|line| **line == "D").count();
-        assert_eq!(stage.verdicts(), if downs > 2 { "D" } else { "U" }, "{region:?} {lines:?}");
+        assert_eq!(
+            stage.verdicts(),
+            if downs > 2 { "D" } else { "U" },
+            "{region:?} {lines:?}"
+        );
     }
 }
 
@@ -587,12 +854,22 @@ fn incremental_updates_equal_a_full_computation() {
         let letter = ['U', 'U', 'U', 'G', 'D', 'D', '-'][rng.below(7)];
         let observer = peers[rng.below(5)].clone();
         let event = match rng.below(8) {
-            0 | 1 => Event::Observed { node: key_of(number), observation: observation(letter) },
+            0 | 1 => Event::Observed {
+                node: key_of(number),
+                observation: observation(letter),
+            },
             2..=4 => {
                 let page = u16::try_from(number).unwrap();
-                Event::Heard { observer, page, nodes: vec![(stage.key(number), report(letter))] }
+                Event::Heard {
+                    observer,
+                    page,
+                    nodes: vec![(stage.key(number), report(letter))],
+                }
             }
-            5 => Event::Swept { observer, at: stage.now },
+            5 => Event::Swept {
+                observer,
+                at: stage.now,
+            },
             6 => Event::OwnSwept { at: stage.now },
             _ if rng.below(4) == 0 => Event::Forgotten { observer },
             _ => Event::Members(members(&peers[..3 + rng.below(3)])),
@@ -604,7 +881,12 @@ fn incremental_updates_equal_a_full_computation() {
             let opinions = stage.view.opinions(&node.node.id).unwrap();
             let counting = opinions.iter().filter(|of| of.fresh && !of.doubtful).map(|of| of.heard);
             let votes: Vec<HealthVote> = counting
-                .filter_map(|report| Some(HealthVote { health: report.vote?, reached_before: report.reached_before }))
+                .filter_map(|report| {
+                    Some(HealthVote {
+                        health: report.vote?,
+                        reached_before: report.reached_before,
+                    })
+                })
                 .collect();
             if votes.is_empty() {
                 assert!(node.silent_since.is_some());
@@ -613,10 +895,16 @@ fn incremental_updates_equal_a_full_computation() {
                 unanimous += usize::from(votes.windows(2).all(|two| two[0].health == two[1].health));
             }
         }
-        assert_eq!(*pool.tally, crate::view::builder::tally_contradictions(&pool.nodes, pool.observers.fresh));
+        assert_eq!(
+            *pool.tally,
+            crate::view::builder::tally_contradictions(&pool.nodes, pool.observers.fresh)
+        );
         doubtful_peers += stage.view.doubtful().len();
     }
-    assert!(unanimous < 15_000 && doubtful_peers > 10, "the events cover too few cases: {unanimous} {doubtful_peers}");
+    assert!(
+        unanimous < 15_000 && doubtful_peers > 10,
+        "the events cover too few cases: {unanimous} {doubtful_peers}"
+    );
 }
 
 /// Prints the duration of an update. The design allows 2 ms.
@@ -634,20 +922,30 @@ fn doubtful_peers_are_found_among_20_peers_and_1000_nodes() {
     let mut times: Vec<Duration> = (0..20)
         .map(|round| {
             let nodes = vec![(stage.key(round), report('D'))];
-            let event = Event::Heard { observer: peer("p3"), page: 1, nodes };
+            let event = Event::Heard {
+                observer: peer("p3"),
+                page: 1,
+                nodes,
+            };
             let began = sys::now();
             stage.tell([event]);
             sys::now() - began
         })
         .collect();
     times.sort_unstable();
-    println!("next view of 1,000 nodes with 20 observers each, doubt included: {} us", times[10].as_micros());
+    println!(
+        "next view of 1,000 nodes with 20 observers each, doubt included: {} us",
+        times[10].as_micros()
+    );
     let began = sys::now();
     let votes: Vec<(usize, Health)> = (0..20).map(|peer| (peer, Health::Up)).collect();
     let mut tally = super::super::verdict::VoteTally::default();
     (0..1_000).for_each(|_| tally.add_votes(&votes));
     assert!(tally.doubtful().is_empty());
-    println!("doubt alone, 20 peers and 1,000 nodes: {} us", (sys::now() - began).as_micros());
+    println!(
+        "doubt alone, 20 peers and 1,000 nodes: {} us",
+        (sys::now() - began).as_micros()
+    );
 }
 
 #[test]
@@ -658,9 +956,14 @@ fn the_reason_for_a_verdict_is_a_result_that_supports_it() {
         (["-", "D", "U"], "according to the health checks of c"),
     ] {
         let mut stage = Stage::new(&votes);
-        let observation =
-            Observation { last_result: "connect: refused".into(), ..observation(votes[0].as_bytes()[0].into()) };
-        stage.tell([Event::Observed { node: key_of(0), observation }]);
+        let observation = Observation {
+            last_result: "connect: refused".into(),
+            ..observation(votes[0].as_bytes()[0].into())
+        };
+        stage.tell([Event::Observed {
+            node: key_of(0),
+            observation,
+        }]);
         let (pool, node) = stage.view.node(&id(0)).unwrap();
         assert_eq!(stage.view.verdict_reason(pool, node), reason, "{votes:?}");
     }

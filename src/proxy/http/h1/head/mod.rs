@@ -44,7 +44,10 @@ pub(crate) enum ScanResult {
 impl HeadScanner {
     /// Creates a scanner for the head of a node's response.
     pub(super) fn for_response(tolerance: Tolerance) -> Self {
-        Self { tolerance, ..Self::default() }
+        Self {
+            tolerance,
+            ..Self::default()
+        }
     }
 
     /// Returns the error in the line breaks of the head that was tolerated.
@@ -75,7 +78,11 @@ impl HeadScanner {
             }
         }
         self.seen = input.len();
-        if input.len() >= HEAD_BYTES_MAX { ScanResult::TooLong } else { ScanResult::More }
+        if input.len() >= HEAD_BYTES_MAX {
+            ScanResult::TooLong
+        } else {
+            ScanResult::More
+        }
     }
 
     /// Records that the first line of the head ends with LF, or that a later one ends differently. Returns true if that
@@ -106,7 +113,9 @@ pub(crate) fn leading_empty_lines_length(input: &[u8]) -> Result<usize, RequestE
     match rest {
         [] | [b'\r'] => Ok(input.len() - rest.len()),
         [first, ..] if is_token_byte(*first) => Ok(input.len() - rest.len()),
-        [0x16, ..] => Err(RequestError::bad_request("an HTTPS request was sent to a plain HTTP port")),
+        [0x16, ..] => Err(RequestError::bad_request(
+            "an HTTPS request was sent to a plain HTTP port",
+        )),
         _ => Err(RequestError::bad_request("malformed request line")),
     }
 }
@@ -195,7 +204,10 @@ pub(super) fn downgrade_to_http11(bytes: &[u8], version_at: usize) -> Option<Vec
 /// Copies parsed header fields to `fields`. Returns an error for malformed fields that httparse accepts.
 pub(super) fn copy_fields(parsed: &[Header<'_>], fields: &mut Fields) -> Result<(), ProtocolError> {
     fields.clear();
-    fields.reserve(parsed.len(), parsed.iter().map(|field| field.name.len() + field.value.len()).sum());
+    fields.reserve(
+        parsed.len(),
+        parsed.iter().map(|field| field.name.len() + field.value.len()).sum(),
+    );
     for field in parsed {
         if !is_token(field.name.as_bytes()) {
             return Err(ProtocolError::FieldName);
@@ -239,13 +251,18 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
         head.authority.extend_from_slice(host.unwrap_or_default());
     } else if target == b"*" {
         if head.method != Method::Options {
-            return Err(RequestError::bad_request("the request target * is valid for OPTIONS only"));
+            return Err(RequestError::bad_request(
+                "the request target * is valid for OPTIONS only",
+            ));
         }
         head.target.extend_from_slice(target);
         head.authority.extend_from_slice(host.unwrap_or_default());
     } else if let Some(rest) = strip_scheme(target, if over_tls { b"https://" } else { b"http://" }) {
         // The target takes precedence over `Host` (RFC 9112 section 3.2.2). The node gets the host of the target.
-        let end = rest.iter().position(|byte| matches!(byte, b'/' | b'?')).unwrap_or(rest.len());
+        let end = rest
+            .iter()
+            .position(|byte| matches!(byte, b'/' | b'?'))
+            .unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
         if !is_authority(authority) {
             return Err(RequestError::bad_request("malformed request target"));
@@ -260,9 +277,15 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
         }
         head.target.extend_from_slice(path);
     } else if strip_scheme(target, b"https://").is_some() {
-        return Err(RequestError::new(421, "an https URL was requested over a connection without TLS"));
+        return Err(RequestError::new(
+            421,
+            "an https URL was requested over a connection without TLS",
+        ));
     } else if strip_scheme(target, b"http://").is_some() {
-        return Err(RequestError::new(421, "an http URL was requested over a TLS connection"));
+        return Err(RequestError::new(
+            421,
+            "an http URL was requested over a TLS connection",
+        ));
     } else {
         return Err(RequestError::bad_request("malformed request target"));
     }
@@ -283,7 +306,9 @@ fn strip_scheme<'a>(target: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
 /// information.
 pub(crate) fn is_authority(bytes: &[u8]) -> bool {
     let (is_host, port) = if let Some(rest) = bytes.strip_prefix(b"[") {
-        let Some(end) = memchr::memchr(b']', rest) else { return false };
+        let Some(end) = memchr::memchr(b']', rest) else {
+            return false;
+        };
         let is_ip = std::str::from_utf8(&rest[..end]).is_ok_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
         (is_ip, &rest[end + 1..])
     } else {
@@ -305,7 +330,10 @@ pub(crate) fn is_authority(bytes: &[u8]) -> bool {
         [b':', digits @ ..] => {
             digits.len() <= 5
                 && digits.iter().all(u8::is_ascii_digit)
-                && digits.iter().fold(0_u32, |number, digit| number * 10 + u32::from(digit - b'0')) <= 65_535
+                && digits
+                    .iter()
+                    .fold(0_u32, |number, digit| number * 10 + u32::from(digit - b'0'))
+                    <= 65_535
         }
         _ => false,
     };
@@ -314,8 +342,10 @@ pub(crate) fn is_authority(bytes: &[u8]) -> bool {
 
 /// Parses `Connection` and `Upgrade` (RFC 9110 sections 7.6.1 and 7.8).
 fn parse_connection(head: &mut RequestHead) -> Result<(), RequestError> {
-    let options =
-        head.fields.apply_connection_options().ok_or(RequestError::bad_request("Connection lists too many options"))?;
+    let options = head
+        .fields
+        .apply_connection_options()
+        .ok_or(RequestError::bad_request("Connection lists too many options"))?;
     head.persistent = !options.close && (options.keep_alive || !head.is_http10);
     // After an upgrade to h2c, requests would bypass this proxy.
     head.upgrade = options.upgrade
@@ -338,8 +368,9 @@ pub(crate) fn parse_max_forwards(head: &mut RequestHead) -> Result<(), RequestEr
             return Err(RequestError::bad_request("malformed Max-Forwards"));
         }
         // A larger number is forwarded as the largest one that fits. No path has that many proxies.
-        let number =
-            value.iter().fold(0_u32, |number, digit| number.saturating_mul(10).saturating_add(u32::from(digit - b'0')));
+        let number = value.iter().fold(0_u32, |number, digit| {
+            number.saturating_mul(10).saturating_add(u32::from(digit - b'0'))
+        });
         head.max_forwards = Some(number);
     }
     Ok(())
@@ -350,7 +381,10 @@ pub(crate) fn parse_expect(head: &mut RequestHead) -> Result<(), RequestError> {
     head.expects_continue = false;
     for expectation in list_elements(head.fields.values(KnownField::Expect)) {
         if !expectation.eq_ignore_ascii_case(b"100-continue") {
-            return Err(RequestError::new(417, "the only supported value of Expect is 100-continue"));
+            return Err(RequestError::new(
+                417,
+                "the only supported value of Expect is 100-continue",
+            ));
         }
         // RFC 9110 section 10.1.1: ignored in HTTP/1.0 and in requests without a body.
         head.expects_continue = !head.is_http10 && head.length != super::super::message::Length::None;

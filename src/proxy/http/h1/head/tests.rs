@@ -25,7 +25,9 @@ fn only_valid_authorities_are_accepted() {
         assert!(is_authority(host.as_bytes()), "{host}");
     }
     let too_long = "a".repeat(256);
-    for host in ["", ".", ".a", "a..b", "a..", "..", ":80", "a:b", "a b", "[::1", &too_long] {
+    for host in [
+        "", ".", ".a", "a..b", "a..", "..", ":80", "a:b", "a b", "[::1", &too_long,
+    ] {
         assert!(!is_authority(host.as_bytes()), "{host}");
     }
 }
@@ -42,7 +44,9 @@ fn read_bytes(bytes: &[u8]) -> Result<RequestHead, u16> {
         ScanResult::Whole(length) => {
             assert_eq!(length, bytes.len(), "the input must be exactly one head");
             let mut head = RequestHead::default();
-            parse_request(bytes, false, &mut head).map(|()| head).map_err(|error| error.status)
+            parse_request(bytes, false, &mut head)
+                .map(|()| head)
+                .map_err(|error| error.status)
         }
         ScanResult::BareLineFeed => Err(400),
         ScanResult::TooLong => Err(too_long_error(bytes).status),
@@ -56,7 +60,11 @@ fn the_end_of_a_head_is_found_wherever_it_is_split() {
     for first in 0..bytes.len() {
         let mut scan = HeadScanner::default();
         let early = scan.find_head_end(&bytes[..first]);
-        let found = if early == ScanResult::More { scan.find_head_end(bytes) } else { early };
+        let found = if early == ScanResult::More {
+            scan.find_head_end(bytes)
+        } else {
+            early
+        };
         assert_eq!(found, ScanResult::Whole(bytes.len() - 4), "first {first} bytes");
     }
 }
@@ -65,7 +73,11 @@ fn the_end_of_a_head_is_found_wherever_it_is_split() {
 fn every_target_form_gives_path_and_authority() {
     for (text, target, authority) in [
         ("GET /a?b=c HTTP/1.1\nHost: x.example:80\n\n", "/a?b=c", "x.example:80"),
-        ("GET http://y.example/a HTTP/1.1\nHost: x.example\n\n", "/a", "y.example"),
+        (
+            "GET http://y.example/a HTTP/1.1\nHost: x.example\n\n",
+            "/a",
+            "y.example",
+        ),
         ("GET HTTP://y.example HTTP/1.1\nHost: x\n\n", "/", "y.example"),
         ("GET http://y.example?q HTTP/1.1\nHost: x\n\n", "/?q", "y.example"),
         ("OPTIONS * HTTP/1.1\nHost: x\n\n", "*", "x"),
@@ -98,15 +110,33 @@ fn version_and_connection_options_decide_persistence() {
 #[test]
 fn only_supported_upgrades_are_forwarded() {
     for (text, upgrade) in [
-        ("GET / HTTP/1.1\nHost: x\nConnection: Upgrade\nUpgrade: websocket\n\n", true),
+        (
+            "GET / HTTP/1.1\nHost: x\nConnection: Upgrade\nUpgrade: websocket\n\n",
+            true,
+        ),
         ("GET / HTTP/1.1\nHost: x\nUpgrade: websocket\n\n", false),
         ("GET / HTTP/1.1\nHost: x\nConnection: Upgrade\n\n", false),
-        ("GET / HTTP/1.1\nHost: x\nConnection: Upgrade, HTTP2-Settings\nUpgrade: h2c\nHTTP2-Settings: AA\n\n", false),
-        ("GET / HTTP/1.1\nHost: x\nConnection: Upgrade\nUpgrade: websocket, h2c\n\n", false),
+        (
+            "GET / HTTP/1.1\nHost: x\nConnection: Upgrade, HTTP2-Settings\nUpgrade: h2c\nHTTP2-Settings: AA\n\n",
+            false,
+        ),
+        (
+            "GET / HTTP/1.1\nHost: x\nConnection: Upgrade\nUpgrade: websocket, h2c\n\n",
+            false,
+        ),
         ("GET / HTTP/1.0\nConnection: Upgrade\nUpgrade: websocket\n\n", false),
-        ("POST / HTTP/1.1\nHost: x\nContent-Length: 2\nConnection: Upgrade\nUpgrade: tcp\n\n", true),
-        ("POST / HTTP/1.1\nHost: x\nTransfer-Encoding: chunked\nConnection: Upgrade\nUpgrade: tcp\n\n", true),
-        ("POST / HTTP/1.1\nHost: x\nContent-Length: 2\nConnection: Upgrade\nUpgrade: h2c\n\n", false),
+        (
+            "POST / HTTP/1.1\nHost: x\nContent-Length: 2\nConnection: Upgrade\nUpgrade: tcp\n\n",
+            true,
+        ),
+        (
+            "POST / HTTP/1.1\nHost: x\nTransfer-Encoding: chunked\nConnection: Upgrade\nUpgrade: tcp\n\n",
+            true,
+        ),
+        (
+            "POST / HTTP/1.1\nHost: x\nContent-Length: 2\nConnection: Upgrade\nUpgrade: h2c\n\n",
+            false,
+        ),
     ] {
         assert_eq!(read(text).unwrap().upgrade, upgrade, "{text:?}");
     }
@@ -149,13 +179,21 @@ fn ambiguous_and_invalid_body_lengths_are_rejected() {
     ] {
         assert_eq!(with(fields).map(|head| head.length), Err(status), "{fields:?}");
     }
-    assert_eq!(read("POST / HTTP/1.0\nTransfer-Encoding: chunked\n\n").map(|head| head.length), Err(400));
+    assert_eq!(
+        read("POST / HTTP/1.0\nTransfer-Encoding: chunked\n\n").map(|head| head.length),
+        Err(400)
+    );
 }
 
 #[test]
 fn max_forwards_is_capped_and_invalid_values_are_rejected() {
     let with = |value: &str| read(&format!("OPTIONS / HTTP/1.1\nHost: x\nMax-Forwards: {value}\n\n"));
-    for (value, hops) in [("0", 0), ("007", 7), ("4294967295", u32::MAX), ("99999999999", u32::MAX)] {
+    for (value, hops) in [
+        ("0", 0),
+        ("007", 7),
+        ("4294967295", u32::MAX),
+        ("99999999999", u32::MAX),
+    ] {
         assert_eq!(with(value).unwrap().max_forwards, Some(hops), "{value}");
     }
     for value in ["", "-1", "+1", "1 2", "x", "1\nMax-Forwards: 1"] {
@@ -210,7 +248,10 @@ fn a_malformed_head_gets_the_matching_error_status() {
         (&format!("GET /{long} HTTP/1.1\nHost: x\n\n"), 414),
         (&format!("GET / HTTP/1.1\nHost: x\nX: {long}\n\n"), 431),
         (&format!("GET / HTTP/1.1\nHost: x\n{many}\n"), 431),
-        (&format!("GET / HTTP/1.1\nHost: x\nConnection: {}\n\n", "a,".repeat(14_000)), 400),
+        (
+            &format!("GET / HTTP/1.1\nHost: x\nConnection: {}\n\n", "a,".repeat(14_000)),
+            400,
+        ),
         ("\n\n\n\n\n\nGET / HTTP/1.1\nHost: x\n\n", 400),
     ] {
         let shown: String = text.chars().take(60).collect();

@@ -32,7 +32,11 @@ pub(crate) struct ResponseReader {
 
 impl ResponseReader {
     pub(crate) fn new(tolerance: Tolerance) -> Self {
-        Self { tolerance, scan: HeadScanner::for_response(tolerance), tolerated: None }
+        Self {
+            tolerance,
+            scan: HeadScanner::for_response(tolerance),
+            tolerated: None,
+        }
     }
 
     /// Creates a reader that tolerates the errors that the settings of a pool allow.
@@ -82,13 +86,19 @@ impl ResponseReader {
     ) -> Result<Option<usize>, ProtocolError> {
         const EMPTY_LINE: &[u8] = b"\r\n";
         let Some(rest) = input.strip_prefix(EMPTY_LINE) else {
-            return if input == b"\r" { Ok(None) } else { Err(ProtocolError::NotHttp) };
+            return if input == b"\r" {
+                Ok(None)
+            } else {
+                Err(ProtocolError::NotHttp)
+            };
         };
         if rest.starts_with(b"\r") {
             return Err(ProtocolError::NotHttp);
         }
         self.tolerated = self.tolerated.or(Some(ProtocolError::EmptyLine));
-        Ok(self.read_head(rest, request, head)?.map(|length| EMPTY_LINE.len() + length))
+        Ok(self
+            .read_head(rest, request, head)?
+            .map(|length| EMPTY_LINE.len() + length))
     }
 
     /// Returns the first error that was tolerated in the response heads so far.
@@ -130,7 +140,10 @@ fn parse_with_tolerance(
         }
         tolerated = tolerated.or(Some(ProtocolError::StatusCode));
     }
-    let options = head.fields.apply_connection_options().ok_or(ProtocolError::TooManyConnectionOptions)?;
+    let options = head
+        .fields
+        .apply_connection_options()
+        .ok_or(ProtocolError::TooManyConnectionOptions)?;
     head.persistent = !options.close && (options.keep_alive || minor == 1) && !asks_for_connection_login(head);
     let framing = framing::set_response_body_length(request, minor == 0, tolerance, head)?;
     Ok(tolerated.or(framing))
@@ -142,7 +155,10 @@ fn asks_for_connection_login(head: &ResponseHead) -> bool {
     if head.status != 401 {
         return false;
     }
-    let fields = head.fields.iter().filter(|field| field.name.eq_ignore_ascii_case(b"www-authenticate"));
+    let fields = head
+        .fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case(b"www-authenticate"));
     list_elements(fields.map(|field| field.value)).any(|challenge| {
         let scheme = challenge.split(|&byte| byte == b' ').next().unwrap_or_default();
         scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"negotiate")
@@ -177,7 +193,8 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
     }
     (head.status, head.is_http2) = (status, false);
     head.reason.clear();
-    head.reason.extend_from_slice(parsed.reason.unwrap_or_default().as_bytes());
+    head.reason
+        .extend_from_slice(parsed.reason.unwrap_or_default().as_bytes());
     copy_fields(parsed.headers, &mut head.fields)?;
     Ok(minor)
 }
@@ -209,7 +226,9 @@ fn repair_status_line(bytes: &[u8]) -> Option<Vec<u8>> {
 /// Copies a response head without its malformed lines. Returns `None` if one of them may change the meaning of the
 /// head.
 fn remove_malformed_lines(bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut lines = bytes.split(|&byte| byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    let mut lines = bytes
+        .split(|&byte| byte == b'\n')
+        .map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let mut plain = Vec::with_capacity(bytes.len());
     plain.extend_from_slice(lines.next()?);
     plain.extend_from_slice(b"\r\n");
@@ -234,8 +253,10 @@ fn is_field_line(line: &[u8]) -> bool {
 fn can_be_omitted(line: &[u8]) -> bool {
     let name = &line[..memchr::memchr(b':', line).unwrap_or(line.len())];
     let has_name = !name.is_empty() && !name.iter().any(|&byte| byte <= b' ' || byte == 0x7f);
-    let is_about_framing =
-        matches!(KnownField::from_name(name), KnownField::ContentLength | KnownField::TransferEncoding);
+    let is_about_framing = matches!(
+        KnownField::from_name(name),
+        KnownField::ContentLength | KnownField::TransferEncoding
+    );
     let is_one_line = !line.iter().any(|&byte| matches!(byte, b'\0' | b'\r'));
     is_one_line && (line.starts_with(b"HTTP/") || (has_name && !is_about_framing))
 }

@@ -15,7 +15,10 @@ fn read_in_pieces(
     piece: usize,
 ) -> Result<(ResponseHead, Option<ProtocolError>), ProtocolError> {
     let bytes = [text.as_bytes(), b"HTTP/1.1 200 OK\r\n\r\n"].concat();
-    let request = RequestHead { method, ..RequestHead::default() };
+    let request = RequestHead {
+        method,
+        ..RequestHead::default()
+    };
     let mut reader = ResponseReader::new(tolerance);
     let mut head = ResponseHead::default();
     let mut end = 0;
@@ -37,17 +40,62 @@ fn read(method: Method, text: &str) -> Result<ResponseHead, ProtocolError> {
 #[test]
 fn method_and_head_decide_body_length_and_persistence() {
     for (method, text, length, persistent) in [
-        (Method::Get, "HTTP/1.1 200 OK\nContent-Length: 5\n\n", Length::Counted(5), true),
-        (Method::Get, "HTTP/1.1 200\nContent-Length: 5\n\n", Length::Counted(5), true),
-        (Method::Get, "HTTP/1.2 200 OK\nContent-Length: 5\n\n", Length::Counted(5), true),
-        (Method::Head, "HTTP/1.1 200 OK\nContent-Length: 5\n\n", Length::None, true),
-        (Method::Head, "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n", Length::None, true),
-        (Method::Get, "HTTP/1.1 304 Not Modified\nContent-Length: 5\n\n", Length::None, true),
+        (
+            Method::Get,
+            "HTTP/1.1 200 OK\nContent-Length: 5\n\n",
+            Length::Counted(5),
+            true,
+        ),
+        (
+            Method::Get,
+            "HTTP/1.1 200\nContent-Length: 5\n\n",
+            Length::Counted(5),
+            true,
+        ),
+        (
+            Method::Get,
+            "HTTP/1.2 200 OK\nContent-Length: 5\n\n",
+            Length::Counted(5),
+            true,
+        ),
+        (
+            Method::Head,
+            "HTTP/1.1 200 OK\nContent-Length: 5\n\n",
+            Length::None,
+            true,
+        ),
+        (
+            Method::Head,
+            "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n",
+            Length::None,
+            true,
+        ),
+        (
+            Method::Get,
+            "HTTP/1.1 304 Not Modified\nContent-Length: 5\n\n",
+            Length::None,
+            true,
+        ),
         (Method::Get, "HTTP/1.1 204 No Content\n\n", Length::None, true),
-        (Method::Get, "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n", Length::Chunked, true),
+        (
+            Method::Get,
+            "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n",
+            Length::Chunked,
+            true,
+        ),
         (Method::Get, "HTTP/1.1 200 OK\n\n", Length::UntilClose, false),
-        (Method::Get, "HTTP/1.0 200 OK\nContent-Length: 5\n\n", Length::Counted(5), false),
-        (Method::Get, "HTTP/1.1 200 OK\nContent-Length: 5\nConnection: close\n\n", Length::Counted(5), false),
+        (
+            Method::Get,
+            "HTTP/1.0 200 OK\nContent-Length: 5\n\n",
+            Length::Counted(5),
+            false,
+        ),
+        (
+            Method::Get,
+            "HTTP/1.1 200 OK\nContent-Length: 5\nConnection: close\n\n",
+            Length::Counted(5),
+            false,
+        ),
     ] {
         let head = read(method, text).unwrap_or_else(|error| panic!("{text:?}: {error}"));
         assert_eq!((head.length, head.persistent), (length, persistent), "{text:?}");
@@ -128,7 +176,11 @@ fn check_outcomes(rows: &[(&str, Outcome, Outcome)]) {
 fn errors_within_the_tolerance_level_only_close_the_connection() {
     let long = format!("HTTP/1.1 200 OK\nX: {}\n\n", "y".repeat(40_000));
     let rows: &[(&str, Outcome, Outcome)] = &[
-        ("HTTP/1.1 200 OK\r\nX: y\r\n\r\n", Ok((Length::UntilClose, None)), Ok((Length::UntilClose, None))),
+        (
+            "HTTP/1.1 200 OK\r\nX: y\r\n\r\n",
+            Ok((Length::UntilClose, None)),
+            Ok((Length::UntilClose, None)),
+        ),
         (
             "HTTP/1.1 200 OK\nContent-Length: 7\n\n",
             Ok((Length::Counted(7), Some(LineFeeds))),
@@ -139,7 +191,11 @@ fn errors_within_the_tolerance_level_only_close_the_connection() {
             Ok((Length::Counted(7), Some(RepeatedLength))),
             Ok((Length::Counted(7), Some(RepeatedLength))),
         ),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 7\r\nContent-Length: 8\r\n\r\n", Err(RepeatedLength), Err(RepeatedLength)),
+        (
+            "HTTP/1.1 200 OK\r\nContent-Length: 7\r\nContent-Length: 8\r\n\r\n",
+            Err(RepeatedLength),
+            Err(RepeatedLength),
+        ),
         (
             "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
             Err(ProtocolError::Length),
@@ -175,9 +231,21 @@ fn errors_within_the_tolerance_level_only_close_the_connection() {
             Err(Coding),
             Ok((Length::Chunked, Some(Coding))),
         ),
-        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: identity\r\n\r\n", Err(Coding), Ok((Length::UntilClose, Some(Coding)))),
-        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n", Err(UnsupportedCoding), Err(UnsupportedCoding)),
-        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n", Err(UnsupportedCoding), Err(UnsupportedCoding)),
+        (
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: identity\r\n\r\n",
+            Err(Coding),
+            Ok((Length::UntilClose, Some(Coding))),
+        ),
+        (
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n",
+            Err(UnsupportedCoding),
+            Err(UnsupportedCoding),
+        ),
+        (
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
+            Err(UnsupportedCoding),
+            Err(UnsupportedCoding),
+        ),
         (
             "HTTP/1.1 200 OK\r\nHTTP/1.1 200 OK\r\nS\u{e9}rver: x\r\nnothing\r\nContent-Length: 7\r\n\r\n",
             Err(FieldName),
@@ -188,12 +256,24 @@ fn errors_within_the_tolerance_level_only_close_the_connection() {
             Err(FieldValue),
             Ok((Length::Counted(7), Some(FieldValue))),
         ),
-        ("HTTP/1.1 200 OK\r\nContent-Length\r\n\r\n", Err(FieldName), Err(FieldName)),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 7\x01\r\n\r\n", Err(FieldValue), Err(FieldValue)),
+        (
+            "HTTP/1.1 200 OK\r\nContent-Length\r\n\r\n",
+            Err(FieldName),
+            Err(FieldName),
+        ),
+        (
+            "HTTP/1.1 200 OK\r\nContent-Length: 7\x01\r\n\r\n",
+            Err(FieldValue),
+            Err(FieldValue),
+        ),
         ("HTTP/1.1 200 OK\r\nX: y\r\n z\r\n\r\n", Err(FieldName), Err(FieldName)),
         ("HTTP/1.1 200 OK\r\nX : y\r\n\r\n", Err(FieldName), Err(FieldName)),
         ("HTTP/1.1 200 OK\r\nX: y\0\r\n\r\n", Err(FieldValue), Err(FieldValue)),
-        ("HTTP/1.1 200 OK\r\nX: y\rZ: z\r\n\r\n", Err(FieldValue), Err(FieldValue)),
+        (
+            "HTTP/1.1 200 OK\r\nX: y\rZ: z\r\n\r\n",
+            Err(FieldValue),
+            Err(FieldValue),
+        ),
         ("ICY 200 OK\r\n\r\n", Err(NotHttp), Err(NotHttp)),
         (&long, Err(HeadTooLong), Err(HeadTooLong)),
     ];
@@ -210,7 +290,11 @@ fn unusual_status_lines_are_accepted_if_their_meaning_is_clear() {
         ),
         ("\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", Err(NotHttp), Err(NotHttp)),
         ("\rHTTP/1.1 200 OK\r\n\r\n", Err(NotHttp), Err(NotHttp)),
-        ("HTTP/2.0 200 OK\r\nContent-Length: 7\r\n\r\n", Err(Version), Ok((Length::Counted(7), Some(Version)))),
+        (
+            "HTTP/2.0 200 OK\r\nContent-Length: 7\r\n\r\n",
+            Err(Version),
+            Ok((Length::Counted(7), Some(Version))),
+        ),
         (
             "HTTP/3.10 200\r\nS\u{e9}rver: x\r\nContent-Length: 7\r\n\r\n",
             Err(Version),
@@ -258,8 +342,12 @@ fn repeated_equal_lengths_are_merged() {
     let text = "HTTP/1.1 200 OK\nX: y\nContent-Length: 012, 12\nContent-Length: 12\n\n";
     for method in [Method::Get, Method::Head] {
         let head = read(method, text).unwrap();
-        let remaining: Vec<(&[u8], &[u8])> =
-            head.fields.iter().filter(|field| !field.dropped).map(|field| (field.name, field.value)).collect();
+        let remaining: Vec<(&[u8], &[u8])> = head
+            .fields
+            .iter()
+            .filter(|field| !field.dropped)
+            .map(|field| (field.name, field.value))
+            .collect();
         let expected: [(&[u8], &[u8]); 2] = [(b"X", b"y"), (b"Content-Length", b"12")];
         assert_eq!(remaining, expected);
         assert_eq!(head.declared_length, Some(12));
@@ -273,6 +361,14 @@ fn a_tolerated_error_in_an_interim_head_closes_the_connection() {
     let request = RequestHead::default();
     let interim = reader.read_head(bytes, &request, &mut head).unwrap().unwrap();
     assert_eq!((head.status, interim), (103, 26));
-    assert!(reader.read_head(&bytes[interim..], &request, &mut head).unwrap().is_some());
-    assert_eq!((head.status, head.persistent, reader.tolerated_error()), (200, false, Some(LineFeeds)));
+    assert!(
+        reader
+            .read_head(&bytes[interim..], &request, &mut head)
+            .unwrap()
+            .is_some()
+    );
+    assert_eq!(
+        (head.status, head.persistent, reader.tolerated_error()),
+        (200, false, Some(LineFeeds))
+    );
 }

@@ -21,12 +21,24 @@ pub(super) fn parse_request(
     head: &mut RequestHead,
 ) -> Result<(), RequestError> {
     // The memory may come from another request.
-    let RequestHead { mut target, mut authority, mut fields, .. } = std::mem::take(head);
+    let RequestHead {
+        mut target,
+        mut authority,
+        mut fields,
+        ..
+    } = std::mem::take(head);
     target.clear();
     authority.clear();
     std::mem::swap(&mut fields, &mut block.fields);
     let method = Method::from_token(block.get(Pseudo::Method).unwrap_or(b"GET"));
-    *head = RequestHead { is_http2: true, method, target, authority, fields, ..RequestHead::default() };
+    *head = RequestHead {
+        is_http2: true,
+        method,
+        target,
+        authority,
+        fields,
+        ..RequestHead::default()
+    };
     if block.is_too_large() {
         return Err(RequestError::new(431, "request head is too large"));
     }
@@ -38,7 +50,9 @@ pub(super) fn parse_request(
         (Method::Trace, _) => return Err(RequestError::new(405, "TRACE is not allowed")),
         (Method::Connect, None) => return Err(RequestError::new(405, "CONNECT is not allowed")),
         (Method::Connect, Some(b"websocket")) if block.ends_stream => {
-            return Err(RequestError::bad_request("the stream of a WebSocket request must stay open"));
+            return Err(RequestError::bad_request(
+                "the stream of a WebSocket request must stay open",
+            ));
         }
         // The node gets a GET request. The client reads an error response like one to GET.
         (Method::Connect, Some(b"websocket")) => head.method = Method::Get,
@@ -80,7 +94,11 @@ fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), Reque
     }
     let authority = block.get(Pseudo::Authority);
     // A host with the default port of the scheme is the same one (RFC 9110 section 4.2.3).
-    let default_port: &[u8] = if block.get(Pseudo::Scheme) == Some(b"https") { b":443" } else { b":80" };
+    let default_port: &[u8] = if block.get(Pseudo::Scheme) == Some(b"https") {
+        b":443"
+    } else {
+        b":80"
+    };
     let without_port = |host| <[u8]>::strip_suffix(host, default_port).unwrap_or(host);
     match (authority, host) {
         (None, None) => return Err(RequestError::bad_request("the request has no host")),
@@ -103,7 +121,10 @@ fn complete_fields(head: &mut RequestHead) -> Result<(), RequestError> {
     let is_cookie = |field: &Field<'_>| field.name == b"cookie";
     if head.fields.iter().filter(is_cookie).count() > 1 || head.fields.values(KnownField::Host).next().is_some() {
         let received = std::mem::take(&mut head.fields);
-        for field in received.iter().filter(|field| !is_cookie(field) && field.known != KnownField::Host) {
+        for field in received
+            .iter()
+            .filter(|field| !is_cookie(field) && field.known != KnownField::Host)
+        {
             head.fields.push(field.name, field.value);
         }
         let cookies: Vec<&[u8]> = received.iter().filter(is_cookie).map(|field| field.value).collect();
@@ -123,10 +144,14 @@ fn set_body_length(has_ended: bool, is_tunnel: bool, head: &mut RequestHead) -> 
     let is_declared = head.fields.values(KnownField::ContentLength).next().is_some();
     head.length = match (has_ended, declared) {
         (_, Length::Counted(_)) if is_tunnel => {
-            return Err(RequestError::bad_request("a WebSocket request must not have a Content-Length"));
+            return Err(RequestError::bad_request(
+                "a WebSocket request must not have a Content-Length",
+            ));
         }
         (true, Length::Counted(_)) => {
-            return Err(RequestError::bad_request("the request has a Content-Length, but no body"));
+            return Err(RequestError::bad_request(
+                "the request has a Content-Length, but no body",
+            ));
         }
         (true, _) => Length::None,
         (false, Length::None) if !is_declared && !is_tunnel => Length::Chunked,
@@ -141,7 +166,10 @@ pub(super) fn parse_response(
     request: &RequestHead,
     head: &mut ResponseHead,
 ) -> Result<(), ProtocolError> {
-    head.status = block.status().filter(|status| *status < 600).ok_or(ProtocolError::StatusCode)?;
+    head.status = block
+        .status()
+        .filter(|status| *status < 600)
+        .ok_or(ProtocolError::StatusCode)?;
     head.reason.clear();
     head.reason.extend_from_slice(reason_phrase(head.status).as_bytes());
     std::mem::swap(&mut head.fields, &mut block.fields);

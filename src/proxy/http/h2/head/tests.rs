@@ -11,7 +11,13 @@ struct TestRequest<'a> {
 
 impl Default for TestRequest<'_> {
     fn default() -> Self {
-        Self { method: "GET", uri: "https://x.test/", fields: &[], has_ended: true, protocol: None }
+        Self {
+            method: "GET",
+            uri: "https://x.test/",
+            fields: &[],
+            has_ended: true,
+            protocol: None,
+        }
     }
 }
 
@@ -28,7 +34,11 @@ fn read(request: &TestRequest<'_>) -> Result<RequestHead, u16> {
     ];
     let mut block = HeaderBlock::default();
     block.ends_stream = request.has_ended;
-    for (name, value) in pseudo.iter().filter(|(_, value)| !value.is_empty()).chain(request.fields) {
+    for (name, value) in pseudo
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .chain(request.fields)
+    {
         block.add(name.as_bytes(), value.as_bytes()).unwrap();
     }
     let mut head = RequestHead::default();
@@ -42,28 +52,58 @@ fn rejection_status(request: &TestRequest<'_>) -> Option<u16> {
 
 fn fields(head: &RequestHead) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    head.fields.iter().map(|field| format!("{}: {}", text(field.name), text(field.value))).collect()
+    head.fields
+        .iter()
+        .map(|field| format!("{}: {}", text(field.name), text(field.value)))
+        .collect()
 }
 
 #[test]
 fn a_head_is_converted_to_http1_fields() {
     let request = TestRequest {
         uri: "https://x.test:8443/a/b?c=d%20",
-        fields: &[("accept", "*/*"), ("cookie", "a=1"), ("te", "trailers"), ("cookie", "b=2"), ("cookie", "c=3")],
+        fields: &[
+            ("accept", "*/*"),
+            ("cookie", "a=1"),
+            ("te", "trailers"),
+            ("cookie", "b=2"),
+            ("cookie", "c=3"),
+        ],
         ..TestRequest::default()
     };
     let head = read(&request).unwrap();
-    assert_eq!(fields(&head), ["accept: */*", "te: trailers", "cookie: a=1; b=2; c=3", "host: x.test:8443"]);
-    assert_eq!((&head.target[..], &head.authority[..]), (&b"/a/b?c=d%20"[..], &b"x.test:8443"[..]));
-    assert_eq!((head.method, head.length, head.is_http2), (Method::Get, Length::None, true));
+    assert_eq!(
+        fields(&head),
+        [
+            "accept: */*",
+            "te: trailers",
+            "cookie: a=1; b=2; c=3",
+            "host: x.test:8443"
+        ]
+    );
+    assert_eq!(
+        (&head.target[..], &head.authority[..]),
+        (&b"/a/b?c=d%20"[..], &b"x.test:8443"[..])
+    );
+    assert_eq!(
+        (head.method, head.length, head.is_http2),
+        (Method::Get, Length::None, true)
+    );
     assert!(!head.upgrade && !head.expects_continue);
 }
 
 #[test]
 fn a_request_must_have_exactly_one_valid_host() {
-    let with = |uri, fields| TestRequest { uri, fields, ..TestRequest::default() };
+    let with = |uri, fields| TestRequest {
+        uri,
+        fields,
+        ..TestRequest::default()
+    };
     let head = read(&with("/", &[("host", "y.test")])).unwrap();
-    assert_eq!(head.authority, b"y.test", "an intermediary may send Host instead of :authority");
+    assert_eq!(
+        head.authority, b"y.test",
+        "an intermediary may send Host instead of :authority"
+    );
     let head = read(&with("https://x.test/", &[("host", "X.TEST")])).unwrap();
     assert_eq!(fields(&head), ["host: x.test"]);
     for request in [
@@ -72,7 +112,13 @@ fn a_request_must_have_exactly_one_valid_host() {
         with("https://x.test:443/", &[("host", "x.test")]),
         with("https://[::1]/", &[("host", "[::1]:443")]),
     ] {
-        assert_eq!(rejection_status(&request), None, "{} {:?}: the default port", request.uri, request.fields);
+        assert_eq!(
+            rejection_status(&request),
+            None,
+            "{} {:?}: the default port",
+            request.uri,
+            request.fields
+        );
     }
     for request in [
         with("/", &[]),
@@ -86,7 +132,13 @@ fn a_request_must_have_exactly_one_valid_host() {
         with("https://x.test:70000/", &[]),
         with("ftp://x.test/", &[]),
     ] {
-        assert_eq!(rejection_status(&request), Some(400), "{} {:?}", request.uri, request.fields);
+        assert_eq!(
+            rejection_status(&request),
+            Some(400),
+            "{} {:?}",
+            request.uri,
+            request.fields
+        );
     }
 }
 
@@ -103,7 +155,11 @@ fn invalid_targets_and_unsupported_methods_are_rejected() {
         ("GET", "https://x.test*", Some(400)),
     ] {
         assert_eq!(
-            rejection_status(&TestRequest { method, uri, ..TestRequest::default() }),
+            rejection_status(&TestRequest {
+                method,
+                uri,
+                ..TestRequest::default()
+            }),
             status,
             "{method} {uri:.40}"
         );
@@ -123,7 +179,12 @@ fn content_length_and_end_of_stream_decide_the_body_length() {
         (&[("content-length", "+5")], false, Err(400)),
         (&[("content-length", "5, 5")], false, Err(400)),
     ] {
-        let request = TestRequest { method: "POST", fields, has_ended, ..TestRequest::default() };
+        let request = TestRequest {
+            method: "POST",
+            fields,
+            has_ended,
+            ..TestRequest::default()
+        };
         assert_eq!(read(&request).map(|head| head.length), length, "{fields:?} {has_ended}");
     }
     let waits = TestRequest {
@@ -137,13 +198,21 @@ fn content_length_and_end_of_stream_decide_the_body_length() {
 
 #[test]
 fn invalid_and_excessive_fields_are_rejected() {
-    let many: Vec<(String, String)> = (0..=HEAD_FIELDS_MAX).map(|n| (format!("x-{n}"), String::new())).collect();
+    let many: Vec<(String, String)> = (0..=HEAD_FIELDS_MAX)
+        .map(|n| (format!("x-{n}"), String::new()))
+        .collect();
     let many: Vec<(&str, &str)> = many.iter().map(|(name, value)| (&name[..], &value[..])).collect();
-    for (fields, status) in
-        [(&[("x-a", " 1")][..], 400), (&[("x-a", "1\t")], 400), (&[("expect", "more")], 417), (&many, 431)]
-    {
+    for (fields, status) in [
+        (&[("x-a", " 1")][..], 400),
+        (&[("x-a", "1\t")], 400),
+        (&[("expect", "more")], 417),
+        (&many, 431),
+    ] {
         assert_eq!(
-            rejection_status(&TestRequest { fields, ..TestRequest::default() }),
+            rejection_status(&TestRequest {
+                fields,
+                ..TestRequest::default()
+            }),
             Some(status),
             "{:?}",
             fields[0]
@@ -160,12 +229,26 @@ fn a_websocket_connect_becomes_an_http1_upgrade() {
         fields,
         has_ended,
     };
-    let fields_sent = &[("sec-websocket-version", "13"), ("sec-websocket-key", "mine"), ("origin", "https://x.test")];
+    let fields_sent = &[
+        ("sec-websocket-version", "13"),
+        ("sec-websocket-key", "mine"),
+        ("origin", "https://x.test"),
+    ];
     let head = read(&request("websocket", fields_sent, false)).unwrap();
-    assert_eq!((&head.method, head.length, head.upgrade), (&Method::Get, Length::None, true));
+    assert_eq!(
+        (&head.method, head.length, head.upgrade),
+        (&Method::Get, Length::None, true)
+    );
     assert_eq!(head.fields.first_value(b"upgrade"), Some(&b"websocket"[..]));
-    assert_eq!(head.fields.first_value(b"sec-websocket-key").map(<[u8]>::len), Some(24), "16 bytes in Base64");
+    assert_eq!(
+        head.fields.first_value(b"sec-websocket-key").map(<[u8]>::len),
+        Some(24),
+        "16 bytes in Base64"
+    );
     assert_eq!(rejection_status(&request("connect-udp", &[], false)), Some(501));
     assert_eq!(rejection_status(&request("websocket", &[], true)), Some(400));
-    assert_eq!(rejection_status(&request("websocket", &[("content-length", "5")], false)), Some(400));
+    assert_eq!(
+        rejection_status(&request("websocket", &[("content-length", "5")], false)),
+        Some(400)
+    );
 }

@@ -27,7 +27,11 @@ struct Code {
 
 /// All codes in ascending order.
 const CODES: [Code; 256] = {
-    let mut codes = [Code { bits: 0, length: 0, byte: 0 }; 256];
+    let mut codes = [Code {
+        bits: 0,
+        length: 0,
+        byte: 0,
+    }; 256];
     let (mut count, mut bits, mut length) = (0, 0, 1);
     while length <= LENGTH_MAX {
         let mut byte: u8 = 0;

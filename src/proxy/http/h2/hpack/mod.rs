@@ -122,7 +122,11 @@ fn encode_name(name: &[u8], out: &mut Vec<u8>) {
     match STATIC_TABLE.get(index.wrapping_sub(1)) {
         Some((known, _)) if name.eq_ignore_ascii_case(known.as_bytes()) => {
             // Other proxies must not put credentials in a table either (RFC 7541 section 7.1.3).
-            let never_indexed = if matches!(*known, "authorization" | "cookie" | "set-cookie") { 0x10 } else { 0 };
+            let never_indexed = if matches!(*known, "authorization" | "cookie" | "set-cookie") {
+                0x10
+            } else {
+                0
+            };
             encode_integer(never_indexed, 0x0f, index, out);
         }
         _ => {
@@ -135,7 +139,10 @@ fn encode_name(name: &[u8], out: &mut Vec<u8>) {
 
 /// Appends a status. The most common ones have one byte.
 pub(crate) fn encode_status(digits: &[u8], out: &mut Vec<u8>) {
-    match STATIC_TABLE[7..14].iter().position(|(_, status)| status.as_bytes() == digits) {
+    match STATIC_TABLE[7..14]
+        .iter()
+        .position(|(_, status)| status.as_bytes() == digits)
+    {
         Some(offset) => encode_integer(0x80, 0x7f, 8 + offset, out),
         None => encode_field(b":status", |out| out.extend_from_slice(digits), out),
     }
@@ -144,7 +151,9 @@ pub(crate) fn encode_status(digits: &[u8], out: &mut Vec<u8>) {
 /// Appends a number that begins in the bits `mask` of a byte with these flags (RFC 7541 section 5.1).
 #[expect(clippy::cast_possible_truncation, reason = "each byte takes the lowest bits")]
 fn encode_integer(flags: u8, mask: u8, number: usize, out: &mut Vec<u8>) {
-    let Some(mut rest) = number.checked_sub(usize::from(mask)) else { return out.push(flags | number as u8) };
+    let Some(mut rest) = number.checked_sub(usize::from(mask)) else {
+        return out.push(flags | number as u8);
+    };
     out.push(flags | mask);
     while rest >= 0x80 {
         out.push(rest as u8 | 0x80);
@@ -171,7 +180,14 @@ struct DynamicTable {
 
 impl Decoder {
     pub(super) fn new() -> Self {
-        Self { table: DynamicTable { entries: VecDeque::new(), size: 0, size_max: TABLE_BYTES_MAX }, text: Vec::new() }
+        Self {
+            table: DynamicTable {
+                entries: VecDeque::new(),
+                size: 0,
+                size_max: TABLE_BYTES_MAX,
+            },
+            text: Vec::new(),
+        }
     }
 
     /// Calls the function `field` with each name and value, as long as it returns `Some`. Returns `None` if it does
@@ -202,7 +218,9 @@ impl Decoder {
             field(&self.text[..name_length], &self.text[name_length..])?;
             if first >= 0x40 {
                 self.table.size += self.text.len() + ENTRY_OVERHEAD;
-                self.table.entries.push_front((self.text.as_slice().into(), name_length));
+                self.table
+                    .entries
+                    .push_front((self.text.as_slice().into(), name_length));
                 self.table.evict();
             }
         }
@@ -215,8 +233,13 @@ impl DynamicTable {
     /// Returns the name and value with this index, in the static table or in this one.
     fn get(&self, index: usize) -> Option<(&[u8], &[u8])> {
         match index.checked_sub(STATIC_TABLE.len() + 1) {
-            Some(dynamic) => self.entries.get(dynamic).map(|(text, name_length)| text.split_at(*name_length)),
-            None => STATIC_TABLE.get(index.checked_sub(1)?).map(|(name, value)| (name.as_bytes(), value.as_bytes())),
+            Some(dynamic) => self
+                .entries
+                .get(dynamic)
+                .map(|(text, name_length)| text.split_at(*name_length)),
+            None => STATIC_TABLE
+                .get(index.checked_sub(1)?)
+                .map(|(name, value)| (name.as_bytes(), value.as_bytes())),
         }
     }
 

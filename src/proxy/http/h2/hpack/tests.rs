@@ -12,10 +12,14 @@ fn decode(decoder: &mut Decoder, block: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>
 }
 
 fn decode_hex(decoder: &mut Decoder, hex: &str) -> Option<String> {
-    let block: Vec<u8> =
-        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    let block: Vec<u8> = (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+        .collect();
     let fields = decode(decoder, &block)?;
-    let lines = fields.iter().map(|(name, value)| format!("{} {}", name.escape_ascii(), value.escape_ascii()));
+    let lines = fields
+        .iter()
+        .map(|(name, value)| format!("{} {}", name.escape_ascii(), value.escape_ascii()));
     Some(lines.collect::<Vec<_>>().join("|"))
 }
 
@@ -24,7 +28,11 @@ fn the_requests_of_the_rfc_are_decoded() {
     // RFC 7541 appendix C.4.
     let mut decoder = Decoder::new();
     for (block, fields, size) in [
-        ("828684418cf1e3c2e5f23a6ba0ab90f4ff", ":method GET|:scheme http|:path /|:authority www.example.com", 57),
+        (
+            "828684418cf1e3c2e5f23a6ba0ab90f4ff",
+            ":method GET|:scheme http|:path /|:authority www.example.com",
+            57,
+        ),
         (
             "828684be5886a8eb10649cbf",
             ":method GET|:scheme http|:path /|:authority www.example.com|cache-control no-cache",
@@ -38,7 +46,10 @@ fn the_requests_of_the_rfc_are_decoded() {
         // A table of 110 bytes loses its oldest entry.
         ("3f4fbebf", "custom-key custom-value|cache-control no-cache", 107),
     ] {
-        assert_eq!((decode_hex(&mut decoder, block).as_deref(), decoder.table.size), (Some(fields), size));
+        assert_eq!(
+            (decode_hex(&mut decoder, block).as_deref(), decoder.table.size),
+            (Some(fields), size)
+        );
     }
     assert_eq!(decode_hex(&mut decoder, "c0"), None);
 }

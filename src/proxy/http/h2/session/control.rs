@@ -35,9 +35,20 @@ impl Session {
 
     pub(super) fn receive_reset(&mut self, frame: Frame<'_>, now: Instant) -> Result<Effect, ErrorCode> {
         let is_refused = u32::from_be_bytes(frame.fixed_payload()?) == ErrorCode::RefusedStream as u32;
-        let Some(slot) = self.find_stream(frame.id) else { return Ok(Effect::Idle) };
-        self.close_stream(slot, Some(if is_refused { StreamError::Unprocessed } else { StreamError::Reset }));
-        let has_waited = self.slots[slot].opened_at.is_some_and(|opened_at| now >= opened_at + WAITED_AFTER);
+        let Some(slot) = self.find_stream(frame.id) else {
+            return Ok(Effect::Idle);
+        };
+        self.close_stream(
+            slot,
+            Some(if is_refused {
+                StreamError::Unprocessed
+            } else {
+                StreamError::Reset
+            }),
+        );
+        let has_waited = self.slots[slot]
+            .opened_at
+            .is_some_and(|opened_at| now >= opened_at + WAITED_AFTER);
         Ok(if has_waited { Effect::Useful } else { Effect::Idle })
     }
 
@@ -45,7 +56,9 @@ impl Session {
         if frame.has(flag::ACK) {
             return frame.fixed_payload::<0>().map(drop);
         }
-        let (settings, []) = frame.payload.as_chunks::<6>() else { return Err(ErrorCode::FrameSize) };
+        let (settings, []) = frame.payload.as_chunks::<6>() else {
+            return Err(ErrorCode::FrameSize);
+        };
         let mut initial_window = self.initial_window;
         for &[high, low, value @ ..] in settings {
             match (u16::from_be_bytes([high, low]), u32::from_be_bytes(value)) {
@@ -96,5 +109,9 @@ impl Session {
 
 /// Returns a flow-control window if it has a permitted size.
 fn checked_window(bytes: i64) -> Result<i64, ErrorCode> {
-    if bytes <= U31_MAX.into() { Ok(bytes) } else { Err(ErrorCode::FlowControl) }
+    if bytes <= U31_MAX.into() {
+        Ok(bytes)
+    } else {
+        Err(ErrorCode::FlowControl)
+    }
 }

@@ -111,10 +111,15 @@ impl Session {
         let settings = [
             (setting::MAX_CONCURRENT_STREAMS, accepted_max),
             (setting::INITIAL_WINDOW_SIZE, H2_STREAM_WINDOW_BYTES),
-            (setting::MAX_HEADER_LIST_SIZE, u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX)),
+            (
+                setting::MAX_HEADER_LIST_SIZE,
+                u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX),
+            ),
             of_role,
         ];
-        let payload = settings.map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat()).concat();
+        let payload = settings
+            .map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat())
+            .concat();
         frame::write(kind::SETTINGS, 0, 0, &payload, &mut output);
         let more = H2_CONNECTION_WINDOW_BYTES - WINDOW_DEFAULT;
         frame::write(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes(), &mut output);
@@ -239,7 +244,14 @@ impl Session {
         for slot in 0..self.slots.len() {
             let is_sent = self.slots[slot].first_batch.is_some_and(|batch| batch != self.batch);
             let is_unprocessed = self.role == Role::Client && !is_sent;
-            self.close_stream(slot, Some(if is_unprocessed { StreamError::Unprocessed } else { StreamError::Lost }));
+            self.close_stream(
+                slot,
+                Some(if is_unprocessed {
+                    StreamError::Unprocessed
+                } else {
+                    StreamError::Lost
+                }),
+            );
         }
         if self.role == Role::Client {
             // These requests go to another node now, so this one must not get them.
@@ -343,7 +355,12 @@ impl Session {
     }
 
     fn write_goaway(&mut self, last_id: u32, code: ErrorCode) {
-        self.write_frame(kind::GOAWAY, 0, 0, [last_id, code as u32].map(u32::to_be_bytes).as_flattened());
+        self.write_frame(
+            kind::GOAWAY,
+            0,
+            0,
+            [last_id, code as u32].map(u32::to_be_bytes).as_flattened(),
+        );
     }
 
     fn write_frame(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {

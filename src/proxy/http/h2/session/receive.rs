@@ -39,7 +39,9 @@ impl Session {
             if !input.starts_with(&PREFACE[..input.len().min(PREFACE.len())]) {
                 return Err(ErrorCode::Protocol);
             }
-            let Some(frames) = input.get(PREFACE.len()..) else { return Ok(0) };
+            let Some(frames) = input.get(PREFACE.len()..) else {
+                return Ok(0);
+            };
             (rest, self.phase) = (frames, Phase::Settings);
         }
         while let Some(frame) = Frame::take(&mut rest)? {
@@ -168,7 +170,11 @@ impl Session {
                 return self.receive_block(frame.id, frame.content()?, frame.has(flag::END_STREAM), now);
             }
             None => {
-                let block = PartialBlock { id: frame.id, ends_stream: frame.has(flag::END_STREAM), bytes: Vec::new() };
+                let block = PartialBlock {
+                    id: frame.id,
+                    ends_stream: frame.has(flag::END_STREAM),
+                    bytes: Vec::new(),
+                };
                 (block, frame.content()?)
             }
         };
@@ -187,12 +193,22 @@ impl Session {
     fn receive_block(&mut self, id: u32, encoded: &[u8], ends_stream: bool, now: Instant) -> Result<Effect, ErrorCode> {
         let mut block = self.spare_blocks.pop().unwrap_or_default();
         block.ends_stream = ends_stream;
-        self.decoder.decode(encoded, |name, value| block.add(name, value)).ok_or(ErrorCode::Compression)?;
-        let slot = if id > self.last_id { self.receive_new_stream(id, now) } else { self.find_stream(id) };
+        self.decoder
+            .decode(encoded, |name, value| block.add(name, value))
+            .ok_or(ErrorCode::Compression)?;
+        let slot = if id > self.last_id {
+            self.receive_new_stream(id, now)
+        } else {
+            self.find_stream(id)
+        };
         let Some(slot) = slot else {
             // The ids of new streams must grow (RFC 9113 section 5.1.1).
             let is_reused = self.role == Role::Server && id > self.last_reset_id;
-            return if is_reused { Err(ErrorCode::Protocol) } else { Ok(Effect::Idle) };
+            return if is_reused {
+                Err(ErrorCode::Protocol)
+            } else {
+                Ok(Effect::Idle)
+            };
         };
         if self.slots[slot].has_received_end {
             return Ok(self.reject_stream(slot, ErrorCode::StreamClosed, ProtocolError::Frames));
@@ -201,7 +217,11 @@ impl Session {
             return Ok(self.reject_stream(slot, ErrorCode::Protocol, error));
         }
         self.slots[slot].wake();
-        Ok(if ends_stream { self.receive_end(slot) } else { Effect::Useful })
+        Ok(if ends_stream {
+            self.receive_end(slot)
+        } else {
+            Effect::Useful
+        })
     }
 
     /// Returns the slot for a new stream of the client, unless it is refused.

@@ -26,7 +26,11 @@ impl Session {
     /// Notes that the next frame in the output is the last one of this stream so far.
     fn note_next_frame(&mut self, slot: usize, data_bytes: usize) {
         let data_bytes = data_bytes + self.queued_frames(slot).map_or(0, |queued| queued.data_bytes);
-        self.slots[slot].queued = Some(QueuedFrames { batch: self.batch, data_bytes, last_at: self.output.len() });
+        self.slots[slot].queued = Some(QueuedFrames {
+            batch: self.batch,
+            data_bytes,
+            last_at: self.output.len(),
+        });
         self.idle_frames.raise_for_sent_frame();
     }
 
@@ -44,7 +48,16 @@ impl Session {
         let mut fragments = block.chunks(PAYLOAD_BYTES_MAX).peekable();
         let mut kind = kind::HEADERS;
         while let Some(fragment) = fragments.next() {
-            self.write_frame(kind, if fragments.peek().is_none() { flag::END_HEADERS } else { 0 }, id, fragment);
+            self.write_frame(
+                kind,
+                if fragments.peek().is_none() {
+                    flag::END_HEADERS
+                } else {
+                    0
+                },
+                id,
+                fragment,
+            );
             kind = kind::CONTINUATION;
         }
         Ok(())
@@ -55,7 +68,11 @@ impl Session {
         let id = self.sending_id(slot)?;
         let window = self.data_window(slot);
         let of_stream = H2_SEND_BUFFER_BYTES - self.queued_frames(slot).map_or(0, |queued| queued.data_bytes);
-        let count = data.len().min(window).min(of_stream).min(H2_OUTPUT_BYTES_MAX.saturating_sub(self.output.len()));
+        let count = data
+            .len()
+            .min(window)
+            .min(of_stream)
+            .min(H2_OUTPUT_BYTES_MAX.saturating_sub(self.output.len()));
         if count == 0 {
             (self.slots[slot].is_blocked, self.has_blocked_streams) = (true, true);
         }

@@ -82,7 +82,15 @@ impl Slot {
     pub(super) fn begin(&mut self, send_window: i64) {
         let (heads, data) = (std::mem::take(&mut self.heads), std::mem::take(&mut self.data));
         let receive_window = H2_STREAM_WINDOW_BYTES;
-        *self = Self { is_open: true, has_request: true, heads, data, receive_window, send_window, ..Self::default() };
+        *self = Self {
+            is_open: true,
+            has_request: true,
+            heads,
+            data,
+            receive_window,
+            send_window,
+            ..Self::default()
+        };
     }
 
     /// Drops the parts of the received message that were not read.

@@ -11,12 +11,16 @@ fn deliver(from: &mut Session, to: &mut Session) -> Vec<(u8, u8)> {
     from.take_output(&mut bytes);
     assert_eq!(to.receive(&bytes, evenkeel_core::sys::now()), Ok(bytes.len()));
     let mut rest = bytes.strip_prefix(frame::PREFACE).unwrap_or(&bytes);
-    std::iter::from_fn(|| Frame::take(&mut rest).unwrap()).map(|frame| (frame.kind, frame.flags)).collect()
+    std::iter::from_fn(|| Frame::take(&mut rest).unwrap())
+        .map(|frame| (frame.kind, frame.flags))
+        .collect()
 }
 
 /// Returns a client and a server that have exchanged their settings.
 fn connect() -> (Session, Session) {
-    let (mut client, mut server) = [Role::Client, Role::Server].map(|role| Session::new(role, H2_STREAMS_MAX)).into();
+    let (mut client, mut server) = [Role::Client, Role::Server]
+        .map(|role| Session::new(role, H2_STREAMS_MAX))
+        .into();
     deliver(&mut client, &mut server);
     deliver(&mut server, &mut client);
     deliver(&mut client, &mut server);
@@ -39,14 +43,23 @@ fn the_last_frame_that_still_waits_ends_a_message() {
     use kind::{CONTINUATION, DATA, HEADERS};
     for (field_bytes, data, is_end_late, expected) in [
         (1, &b""[..], false, &[(HEADERS, END_HEADERS | END_STREAM)][..]),
-        (20_000, b"", false, &[(HEADERS, END_STREAM), (CONTINUATION, END_HEADERS)]),
+        (
+            20_000,
+            b"",
+            false,
+            &[(HEADERS, END_STREAM), (CONTINUATION, END_HEADERS)],
+        ),
         (1, b"x", false, &[(HEADERS, END_HEADERS), (DATA, END_STREAM)]),
         (1, b"x", true, &[(HEADERS, END_HEADERS), (DATA, 0), (DATA, END_STREAM)]),
     ] {
         let (mut client, mut server) = connect();
         let slot = begin_request(&mut client, field_bytes);
         client.send_data(slot, data).unwrap();
-        let mut frames = if is_end_late { deliver(&mut client, &mut server) } else { Vec::new() };
+        let mut frames = if is_end_late {
+            deliver(&mut client, &mut server)
+        } else {
+            Vec::new()
+        };
         client.send_end(slot).unwrap();
         frames.extend(deliver(&mut client, &mut server));
         assert_eq!(frames, expected);
@@ -88,8 +101,15 @@ fn only_requests_that_a_node_cannot_have_got_count_as_unprocessed() {
     let (waiting, unsent) = (begin_request(&mut client, 1), client.open_stream().unwrap());
     client.close(ErrorCode::NoError);
     let errors = [sent, waiting, unsent].map(|slot| client.slots[slot].error);
-    assert_eq!(errors, [StreamError::Lost, StreamError::Unprocessed, StreamError::Unprocessed].map(Some));
-    assert_eq!(deliver(&mut client, &mut server), [(kind::GOAWAY, 0)], "the waiting request is never sent");
+    assert_eq!(
+        errors,
+        [StreamError::Lost, StreamError::Unprocessed, StreamError::Unprocessed].map(Some)
+    );
+    assert_eq!(
+        deliver(&mut client, &mut server),
+        [(kind::GOAWAY, 0)],
+        "the waiting request is never sent"
+    );
 }
 
 #[test]
@@ -112,7 +132,10 @@ fn a_request_that_crosses_the_announcement_of_a_shutdown_is_served() {
     deliver(&mut server, &mut client);
     deliver(&mut client, &mut server);
     assert_eq!(deliver(&mut server, &mut client), [(kind::GOAWAY, 0)]);
-    assert_eq!((client.slots[slot].error, client.open_stream(), server.has_ended()), (None, None, false));
+    assert_eq!(
+        (client.slots[slot].error, client.open_stream(), server.has_ended()),
+        (None, None, false)
+    );
     let accepted = server.accept().unwrap();
     server.release(accepted);
     assert!(server.has_ended());

@@ -34,7 +34,13 @@ struct Scenario {
 impl Scenario {
     /// Returns ten minutes of requests without a body to nodes that never pause.
     fn new(requests_per_second: f64, response_ms: fn(&Attempt) -> Option<u64>) -> Self {
-        Self { requests_per_second, duration: TEN_MINUTES, upload_ms: 0, is_paused: |_, _| false, response_ms }
+        Self {
+            requests_per_second,
+            duration: TEN_MINUTES,
+            upload_ms: 0,
+            is_paused: |_, _| false,
+            response_ms,
+        }
     }
 }
 
@@ -120,7 +126,9 @@ impl PoolSimulation {
             simulation.monitor_nodes(ms);
         }
         let requests = std::mem::take(&mut simulation.requests);
-        requests.iter().for_each(|request| simulation.count_wait(request.began, duration));
+        requests
+            .iter()
+            .for_each(|request| simulation.count_wait(request.began, duration));
         simulation.outcome
     }
 
@@ -132,7 +140,11 @@ impl PoolSimulation {
         if ms.is_multiple_of(LOOK) {
             self.has_hanging_nodes = self.nodes.iter().any(NodeActivity::is_hanging);
         }
-        self.outcome.hanging += if self.nodes.iter().any(NodeActivity::is_hanging) { STEP } else { 0 };
+        self.outcome.hanging += if self.nodes.iter().any(NodeActivity::is_hanging) {
+            STEP
+        } else {
+            0
+        };
     }
 
     fn send_new_requests(&mut self, ms: u64) {
@@ -147,12 +159,28 @@ impl PoolSimulation {
             let received = ms + self.scenario.upload_ms;
             // If all nodes are avoided, any of them gets the request.
             let node = self.pick_node(&[], random(request * 16 + 8)).unwrap_or(0);
-            let first = self.send(Attempt { node, received, request, number: 0 }, ms);
-            self.requests.push(OpenRequest { began: ms, attempts: vec![first] });
+            let first = self.send(
+                Attempt {
+                    node,
+                    received,
+                    request,
+                    number: 0,
+                },
+                ms,
+            );
+            self.requests.push(OpenRequest {
+                began: ms,
+                attempts: vec![first],
+            });
             for (node, live) in self.nodes.iter().enumerate().filter(|_| self.has_hanging_nodes) {
                 if live.claim_probe(now) {
                     self.outcome.copied += 1;
-                    let copy = Attempt { node, received: ms, request, number: 7 };
+                    let copy = Attempt {
+                        node,
+                        received: ms,
+                        request,
+                        number: 7,
+                    };
                     let response = (self.scenario.response_ms)(&copy).filter(|duration| *duration < 5_000);
                     self.copies.extend(response.map(|duration| (copy, ms + duration)));
                 }
@@ -174,13 +202,19 @@ impl PoolSimulation {
             self.outcome.last_request = ms;
         }
         let ends = (self.scenario.response_ms)(&attempt).map_or(u64::MAX, |duration| attempt.received + duration);
-        OpenAttempt { attempt, ends, monitor: None }
+        OpenAttempt {
+            attempt,
+            ends,
+            monitor: None,
+        }
     }
 
     fn end_copies(&mut self, ms: u64) {
         for (copy, _) in self.copies.extract_if(.., |(_, ends)| *ends <= ms) {
-            let (sent_at, now) =
-                (self.start + Duration::from_millis(copy.received), self.start + Duration::from_millis(ms));
+            let (sent_at, now) = (
+                self.start + Duration::from_millis(copy.received),
+                self.start + Duration::from_millis(ms),
+            );
             self.nodes[copy.node].note_response_time(now - sent_at);
             self.nodes[copy.node].note_response(sent_at, now);
             self.outcome.recovered = ms;
@@ -191,10 +225,14 @@ impl PoolSimulation {
         let now = self.time(ms);
         let is_paused = self.scenario.is_paused;
         let has_ended = |open: &OpenAttempt| open.ends <= ms && !is_paused(open.attempt.node, ms);
-        let ended: Vec<OpenRequest> =
-            self.requests.extract_if(.., |request| request.attempts.iter().any(has_ended)).collect();
+        let ended: Vec<OpenRequest> = self
+            .requests
+            .extract_if(.., |request| request.attempts.iter().any(has_ended))
+            .collect();
         for request in ended {
-            let Some(first) = request.attempts.iter().position(has_ended) else { continue };
+            let Some(first) = request.attempts.iter().position(has_ended) else {
+                continue;
+            };
             let (last, hedged) = request.attempts.split_last().expect("an attempt");
             if first == hedged.len() {
                 for open in hedged {
@@ -219,8 +257,11 @@ impl PoolSimulation {
 
     fn end_health_checks(&mut self, ms: u64) {
         let now = self.time(ms);
-        for (number, node) in
-            self.nodes.iter().enumerate().filter(|(number, _)| !(self.scenario.is_paused)(*number, ms))
+        for (number, node) in self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(number, _)| !(self.scenario.is_paused)(*number, ms))
         {
             if self.checks[number].take_if(|end| *end <= ms).is_some() {
                 node.clear_suspicion();
@@ -232,12 +273,23 @@ impl PoolSimulation {
     fn monitor_nodes(&mut self, ms: u64) {
         let now = self.time(ms);
         for index in 0..self.requests.len() {
-            let Some(open) = self.requests[index].attempts.last_mut().filter(|open| open.attempt.received <= ms) else {
+            let Some(open) = self.requests[index]
+                .attempts
+                .last_mut()
+                .filter(|open| open.attempt.received <= ms)
+            else {
                 continue;
             };
-            let Attempt { node: number, request, received, .. } = open.attempt;
+            let Attempt {
+                node: number,
+                request,
+                received,
+                ..
+            } = open.attempt;
             let (node, since) = (&self.nodes[number], self.start + Duration::from_millis(received));
-            let monitor = open.monitor.get_or_insert_with(|| SilenceMonitor::for_response(since, node));
+            let monitor = open
+                .monitor
+                .get_or_insert_with(|| SilenceMonitor::for_response(since, node));
             if now < monitor.next_check() {
                 continue;
             }
@@ -254,18 +306,41 @@ impl PoolSimulation {
 
     /// Sends a request to another node, if the retry budget and the default of `retries` allow that.
     fn retry(&mut self, index: usize, request: u64, ms: u64) {
-        let attempted: Vec<usize> = self.requests[index].attempts.iter().map(|open| open.attempt.node).collect();
-        let retrying = self.requests.iter().filter(|request| request.attempts.len() > 1).count();
+        let attempted: Vec<usize> = self.requests[index]
+            .attempts
+            .iter()
+            .map(|open| open.attempt.node)
+            .collect();
+        let retrying = self
+            .requests
+            .iter()
+            .filter(|request| request.attempts.len() > 1)
+            .count();
         if attempted.len() > 2 || retrying >= self.requests.len() / 5 + 3 {
             return;
         }
-        let Some(node) = self.pick_node(&attempted, random(request * 16 + 10)) else { return };
-        if let Some(OpenAttempt { attempt, monitor: Some(monitor), .. }) = self.requests[index].attempts.last() {
+        let Some(node) = self.pick_node(&attempted, random(request * 16 + 10)) else {
+            return;
+        };
+        if let Some(OpenAttempt {
+            attempt,
+            monitor: Some(monitor),
+            ..
+        }) = self.requests[index].attempts.last()
+        {
             monitor.record_retry(self.time(ms), &self.nodes[attempt.node]);
         }
         self.outcome.retried += 1;
         let number = u64::try_from(attempted.len()).unwrap();
-        let next = self.send(Attempt { node, received: ms, request, number }, ms);
+        let next = self.send(
+            Attempt {
+                node,
+                received: ms,
+                request,
+                number,
+            },
+            ms,
+        );
         self.requests[index].attempts.push(next);
     }
 }
@@ -290,10 +365,19 @@ fn requests_leave_a_hanging_node_that_passes_its_health_check() {
         (Scenario::new(2_000.0, |of| response_while_node_hangs(of, 0.05)), 700, 6),
     ] {
         let requests_per_second = scenario.requests_per_second;
-        let outcome = PoolSimulation::run(Scenario { duration: 24_000, ..scenario });
+        let outcome = PoolSimulation::run(Scenario {
+            duration: 24_000,
+            ..scenario
+        });
         let case = format!("{requests_per_second} requests per second: {outcome:?}");
-        assert!((HANGS.start..HANGS.start + last_request_max).contains(&outcome.last_request), "{case}");
-        assert!(outcome.slow_in_hang * 100 <= outcome.in_hang * slow_percent_max, "{case}");
+        assert!(
+            (HANGS.start..HANGS.start + last_request_max).contains(&outcome.last_request),
+            "{case}"
+        );
+        assert!(
+            outcome.slow_in_hang * 100 <= outcome.in_hang * slow_percent_max,
+            "{case}"
+        );
         assert!((1..=6).contains(&outcome.copied), "{case}");
         assert!((HANGS.end..HANGS.end + 2_500).contains(&outcome.recovered), "{case}");
     }
@@ -306,7 +390,11 @@ fn slow_requests_do_not_make_a_node_look_hanging() {
     }
     // These take as long at every node.
     fn reports(attempt: &Attempt) -> Option<u64> {
-        Some(if random(attempt.request).is_multiple_of(10) { 60_000 } else { 20 })
+        Some(if random(attempt.request).is_multiple_of(10) {
+            60_000
+        } else {
+            20
+        })
     }
     for (name, scenario) in [
         ("5 % take 5 s", Scenario::new(50.0, some_slow)),
@@ -320,17 +408,32 @@ fn slow_requests_do_not_make_a_node_look_hanging() {
             },
         ),
         ("every response takes 30 s", Scenario::new(2.0, |_| Some(30_000))),
-        ("streams begin with their first event", Scenario::new(2.0, |of| Some(of.request * 7 % 30 * 1_000 + 20))),
+        (
+            "streams begin with their first event",
+            Scenario::new(2.0, |of| Some(of.request * 7 % 30 * 1_000 + 20)),
+        ),
         (
             "every upload takes 30 s, and its response 2 s more",
-            Scenario { upload_ms: 30_000, ..Scenario::new(2.0, |_| Some(2_000)) },
+            Scenario {
+                upload_ms: 30_000,
+                ..Scenario::new(2.0, |_| Some(2_000))
+            },
         ),
         (
             "half of the requests are long polls",
-            Scenario::new(3.0, |of| Some(if random(of.request).is_multiple_of(2) { 30_000 } else { 20 })),
+            Scenario::new(3.0, |of| {
+                Some(if random(of.request).is_multiple_of(2) {
+                    30_000
+                } else {
+                    20
+                })
+            }),
         ),
         ("10 % are reports that take a minute", Scenario::new(1.0, reports)),
-        ("10 % are reports, at 20 requests per second", Scenario::new(20.0, reports)),
+        (
+            "10 % are reports, at 20 requests per second",
+            Scenario::new(20.0, reports),
+        ),
         (
             "there are only reports for 4 s of each minute",
             Scenario::new(3.0, |of| Some(if of.request % 180 < 12 { 60_000 } else { 20 })),

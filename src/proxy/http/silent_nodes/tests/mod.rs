@@ -18,7 +18,9 @@ struct WaitingRequest {
 impl WaitingRequest {
     fn new(usual_ms: Option<u64>) -> Self {
         let (began, node) = (sys::now(), NodeActivity::default());
-        usual_ms.into_iter().for_each(|ms| node.note_response_time(Duration::from_millis(ms)));
+        usual_ms
+            .into_iter()
+            .for_each(|ms| node.note_response_time(Duration::from_millis(ms)));
         let monitor = SilenceMonitor::for_response(began, &node);
         Self { began, node, monitor }
     }
@@ -29,7 +31,9 @@ impl WaitingRequest {
         let mut actions = Vec::new();
         while self.monitor.next_check() <= self.began + Duration::from_millis(until) {
             let now = self.monitor.next_check();
-            let action = self.monitor.check_node(now, &self.node, Some(5 * MS), &ResponseTimeHistogram::default());
+            let action = self
+                .monitor
+                .check_node(now, &self.node, Some(5 * MS), &ResponseTimeHistogram::default());
             if action == SilenceAction::Suspect {
                 self.node.suspect_silent();
             }
@@ -44,10 +48,23 @@ impl WaitingRequest {
 #[test]
 fn requests_leave_an_unresponsive_node_after_it_is_suspected() {
     use SilenceAction::{Repeat, Suspect};
-    assert_eq!(WaitingRequest::new(Some(10)).actions(610), [(400, Suspect), (600, Repeat)]);
-    assert_eq!(WaitingRequest::new(None).actions(660), [(400, Suspect), (600, Repeat), (650, Repeat)]);
-    assert_eq!(WaitingRequest::new(Some(500)).actions(4_210), [(4_000, Suspect), (4_200, Repeat)]);
-    assert_eq!(WaitingRequest::new(Some(30_000)).actions(60_000), [], "responses usually take 30 s");
+    assert_eq!(
+        WaitingRequest::new(Some(10)).actions(610),
+        [(400, Suspect), (600, Repeat)]
+    );
+    assert_eq!(
+        WaitingRequest::new(None).actions(660),
+        [(400, Suspect), (600, Repeat), (650, Repeat)]
+    );
+    assert_eq!(
+        WaitingRequest::new(Some(500)).actions(4_210),
+        [(4_000, Suspect), (4_200, Repeat)]
+    );
+    assert_eq!(
+        WaitingRequest::new(Some(30_000)).actions(60_000),
+        [],
+        "responses usually take 30 s"
+    );
     assert_eq!(health_check_timeout(Some(100 * MS)), 1_000 * MS);
 }
 
@@ -60,7 +77,10 @@ fn a_node_that_responds_to_others_is_not_suspected() {
         assert_eq!(request.actions(ms + 350), []);
     }
     let last_response = 2_800;
-    assert_eq!(request.actions(last_response + 400), [(last_response + 400, SilenceAction::Suspect)]);
+    assert_eq!(
+        request.actions(last_response + 400),
+        [(last_response + 400, SilenceAction::Suspect)]
+    );
     // It is busy: it responds to one more request before its check ends.
     let now = request.began + Duration::from_millis(3_300);
     request.node.note_response(now, now);
@@ -248,22 +268,48 @@ fn begins_with_first_event(request: u64) -> u64 {
 fn slow_responses_and_short_pauses_cause_few_retries() {
     let paused = |ms| ms % 10_000 < 300;
     let run = |requests_a_second, is_paused, response_ms| {
-        simulate(Processing::Parallel, (TEN_MINUTES, requests_a_second), is_paused, response_ms)
+        simulate(
+            Processing::Parallel,
+            (TEN_MINUTES, requests_a_second),
+            is_paused,
+            response_ms,
+        )
     };
     let run_uploads = |requests_a_second, response_ms| {
-        simulate_uploads(Processing::Parallel, (TEN_MINUTES, requests_a_second), 30_000, never, response_ms)
+        simulate_uploads(
+            Processing::Parallel,
+            (TEN_MINUTES, requests_a_second),
+            30_000,
+            never,
+            response_ms,
+        )
     };
     for (scenario, outcome) in [
         ("5 % of the responses take 5 s", run(50.0, never, one_in_20_takes_5_s)),
-        ("5 % take 5 s, at 7 requests per second", run(7.0, never, one_in_20_takes_5_s)),
-        ("5 % take 5 s, at 1 request per second", run(1.0, never, one_in_20_takes_5_s)),
+        (
+            "5 % take 5 s, at 7 requests per second",
+            run(7.0, never, one_in_20_takes_5_s),
+        ),
+        (
+            "5 % take 5 s, at 1 request per second",
+            run(1.0, never, one_in_20_takes_5_s),
+        ),
         ("the node pauses for 300 ms every 10 s", run(50.0, paused, |_| 20)),
         ("the node pauses, at 5 requests per second", run(5.0, paused, |_| 20)),
         ("every response takes 30 s", run(2.0, never, |_| 30_000)),
-        ("streams begin with their first event, after up to 29 s", run(2.0, never, begins_with_first_event)),
+        (
+            "streams begin with their first event, after up to 29 s",
+            run(2.0, never, begins_with_first_event),
+        ),
         ("every upload takes 30 s", run_uploads(2.0, |_| 20)),
-        ("every upload takes 30 s, and its response 2 s more", run_uploads(2.0, |_| 2_000)),
-        ("every upload takes 30 s, at 1 request every 5 s", run_uploads(0.2, |_| 20)),
+        (
+            "every upload takes 30 s, and its response 2 s more",
+            run_uploads(2.0, |_| 2_000),
+        ),
+        (
+            "every upload takes 30 s, at 1 request every 5 s",
+            run_uploads(0.2, |_| 20),
+        ),
     ] {
         assert_eq!(outcome.retried, 0, "{scenario}: {outcome:?}");
         assert!(outcome.suspected < TEN_MINUTES / 1_000, "{scenario}: {outcome:?}");
@@ -291,6 +337,9 @@ fn every_request_leaves_a_frozen_node_within_a_second() {
         let is_frozen = |ms| ms >= 10_000;
         let outcome = simulate(Processing::Parallel, (20_000, requests_a_second), is_frozen, |_| 5);
         assert!((1..=retries_max).contains(&outcome.retried), "{outcome:?}");
-        assert!(outcome.longest_wait < 700 && outcome.last_request < 10_700, "{outcome:?}");
+        assert!(
+            outcome.longest_wait < 700 && outcome.last_request < 10_700,
+            "{outcome:?}"
+        );
     }
 }
