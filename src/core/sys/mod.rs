@@ -15,6 +15,7 @@ mod dns;
 mod durable_file;
 mod incarnation;
 mod listening_socket;
+mod mutex;
 mod named_file;
 mod node_connection;
 mod node_processes;
@@ -42,6 +43,7 @@ pub use dns::{NameError, NameResolver, ResolvedName, ServiceInstance};
 pub use durable_file::{DurableError, DurableFile};
 pub use incarnation::Incarnations;
 pub use listening_socket::{bind_socket, is_missing_address, receives_at};
+pub use mutex::lock;
 pub use named_file::{NamedFile, read_bounded};
 pub use node_connection::{
     NodeSocketRules, connect_to_node, connect_with_delayed_ack, exclude_api_socket, set_node_socket_rules,
