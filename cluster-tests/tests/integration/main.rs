@@ -56,6 +56,7 @@ mod register;
 mod release_files;
 mod reload;
 mod remedies;
+mod request_order;
 mod restarts;
 mod restarts_in_place;
 mod retries;
