@@ -4,7 +4,8 @@
 //! The path of a request:
 //!
 //! 1. `h1/` or `h2/` reads its head into the common model in `message.rs`.
-//! 2. `handle_request.rs` runs the steps in `request_steps.rs`. Each one lets the request go on, or returns its reply.
+//! 2. `handle_request.rs` runs the steps in `request_steps.rs`: route, admit, authorize and serve. Each one lets the
+//!    request go on, or returns its reply. `access.rs` has the two steps that check access.
 //! 3. In the last step, `upstream/` picks nodes until one responds or `retry.rs` permits no
 //!    more attempts. `send/` sends the request (`upload.rs`) and waits for the head of the response.
 //!    `silent_nodes/` detects nodes that respond to no request, and `hedging.rs` keeps the request open there while
@@ -22,6 +23,7 @@
 //! needs only parts of them gets these parts. Requests that the peer sends by itself, for external authorization,
 //! `mirror.rs` and those probes, are sent by `subrequest.rs`.
 
+mod access;
 pub(crate) mod access_log_record;
 pub(crate) mod body;
 mod body_buffer;
