@@ -84,7 +84,11 @@ impl ValueContent {
                 .as_i128()
                 .map_or_else(|| Self::Float(number.as_f64().unwrap_or(f64::NAN)), Self::Integer),
             Value::String(text) => Self::Text(text.clone()),
-            Value::Array(list) => Self::List(list.iter().map(|of| Self::from_json(of, origin).at(origin)).collect()),
+            Value::Array(list) => Self::List(
+                list.iter()
+                    .map(|element| Self::from_json(element, origin).at(origin))
+                    .collect(),
+            ),
             Value::Object(object) => Self::Table(DocumentTable::from_json(object, origin)),
         }
     }
@@ -95,6 +99,7 @@ impl fmt::Display for ValueContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         /// Number of elements of a list that are shown. Messages have no room for more.
         const SHOWN_MAX: usize = 30;
+
         match self {
             Self::Text(text) => write!(f, "\"{text}\""),
             Self::Integer(number) => write!(f, "{number}"),
@@ -102,7 +107,11 @@ impl fmt::Display for ValueContent {
             Self::Boolean(value) => write!(f, "{value}"),
             Self::Null => f.write_str("null"),
             Self::List(list) => {
-                let shown: Vec<String> = list.iter().take(SHOWN_MAX).map(|of| of.content.to_string()).collect();
+                let shown: Vec<String> = list
+                    .iter()
+                    .take(SHOWN_MAX)
+                    .map(|element| element.content.to_string())
+                    .collect();
                 write!(f, "[{}]", shown.join(", "))
             }
             Self::Table(_) => f.write_str("{ ... }"),
@@ -116,11 +125,7 @@ impl DocumentValue {
     pub fn to_json(&self) -> Result<Value, DocumentError> {
         Ok(match &self.content {
             ValueContent::Text(text) => text.as_str().into(),
-            ValueContent::Word(word) => match (serde_json::from_str(word), word.parse::<f64>()) {
-                (Ok(value @ (Value::Bool(_) | Value::Number(_))), _) => value,
-                (_, Ok(number)) => word.parse::<u64>().map_or_else(|_| number.into(), Value::from),
-                _ => word.as_str().into(),
-            },
+            ValueContent::Word(word) => word_to_json(word),
             ValueContent::Integer(number) => serde_json::Number::from_i128(*number).map_or(Value::Null, Value::Number),
             ValueContent::Float(number) => (*number).into(),
             ValueContent::Boolean(value) => (*value).into(),
@@ -162,6 +167,22 @@ impl DocumentValue {
             ValueContent::List(list) => list.iter_mut().flat_map(Self::tables_mut).collect(),
             _ => Vec::new(),
         }
+    }
+}
+
+/// Converts a value without quotes to a boolean or a number if it is one, and otherwise to a string.
+fn word_to_json(word: &str) -> Value {
+    if let Ok(value @ (Value::Bool(_) | Value::Number(_))) = serde_json::from_str::<Value>(word) {
+        return value;
+    }
+
+    // JSON does not allow numbers such as `+1`, `007` and `.5`.
+    if let Ok(number) = word.parse::<u64>() {
+        number.into()
+    } else if let Ok(number) = word.parse::<f64>() {
+        number.into()
+    } else {
+        word.into()
     }
 }
 
@@ -215,12 +236,10 @@ impl DocumentTable {
 
     /// Converts a JSON object, and keeps the order of its keys.
     pub fn from_json(object: &Map<String, Value>, origin: &ValueOrigin) -> Self {
-        Self(
-            object
-                .iter()
-                .map(|(key, of)| (key.clone(), ValueContent::from_json(of, origin).at(origin)))
-                .collect(),
-        )
+        let entries = object
+            .iter()
+            .map(|(key, value)| (key.clone(), ValueContent::from_json(value, origin).at(origin)));
+        Self(entries.collect())
     }
 }
 

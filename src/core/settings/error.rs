@@ -108,6 +108,7 @@ impl fmt::Display for DocumentFault {
         if !self.key.is_empty() && !matches!(&self.origin, ValueOrigin::Environment { name } if *name == self.key) {
             write!(f, ": {}", self.key)?;
         }
+
         let lines = [
             ("found:  ", self.found.as_deref()),
             ("wrong:  ", Some(self.wrong.as_str())),
@@ -170,6 +171,7 @@ impl fmt::Display for DocumentError {
         if self.unlisted > 0 {
             write!(f, "{} more are not listed.\n\n", self.unlisted)?;
         }
+
         match self.count() {
             1 => f.write_str("1 error")?,
             count => write!(f, "{count} errors")?,

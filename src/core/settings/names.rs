@@ -51,18 +51,20 @@ pub struct Reference {
 impl SectionReader<'_> {
     /// Gives this element of a list the name in its key `key`, which is `None` if it is invalid.
     pub(super) fn define_name(&mut self, key: &str, name: Option<String>) {
-        self.reader
-            .names
-            .incomplete
-            .extend(name.is_none().then(|| self.name.clone()));
-        let Some(name) = name.filter(|_| self.is_checking()) else {
+        let Some(name) = name else {
+            self.reader.names.incomplete.insert(self.name.clone());
             return;
         };
+        if !self.is_checking() {
+            return;
+        }
+
         // The name replaces the number in `pool 1 `.
         let list = self.prefix.trim_end_matches(|c: char| c == ' ' || c.is_ascii_digit());
         self.prefix = format!("{list} \"{name}\" ");
         let origin = self.key_origin(key);
         self.reader.add_place(self.prefix.trim_end(), &origin);
+
         let names = self.reader.names.defined.entry(self.name.clone()).or_default();
         if let Some(first) = names.insert(name.clone(), origin) {
             let kind = self.name.rsplit('.').next().unwrap_or_default();
@@ -73,20 +75,20 @@ impl SectionReader<'_> {
 
     /// Records that the value of `key` names elements of the lists `targets`.
     pub(super) fn add_references(&mut self, key: &str, targets: &'static [&'static str]) {
-        let values = self
-            .get(key)
-            .filter(|_| self.is_checking())
-            .map(DocumentValue::elements)
-            .unwrap_or_default();
+        if !self.is_checking() {
+            return;
+        }
+
+        let values = self.get(key).map(DocumentValue::elements).unwrap_or_default();
         for name in values.iter().filter_map(|value| value.content.as_text()) {
-            let (section, origin, key) = (self.name.clone(), self.key_origin(key), self.key_path(key));
-            self.reader.names.references.push(Reference {
+            let reference = Reference {
                 name: name.to_owned(),
                 targets,
-                section,
-                key,
-                origin,
-            });
+                section: self.name.clone(),
+                key: self.key_path(key),
+                origin: self.key_origin(key),
+            };
+            self.reader.names.references.push(reference);
         }
     }
 }
@@ -110,7 +112,12 @@ impl DocumentReader {
 
     /// Returns the references to names that do not exist.
     pub fn broken_references(&self) -> Vec<Reference> {
-        let exists = |of: &Reference| of.targets.iter().any(|target| self.names.may_have(target, &of.name));
+        let exists = |reference: &Reference| {
+            reference
+                .targets
+                .iter()
+                .any(|target| self.names.may_have(target, &reference.name))
+        };
         self.names
             .references
             .iter()
@@ -123,8 +130,11 @@ impl DocumentReader {
     pub fn suggest_name(&self, reference: &Reference) -> Option<String> {
         /// Number of messages after which none gets a suggestion, since each is compared with up to ten thousand names.
         const SUGGESTIONS_MAX: usize = 20;
-        let names =
-            (self.faults.count() + self.warnings.len() < SUGGESTIONS_MAX).then(|| self.names_in(reference.targets))?;
+        if self.faults.count() + self.warnings.len() >= SUGGESTIONS_MAX {
+            return None;
+        }
+
+        let names = self.names_in(reference.targets);
         find_nearest(&reference.name, names).map(|meant| format!("did you mean \"{meant}\"?"))
     }
 
@@ -137,7 +147,9 @@ impl DocumentReader {
             origin,
             ..
         } = reference;
-        let (section, kind) = (targets[0], targets[0].rsplit('.').next().unwrap_or_default());
+
+        let section = targets[0];
+        let kind = section.rsplit('.').next().unwrap_or_default();
         let mut fault = DocumentFault::new(origin.clone(), key, format!("there is no such {kind}"));
         if self.faults.count() < FAULTS_MAX {
             let names = self.names_in(targets);
@@ -149,6 +161,7 @@ impl DocumentReader {
             let otherwise = || format!("correct the name, or add a [[{section}]] with this name");
             fault.hint = Some(self.suggest_name(reference).unwrap_or_else(otherwise));
         }
+
         self.faults.push(fault.with_found(format!("\"{name}\"")));
     }
 }

@@ -37,7 +37,8 @@ pub(super) fn find_advice(section: &str, word: &str) -> Option<String> {
     } else {
         section.replace("api.tls", "listener.tls")
     };
-    let find = |wanted: &str| find_rows(word).find(|(sections, _)| sections.split(' ').any(|of| of == wanted));
+
+    let find = |wanted: &str| find_rows(word).find(|(sections, _)| sections.split(' ').any(|name| name == wanted));
     let (_, advice) = find(&section).or_else(|| find("any"))?;
     Some(if advice.contains(' ') {
         advice.to_owned()
@@ -48,7 +49,7 @@ pub(super) fn find_advice(section: &str, word: &str) -> Option<String> {
 
 /// Returns the hint for an invalid value of a key, if users of other programs often write one.
 pub(super) fn find_value_advice(section: &str, key: &str) -> Option<String> {
-    let is_for_section = |sections: &str| sections.split(' ').any(|of| of.strip_suffix('=') == Some(section));
+    let is_for_section = |sections: &str| sections.split(' ').any(|name| name.strip_suffix('=') == Some(section));
     find_rows(key)
         .find(|(sections, _)| is_for_section(sections))
         .map(|(_, advice)| advice.to_owned())
@@ -68,20 +69,22 @@ pub(super) const JSON: &str = "JSON";
 pub(super) fn detect_format(text: &str) -> Option<&'static str> {
     /// Maximum number of lines that are examined.
     const LINES_MAX: usize = 200;
+
     let code = text
         .lines()
         .map(|line| line.split('#').next().unwrap_or_default().trim());
     let lines: Vec<&str> = code.filter(|line| !line.is_empty()).take(LINES_MAX).collect();
-    let has_most = |is: fn(&str) -> bool| lines.iter().filter(|line| is(line)).count() * 2 > lines.len();
+
+    let has_most = |predicate: fn(&str) -> bool| lines.iter().filter(|line| predicate(line)).count() * 2 > lines.len();
     let has_word = |words: &[&str]| {
-        lines
-            .iter()
-            .any(|line| line.split([' ', '\t']).next().is_some_and(|of| words.contains(&of)))
+        let mut first_words = lines.iter().filter_map(|line| line.split([' ', '\t']).next());
+        first_words.any(|word| words.contains(&word))
     };
     let has_header = lines.iter().any(|line| line.starts_with('[') && line.ends_with(']'));
     // A spreadsheet puts a line with quotes in quotes, and doubles those in it: `"name = ""web"""`.
     let is_cell =
         |line: &&str| line.starts_with('"') && line.split_once(" = \"\"").is_some_and(|(key, _)| !key.ends_with('"'));
+
     Some(match lines.first()? {
         first if first.starts_with('{') && text.contains("\":") => JSON,
         _ if lines.iter().any(is_cell) => "a table of a spreadsheet (CSV)",

@@ -21,9 +21,10 @@ pub fn parse_toml(path: &Arc<str>, text: &str) -> Result<DocumentTable, Document
         .iter()
         .map(|error| (error.span().map_or(0, |span| span.start), error.message()))
         .collect();
-    errors.sort_by_key(|(at, _)| *at);
+    errors.sort_by_key(|(offset, _)| *offset);
+
     let line_starts = std::iter::once(0)
-        .chain(text.match_indices('\n').map(|(at, _)| at + 1))
+        .chain(text.match_indices('\n').map(|(offset, _)| offset + 1))
         .collect();
     let mut file = TomlFile {
         path,
@@ -34,29 +35,35 @@ pub fn parse_toml(path: &Arc<str>, text: &str) -> Result<DocumentTable, Document
     };
     let root = file.convert_table(root.get_ref());
     file.invalid_values.sort_by_key(|span| span.start);
-    let error = errors.iter().find(|(at, _)| !file.is_in_invalid_value(*at));
-    let fault = match (
-        error,
-        error.map_or_else(|| detect_traefik(&root), |_| detect_format(text)),
-    ) {
-        (_, Some(format)) => {
-            let why = format!("the file is {format}, but Evenkeel needs its own settings, in TOML");
-            let hint = if format == JSON {
-                "send an exported catalog with `evenkeel api /api/v1/catalog --method PUT --body - < FILE`; for \
-                 other settings see docs/manual/README.md"
-            } else {
-                "see docs/manual/README.md for the equivalent settings; the Debian package installs it in \
-                 /usr/share/doc/evenkeel"
-            };
-            DocumentFault::new(file.origin(0), "", why).with_hint(hint)
-        }
-        (Some(&(at, message)), None) => file.explain(at, message),
+
+    let first_error = errors.iter().find(|(offset, _)| !file.is_in_invalid_value(*offset));
+    let other_format = if first_error.is_some() {
+        detect_format(text)
+    } else {
+        detect_traefik(&root)
+    };
+    let fault = match (other_format, first_error) {
+        (Some(format), _) => explain_other_format(file.origin(0), format),
+        (None, Some(&(offset, message))) => file.explain(offset, message),
         (None, None) => return Ok(root),
     };
     Err(DocumentError {
         shape_only: true,
         ..fault.into()
     })
+}
+
+/// Returns the error for a file that has another format than the settings.
+fn explain_other_format(origin: ValueOrigin, format: &str) -> DocumentFault {
+    let why = format!("the file is {format}, but Evenkeel needs its own settings, in TOML");
+    let hint = if format == JSON {
+        "send an exported catalog with `evenkeel api /api/v1/catalog --method PUT --body - < FILE`; for \
+         other settings see docs/manual/README.md"
+    } else {
+        "see docs/manual/README.md for the equivalent settings; the Debian package installs it in \
+         /usr/share/doc/evenkeel"
+    };
+    DocumentFault::new(origin, "", why).with_hint(hint)
 }
 
 /// The text of a settings file, while the tree of the parser is converted.
@@ -76,10 +83,10 @@ impl TomlFile<'_> {
         self.line_starts.partition_point(|start| *start <= at)
     }
 
-    fn origin(&self, at: usize) -> ValueOrigin {
+    fn origin(&self, offset: usize) -> ValueOrigin {
         ValueOrigin::File {
             path: Arc::clone(self.path),
-            line: u32::try_from(self.line_number(at)).unwrap_or(u32::MAX),
+            line: u32::try_from(self.line_number(offset)).unwrap_or(u32::MAX),
         }
     }
 
@@ -92,12 +99,15 @@ impl TomlFile<'_> {
         DocumentTable(entries.into_iter().map(convert).collect())
     }
 
-    /// Converts a value whose key, or else the value itself, is at the byte offset `at`.
-    fn convert_value(&mut self, value: &Spanned<DeValue<'_>>, at: usize) -> DocumentValue {
+    /// Converts a value whose key, or else the value itself, is at this byte offset.
+    fn convert_value(&mut self, value: &Spanned<DeValue<'_>>, offset: usize) -> DocumentValue {
         let written = self.text.get(value.span()).unwrap_or_default();
         let content = match value.get_ref() {
             DeValue::Array(list) => {
-                ValueContent::List(list.iter().map(|of| self.convert_value(of, of.span().start)).collect())
+                let elements = list
+                    .iter()
+                    .map(|element| self.convert_value(element, element.span().start));
+                ValueContent::List(elements.collect())
             }
             DeValue::Table(table) => ValueContent::Table(self.convert_table(table)),
             _ if self.has_errors && self.is_invalid_value(&value.span()) => {
@@ -113,14 +123,19 @@ impl TomlFile<'_> {
             DeValue::Boolean(value) => ValueContent::Boolean(*value),
             DeValue::Datetime(_) => ValueContent::Invalid(written.to_owned()),
         };
-        content.at(&self.origin(at))
+
+        content.at(&self.origin(offset))
     }
 
     /// Returns true if a single value is in its right place, and has an error that affects nothing else.
     fn is_invalid_value(&self, span: &Range<usize>) -> bool {
-        let (Some(before), Some(written)) = (self.text.get(..span.start), self.text.get(span.clone())) else {
+        let Some(before) = self.text.get(..span.start) else {
             return false;
         };
+        let Some(written) = self.text.get(span.clone()) else {
+            return false;
+        };
+
         before.trim_end_matches([' ', '\t']).ends_with('=')
             && !written.contains(|character| character == '\n' || name_lookalike(character).is_some())
             && DeValue::parse(written).is_err()
@@ -132,22 +147,13 @@ impl TomlFile<'_> {
     }
 
     /// Explains the syntax error at a byte offset, for which the parser has this message.
-    fn explain(&self, at: usize, message: &str) -> DocumentFault {
-        let lines: Vec<&str> = self.text.split('\n').take(self.line_number(at)).collect();
-        let headers = lines.iter().filter_map(|line| line.trim_start().strip_prefix('['));
-        let mut names = headers.map(|header| {
-            header
-                .split(']')
-                .next()
-                .unwrap_or_default()
-                .trim_matches(['[', ' ', '"', '\''])
-        });
-        let section = names
-            .rfind(|name| name.starts_with(char::is_alphabetic))
-            .unwrap_or_default();
+    fn explain(&self, offset: usize, message: &str) -> DocumentFault {
+        let lines: Vec<&str> = self.text.split('\n').take(self.line_number(offset)).collect();
+        let section = last_section_name(&lines);
         let line = lines.last().unwrap_or(&"").trim_matches([' ', '\t', '\r']);
         let word = line.split([' ', '\t', '=', ':', ';']).next().unwrap_or_default();
         let is_assignment = line[word.len()..].trim_start().starts_with('=');
+
         let code = line.split('#').next().unwrap_or_default();
         let (why, hint) = match (code.chars().find_map(name_lookalike), find_advice(section, word)) {
             (Some((why, hint)), _) => (why, hint.to_owned()),
@@ -159,6 +165,7 @@ impl TomlFile<'_> {
                 (why.to_owned(), hint.to_owned())
             }
         };
+
         // Any value may be a secret, so only names are shown. In a text of several lines, not even these are certain.
         let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "[]._- ".contains(c));
         let start = match line {
@@ -167,18 +174,22 @@ impl TomlFile<'_> {
             _ if is_name(word) && is_assignment => Some(format!("{} = ...", shorten(word))),
             _ => find_advice(section, word).map(|_| format!("{word} ...")),
         };
-        let before = self
-            .text
-            .get(..at)
-            .unwrap_or_default()
-            .rsplit('\n')
-            .next()
-            .unwrap_or_default();
-        let column = format!("an error in column {}", before.chars().count() + 1);
-        let found = start.map_or_else(|| column.clone(), |start| format!("{start}, with {column}"));
-        DocumentFault::new(self.origin(at), "", why)
+
+        let column = format!("an error in column {}", self.column_number(offset));
+        let found = match start {
+            Some(start) => format!("{start}, with {column}"),
+            None => column,
+        };
+        DocumentFault::new(self.origin(offset), "", why)
             .with_found(found)
             .with_hint(hint)
+    }
+
+    /// Returns the column of a byte offset, in characters and counted from 1.
+    fn column_number(&self, offset: usize) -> usize {
+        let before = self.text.get(..offset).unwrap_or_default();
+        let line_start = before.rsplit('\n').next().unwrap_or_default();
+        line_start.chars().count() + 1
     }
 }
 
@@ -196,9 +207,21 @@ fn name_lookalike(character: char) -> Option<(String, &'static str)> {
     ))
 }
 
+/// Returns the name in the last section header of these lines, or an empty text if there is no header.
+fn last_section_name<'t>(lines: &[&'t str]) -> &'t str {
+    lines
+        .iter()
+        .filter_map(|&line| line.trim_start().strip_prefix('['))
+        .filter_map(|header| header.split(']').next())
+        .map(|name| name.trim_matches(['[', ' ', '"', '\'']))
+        .rfind(|name| name.starts_with(char::is_alphabetic))
+        .unwrap_or_default()
+}
+
 /// Returns the message for users and the hint, for an error of the parser in this line.
 fn explain_message<'m>(message: &'m str, line: &str) -> (&'m str, &'static str) {
     let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
+
     if has(&["carriage return"]) {
         (
             "the lines end as on old Macs, with a carriage return",

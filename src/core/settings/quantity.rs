@@ -29,7 +29,11 @@ const SIZE_UNITS: [(&str, u64); 8] = [
 /// `Some(None)` if it is too large.
 fn parse_quantity(text: &str, units: &[(&str, u64)]) -> Option<Option<u64>> {
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    let number = Some(&text[..text.len() - unit.len()]).filter(|number| !number.is_empty())?;
+    let number = &text[..text.len() - unit.len()];
+    if number.is_empty() {
+        return None;
+    }
+
     let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
     Some(
         number
@@ -84,7 +88,8 @@ fn format_duration(duration: Duration) -> String {
 /// Formats the limit of a range. A limit of several days also has their number: `168h (7 days)`.
 fn format_bound(limit: Duration) -> String {
     const DAY_SECONDS: u64 = 24 * 60 * 60;
-    let (shown, days) = (format_duration(limit), limit.as_secs() / DAY_SECONDS);
+    let shown = format_duration(limit);
+    let days = limit.as_secs() / DAY_SECONDS;
     if days > 1 && limit == Duration::from_secs(days * DAY_SECONDS) {
         format!("{shown} ({days} days)")
     } else {
@@ -106,10 +111,12 @@ impl DurationRange {
                 hint,
             });
         }
+
         let Some(ms) = parse_quantity(text, &TIME_UNITS) else {
             let hint = "write a whole number and one unit (ms, s, m, h or d): \"1500ms\", \"90m\"";
             return Err(ValueError::new("it is not a duration").with_hint(hint));
         };
+
         match ms.map_or(Duration::MAX, Duration::from_millis) {
             short if short < self.0 => Err(ValueError::new(format!("it is less than {}", format_bound(self.0)))),
             long if long > self.1 => Err(ValueError::new(format!("it is more than {}", format_bound(self.1)))),

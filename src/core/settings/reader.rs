@@ -46,15 +46,14 @@ impl SectionDescription {
         let inner = all.iter().filter_map(|section| {
             let (_, key) = section.name.rsplit_once('.').filter(|(outer, _)| *outer == self.name)?;
             let table = json!({ "type": "object", "properties": section.json_properties(all) });
-            Some((
-                key.to_owned(),
-                if section.may_be_list {
-                    one_or_list_schema(&table)
-                } else {
-                    table
-                },
-            ))
+            let schema = if section.may_be_list {
+                one_or_list_schema(&table)
+            } else {
+                table
+            };
+            Some((key.to_owned(), schema))
         });
+
         self.keys
             .iter()
             .map(|key| (key.name.to_owned(), key.json_schema.clone()))
@@ -213,7 +212,7 @@ impl DocumentReader {
                 .settings
                 .iter()
                 .find(|setting| setting.key == key)
-                .map(|of| of.value.clone());
+                .map(|setting| setting.value.clone());
         }
         self.faults.push(fault);
     }
@@ -240,6 +239,7 @@ impl DocumentReader {
     pub fn take_warnings(&mut self) -> Vec<Warning> {
         /// Number of unknown keys that the warning names. The others are only counted.
         const NAMED_MAX: usize = 5;
+
         let mut warnings = std::mem::take(&mut self.warnings);
         if !self.kept_keys.is_empty() {
             let first: Vec<&str> = self.kept_keys.iter().take(NAMED_MAX).map(String::as_str).collect();
@@ -259,6 +259,7 @@ impl DocumentReader {
                 message,
             });
         }
+
         if self.warnings_unlisted > 0 {
             let message = format!("{} more warnings are not listed", self.warnings_unlisted);
             warnings.push(Warning {
@@ -277,7 +278,9 @@ impl DocumentReader {
             Pass::Catalog(UnknownKeys::KeptOf(kept)) => kept.contains(key),
             _ => false,
         };
-        self.kept_keys.extend(is_kept.then(|| key.to_owned()));
+        if is_kept {
+            self.kept_keys.insert(key.to_owned());
+        }
         is_kept
     }
 }

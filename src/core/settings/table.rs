@@ -86,7 +86,8 @@ impl<'a> SectionReader<'a> {
     /// Returns the sections to read under a key, each with the beginning of the full names of its keys. Returns `None`
     /// if the value has the wrong form, which is reported.
     fn find_sections(&mut self, key: Declaration, shape: Shape) -> Option<Vec<(String, Option<&'a DocumentValue>)>> {
-        let (name, path) = (self.inner_name(key.name), self.key_path(key.name));
+        let name = self.inner_name(key.name);
+        let path = self.key_path(key.name);
         let is_list = matches!(
             shape,
             Shape::List | Shape::LongList | Shape::OneOrMore { is_list: true, .. }
@@ -97,6 +98,7 @@ impl<'a> SectionReader<'a> {
             format!("[{name}]")
         };
         let single = |value| Some(vec![(format!("{path}."), value)]);
+
         if let Pass::Describe(sections) = &mut self.reader.pass {
             let may_be_list = !matches!(shape, Shape::Table | Shape::OptionalTable);
             sections.push(SectionDescription {
@@ -108,9 +110,11 @@ impl<'a> SectionReader<'a> {
             });
             return single(None);
         }
+
         self.known_keys.push(key.name);
         let has_effect = !self.report_if_unmet(key.name);
-        let Some(value) = self.get(key.name).filter(|_| has_effect) else {
+        let value = if has_effect { self.get(key.name) } else { None };
+        let Some(value) = value else {
             return if matches!(shape, Shape::Table) {
                 single(None)
             } else {
@@ -118,6 +122,7 @@ impl<'a> SectionReader<'a> {
             };
         };
         self.reader.add_place(&path, &value.origin);
+
         let why = match (&value.content, shape) {
             (ValueContent::Table(_), Shape::Table | Shape::OptionalTable | Shape::OneOrMore { .. }) => {
                 return single(Some(value));
@@ -127,21 +132,15 @@ impl<'a> SectionReader<'a> {
             }
             (ValueContent::List(list), Shape::List | Shape::LongList | Shape::OneOrMore { .. }) => {
                 let Some(other) = list.iter().find(|element| element.as_table().is_none()) else {
-                    return Some(
-                        list.iter()
-                            .zip(1..)
-                            .map(|(of, number)| (format!("{path} {number} "), Some(of)))
-                            .collect(),
-                    );
+                    let numbered = list.iter().zip(1..);
+                    let sections = numbered.map(|(element, number)| (format!("{path} {number} "), Some(element)));
+                    return Some(sections.collect());
                 };
                 format!("it contains {}, not a table", other.content.type_name())
             }
             (content, _) => {
-                format!(
-                    "it is {}, not {}",
-                    content.type_name(),
-                    if is_list { "a list" } else { "a table" }
-                )
+                let expected = if is_list { "a list" } else { "a table" };
+                format!("it is {}, not {expected}", content.type_name())
             }
         };
         self.report_wrong_form(key.name, value, why, &header);
@@ -155,16 +154,17 @@ impl<'a> SectionReader<'a> {
             (Pass::File(_), _) => {
                 find_advice(&self.name, key).unwrap_or_else(|| format!("write {header}, and its keys below it"))
             }
-            _ => format!(
-                "write \"{key}\": {}",
-                if header.starts_with("[[") {
+            _ => {
+                let form = if header.starts_with("[[") {
                     "[{ ... }]"
                 } else {
                     "{ ... }"
-                }
-            ),
+                };
+                format!("write \"{key}\": {form}")
+            }
         };
         let mut fault = DocumentFault::new(value.origin.clone(), self.key_path(key), why).with_hint(hint);
+
         let section = self.reader.sections.iter().find(|section| section.header == header);
         let keys: Vec<&str> = section
             .iter()
@@ -172,6 +172,7 @@ impl<'a> SectionReader<'a> {
             .map(|key| key.name)
             .collect();
         fault.allowed = (!keys.is_empty()).then(|| format!("a section with the keys {}", keys.join(", ")));
+
         self.reader.names.incomplete.insert(self.inner_name(key));
         self.reader.faults.push(fault.with_found(format!("{key} = ...")));
     }
@@ -184,16 +185,17 @@ impl<'a> SectionReader<'a> {
         prefix: String,
         value: Option<&'b DocumentValue>,
     ) -> SectionReader<'b> {
-        let (name, origin) = (
-            self.inner_name(key),
-            value.map_or(&self.origin, |value| &value.origin).clone(),
-        );
+        let name = self.inner_name(key);
+        let origin = value.map_or(&self.origin, |value| &value.origin).clone();
+
         let mut inner = SectionReader::new(self.reader, self.root, origin);
-        (inner.name, inner.prefix, inner.table) = (name, prefix, value.and_then(DocumentValue::as_table));
+        inner.name = name;
+        inner.prefix = prefix;
+        inner.table = value.and_then(DocumentValue::as_table);
         inner.lists_defaults = self.lists_defaults && !matches!(shape, Shape::LongList);
         inner.inherited = self
             .inherited
-            .map(|(table, text)| (table.and_then(|of| of.get(key)?.as_table()), text));
+            .map(|(table, text)| (table.and_then(|outer| outer.get(key)?.as_table()), text));
         inner
     }
 }

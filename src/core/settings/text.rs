@@ -243,9 +243,12 @@ impl<T: for<'t> From<&'t str> + AsRef<str> + Ord + 'static> SettingType for Text
     }
 
     fn format_value(&self, texts: &Self::Out) -> String {
-        format_entries(texts.iter().map(|(name, text)| match self.is_secret {
-            true => format!("{:?} = {NOT_SHOWN}", name.as_ref()),
-            false => format!("{:?} = {:?}", name.as_ref(), text.as_ref()),
+        format_entries(texts.iter().map(|(name, text)| {
+            if self.is_secret {
+                format!("{:?} = {NOT_SHOWN}", name.as_ref())
+            } else {
+                format!("{:?} = {:?}", name.as_ref(), text.as_ref())
+            }
         }))
     }
 

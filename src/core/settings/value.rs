@@ -66,6 +66,7 @@ impl<T: IntegerValue> SettingType for Integer<T> {
             }
             other => return Err(not_plain::<u64>(other, "a whole number")),
         };
+
         if number < i128::from(min) {
             return Err(ValueError::new(format!("it is less than {min}")));
         }
@@ -192,27 +193,25 @@ impl SettingType for Bool {
 }
 
 /// Returns the position of a value in `words`.
-fn parse_word<'w>(
-    content: &ValueContent,
-    mut words: impl Iterator<Item = &'w str> + Clone,
-) -> Result<usize, ValueError> {
+fn parse_word<'w>(content: &ValueContent, words: impl Iterator<Item = &'w str> + Clone) -> Result<usize, ValueError> {
     let text = match content {
         ValueContent::Text(text) => text.clone(),
         // Values of environment variables are often in capitals.
         ValueContent::Word(word) => word.to_ascii_lowercase(),
         other => return Err(ValueError::wrong_type(other, "a string")),
     };
-    let all = words.clone();
-    words.position(|word| word == text).ok_or_else(|| {
-        let synonym = find_synonyms(&text).find(|synonym| all.clone().any(|word| word == *synonym));
-        let hint = match synonym.or_else(|| find_nearest(&text, all)) {
-            Some("http") if text == "https" => Some("write \"http\", and add the setting \"tls\" to enable TLS".into()),
-            meant => meant.map(|meant| format!("did you mean \"{meant}\"?")),
-        };
-        ValueError {
-            why: "it is not one of the allowed values".to_owned(),
-            hint,
-        }
+    if let Some(position) = words.clone().position(|word| word == text) {
+        return Ok(position);
+    }
+
+    let synonym = find_synonyms(&text).find(|synonym| words.clone().any(|word| word == *synonym));
+    let hint = match synonym.or_else(|| find_nearest(&text, words)) {
+        Some("http") if text == "https" => Some("write \"http\", and add the setting \"tls\" to enable TLS".into()),
+        meant => meant.map(|meant| format!("did you mean \"{meant}\"?")),
+    };
+    Err(ValueError {
+        why: "it is not one of the allowed values".to_owned(),
+        hint,
     })
 }
 
@@ -249,12 +248,12 @@ impl<T: Copy + PartialEq> SettingType for Choice<T> {
     }
 
     fn parse_value(&self, content: &ValueContent) -> Result<T, ValueError> {
-        let at = parse_word(content, self.words.iter().chain(self.aliases).map(|(word, _)| *word))?;
-        Ok(self
+        let position = parse_word(content, self.words.iter().chain(self.aliases).map(|(word, _)| *word))?;
+        let (_, value) = self
             .words
-            .get(at)
-            .unwrap_or_else(|| &self.aliases[at - self.words.len()])
-            .1)
+            .get(position)
+            .unwrap_or_else(|| &self.aliases[position - self.words.len()]);
+        Ok(*value)
     }
 
     fn format_value(&self, value: &T) -> String {
@@ -395,18 +394,22 @@ fn parse_list<S: SettingType>(element_type: &S, max: usize, list: &[DocumentValu
     if list.len() > max {
         return Err(ValueError::new(format!("it has {} elements", list.len())));
     }
-    let (mut read, mut reasons, mut hint) = (Vec::with_capacity(list.len()), Vec::new(), None);
+
+    let mut values = Vec::with_capacity(list.len());
+    let mut reasons = Vec::new();
+    let mut hint = None;
     for (element, number) in list.iter().zip(1..) {
         match element_type.parse_value(&element.content) {
-            Ok(value) => read.push(value),
+            Ok(value) => values.push(value),
             Err(error) => {
                 reasons.push(format!("element {number}: {}", error.why));
                 hint = hint.or(error.hint);
             }
         }
     }
+
     if reasons.is_empty() {
-        Ok(read)
+        Ok(values)
     } else {
         Err(ValueError {
             why: reasons.join("; "),
@@ -432,6 +435,7 @@ pub fn parse_entries<T, C: FromIterator<T>>(
     if table.0.len() > max {
         return Err(ValueError::new(format!("it has {} entries", table.0.len())));
     }
+
     let parse_entry = |(key, value): &(String, DocumentValue)| {
         parse(key, &value.content).map_err(|error| ValueError {
             why: format!("\"{}\": {}", shorten(key), error.why),

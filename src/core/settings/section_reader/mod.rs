@@ -69,12 +69,16 @@ impl<'a> SectionReader<'a> {
     pub(super) fn read_with<T>(mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let faults_before = self.reader.faults.count();
         let section = read(&mut self);
-        if !self.report_unknown_keys() {
-            self.deferred
-                .into_iter()
-                .for_each(|fault| self.reader.faults.push(fault));
+
+        let has_unknown_keys = self.report_unknown_keys();
+        if !has_unknown_keys {
+            for fault in self.deferred {
+                self.reader.faults.push(fault);
+            }
         }
-        section.filter(|_| self.reader.faults.count() == faults_before)
+
+        let is_valid = self.reader.faults.count() == faults_before;
+        if is_valid { section } else { None }
     }
 
     /// Takes the values of keys that are not set from a section at the top level, as `text` describes.
@@ -159,7 +163,8 @@ impl<'a> SectionReader<'a> {
 
     /// Warns of a key.
     pub fn warn(&mut self, key: &str, message: impl Into<String>) {
-        let (origin, path) = (self.key_origin(key), self.key_path(key));
+        let origin = self.key_origin(key);
+        let path = self.key_path(key);
         self.reader.warn_at(origin, &path, message);
     }
 
@@ -179,13 +184,13 @@ impl<'a> SectionReader<'a> {
         else {
             return false;
         };
+
         // One environment can serve peers with different files.
         let is_in_document = |(name, value): &(String, DocumentValue)| name == key && value.origin.is_document();
         if self.table.is_some_and(|table| table.0.iter().any(is_in_document)) && !self.unmet.contains(&text) {
             self.unmet.push(text);
-            let advice = (self.reader.faults.count() < FAULTS_MAX)
-                .then(|| find_advice(&self.name, key))
-                .flatten();
+            let is_listed = self.reader.faults.count() < FAULTS_MAX;
+            let advice = if is_listed { find_advice(&self.name, key) } else { None };
             let hint = advice.unwrap_or_else(|| format!("set {text}, or remove this key"));
             self.error(key, format!("it has an effect only with {text}"), &hint);
         }
@@ -208,14 +213,14 @@ impl SectionReader<'_> {
             if self.reader.keep_if_allowed(&path) {
                 continue;
             }
+
             let is_section = matches!(value.content, ValueContent::Table(_) | ValueContent::List(_));
             if is_section {
                 let meant = find_nearest(key, self.known_keys.iter().copied());
-                self.reader
-                    .names
-                    .incomplete
-                    .insert(meant.map_or_else(|| self.name.clone(), |of| self.inner_name(of)));
+                let section = meant.map_or_else(|| self.name.clone(), |meant| self.inner_name(meant));
+                self.reader.names.incomplete.insert(section);
             }
+
             let why = if is_section && self.name.is_empty() {
                 "there is no such section"
             } else {
@@ -230,6 +235,7 @@ impl SectionReader<'_> {
             }
             self.reader.faults.push(fault);
         }
+
         self.reader.faults.count() > faults_before
     }
 
@@ -238,6 +244,7 @@ impl SectionReader<'_> {
         let has_key = |section: &&SectionDescription| section.keys.iter().any(|known| known.name == key);
         let is_inside = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.'));
         let sections = self.reader.sections;
+
         // In TOML, all lines below `[[pool.node]]` belong to the node, even those that are meant for the pool.
         if let Some(outer) = sections
             .iter()
@@ -249,22 +256,28 @@ impl SectionReader<'_> {
                 outer.header
             ));
         }
+
         let is_named = |section: &&SectionDescription| section.name.rsplit('.').next() == Some(key);
-        let mut owners: Vec<&SectionDescription> = sections.iter().filter(|of| has_key(of) || is_named(of)).collect();
+        let mut owners: Vec<&SectionDescription> = sections
+            .iter()
+            .filter(|section| has_key(section) || is_named(section))
+            .collect();
         if owners.is_empty() {
             return find_nearest(key, self.known_keys.iter().copied()).map(|meant| format!("did you mean {meant}?"));
         }
-        let top = self.name.split('.').next();
-        let is_related = |section: &&SectionDescription| section.name.split('.').next() == top;
+
+        let top_section = self.name.split('.').next();
+        let is_related = |section: &&SectionDescription| section.name.split('.').next() == top_section;
         if owners.iter().any(is_related) {
             owners.retain(is_related);
         } else if let Some(meant) = find_nearest(key, self.known_keys.iter().copied()) {
             return Some(format!("did you mean {meant}?"));
         }
+
         let headers: Vec<&str> = owners
             .iter()
             .take(LISTED_SECTIONS_MAX)
-            .map(|of| of.header.as_str())
+            .map(|section| section.header.as_str())
             .collect();
         Some(format!(
             "{key} is not in this section, but in {}",

@@ -32,6 +32,7 @@ impl SectionReader<'_> {
             self.describe_key(key, setting_type, default);
             return None;
         }
+
         self.known_keys.push(name);
         let written = self
             .table
@@ -41,17 +42,20 @@ impl SectionReader<'_> {
         if written.clone().any(|(_, value)| setting_type.is_secret(&value.content)) {
             self.secret_keys.push(name);
         }
+
+        // A key may be set several times. Every value is checked, and the last one counts.
         let has_effect = !self.report_if_unmet(name);
-        let mut read = None;
-        for (_, value) in written.filter(|_| has_effect) {
-            read = Some(
-                self.parse_or_report(name, setting_type, value)
-                    .zip(Some(value.origin.clone())),
-            );
+        let mut last_written = None;
+        if has_effect {
+            for (_, value) in written {
+                let parsed = self.parse_or_report(name, setting_type, value);
+                last_written = Some((parsed, value.origin.clone()));
+            }
         }
+
         let inherited = self.inherited.and_then(|(table, _)| table?.get(name));
-        let (value, origin) = match (read, inherited, absent) {
-            (Some(read), ..) => read?,
+        let (value, origin) = match (last_written, inherited, absent) {
+            (Some((parsed, origin)), ..) => (parsed?, origin),
             // The other section reports an invalid value.
             (None, Some(inherited), _) => (setting_type.parse_value(&inherited.content).ok()?, ValueOrigin::Default),
             (None, None, Absent::Optional(_)) => return Some(None),
@@ -65,6 +69,7 @@ impl SectionReader<'_> {
                 (parse_declared(&content), ValueOrigin::Default)
             }
         };
+
         let is_listed = has_effect && (self.lists_defaults || origin != ValueOrigin::Default);
         if is_listed && matches!(self.reader.pass, Pass::File(_)) {
             self.list_setting(name, setting_type.format_value(&value), origin);
@@ -76,18 +81,18 @@ impl SectionReader<'_> {
         let Pass::Describe(sections) = &mut self.reader.pass else {
             return;
         };
+
         let default = self.inherited.map_or(default, |(_, text)| text.to_owned());
         let only_with = self.condition.map(|condition| condition.text);
         if let Some(section) = sections.iter_mut().find(|section| section.name == self.name) {
-            let (allowed, json_schema, doc) = (setting.allowed(), setting.json_schema(), doc.trim());
             section.keys.push(KeyDescription {
                 name,
-                allowed,
-                json_schema,
+                allowed: setting.allowed(),
+                json_schema: setting.json_schema(),
                 default,
                 only_with,
                 level: None,
-                doc,
+                doc: doc.trim(),
             });
         }
     }
@@ -99,9 +104,11 @@ impl SectionReader<'_> {
             return;
         };
         for section in sections {
-            let keys = section.keys.iter_mut();
-            let keys = keys.filter(|key| section.name == inner || (section.name == self.name && key.name == name));
-            keys.for_each(|key| key.level = key.level.max(Some(level)));
+            for key in &mut section.keys {
+                if section.name == inner || (section.name == self.name && key.name == name) {
+                    key.level = key.level.max(Some(level));
+                }
+            }
         }
     }
 
@@ -129,6 +136,7 @@ impl SectionReader<'_> {
             }
             content => setting_type.parse_value(content),
         };
+
         match &parsed {
             Ok(_) if self.secret_keys.contains(&name) && has_variable(value) => {
                 self.warn(
@@ -162,12 +170,14 @@ impl SectionReader<'_> {
             self.reader.faults.unlisted += 1;
             return;
         }
+
         let text = value.content.as_text().unwrap_or_default();
         let hint = match text.chars().find(|character| is_false_space(*character)) {
             Some(space) => Some(format!("delete the invisible character U+{:04X}", u32::from(space))),
             None if has_variable(value) => Some("write the value itself, because variables are not replaced".into()),
             None => error.hint.clone().or_else(|| find_value_advice(&self.name, name)),
         };
+
         let why: String = error.why.chars().take(WHY_CHARS_MAX).collect();
         let fault =
             DocumentFault::new(value.origin.clone(), self.key_path(name), why).with_found(self.show(name, value));
@@ -214,6 +224,7 @@ fn has_variable(value: &DocumentValue) -> bool {
             .strip_prefix('$')
             .is_some_and(|name| is_name(name.trim_matches(['{', '}'])))
     };
+
     match &value.content {
         ValueContent::Text(text) => text.split([' ', ':']).any(is_variable),
         ValueContent::Table(table) => table.0.iter().any(|(_, value)| has_variable(value)),
