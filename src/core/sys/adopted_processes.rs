@@ -47,9 +47,12 @@ pub async fn reap_adopted_processes() {
     if process::id() != 1 && !matches!(child_subreaper(), Ok(Some(_))) {
         return;
     }
-    let (Some(own), Ok(mut ended)) = (ProcessIds::read(process::id()), signal(SignalKind::child())) else {
+    let own = ProcessIds::read(process::id());
+    let Ok(mut ended) = signal(SignalKind::child()) else {
         return;
     };
+    let Some(own) = own else { return };
+
     while ended.recv().await.is_some() {
         let children = process_ids()
             .filter_map(ProcessIds::read)

@@ -36,10 +36,8 @@ pub async fn write_in_turn<T: Send + 'static>(
         let mut turn = Arc::clone(turn).lock_owned().await;
         // On a simulated disk, the time of a write passes after the closure has returned.
         let written = spawn_blocking(move || (write(&mut turn), turn)).await;
-        written
-            .map_err(|error| error.to_string())?
-            .0
-            .map_err(|error| error.to_string())
+        let (result, _turn) = written.map_err(|error| error.to_string())?;
+        result.map_err(|error| error.to_string())
     };
     timeout(WRITE_TIMEOUT, writing)
         .await

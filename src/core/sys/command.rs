@@ -189,6 +189,7 @@ impl Program {
             .stdin(Stdio::from(input))
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+
         let child =
             with_usual_priority(|| command.spawn()).map_err(|error| format!("it cannot be started: {error}"))?;
         // The command holds a copy of the input file, and with it any lock on that file.
@@ -203,10 +204,11 @@ impl Program {
     pub async fn run_with(&self, input: Vec<u8>, variables: &[(&str, &str)]) -> Result<CommandResult, CommandError> {
         let file = run_blocking(move || fill_file(create_memory_file()?, &input)).await;
         let file = file.map_err(|error| format!("its input cannot be written: {error}"))?;
+
         let child = self.start(file, variables)?;
-        let mut unwatched = KillOnDrop(process_group(&child));
+        let mut kill_on_drop = KillOnDrop(process_group(&child));
         let ended = wait_with_limits(child, self.timeout).await;
-        unwatched.0 = None;
+        kill_on_drop.0 = None;
         ended
     }
 
@@ -275,12 +277,11 @@ fn process_group(child: &Child) -> Option<Pid> {
 /// Waits for a command to exit, and terminates it if it takes too long or prints too much.
 async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandResult, CommandError> {
     let group = process_group(&child);
-    let (mut stdout, mut stderr) = (
-        OutputReader::new(child.stdout.take()),
-        OutputReader::new(child.stderr.take()),
-    );
+    let mut stdout = OutputReader::new(child.stdout.take());
+    let mut stderr = OutputReader::new(child.stderr.take());
     let mut until = sys::now() + limit;
     let mut status = None;
+
     let why = loop {
         tokio::select! {
             more = stdout.read_some() => if more.is_err() { break output_limit_error("standard output") },
@@ -294,7 +295,9 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
                 None => break CommandError::TimedOut(limit),
             },
         }
-        if let (Some(status), None, None) = (status, &stdout.stream, &stderr.stream) {
+
+        let is_output_closed = stdout.stream.is_none() && stderr.stream.is_none();
+        if is_output_closed && let Some(status) = status {
             return Ok(CommandResult {
                 status,
                 stdout: stdout.read,
@@ -302,6 +305,7 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
             });
         }
     };
+
     terminate_group(&mut child, group, stdout, stderr).await;
     Err(why)
 }
@@ -322,6 +326,7 @@ async fn terminate_group(
 ) {
     let Some(group) = group else { return };
     let _ = kill_process_group(group, Signal::TERM);
+
     let until = sys::now() + ENDS_WITHIN;
     // The output is read while the command shuts down. Otherwise the command could block on a full pipe.
     let read_on = async { tokio::join!(stdout.discard_all(), stderr.discard_all()) };
@@ -330,6 +335,7 @@ async fn terminate_group(
         _ = read_on => false,
         () = sleep_until(until.into()) => false,
     };
+
     if !ended_in_time {
         let _ = kill_process_group(group, Signal::KILL);
         let _ = timeout(KILL_TIME_MAX, wait_group_ended(child, group)).await;
@@ -366,10 +372,10 @@ impl<T: AsyncRead + Unpin> OutputReader<T> {
         let Some(stream) = &mut self.stream else {
             return std::future::pending().await;
         };
-        let mut some = [0; 4 * 1024];
-        match stream.read(&mut some).await {
+        let mut buffer = [0; 4 * 1024];
+        match stream.read(&mut buffer).await {
             Ok(0) | Err(_) => self.stream = None,
-            Ok(length) => self.read.extend_from_slice(&some[..length]),
+            Ok(length) => self.read.extend_from_slice(&buffer[..length]),
         }
         if self.read.len() > OUTPUT_BYTES_MAX {
             Err(())

@@ -61,6 +61,7 @@ impl DataFolder {
             lock,
             failing,
         };
+
         let lock = match Self::open_lock_file(path) {
             Ok(lock) => lock,
             Err(error) if is_disk_error(&error) => return Ok(folder(None, Some(Arc::from(error.to_string())))),
@@ -71,6 +72,7 @@ impl DataFolder {
                 });
             }
         };
+
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(folder(Some(Arc::new(lock)), None)),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(FolderError::InUse {

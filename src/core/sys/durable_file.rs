@@ -76,6 +76,7 @@ impl DurableFile {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed(error)),
         };
+
         let mut bytes = Vec::new();
         file.take(self.bytes_max as u64 + 1)
             .read_to_end(&mut bytes)
@@ -133,34 +134,41 @@ fn replace_files(files: &[(&DurableFile, &[u8])]) -> io::Result<()> {
             .iter()
             .try_for_each(|(file, bytes)| machine.replace_file(&file.path, bytes));
     }
+
     let folder = File::open(files[0].0.folder())?;
-    let written = files.iter().try_for_each(|(file, bytes)| {
-        let mut new = OpenOptions::new()
+    if let Err(error) = write_and_rename(files, &folder) {
+        // A partial file is useless, and takes space on a full disk.
+        for (file, _) in files {
+            let _ = fs::remove_file(file.temporary());
+        }
+        return Err(error);
+    }
+    folder.sync_all()
+}
+
+/// Writes temporary files in `folder`, and gives them their final names once all are on disk.
+fn write_and_rename(files: &[(&DurableFile, &[u8])], folder: &File) -> io::Result<()> {
+    let is_single = files.len() == 1;
+    for (file, bytes) in files {
+        let mut temporary = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
             .open(file.temporary())?;
-        new.write_all(bytes)?;
-        if files.len() == 1 { new.sync_all() } else { Ok(()) }
-    });
-    let synced = written.and_then(|()| {
-        if files.len() == 1 {
-            Ok(())
-        } else {
-            Ok(rustix::fs::syncfs(&folder)?)
+        temporary.write_all(bytes)?;
+        if is_single {
+            temporary.sync_all()?;
         }
-    });
-    let renamed = synced.and_then(|()| {
-        files
-            .iter()
-            .try_for_each(|(file, _)| fs::rename(file.temporary(), &file.path))
-    });
-    if renamed.is_err() {
-        // A partial file is useless, and takes space on a full disk.
-        files.iter().for_each(|(file, _)| _ = fs::remove_file(file.temporary()));
     }
-    renamed.and_then(|()| folder.sync_all())
+    if !is_single {
+        rustix::fs::syncfs(folder)?;
+    }
+
+    for (file, _) in files {
+        fs::rename(file.temporary(), &file.path)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

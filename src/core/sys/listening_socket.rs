@@ -18,13 +18,15 @@ pub fn bind_socket(
         // Connections that the last process has closed must not prevent a restart.
         socket.set_reuse_address(true)?;
     }
+
     // Where the kernel does not support this, binding fails if the address is missing.
-    let _ = if address.is_ipv6() {
+    if address.is_ipv6() {
         socket.set_only_v6(false)?;
-        socket.set_freebind_v6(true)
+        let _ = socket.set_freebind_v6(true);
     } else {
-        socket.set_freebind_v4(true)
-    };
+        let _ = socket.set_freebind_v4(true);
+    }
+
     configure(&socket)?;
     socket.bind(&address.into())?;
     Ok(socket)
@@ -33,7 +35,8 @@ pub fn bind_socket(
 /// Returns true if a socket that is bound to `bound` receives connections to `address`: 0.0.0.0 includes all IPv4
 /// addresses of the machine, and `[::]` all IPv4 and IPv6 addresses.
 pub fn receives_at(bound: IpAddr, address: IpAddr) -> bool {
-    let (bound, address) = (bound.to_canonical(), address.to_canonical());
+    let bound = bound.to_canonical();
+    let address = address.to_canonical();
     bound == address || bound.is_unspecified() && (bound.is_ipv6() || address.is_ipv4())
 }
 

@@ -24,11 +24,11 @@ pub fn read_bounded(path: &Path, bytes_max: usize, bytes: &mut Vec<u8>, missing_
             (ErrorKind::NotFound, _) => ("there is no such file".to_owned(), missing_hint.to_owned()),
             (ErrorKind::IsADirectory, _) => ("it is a directory".to_owned(), "write the path of a file".to_owned()),
             (ErrorKind::PermissionDenied, closed) => {
-                let of_file = || "give it the group of the user that runs evenkeel, with mode 0640".to_owned();
-                (
-                    "permission denied".to_owned(),
-                    closed.as_deref().map_or_else(of_file, closed_folder_hint),
-                )
+                let hint = match closed {
+                    Some(folder) => closed_folder_hint(&folder),
+                    None => "give it the group of the user that runs evenkeel, with mode 0640".to_owned(),
+                };
+                ("permission denied".to_owned(), hint)
             }
             _ => (format!("it cannot be read: {error}"), "check the path".to_owned()),
         },
@@ -82,21 +82,15 @@ impl<'f> NamedFile<'f> {
     /// Reads a secret from the first line of the file.
     pub fn parse_first_line<T>(self, s: &mut SectionReader<'_>, parse: fn(&str) -> Result<T, ValueError>) -> Option<T> {
         let bytes = self.read_secret(s)?;
-        match parse(
-            String::from_utf8_lossy(&bytes)
-                .lines()
-                .next()
-                .unwrap_or_default()
-                .trim(),
-        ) {
+        let text = String::from_utf8_lossy(&bytes);
+        let first_line = text.lines().next().unwrap_or_default().trim();
+
+        match parse(first_line) {
             Ok(value) => Some(value),
-            Err(error) => self.reject(
-                s,
-                ValueError {
-                    why: format!("its first line: {}", error.why),
-                    ..error
-                },
-            ),
+            Err(error) => {
+                let why = format!("its first line: {}", error.why);
+                self.reject(s, ValueError { why, ..error })
+            }
         }
     }
 

@@ -100,7 +100,7 @@ impl NodeSocketRules {
         if !is_plain || !self.permitted.iter().any(|permitted| path.starts_with(permitted)) {
             return reject("the settings of this peer do not permit this socket; add it to peer.node_sockets");
         }
-        let file = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+
         let stream = loop {
             match UnixStream::connect(path).await {
                 // With TCP, the kernel waits for a place in the queue.
@@ -108,13 +108,16 @@ impl NodeSocketRules {
                 connected => break connected?,
             }
         };
+
         // The path may be a link. This one is from the process that listens.
         let bound = stream.peer_addr()?;
         let name = bound.as_pathname().and_then(Path::file_name);
-        let is_same = |other: &PathBuf| file(other).is_some_and(|other| file(path) == Some(other));
+        let file_id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+        let is_same = |other: &PathBuf| file_id(other).is_some_and(|other| file_id(path) == Some(other));
         if ENGINES.iter().any(|engine| name == Some(engine.as_ref())) || self.engines.iter().any(is_same) {
             return reject("the socket of a container engine cannot be a node");
         }
+
         // Each peer creates its `commands.sock` as `commands.<process id>`, and renames it.
         let process = name.and_then(|name| name.to_str()?.strip_prefix("commands."));
         let is_api = API_SOCKETS
@@ -125,6 +128,7 @@ impl NodeSocketRules {
         if is_api || process.is_some_and(|id| id.parse::<u32>().is_ok()) {
             return reject("the API of a peer cannot be a node");
         }
+
         if stream.peer_cred()?.pid() == i32::try_from(std::process::id()).ok() {
             return reject("a socket of this peer cannot be a node");
         }

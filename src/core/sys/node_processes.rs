@@ -8,13 +8,14 @@
 //!
 //! The crate `procfs` would replace only about 50 lines of this module: most of it finds the processes of an address.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
@@ -22,6 +23,7 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::model::bounds::NODES_MAX;
 use crate::model::{NodeId, ResourceUsage};
+use crate::sys::lock;
 
 /// Interval between two measurements.
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(5);
@@ -81,7 +83,8 @@ impl ProcessMonitor {
     pub fn record_self_report(&self, node: &NodeId, now: Instant) {
         let mut self_reported = lock(&self.self_reported);
         if self_reported.len() >= NODES_MAX {
-            self_reported.retain(|_, at| now.saturating_duration_since(*at) < REPORTED_USAGE_LIFETIME);
+            self_reported
+                .retain(|_, reported_at| now.saturating_duration_since(*reported_at) < REPORTED_USAGE_LIFETIME);
         }
         self_reported.insert(node.clone(), now);
     }
@@ -90,7 +93,7 @@ impl ProcessMonitor {
     pub fn has_recent_self_report(&self, node: &NodeId, now: Instant) -> bool {
         lock(&self.self_reported)
             .get(node)
-            .is_some_and(|at| now.saturating_duration_since(*at) < REPORTED_USAGE_LIFETIME)
+            .is_some_and(|reported_at| now.saturating_duration_since(*reported_at) < REPORTED_USAGE_LIFETIME)
     }
 
     /// Returns the last measured usage of the processes that listen at this address, and includes the address in the
@@ -109,7 +112,7 @@ impl ProcessMonitor {
     /// Returns true if it is time for [`Self::measure`]. Only one caller gets true for each measurement.
     pub fn claim_due_measurement(&self, now: Instant) -> bool {
         let checked_at = &mut lock(&self.addresses).checked_at;
-        let is_due = checked_at.is_none_or(|at| now.saturating_duration_since(at) >= MEASUREMENT_INTERVAL);
+        let is_due = checked_at.is_none_or(|last| now.saturating_duration_since(last) >= MEASUREMENT_INTERVAL);
         if is_due {
             *checked_at = Some(now);
         }
@@ -132,54 +135,66 @@ impl ProcessMonitor {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ProcessSamples {
     fn measure_listeners(&mut self, watched: &HashSet<SocketAddr>, now: Instant) -> HashMap<SocketAddr, ResourceUsage> {
-        if self
-            .since
-            .is_none_or(|since| now.saturating_duration_since(since) >= LISTENERS_FOR)
-        {
-            (self.since, self.listeners, self.parents) = (Some(now), HashMap::new(), HashMap::new());
-        }
-        self.listeners.retain(|address, _| watched.contains(address));
-        let new = watched.iter().filter(|address| !self.listeners.contains_key(address));
-        let new = find_listeners(new.copied().collect());
-        self.listeners.extend(new);
-        let together: HashSet<ListenerGroup> = self.listeners.values().filter(|ids| !ids.is_empty()).cloned().collect();
-        if together.is_empty() {
+        self.update_listeners(watched, now);
+        let groups: HashSet<ListenerGroup> = self.listeners.values().filter(|ids| !ids.is_empty()).cloned().collect();
+        if groups.is_empty() {
             return HashMap::new();
         }
+
         self.update_parents();
         // If a process has exited, its address is looked up again in the next measurement.
         self.listeners
             .retain(|_, ids| ids.iter().all(|id| self.parents.contains_key(id)));
-        let (ticks_of_machine, cpus) = read_machine_ticks().unwrap_or_default();
-        let mut ticks = HashMap::new();
-        let used = together.into_iter().map(|ids| {
-            let members = process_tree(&ids, &self.parents);
-            let now = members.iter().filter_map(|id| Some(read_process_stat(id)?.1)).sum();
-            let before = self.ticks.get(&ids);
-            let share = before.and_then(|before| cpu_share((*before, self.ticks_of_machine), (now, ticks_of_machine)));
-            let cpu_percent = share.map(|share| (share * 100.0 * cpus / available_cpus(&ids).min(cpus)).min(100.0));
-            ticks.insert(Arc::clone(&ids), now);
-            (
-                ids,
-                ResourceUsage {
-                    cpu_percent,
-                    memory_mb: memory_mb(&members),
-                },
-            )
-        });
-        let used: HashMap<ListenerGroup, ResourceUsage> = used.collect();
-        (self.ticks, self.ticks_of_machine) = (ticks, ticks_of_machine);
-        let by_address = self
-            .listeners
+
+        let usages = self.measure_groups(groups);
+        self.listeners
             .iter()
-            .filter_map(|(address, ids)| Some((*address, *used.get(ids)?)));
-        by_address.collect()
+            .filter_map(|(address, ids)| Some((*address, *usages.get(ids)?)))
+            .collect()
+    }
+
+    /// Looks up the processes at new addresses, and at all addresses after [`LISTENERS_FOR`].
+    fn update_listeners(&mut self, watched: &HashSet<SocketAddr>, now: Instant) {
+        let is_outdated = self
+            .since
+            .is_none_or(|since| now.saturating_duration_since(since) >= LISTENERS_FOR);
+        if is_outdated {
+            self.since = Some(now);
+            self.listeners = HashMap::new();
+            self.parents = HashMap::new();
+        }
+
+        self.listeners.retain(|address, _| watched.contains(address));
+        let new_addresses = watched.iter().filter(|address| !self.listeners.contains_key(address));
+        let new_listeners = find_listeners(new_addresses.copied().collect());
+        self.listeners.extend(new_listeners);
+    }
+
+    /// Measures each group with its descendants, and keeps their CPU times for the next measurement.
+    fn measure_groups(&mut self, groups: HashSet<ListenerGroup>) -> HashMap<ListenerGroup, ResourceUsage> {
+        let (ticks_of_machine, cpus) = read_machine_ticks().unwrap_or_default();
+        let mut ticks_by_group = HashMap::new();
+        let mut usages = HashMap::with_capacity(groups.len());
+
+        for ids in groups {
+            let members = process_tree(&ids, &self.parents);
+            let stats = members.iter().filter_map(read_process_stat);
+            let ticks: u64 = stats.map(|(_parent, ticks)| ticks).sum();
+            ticks_by_group.insert(Arc::clone(&ids), ticks);
+
+            let before = self.ticks.get(&ids);
+            let share =
+                before.and_then(|before| cpu_share((*before, self.ticks_of_machine), (ticks, ticks_of_machine)));
+            let cpu_percent = share.map(|share| (share * 100.0 * cpus / available_cpus(&ids).min(cpus)).min(100.0));
+            let memory_mb = memory_mb(&members);
+            usages.insert(ids, ResourceUsage { cpu_percent, memory_mb });
+        }
+
+        self.ticks = ticks_by_group;
+        self.ticks_of_machine = ticks_of_machine;
+        usages
     }
 
     /// Looks up the parents of new processes. Reading the status of every process each time would take most of the time
@@ -188,9 +203,10 @@ impl ProcessSamples {
         let ids: HashSet<u32> = process_ids().collect();
         self.parents.retain(|id, _| ids.contains(id));
         for id in ids {
-            if !self.parents.contains_key(&id) {
-                self.parents
-                    .extend(read_process_stat(id).map(|(parent, _)| (id, parent)));
+            if let Entry::Vacant(entry) = self.parents.entry(id)
+                && let Some((parent, _)) = read_process_stat(id)
+            {
+                entry.insert(parent);
             }
         }
     }
@@ -214,6 +230,7 @@ fn available_cpus(processes: &[u32]) -> f64 {
         .filter(|cpu| sets.iter().any(|set| set.is_set(*cpu)))
         .count();
     let by_affinity = u32::try_from(number).ok().filter(|number| *number > 0).map(f64::from);
+
     // Processes that share a listening socket belong to the same service.
     let first = processes
         .first()
@@ -225,25 +242,28 @@ fn available_cpus(processes: &[u32]) -> f64 {
 /// Returns the CPU quotas of control groups and of all groups that contain them, as numbers of processors. `groups` has
 /// the format of `/proc/PID/cgroup`.
 fn cpu_quotas(groups: &str, root: &Path) -> Vec<f64> {
-    let quota_of = |folder: &Path| {
-        let read = |name: &str| fs::read_to_string(folder.join(name)).ok();
-        // Version 1 of control groups has two files.
-        let quota = read("cpu.max").or_else(|| Some(read("cpu.cfs_quota_us")? + " " + &read("cpu.cfs_period_us")?))?;
-        let mut numbers = quota.split_whitespace().map_while(|number| number.parse::<f64>().ok());
-        let (quota, period) = (numbers.next()?, numbers.next()?);
-        (quota > 0.0 && period > 0.0).then(|| quota / period)
-    };
-    let of_line = |line: &str| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (top, group) = (root.join(controllers), Path::new(group.trim_start_matches('/')));
-        Some(
-            group
-                .ancestors()
-                .filter_map(|group| quota_of(&top.join(group)))
-                .collect::<Vec<_>>(),
-        )
-    };
-    groups.lines().filter_map(of_line).flatten().collect()
+    let mut quotas = Vec::new();
+    for line in groups.lines() {
+        let Some((controllers, group)) = line.split_once(':').and_then(|(_id, rest)| rest.split_once(':')) else {
+            continue;
+        };
+        let top = root.join(controllers);
+        let group = Path::new(group.trim_start_matches('/'));
+        quotas.extend(group.ancestors().filter_map(|group| read_cpu_quota(&top.join(group))));
+    }
+    quotas
+}
+
+/// Reads the CPU quota in the folder of a control group, as a number of processors.
+fn read_cpu_quota(folder: &Path) -> Option<f64> {
+    let read = |name: &str| fs::read_to_string(folder.join(name)).ok();
+    // Version 1 of control groups has two files.
+    let text = read("cpu.max").or_else(|| Some(read("cpu.cfs_quota_us")? + " " + &read("cpu.cfs_period_us")?))?;
+
+    let mut numbers = text.split_whitespace().map_while(|number| number.parse::<f64>().ok());
+    let quota = numbers.next()?;
+    let period = numbers.next()?;
+    (quota > 0.0 && period > 0.0).then(|| quota / period)
 }
 
 /// Returns true if the address belongs to this machine. Only then does a socket that is connected to it have the same
@@ -271,7 +291,7 @@ pub fn is_own_listener(address: SocketAddr) -> bool {
     let mut sockets = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
         .flat_map(read_listening_sockets);
-    is_local_address(address.ip()) && sockets.any(|(at, socket)| at.port() == address.port() && is_open(&socket))
+    is_local_address(address.ip()) && sockets.any(|(bound, socket)| bound.port() == address.port() && is_open(&socket))
 }
 
 /// Looks up the processes that listen at these addresses.
@@ -279,13 +299,14 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
     if addresses.is_empty() {
         return Vec::new();
     }
+
     let mut sockets: HashMap<u16, Vec<(IpAddr, String)>> = HashMap::new();
-    for (at, socket) in ["/proc/net/tcp", "/proc/net/tcp6"]
-        .into_iter()
-        .flat_map(read_listening_sockets)
-    {
-        sockets.entry(at.port()).or_default().push((at.ip(), socket));
+    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
+        for (bound, socket) in read_listening_sockets(table) {
+            sockets.entry(bound.port()).or_default().push((bound.ip(), socket));
+        }
     }
+
     let mut local_ips: HashMap<IpAddr, bool> = HashMap::new();
     let mut sockets_at = |address: SocketAddr| -> Vec<&str> {
         let Some(at_port) = sockets.get(&address.port()) else {
@@ -298,47 +319,58 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
         let matching = at_port.iter().filter(|(own, _)| own.is_unspecified() || *own == ip);
         matching.map(|(_, socket)| socket.as_str()).collect()
     };
-    let by_address: Vec<(SocketAddr, Vec<&str>)> = addresses.into_iter().map(|at| (at, sockets_at(at))).collect();
-    let mut owners: HashMap<&str, Vec<u32>> = by_address
-        .iter()
-        .flat_map(|(_, of)| of)
-        .map(|socket| (*socket, Vec::new()))
+    let by_address: Vec<(SocketAddr, Vec<&str>)> = addresses
+        .into_iter()
+        .map(|address| (address, sockets_at(address)))
         .collect();
-    if !owners.is_empty() {
-        for id in process_ids() {
-            let files = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
-            for target in files.filter_map(|file| fs::read_link(file.path()).ok()) {
-                if let Some(ids) = target.to_str().and_then(|target| owners.get_mut(target)) {
-                    ids.push(id);
-                }
+
+    let owners = find_socket_owners(by_address.iter().flat_map(|(_, sockets)| sockets).copied());
+    by_address
+        .iter()
+        .map(|(address, sockets)| (*address, listener_group(sockets, &owners)))
+        .collect()
+}
+
+/// Returns the ids of the processes that have each of these sockets open.
+fn find_socket_owners<'s>(sockets: impl Iterator<Item = &'s str>) -> HashMap<&'s str, Vec<u32>> {
+    let mut owners: HashMap<&str, Vec<u32>> = sockets.map(|socket| (socket, Vec::new())).collect();
+    if owners.is_empty() {
+        return owners;
+    }
+
+    for id in process_ids() {
+        let files = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
+        for target in files.filter_map(|file| fs::read_link(file.path()).ok()) {
+            if let Some(ids) = target.to_str().and_then(|target| owners.get_mut(target)) {
+                ids.push(id);
             }
         }
     }
-    let group_of = |sockets: &[&str]| -> ListenerGroup {
-        let mut ids: Vec<u32> = sockets
-            .iter()
-            .filter_map(|socket| owners.get(socket))
-            .flatten()
-            .copied()
-            .collect();
-        ids.sort_unstable();
-        ids.dedup();
-        let name = |id: &u32| {
-            fs::read_to_string(format!("/proc/{id}/comm"))
-                .unwrap_or_default()
-                .trim()
-                .to_owned()
-        };
-        if ids.iter().any(|id| FORWARDERS.contains(&&*name(id))) {
-            return Arc::default();
-        }
-        ids.retain(|id| *id != 1 && name(id) != KEEPER);
-        ids.into()
-    };
-    by_address
+    owners
+}
+
+/// Returns the processes that serve these sockets. The group is empty if one of them only forwards connections.
+fn listener_group(sockets: &[&str], owners: &HashMap<&str, Vec<u32>>) -> ListenerGroup {
+    let mut ids: Vec<u32> = sockets
         .iter()
-        .map(|(address, sockets)| (*address, group_of(sockets)))
-        .collect()
+        .filter_map(|socket| owners.get(socket))
+        .flatten()
+        .copied()
+        .collect();
+    ids.sort_unstable();
+    ids.dedup();
+
+    let name = |id: &u32| {
+        fs::read_to_string(format!("/proc/{id}/comm"))
+            .unwrap_or_default()
+            .trim()
+            .to_owned()
+    };
+    if ids.iter().any(|id| FORWARDERS.contains(&&*name(id))) {
+        return Arc::default();
+    }
+    ids.retain(|id| *id != 1 && name(id) != KEEPER);
+    ids.into()
 }
 
 /// Iterates over the ids of all processes.
@@ -349,7 +381,7 @@ pub(super) fn process_ids() -> impl Iterator<Item = u32> {
 
 /// Returns these processes and all their descendants. `parents` has the parent of each process.
 fn process_tree(roots: &[u32], parents: &HashMap<u32, u32>) -> Vec<u32> {
-    let is_of_them = |mut id: u32| {
+    let is_in_tree = |mut id: u32| {
         // The limit prevents an endless loop: process ids may be reused during the search.
         for _ in 0..64 {
             if roots.contains(&id) {
@@ -362,7 +394,7 @@ fn process_tree(roots: &[u32], parents: &HashMap<u32, u32>) -> Vec<u32> {
         }
         false
     };
-    parents.keys().filter(|id| is_of_them(**id)).copied().collect()
+    parents.keys().filter(|id| is_in_tree(**id)).copied().collect()
 }
 
 /// Reads the listening sockets from a table of the kernel, such as `/proc/net/tcp`: the address of each, and its name
@@ -372,7 +404,7 @@ fn read_listening_sockets(table: &str) -> Vec<(SocketAddr, String)> {
     let Ok(file) = File::open(table) else { return Vec::new() };
     let lines = BufReader::new(file).lines().map_while(Result::ok).skip(1);
     lines
-        .map_while(|line| parse_listener(&line).map(|(at, inode)| (at, format!("socket:[{inode}]"))))
+        .map_while(|line| parse_listener(&line).map(|(address, inode)| (address, format!("socket:[{inode}]"))))
         .collect()
 }
 
@@ -380,17 +412,20 @@ fn read_listening_sockets(table: &str) -> Vec<(SocketAddr, String)> {
 /// sockets.
 fn parse_listener(line: &str) -> Option<(SocketAddr, &str)> {
     let mut fields = line.split_ascii_whitespace();
-    let (local, state, inode) = (fields.nth(1)?, fields.nth(1)?, fields.nth(5)?);
+    let local = fields.nth(1)?;
+    let state = fields.nth(1)?;
+    let inode = fields.nth(5)?;
+
     let (ip, port) = local.split_once(':')?;
-    let at = SocketAddr::new(parse_kernel_ip(ip)?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
-    (state == LISTENS).then_some((at, inode))
+    let address = SocketAddr::new(parse_kernel_ip(ip)?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
+    (state == LISTENS).then_some((address, inode))
 }
 
 /// Parses an address in the format of the kernel: words of 32 bits, each in the byte order of the machine.
 fn parse_kernel_ip(hex: &str) -> Option<IpAddr> {
     let words: Vec<[u8; 4]> = (0..hex.len() / 8)
-        .map(|at| {
-            hex.get(at * 8..at * 8 + 8)
+        .map(|index| {
+            hex.get(index * 8..index * 8 + 8)
                 .and_then(|word| u32::from_str_radix(word, 16).ok())
                 .map(u32::to_ne_bytes)
         })
@@ -409,11 +444,9 @@ pub(super) fn read_process_stat(process: impl Display) -> Option<(u32, u64)> {
     // The process name before the parenthesis may contain any character.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(1);
     let parent = fields.next()?.parse().ok()?;
-    let mut fields = fields.skip(9);
-    Some((
-        parent,
-        fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?,
-    ))
+    let user_ticks: u64 = fields.nth(9)?.parse().ok()?;
+    let kernel_ticks: u64 = fields.next()?.parse().ok()?;
+    Some((parent, user_ticks + kernel_ticks))
 }
 
 /// Returns the time of all processors, including idle time, in clock ticks, and their number.
@@ -428,14 +461,22 @@ fn read_machine_ticks() -> Option<(u64, f64)> {
 
 /// Returns the memory of these processes in MB: the private memory of each, plus the largest shared memory once.
 fn memory_mb(processes: &[u32]) -> Option<f64> {
-    let pages = processes.iter().filter_map(|id| {
-        let pages = fs::read_to_string(format!("/proc/{id}/statm")).ok()?;
-        let mut pages = pages.split(' ').skip(1).map_while(|field| field.parse::<u64>().ok());
-        let (resident, shared) = (pages.next()?, pages.next()?);
-        Some((resident.saturating_sub(shared), shared))
-    });
-    let (own, shared) = pages.fold((0, 0), |(own, most), (more, shared)| (own + more, most.max(shared)));
-    let bytes = (own + shared) * rustix::param::page_size() as u64;
+    let read_pages = |id: &u32| {
+        let statm = fs::read_to_string(format!("/proc/{id}/statm")).ok()?;
+        let mut fields = statm.split(' ').skip(1).map_while(|field| field.parse::<u64>().ok());
+        let resident = fields.next()?;
+        let shared = fields.next()?;
+        Some((resident, shared))
+    };
+
+    let mut private_pages = 0;
+    let mut shared_pages = 0;
+    for (resident, shared) in processes.iter().filter_map(read_pages) {
+        private_pages += resident.saturating_sub(shared);
+        shared_pages = shared.max(shared_pages);
+    }
+
+    let bytes = (private_pages + shared_pages) * rustix::param::page_size() as u64;
     #[expect(clippy::cast_precision_loss, reason = "it is shown in millions")]
     let mb = bytes as f64 / 1e6;
     (bytes > 0).then_some(mb)

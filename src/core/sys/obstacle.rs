@@ -90,6 +90,7 @@ impl Obstacle {
         };
         let (purpose, path) = closed.as_deref().map_or((purpose, path), |folder| (OPEN_FILES, folder));
         let path = path.display();
+
         match error {
             Errno::NOENT => Self::new(format!("there is no folder {path}"), "create it"),
             Errno::NOTDIR => Self::new(format!("{path} is not a folder"), "name another one"),

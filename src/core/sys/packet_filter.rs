@@ -40,6 +40,7 @@ impl PacketWord {
                 .map(|word| u32::from_be_bytes(*word))
                 .collect(),
         };
+
         (offset..)
             .step_by(4)
             .zip(words)
@@ -66,25 +67,28 @@ pub fn pause_connections(listener: &Socket, addresses: &[IpAddr]) -> io::Result<
             _ => Err(error),
         });
     }
-    let rule = |address: &IpAddr| {
-        let (version, destination) = if address.is_ipv4() { (4, 16) } else { (6, 24) };
-        let syn_without_ack = PacketWord {
-            offset: 12,
-            mask: 0x12 << 16,
-            value: 0x02 << 16,
-        };
-        let version = PacketWord {
-            offset: IP_HEADER,
-            mask: 0xf << 28,
-            value: version << 28,
-        };
-        [
-            vec![syn_without_ack, version],
-            PacketWord::for_address(IP_HEADER + destination, *address),
-        ]
-        .concat()
+
+    let rules: Vec<_> = addresses.iter().copied().map(connection_attempt_rule).collect();
+    listener.attach_filter(&compile(&rules, DROP, KEEP))
+}
+
+/// Returns the conditions for the first packet of a TCP connection to this address.
+fn connection_attempt_rule(address: IpAddr) -> Vec<PacketWord> {
+    let (version, destination_offset) = if address.is_ipv4() { (4, 16) } else { (6, 24) };
+    let syn_without_ack = PacketWord {
+        offset: 12,
+        mask: 0x12 << 16,
+        value: 0x02 << 16,
     };
-    listener.attach_filter(&compile(&addresses.iter().map(rule).collect::<Vec<_>>(), DROP, KEEP))
+    let version = PacketWord {
+        offset: IP_HEADER,
+        mask: 0xf << 28,
+        value: version << 28,
+    };
+
+    let mut rule = vec![syn_without_ack, version];
+    rule.extend(PacketWord::for_address(IP_HEADER + destination_offset, address));
+    rule
 }
 
 /// Returns a program that ends with `on_match` if all conditions of one rule are met.

@@ -56,12 +56,14 @@ pub fn receive_message(socket: impl AsFd) -> io::Result<Option<ProcessMessage>> 
         &mut control,
         RecvFlags::CMSG_CLOEXEC,
     )?;
+
     let mut files = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(carried) = message {
             files.extend(carried);
         }
     }
+
     text.truncate(received.bytes);
     Ok((!text.is_empty()).then_some((text, files)))
 }

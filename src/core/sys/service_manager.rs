@@ -52,6 +52,7 @@ impl ServiceManager {
             self.send(&format!("FDSTOREREMOVE=1\nFDNAME={name}"), &[])?;
         }
         self.stored = names;
+
         // systemd ignores sockets that it has already.
         let mut by_name: BTreeMap<String, Vec<BorrowedFd<'_>>> = BTreeMap::new();
         for (_, socket) in sockets.iter() {
@@ -59,6 +60,7 @@ impl ServiceManager {
                 by_name.entry(name).or_default().push(socket);
             }
         }
+
         for (name, files) in &by_name {
             for files in files.chunks(FILES_PER_MESSAGE_MAX) {
                 self.send(&format!("FDSTORE=1\nFDNAME={name}"), files)?;

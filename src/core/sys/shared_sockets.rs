@@ -140,10 +140,16 @@ impl SharedSocket {
     /// Returns the address of the socket if it is an IP socket of this type that can still be used.
     fn address(&self, kind: Type) -> Option<SocketAddr> {
         let socket = SockRef::from(&self.fd);
-        socket.r#type().ok().filter(|found| *found == kind)?;
+        if socket.r#type().ok()? != kind {
+            return None;
+        }
+
         // The old process shuts a socket down if the worker that accepts from it has failed.
         let is_open = kind != Type::STREAM || socket.is_listener().unwrap_or(false);
-        socket.local_addr().ok().filter(|_| is_open)?.as_socket()
+        if !is_open {
+            return None;
+        }
+        socket.local_addr().ok()?.as_socket()
     }
 }
 

@@ -26,11 +26,13 @@ pub fn decode_by_byte_order_mark(bytes: &[u8]) -> Option<Vec<u8>> {
     if let Some(text) = bytes.strip_prefix(UTF8_MARK) {
         return Some(text.to_vec());
     }
+
     let is_little_endian = bytes.starts_with(UTF16_LE_MARK);
     let text = bytes.strip_prefix(if is_little_endian { UTF16_LE_MARK } else { UTF16_BE_MARK })?;
     let (pairs, []) = text.as_chunks::<2>() else {
         return None;
     };
+
     // Two bytes become three at most. The text may be a secret, and a buffer that grows leaves copies behind.
     let mut decoded = String::with_capacity(pairs.len() * 3);
     let unit = |pair: &[u8; 2]| {

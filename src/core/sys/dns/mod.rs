@@ -166,6 +166,7 @@ impl NameResolver {
             valid_for,
             is_partial,
         } = found;
+
         // A set sorts the addresses, so that results can be compared, and removes duplicates.
         let addresses: BTreeSet<IpAddr> = addresses.into_iter().collect();
         let left_out = addresses.len().saturating_sub(ADDRESSES_PER_NODE_MAX);
@@ -174,7 +175,7 @@ impl NameResolver {
             addresses,
             left_out,
             valid_for: valid_for.clamp(VALID_MIN, VALID_MAX),
-            partial_hosts: is_partial.then(|| name.into()).into_iter().collect(),
+            partial_hosts: if is_partial { vec![name.into()] } else { Vec::new() },
             ..ResolvedName::default()
         })
     }
@@ -186,6 +187,7 @@ impl NameResolver {
             name: name.to_owned(),
             reason,
         };
+
         let permit = Arc::clone(&self.0.system_calls).acquire_owned().await;
         let permit = permit.map_err(|closed| no_address(closed.to_string()))?;
         let host = (name.to_owned(), 0);
@@ -198,6 +200,7 @@ impl NameResolver {
             let addresses = tokio::net::lookup_host(host).await;
             addresses.map(|addresses| addresses.map(|address: SocketAddr| address.ip()).collect::<Vec<_>>())
         });
+
         let addresses = call.await.map_err(|error| no_address(error.to_string()))?;
         let addresses = addresses.map_err(|error| no_address(error.to_string()))?;
         if addresses.is_empty() {
@@ -212,23 +215,19 @@ impl NameResolver {
 /// file has others (RFC 6761 section 6.3).
 fn static_addresses(hosts: &Hosts, name: &str) -> Option<Vec<IpAddr>> {
     let parsed = Name::from_utf8(name).ok()?;
-    let addresses: Vec<IpAddr> = [RecordType::A, RecordType::AAAA]
-        .into_iter()
-        .filter_map(|kind| hosts.lookup_static_host(&Query::query(parsed.clone(), kind)))
-        .flat_map(|lookup| {
-            lookup
-                .answers()
-                .iter()
-                .filter_map(|record| record.data.ip_addr())
-                .collect::<Vec<_>>()
-        })
-        .collect();
+    let mut addresses = Vec::new();
+    for family in [RecordType::A, RecordType::AAAA] {
+        if let Some(lookup) = hosts.lookup_static_host(&Query::query(parsed.clone(), family)) {
+            addresses.extend(lookup.answers().iter().filter_map(|record| record.data.ip_addr()));
+        }
+    }
     if !addresses.is_empty() {
         return Some(addresses);
     }
+
     let plain = name.strip_suffix('.').unwrap_or(name);
-    (plain == "localhost" || plain.ends_with(".localhost"))
-        .then(|| vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()])
+    let is_localhost = plain == "localhost" || plain.ends_with(".localhost");
+    is_localhost.then(|| vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()])
 }
 
 /// The addresses of a host by one of the sources.
@@ -262,12 +261,15 @@ async fn query_dns(dns: Option<NameServers>, name: &str) -> Option<HostAddresses
             query_family(&dns, &name, RecordType::A, until),
             query_family(&dns, &name, RecordType::AAAA, until),
         );
+
         let is_partial = ipv4.is_err() || ipv6.is_err();
         let lookups: Vec<Lookup> = [ipv4, ipv6].into_iter().filter_map(Result::ok).flatten().collect();
         let records = lookups.iter().flat_map(Lookup::answers);
         let addresses: Vec<IpAddr> = records.filter_map(|record| record.data.ip_addr()).collect();
         let valid_until = lookups.iter().map(Lookup::valid_until).min();
-        if let Some(valid_until) = valid_until.filter(|_| !addresses.is_empty()) {
+        if !addresses.is_empty()
+            && let Some(valid_until) = valid_until
+        {
             let valid_for = valid_until.saturating_duration_since(now());
             return Some(HostAddresses {
                 addresses,
@@ -314,10 +316,10 @@ struct ResolverFile {
 
 impl ResolverFiles {
     async fn refresh(&mut self, now: Instant) -> (Arc<Hosts>, Option<NameServers>) {
-        if self
+        let is_due = self
             .checked_at
-            .is_none_or(|at| now.saturating_duration_since(at) >= FILE_CHECK_INTERVAL)
-        {
+            .is_none_or(|last| now.saturating_duration_since(last) >= FILE_CHECK_INTERVAL);
+        if is_due {
             self.checked_at = Some(now);
             if let Some(bytes) = self.hosts.read_if_changed().await {
                 let mut hosts = Hosts::default();
@@ -341,24 +343,26 @@ impl ResolverFile {
     /// Returns the content of the file if it has changed since the last call. The content is empty if the file was
     /// removed.
     async fn read_if_changed(&mut self) -> Option<Vec<u8>> {
-        let (path, known) = (self.path.clone(), self.seen);
+        let path = self.path.clone();
+        let known = self.seen;
         let read = spawn_blocking(move || {
             let seen = path
                 .metadata()
                 .ok()
                 .and_then(|metadata| Some((metadata.modified().ok()?, metadata.len())));
-            let small = seen.is_some_and(|(_, length)| length <= FILE_BYTES_MAX);
-            (seen != known).then(|| {
-                (
-                    seen,
-                    if small {
-                        std::fs::read(&path).unwrap_or_default()
-                    } else {
-                        Vec::new()
-                    },
-                )
-            })
+            if seen == known {
+                return None;
+            }
+
+            let is_small = seen.is_some_and(|(_, length)| length <= FILE_BYTES_MAX);
+            let content = if is_small {
+                std::fs::read(&path).unwrap_or_default()
+            } else {
+                Vec::new()
+            };
+            Some((seen, content))
         });
+
         let (seen, content) = read.await.ok()??;
         self.seen = seen;
         Some(content)

@@ -56,7 +56,8 @@ impl NameServers {
         // This can be the domain of the host name, which the C library ignores if there is a list of domains. So it
         // comes last.
         search.extend(domain);
-        let resolver = |server: NameServerConfig| {
+
+        let build_resolver = |server: NameServerConfig| {
             let is_docker = server.ip == DOCKER_SERVER;
             let config = ResolverConfig::from_parts(None, search.clone(), vec![server]);
             let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
@@ -69,23 +70,28 @@ impl NameServers {
             }
             builder.build().ok()
         };
-        let resolvers: Vec<TokioResolver> = servers.into_iter().take(SERVERS_MAX).filter_map(resolver).collect();
+        let resolvers: Vec<TokioResolver> = servers
+            .into_iter()
+            .take(SERVERS_MAX)
+            .filter_map(build_resolver)
+            .collect();
+        if resolvers.is_empty() {
+            return None;
+        }
+
         let mut domains: Vec<Name> = Vec::new();
         for domain in search {
             if !domains.contains(&domain) {
                 domains.push(domain);
             }
         }
-        let (preferred, ndots) = (AtomicUsize::new(0), options.ndots);
-        let is_any = !resolvers.is_empty();
-        is_any.then(|| {
-            Self(Arc::new(ServerList {
-                resolvers,
-                preferred,
-                search: domains,
-                ndots,
-            }))
-        })
+
+        Some(Self(Arc::new(ServerList {
+            resolvers,
+            preferred: AtomicUsize::new(0),
+            search: domains,
+            ndots: options.ndots,
+        })))
     }
 
     /// Returns the complete names for which `name` may stand, in the order in which they are tried.
@@ -96,12 +102,14 @@ impl NameServers {
         if name.is_fqdn() {
             return vec![name];
         }
+
         let completed = self
             .0
             .search
             .iter()
             .filter_map(|domain| name.clone().append_domain(domain).ok());
         let mut names: Vec<Name> = completed.collect();
+
         let is_first = usize::from(name.num_labels()) > self.0.ndots;
         let mut complete = name;
         complete.set_fqdn(true);
@@ -111,7 +119,9 @@ impl NameServers {
 
     /// Forgets the responses that this process has cached.
     pub(super) fn clear_cache(&self) {
-        self.0.resolvers.iter().for_each(TokioResolver::clear_cache);
+        for resolver in &self.0.resolvers {
+            resolver.clear_cache();
+        }
     }
 
     /// Runs a query at one server after the other, and returns the first response. That a name has no such record is a
@@ -128,24 +138,28 @@ impl NameServers {
         let mut waiting = (0..resolvers.len()).map(|offset| (first + offset) % resolvers.len());
         let mut queries = JoinSet::new();
         let mut failure = NetError::Timeout;
+
         loop {
-            if let Some(at) = waiting.next() {
-                let query = query(resolvers[at].clone());
-                queries.spawn(async move { (at, query.await) });
+            if let Some(server) = waiting.next() {
+                let query = query(resolvers[server].clone());
+                queries.spawn(async move { (server, query.await) });
             }
+
             let is_last = waiting.len() == 0;
-            let done = match timeout(if is_last { Duration::MAX } else { NEXT_AFTER }, queries.join_next()).await {
+            let time_limit = if is_last { Duration::MAX } else { NEXT_AFTER };
+            let done = match timeout(time_limit, queries.join_next()).await {
                 Ok(Some(done)) => done,
                 Ok(None) => return Err(failure),
                 Err(_) => continue,
             };
+
             match done {
-                Ok((at, Ok(response))) => {
-                    preferred.store(at, Relaxed);
+                Ok((server, Ok(response))) => {
+                    preferred.store(server, Relaxed);
                     return Ok(response);
                 }
-                Ok((at, Err(error))) if error.is_no_records_found() => {
-                    preferred.store(at, Relaxed);
+                Ok((server, Err(error))) if error.is_no_records_found() => {
+                    preferred.store(server, Relaxed);
                     return Err(error);
                 }
                 Ok((_, Err(error))) => failure = error,

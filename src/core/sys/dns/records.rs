@@ -37,6 +37,7 @@ impl NameResolver {
         let (_, dns) = self.0.files.lock().await.refresh(now()).await;
         let dns = dns.ok_or("this machine has no name server")?;
         dns.clear_cache();
+
         let lookup = dns.query(|resolver| {
             let name = format!("{name}.");
             async move { resolver.lookup(name, kind).await }

@@ -40,11 +40,13 @@ impl NameResolver {
         let (_, dns) = self.0.files.lock().await.refresh(now()).await;
         let dns = dns.ok_or_else(|| no_address("this machine has no name server".to_owned()))?;
         dns.clear_cache();
+
         let until = now() + TOTAL_TIMEOUT;
         let mut resolved = timeout(DNS_TIMEOUT, query_instances(&dns, name))
             .await
             .map_err(|_| NameError::TimedOut { name: name.to_owned() })?
             .map_err(no_address)?;
+
         let mut hosts: HashMap<Arc<str>, Vec<IpAddr>> = HashMap::new();
         let mut queries = JoinSet::new();
         for instance in &resolved.instances {
@@ -54,13 +56,15 @@ impl NameResolver {
                 queries.spawn(async move { (resolver.try_sources(&host).await, host) });
             }
         }
+
         while let Ok(Some(done)) = timeout_at(until.into(), queries.join_next()).await {
-            if let Ok((Ok(of_host), host)) = done {
-                resolved.valid_for = resolved.valid_for.min(of_host.valid_for);
-                resolved.partial_hosts.extend(of_host.partial_hosts);
-                hosts.insert(host, of_host.addresses);
+            if let Ok((Ok(resolved_host), host)) = done {
+                resolved.valid_for = resolved.valid_for.min(resolved_host.valid_for);
+                resolved.partial_hosts.extend(resolved_host.partial_hosts);
+                hosts.insert(host, resolved_host.addresses);
             }
         }
+
         for instance in &mut resolved.instances {
             instance.addresses = hosts.get(&instance.host).cloned().unwrap_or_default();
         }
@@ -75,6 +79,7 @@ async fn query_instances(dns: &NameServers, name: &str) -> Result<ResolvedName, 
         async move { resolver.lookup(name, RecordType::SRV).await }
     });
     let lookup = lookup.await.map_err(|error| error.to_string())?;
+
     let records = lookup.answers().iter().filter_map(|record| match &record.data {
         // A record with the target "." says that the service is not available.
         RData::SRV(service) if !service.target.is_root() && service.port != 0 => Some(service),
@@ -92,10 +97,12 @@ async fn query_instances(dns: &NameServers, name: &str) -> Result<ResolvedName, 
     if instances.is_empty() {
         return Err("it has no SRV records with a host".to_owned());
     }
+
     instances.sort_unstable();
     instances.dedup();
     let left_out = instances.len().saturating_sub(ADDRESSES_PER_NODE_MAX);
     instances.truncate(ADDRESSES_PER_NODE_MAX);
+
     let valid_for = lookup
         .valid_until()
         .saturating_duration_since(now())
