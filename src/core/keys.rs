@@ -130,8 +130,8 @@ pub struct KeyFingerprint([u8; 8]);
 
 impl fmt::Display for KeyFingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, pair) in self.0.chunks(2).enumerate() {
-            let dash = if at == 0 { "" } else { "-" };
+        for (index, pair) in self.0.chunks(2).enumerate() {
+            let dash = if index == 0 { "" } else { "-" };
             write!(f, "{dash}{:02x}{:02x}", pair[0], pair[1])?;
         }
         Ok(())
@@ -190,12 +190,15 @@ impl KeyRing {
         if text.len() > KEY_FILE_BYTES_MAX {
             return Err(KeyFileError::TooLong);
         }
+
         let mut keys: Vec<(usize, ClusterKey)> = Vec::new();
-        for (line, text) in text.lines().enumerate() {
-            let (line, text) = (line + 1, text.trim());
+        for (index, text) in text.lines().enumerate() {
+            let line = index + 1;
+            let text = text.trim();
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }
+
             let key: ClusterKey = text.parse().map_err(|error| KeyFileError::Line { line, error })?;
             if let Some(&(first, _)) = keys.iter().find(|(_, earlier)| *earlier == key) {
                 return Err(KeyFileError::Repeated { line, first });
@@ -205,6 +208,7 @@ impl KeyRing {
             }
             keys.push((line, key));
         }
+
         if keys.is_empty() {
             return Err(KeyFileError::Empty);
         }

@@ -39,6 +39,7 @@ impl GeoDatabase {
         let hash = xxhash_rust::xxh3::xxh3_64(&bytes);
         let reader = Reader::from_source(bytes).map_err(unreadable)?;
         reader.verify().map_err(unreadable)?;
+
         let kind = &reader.metadata().database_type;
         if !["Country", "City", "Enterprise", "Insights", "Location"]
             .iter()

@@ -95,40 +95,39 @@ impl Certificate {
             .ok_or_else(|| CertificateError::Unreadable("it is not an X.509 certificate".to_owned()))?;
         let pem = Zeroizing::new([chain, keys].map(String::from_utf8_lossy).join("\n"));
         let keys: Vec<_> = read_private_keys(keys)?.into_iter().map(CertificateKey::load).collect();
+
         // The file may also contain an authority whose key is in the key file. It has no names, and stays in the chain.
         let key_of = |(index, certificate): (usize, &CertificateDer<'static>)| {
-            let is_shown =
+            let may_have_key =
                 index == 0 || x509::parse_certificate(certificate).is_some_and(|fields| !fields.names.is_empty());
-            keys.iter().flatten().find(|key| is_shown && key.matches(certificate))
+            keys.iter()
+                .flatten()
+                .find(|key| may_have_key && key.matches(certificate))
         };
-        let owners: Vec<Option<&CertificateKey>> = all.iter().enumerate().map(key_of).collect();
-        if owners[0].is_none() {
-            return Err(match ParsedCertificate::try_from(&all[0]) {
-                // Certificates of version 1 have no names, and rustls cannot parse them.
-                Err(_) if first.names.is_empty() => CertificateError::Nameless(first.common_name),
-                Err(error) => CertificateError::Unreadable(error.to_string()),
-                Ok(_) => {
-                    let unusable = keys.iter().find_map(|key| key.as_ref().err().cloned());
-                    unusable.unwrap_or(CertificateError::KeyMismatch)
-                }
-            });
+        let matching_keys: Vec<Option<&CertificateKey>> = all.iter().enumerate().map(key_of).collect();
+        if matching_keys[0].is_none() {
+            return Err(explain_missing_key(&all[0], first, &keys));
         }
+
         let mut certificates = Vec::new();
-        for (index, (certificate, key)) in all.iter().zip(&owners).enumerate() {
-            // Duplicates are skipped.
-            let Some(key) = key.filter(|_| !all[..index].contains(certificate)) else {
+        for (index, (certificate, key)) in all.iter().zip(&matching_keys).enumerate() {
+            let Some(key) = *key else { continue };
+            let is_duplicate = all[..index].contains(certificate);
+            if is_duplicate {
                 continue;
-            };
+            }
+
             // The certificates after this one most likely belong to its chain.
             let intermediates = (index + 1..all.len())
                 .chain(0..index)
-                .filter(|&index| owners[index].is_none());
+                .filter(|&index| matching_keys[index].is_none());
             let chain = std::iter::once(index)
                 .chain(intermediates)
                 .map(|place| all[place].clone())
                 .collect();
             certificates.extend(Self::new(chain, key));
         }
+
         if let [only] = &mut certificates[..] {
             only.pem = Some(Arc::new(pem));
         }
@@ -161,7 +160,9 @@ impl Certificate {
     pub fn with_covered_names(mut self, names: &[SiteName]) -> Self {
         for name in names {
             if !self.lists_name(name.as_str())
-                && name.covering_wildcard().is_some_and(|of| self.lists_name(of.as_str()))
+                && name
+                    .covering_wildcard()
+                    .is_some_and(|wildcard| self.lists_name(wildcard.as_str()))
             {
                 self.names.push(CertificateName::Host(name.as_str().into()));
             }
@@ -198,9 +199,9 @@ impl Certificate {
     /// Returns whether the certificate has a name or an address. A wildcard matches only the same wildcard, as in
     /// `*.example.com`.
     pub fn lists_name(&self, name: &str) -> bool {
-        self.names.iter().any(|of| match of {
+        self.names.iter().any(|listed| match listed {
             CertificateName::Ip(ip) => name.parse().is_ok_and(|name: IpAddr| name == *ip),
-            of => of.to_string().eq_ignore_ascii_case(name),
+            listed => listed.to_string().eq_ignore_ascii_case(name),
         })
     }
 
@@ -214,6 +215,7 @@ impl Certificate {
             .iter()
             .filter_map(|certificate| x509::parse_certificate(certificate));
         let chain: Vec<CertificateFields> = chain.collect();
+
         let has_issued = |authority: &CertificateFields| {
             chain
                 .iter()
@@ -248,10 +250,10 @@ impl Certificate {
     /// (RFC 9773 section 4.1); `None` if it is self-signed or has no such identifier.
     pub fn issuer_key_and_serial(&self) -> Option<[Box<[u8]>; 2]> {
         let fields = x509::parse_certificate(self.certified.cert.first()?)?;
-        Some([
-            fields.issuer_key_id.filter(|_| fields.issuer != fields.subject)?,
-            fields.serial,
-        ])
+        if fields.issuer == fields.subject {
+            return None;
+        }
+        Some([fields.issuer_key_id?, fields.serial])
     }
 
     /// Returns the common name of the authority that has issued the certificate.
@@ -292,16 +294,21 @@ impl Authorities {
         let certificates = read_certificates(pem)?;
         let trusted =
             TrustStore::new(&certificates).map_err(|error| CertificateError::Unreadable(error.to_string()))?;
-        let fields = certificates
+
+        let parsed = certificates
             .iter()
             .filter_map(|certificate| x509::parse_certificate(certificate));
-        let old = fields.filter_map(|of| X509VersionError::from_certificate(&of).map(|error| (error, of.common_name)));
+        let version_errors = parsed.filter_map(|fields| {
+            let error = X509VersionError::from_certificate(&fields)?;
+            Some((error, fields.common_name))
+        });
+
         let identity = digest_parts(certificates.iter().map(AsRef::as_ref));
         let validity = ValidityPeriod::latest_of(&certificates);
         Ok(Self {
             trusted,
             identity,
-            x509_version_errors: old.collect(),
+            x509_version_errors: version_errors.collect(),
             validity,
         })
     }
@@ -344,6 +351,23 @@ impl CertificateKey {
             pair.keys_match(),
             Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown))
         )
+    }
+}
+
+/// Returns the reason why none of these keys belongs to the certificate.
+fn explain_missing_key(
+    certificate: &CertificateDer<'_>,
+    fields: CertificateFields,
+    keys: &[Result<CertificateKey, CertificateError>],
+) -> CertificateError {
+    match ParsedCertificate::try_from(certificate) {
+        // Certificates of version 1 have no names, and rustls cannot parse them.
+        Err(_) if fields.names.is_empty() => CertificateError::Nameless(fields.common_name),
+        Err(error) => CertificateError::Unreadable(error.to_string()),
+        Ok(_) => {
+            let unusable = keys.iter().find_map(|key| key.as_ref().err().cloned());
+            unusable.unwrap_or(CertificateError::KeyMismatch)
+        }
     }
 }
 

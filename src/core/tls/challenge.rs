@@ -48,6 +48,7 @@ impl Challenge {
             .push(CustomExtension::new_acme_identifier(proof.as_ref()));
         let chain = vec![parameters.self_signed(&key).ok()?.der().clone()];
         let key = provider::sign::any_supported_type(&PrivateKeyDer::try_from(key.serialize_der()).ok()?).ok()?;
+
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider::default_provider()))
             .with_safe_default_protocol_versions()
             .ok()?
@@ -70,16 +71,19 @@ pub struct ChallengeAnswers {
 impl ChallengeAnswers {
     /// Prepares the answers. `dns_hosts` are the hosts of the catalog that are proved through the DNS of the peers.
     pub fn new<'h>(challenges: Vec<Challenge>, dns_hosts: impl Iterator<Item = &'h str>) -> Self {
-        let of_challenges = challenges
+        let challenge_zones = challenges
             .iter()
-            .filter(|of| of.kind == ChallengeKind::Dns)
-            .map(|of| zone_of(&of.host));
-        let mut zones: Vec<Box<[u8]>> = dns_hosts.map(zone_of).chain(of_challenges).collect();
+            .filter(|challenge| challenge.kind == ChallengeKind::Dns)
+            .map(|challenge| zone_of(&challenge.host));
+        let mut zones: Vec<Box<[u8]>> = dns_hosts.map(zone_of).chain(challenge_zones).collect();
         zones.sort_unstable();
+
         let with_config = |challenge: Challenge| {
-            let config = (challenge.kind == ChallengeKind::TlsAlpn)
-                .then(|| challenge.tls_config())
-                .flatten();
+            let config = if challenge.kind == ChallengeKind::TlsAlpn {
+                challenge.tls_config()
+            } else {
+                None
+            };
             (challenge, config.map(Arc::new))
         };
         Self {

@@ -80,18 +80,17 @@ pub enum TlsError {
 pub fn client_configs_with_system_roots() -> Result<ClientConfigs, TlsError> {
     let native = rustls_native_certs::load_native_certs();
     let (trusted, ignored) = TrustStore::from_readable(native.certs);
-    let (loaded, unusable) = (trusted.len(), ignored + native.errors.len());
+    let loaded = trusted.len();
+    let unusable = ignored + native.errors.len();
     if loaded > 0 {
-        return build_configs(
-            trusted,
-            RootSummary {
-                source: RootSource::System,
-                loaded,
-                unusable,
-            },
-            None,
-        );
+        let roots = RootSummary {
+            source: RootSource::System,
+            loaded,
+            unusable,
+        };
+        return build_configs(trusted, roots, None);
     }
+
     if unusable > 0 {
         let mut messages: Vec<String> = native
             .errors
@@ -104,33 +103,26 @@ pub fn client_configs_with_system_roots() -> Result<ClientConfigs, TlsError> {
         }
         return Err(TlsError::RootsUnreadable(messages.join("; ")));
     }
+
     let trusted = TrustStore::from_anchors(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-    let loaded = trusted.len();
-    build_configs(
-        trusted,
-        RootSummary {
-            source: RootSource::BuiltIn,
-            loaded,
-            unusable,
-        },
-        None,
-    )
+    let roots = RootSummary {
+        source: RootSource::BuiltIn,
+        loaded: trusted.len(),
+        unusable,
+    };
+    build_configs(trusted, roots, None)
 }
 
 impl ClientConfigs {
     /// Creates configurations that trust these roots only.
     pub fn trusting(roots: impl IntoIterator<Item = CertificateDer<'static>>) -> Result<Self, TlsError> {
         let (trusted, unusable) = TrustStore::from_readable(roots.into_iter().collect());
-        let loaded = trusted.len();
-        build_configs(
-            trusted,
-            RootSummary {
-                source: RootSource::Given,
-                loaded,
-                unusable,
-            },
-            None,
-        )
+        let summary = RootSummary {
+            source: RootSource::Given,
+            loaded: trusted.len(),
+            unusable,
+        };
+        build_configs(trusted, summary, None)
     }
 
     /// Creates configurations that trust these authorities only.
@@ -173,7 +165,7 @@ pub(super) fn profile_configs(
 fn build_configs(
     trusted: TrustStore,
     roots: RootSummary,
-    shown: Option<&Certificate>,
+    client_certificate: Option<&Certificate>,
 ) -> Result<ClientConfigs, TlsError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = trusted.server_verifier(&provider);
@@ -182,7 +174,8 @@ fn build_configs(
         .map_err(|error| TlsError::Setup(error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
-    let mut plain = match shown {
+
+    let mut plain = match client_certificate {
         None => builder.with_no_client_auth(),
         Some(certificate) => {
             let certified = SingleCertAndKey::from(CertifiedKey::clone(certificate.certified_key()));
@@ -190,13 +183,16 @@ fn build_configs(
         }
     };
     plain.resumption = Resumption::in_memory_sessions(SESSIONS_MAX);
+
     let mut http = plain.clone();
     http.alpn_protocols = vec![b"http/1.1".to_vec()];
     // This needs its own session store, because a session of one protocol must not be resumed for another.
     http.resumption = Resumption::in_memory_sessions(SESSIONS_MAX);
+
     let mut http2 = plain.clone();
     http2.alpn_protocols = vec![b"h2".to_vec()];
     http2.resumption = Resumption::disabled();
+
     Ok(ClientConfigs {
         http: Arc::new(http),
         http2: Arc::new(http2),

@@ -40,11 +40,14 @@ struct ValidIssuers {
 impl IssuerStore {
     /// Creates a store of these certificates. Returns an error for each one that webpki cannot read.
     pub(super) fn new(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> (Self, Vec<Error>) {
-        let (mut issuers, mut errors) = (Vec::new(), Vec::new());
+        let mut issuers = Vec::new();
+        let mut errors = Vec::new();
         for certificate in certificates {
             let period = validity_period(&certificate);
             let mut store = RootCertStore::empty();
-            errors.extend(store.add(certificate).err());
+            if let Err(error) = store.add(certificate) {
+                errors.push(error);
+            }
             issuers.extend(store.roots.into_iter().map(|anchor| Issuer {
                 anchor,
                 period: period.clone(),
@@ -96,17 +99,21 @@ impl IssuerStore {
         now: UnixTime,
         verify_with: impl Fn(&Arc<RootCertStore>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        verify_with(&self.valid_at(now)).map_err(|error| {
-            let mut invalid = self
-                .issuers
-                .iter()
-                .filter(|issuer| !issuer.period.contains(&now.as_secs()));
-            let has_signed =
-                |issuer: &&Issuer| verify_with(&Arc::new([issuer.anchor.clone()].into_iter().collect())).is_ok();
-            invalid
-                .find(has_signed)
-                .map_or(error, |issuer| period_error(&issuer.period, now).into())
-        })
+        let Err(error) = verify_with(&self.valid_at(now)) else {
+            return Ok(());
+        };
+
+        for issuer in self
+            .issuers
+            .iter()
+            .filter(|issuer| !issuer.period.contains(&now.as_secs()))
+        {
+            let only_issuer: RootCertStore = [issuer.anchor.clone()].into_iter().collect();
+            if verify_with(&Arc::new(only_issuer)).is_ok() {
+                return Err(period_error(&issuer.period, now).into());
+            }
+        }
+        Err(error)
     }
 
     fn valid_at(&self, now: UnixTime) -> Arc<RootCertStore> {
@@ -115,6 +122,7 @@ impl IssuerStore {
         if last.period.contains(&seconds) {
             return Arc::clone(&last.roots);
         }
+
         // The result is the same until the next validity period begins or ends.
         let limits = || {
             self.issuers
@@ -123,6 +131,7 @@ impl IssuerStore {
         };
         let start = limits().filter(|limit| *limit <= seconds).max().unwrap_or(0);
         let end = limits().filter(|limit| *limit > seconds).min().unwrap_or(u64::MAX);
+
         let valid = self.issuers.iter().filter(|issuer| issuer.period.contains(&seconds));
         let roots: Arc<RootCertStore> = Arc::new(valid.map(|issuer| issuer.anchor.clone()).collect());
         self.valid.store(Arc::new(ValidIssuers {

@@ -40,11 +40,12 @@ impl TlsProfile {
 
 impl PartialEq for TlsProfile {
     fn eq(&self, other: &Self) -> bool {
-        let of = |profile: &Self| {
-            let authorities = profile.authorities.as_ref().map(|of| of.identity);
-            (authorities, profile.certificate.as_ref().map(|of| *of.digest()))
+        let digests = |profile: &Self| {
+            let authorities = profile.authorities.as_ref().map(|authorities| authorities.identity);
+            let certificate = profile.certificate.as_ref().map(|certificate| *certificate.digest());
+            (authorities, certificate)
         };
-        self.name == other.name && self.server_name == other.server_name && of(self) == of(other)
+        self.name == other.name && self.server_name == other.server_name && digests(self) == digests(other)
     }
 }
 
@@ -118,18 +119,22 @@ impl NodeTls {
             Transport::Plain => return Ok(None),
             Transport::Tls => (&self.roots, None),
             Transport::Profile(profile) => {
-                let found = self.profiles.get(profile);
-                found
-                    .map(|(configs, name)| (configs, name.clone()))
-                    .ok_or_else(|| NodeTlsError::NoProfile(profile.clone()))?
+                let Some((configs, name)) = self.profiles.get(profile) else {
+                    return Err(NodeTlsError::NoProfile(profile.clone()));
+                };
+                (configs, name.clone())
             }
         };
+
         let config = match inner_protocol {
             InnerProtocol::Http => &configs.http,
             InnerProtocol::Http2 => &configs.http2,
             InnerProtocol::Postgres | InnerProtocol::Bytes => &configs.plain,
         };
-        let name = name.map_or_else(|| server_name(host), Ok)?;
+        let name = match name {
+            Some(name) => name,
+            None => server_name(host)?,
+        };
         Ok(Some((Arc::clone(config), name)))
     }
 }

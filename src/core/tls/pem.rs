@@ -67,6 +67,7 @@ impl PemContents {
         let mut contents = Self::default();
         let sections = sections(pem)?;
         let is_single = sections.len() == 1;
+
         for section in &sections {
             match section.label {
                 "CERTIFICATE" | "X509 CERTIFICATE" => contents.certificates.push(section.decode("CERTIFICATE")?),
@@ -125,32 +126,36 @@ impl PemSection<'_> {
 
 /// Splits a file into its sections.
 fn sections(pem: &[u8]) -> Result<Vec<PemSection<'_>>, PemError> {
-    let find = |start: usize, mark: &[u8]| memmem::find(&pem[start..], mark).map(|at| start + at);
-    let line_of = |at: usize| 1 + memchr::memchr_iter(b'\n', &pem[..at]).count();
+    let find = |start: usize, mark: &[u8]| memmem::find(&pem[start..], mark).map(|offset| start + offset);
+    let line_of = |offset: usize| 1 + memchr::memchr_iter(b'\n', &pem[..offset]).count();
+
     let mut sections = Vec::new();
     let mut from = 0;
     loop {
         let begin = find(from, BEGIN);
         let text = &pem[from..begin.unwrap_or(pem.len())];
-        if let Some(at) = memmem::find(text, b"-BEGIN ").or_else(|| memmem::find(text, b"-END ")) {
-            return Err(PemError::Boundary(line_of(from + at)));
+        if let Some(offset) = memmem::find(text, b"-BEGIN ").or_else(|| memmem::find(text, b"-END ")) {
+            return Err(PemError::Boundary(line_of(from + offset)));
         }
         let Some(begin) = begin else { return Ok(sections) };
+
         let line = line_of(begin);
-        let label_at = begin + BEGIN.len();
-        let label_end = find(label_at, DASHES).ok_or(PemError::Boundary(line))?;
-        let label = parse_label(&pem[label_at..label_end]).ok_or(PemError::Boundary(line))?;
-        let body_at = label_end + DASHES.len();
+        let label_start = begin + BEGIN.len();
+        let label_end = find(label_start, DASHES).ok_or(PemError::Boundary(line))?;
+        let label = parse_label(&pem[label_start..label_end]).ok_or(PemError::Boundary(line))?;
+
+        let body_start = label_end + DASHES.len();
         let end = format!("-----END {label}-----");
-        let body_end = find(body_at, DASHES)
-            .filter(|&at| pem[at..].starts_with(end.as_bytes()))
+        let body_end = find(body_start, DASHES)
+            .filter(|&offset| pem[offset..].starts_with(end.as_bytes()))
             .ok_or_else(|| PemError::Unended {
                 label: label.to_owned(),
                 line,
             })?;
+
         sections.push(PemSection {
             label,
-            body: &pem[body_at..body_end],
+            body: &pem[body_start..body_end],
             line,
         });
         from = body_end + end.len();

@@ -110,27 +110,22 @@ impl TlsServer {
     /// Returns this server with the ticket keys of the cluster, and with those of its certificates that it uses.
     pub fn with_shared(self: &Arc<Self>, shared: &SharedTls) -> Arc<Self> {
         let ordered = shared.certificates.load();
-        if let Some(extended) = self
-            .extended
-            .load()
-            .as_ref()
-            .filter(|of| Arc::ptr_eq(&of.ordered, &ordered))
+        if let Some(extended) = self.extended.load().as_ref()
+            && Arc::ptr_eq(&extended.ordered, &ordered)
         {
             return Arc::clone(&extended.server);
         }
 
-        let certificates = self.merge_certificates(&ordered);
-        let built = Self::build(
-            TlsServerSettings {
-                certificates,
-                ..self.settings.clone()
-            },
-            Some(&shared.tickets),
-        );
+        let settings = TlsServerSettings {
+            certificates: self.merge_certificates(&ordered),
+            ..self.settings.clone()
+        };
+        let built = Self::build(settings, Some(&shared.tickets));
         // Certificates cannot make it fail: this server was built from the same settings.
         let Ok(server) = built.map(Arc::new) else {
             return Arc::clone(self);
         };
+
         self.extended.store(Some(Arc::new(ExtendedServer {
             ordered: Arc::clone(&ordered),
             server: Arc::clone(&server),
@@ -171,28 +166,54 @@ impl TlsServer {
     }
 
     fn build(settings: TlsServerSettings, tickets: Option<&TicketKeys>) -> Result<Self, TlsError> {
+        let certificates = Self::configure_certificates(&settings, tickets)?;
+
+        let default_name = settings.default.as_deref();
+        let is_default =
+            |index: &usize| default_name.is_some_and(|name| settings.certificates[*index].lists_name(name));
+        let default: Vec<usize> = (0..certificates.len()).filter(is_default).collect();
+
+        let clients = settings.clients.as_ref();
+        let client_authorities = clients.and_then(|clients| clients.authorities.validity());
+        let client_rules = clients.map(|clients| (clients.authorities.identity, clients.required));
+        let identity = settings_digest(
+            &settings.certificates,
+            default_name,
+            settings.min_version,
+            clients,
+            &settings.protocols,
+        );
+
+        let mut server = Self {
+            settings,
+            extended: ArcSwapOption::empty(),
+            certificates,
+            hosts: HashMap::new(),
+            wildcards: HashMap::new(),
+            addresses: HashMap::new(),
+            default,
+            client_authorities,
+            client_rules,
+            identity,
+        };
+        server.index_names();
+        Ok(server)
+    }
+
+    /// Creates a rustls configuration for each certificate.
+    fn configure_certificates(
+        settings: &TlsServerSettings,
+        tickets: Option<&TicketKeys>,
+    ) -> Result<Vec<(Certificate, Arc<ServerConfig>)>, TlsError> {
         let TlsServerSettings {
             certificates,
-            default,
             min_version,
             clients,
             protocols,
             ..
         } = settings.clone();
-        let setup = |error: &dyn fmt::Display| TlsError::Setup(error.to_string());
-        let is_default = |at: &usize| default.as_ref().is_some_and(|name| certificates[*at].lists_name(name));
-        let default: Vec<usize> = (0..certificates.len()).filter(is_default).collect();
-        let identity = settings_digest(
-            &certificates,
-            settings.default.as_deref(),
-            min_version,
-            clients.as_ref(),
-            &protocols,
-        );
-        let client_authorities = clients.as_ref().and_then(|clients| clients.authorities.validity());
-        let client_rules = clients
-            .as_ref()
-            .map(|clients| (clients.authorities.identity, clients.required));
+        let setup_error = |error: &dyn fmt::Display| TlsError::Setup(error.to_string());
+
         let mut provider = provider::default_provider();
         if min_version == MinTlsVersion::Tls13 {
             // Certificates are chosen by the versions of these cipher suites.
@@ -201,6 +222,7 @@ impl TlsServer {
                 .retain(|suite| matches!(suite, SupportedCipherSuite::Tls13(_)));
         }
         let provider = Arc::new(provider);
+
         // rustls does not verify the certificate of a client when it resumes a session, and issues a new ticket each
         // time. So a client could connect for any time after its certificate has expired.
         let can_resume = clients.is_none();
@@ -210,15 +232,17 @@ impl TlsServer {
                 authorities.trusted.client_verifier(&provider, required)
             }
         };
+
         let sessions = ServerSessionMemoryCache::new(SESSIONS_MAX);
         let mut configured = Vec::with_capacity(certificates.len());
         for certificate in certificates {
             let resolver = SingleCertAndKey::from(CertifiedKey::clone(certificate.certified_key()));
             let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
                 .with_protocol_versions(min_version.versions())
-                .map_err(|error| setup(&error))?
+                .map_err(|error| setup_error(&error))?
                 .with_client_cert_verifier(Arc::clone(&verifier))
                 .with_cert_resolver(Arc::new(resolver));
+
             if can_resume {
                 let scope = settings_digest(std::slice::from_ref(&certificate), None, min_version, None, &protocols);
                 config.ticketer = match tickets {
@@ -226,38 +250,31 @@ impl TlsServer {
                         keys: keys.clone(),
                         scope,
                     }),
-                    None => provider::Ticketer::new().map_err(|error| setup(&error))?,
+                    None => provider::Ticketer::new().map_err(|error| setup_error(&error))?,
                 };
             }
             config.session_storage = match min_version {
                 MinTlsVersion::Tls12 if can_resume => Arc::<ServerSessionMemoryCache>::clone(&sessions),
                 MinTlsVersion::Tls12 | MinTlsVersion::Tls13 => Arc::new(NoServerSessionStorage {}),
             };
+
             config.alpn_protocols.clone_from(&protocols);
             configured.push((certificate, Arc::new(config)));
         }
-        let mut server = Self {
-            settings,
-            extended: ArcSwapOption::empty(),
-            certificates: configured,
-            hosts: HashMap::new(),
-            wildcards: HashMap::new(),
-            addresses: HashMap::new(),
-            default,
-            client_authorities,
-            client_rules,
-            identity,
-        };
-        for (index, (certificate, _)) in server.certificates.iter().enumerate() {
+        Ok(configured)
+    }
+
+    /// Fills the tables in which the certificates for a name or an address are looked up.
+    fn index_names(&mut self) {
+        for (index, (certificate, _)) in self.certificates.iter().enumerate() {
             for name in certificate.names() {
                 match name {
-                    CertificateName::Host(name) => server.hosts.entry(name.clone()).or_default().push(index),
-                    CertificateName::Wildcard(rest) => server.wildcards.entry(rest.clone()).or_default().push(index),
-                    CertificateName::Ip(ip) => server.addresses.entry(*ip).or_default().push(index),
+                    CertificateName::Host(name) => self.hosts.entry(name.clone()).or_default().push(index),
+                    CertificateName::Wildcard(rest) => self.wildcards.entry(rest.clone()).or_default().push(index),
+                    CertificateName::Ip(ip) => self.addresses.entry(*ip).or_default().push(index),
                 }
             }
         }
-        Ok(server)
     }
 
     /// Returns the configuration for a client. `local` returns the local address of the connection, and is called only
@@ -274,16 +291,17 @@ impl TlsServer {
         } else {
             None
         };
-        let (whole, wildcard) = match hello.server_name() {
+        let (exact, wildcard) = match hello.server_name() {
             Some(name) => self.certificates_for(name),
             None => (local.and_then(|ip| self.addresses.get(&ip)), None),
         };
-        let default = if whole.or(wildcard).is_none() {
+        let default = if exact.or(wildcard).is_none() {
             Some(&self.default)
         } else {
             None
         };
-        let candidates = whole.into_iter().chain(wildcard).chain(default).flatten();
+        let candidates = exact.into_iter().chain(wildcard).chain(default).flatten();
+
         let versions = |(certificate, config): &&(Certificate, Arc<ServerConfig>)| {
             count_supported_versions(
                 hello,
@@ -295,12 +313,15 @@ impl TlsServer {
         let chosen = candidates
             .map(|&index| &self.certificates[index])
             .min_by_key(|certificate| Reverse(versions(certificate)));
-        chosen.map(|(_, config)| config).ok_or_else(|| {
-            let name = hello
-                .server_name()
-                .map_or(local.map(CertificateName::Ip), CertificateName::parse);
-            UnrecognizedNameError { name }
-        })
+
+        let Some((_, config)) = chosen else {
+            let name = match hello.server_name() {
+                Some(name) => CertificateName::parse(name),
+                None => local.map(CertificateName::Ip),
+            };
+            return Err(UnrecognizedNameError { name });
+        };
+        Ok(config)
     }
 
     /// Returns the certificates with exactly this name, and those with a matching wildcard.
@@ -395,7 +416,9 @@ fn settings_digest(
 fn count_supported_versions(hello: &ClientHello<'_>, key: &dyn SigningKey, suites: &[SupportedCipherSuite]) -> usize {
     let schemes = hello.signature_schemes();
     let is_common = |suite: &&SupportedCipherSuite| hello.cipher_suites().contains(&suite.suite());
-    let (mut tls12, mut tls13) = (false, false);
+
+    let mut tls12 = false;
+    let mut tls13 = false;
     for suite in suites.iter().filter(is_common) {
         match suite {
             // In TLS 1.2, the suite must match the type of the key, and the client must support its curve.

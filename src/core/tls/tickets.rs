@@ -72,8 +72,10 @@ impl ProducesTickets for SharedTicketer {
     fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
         let keys = self.keys.0.load();
         let TicketKey { id, key } = keys.first()?;
-        let (mut nonce, mut session) = ([0; NONCE_LEN], plain.to_vec());
+        let mut nonce = [0; NONCE_LEN];
         rand::fill(&mut nonce).ok()?;
+
+        let mut session = plain.to_vec();
         key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(self.scope), &mut session)
             .ok()?;
         Some([&id[..], &nonce, &session].concat())
@@ -82,8 +84,10 @@ impl ProducesTickets for SharedTicketer {
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
         let (id, rest) = ticket.split_first_chunk::<KEY_ID_BYTES>()?;
         let (nonce, session) = rest.split_first_chunk::<NONCE_LEN>()?;
-        let (keys, mut session) = (self.keys.0.load(), session.to_vec());
+        let keys = self.keys.0.load();
         let key = &keys.iter().find(|key| key.id == *id)?.key;
+
+        let mut session = session.to_vec();
         let plain = key
             .open_in_place(
                 Nonce::assume_unique_for_key(*nonce),

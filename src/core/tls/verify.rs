@@ -54,17 +54,16 @@ impl TrustStore {
 
     /// Creates a store that trusts the readable ones of these certificates, and returns the number of unreadable ones.
     pub(super) fn from_readable(certificates: Vec<CertificateDer<'static>>) -> (Self, usize) {
-        let (count, digests) = (certificates.len(), certificates.iter().map(digest).collect());
+        let total = certificates.len();
+        let digests = certificates.iter().map(digest).collect();
         let (authorities, errors) = IssuerStore::new(certificates.into_iter().filter(may_issue));
-        let count = count - errors.len();
-        (
-            Self {
-                authorities: Arc::new(authorities),
-                certificates: Arc::new(digests),
-                count,
-            },
-            errors.len(),
-        )
+
+        let store = Self {
+            authorities: Arc::new(authorities),
+            certificates: Arc::new(digests),
+            count: total - errors.len(),
+        };
+        (store, errors.len())
     }
 
     /// Creates a store from trust anchors, which only have the names and keys of authorities.
@@ -106,6 +105,7 @@ impl TrustStore {
         } else {
             Vec::new()
         };
+
         Arc::new(ClientVerifier {
             trusted: self.clone(),
             provider: Arc::clone(provider),
@@ -128,6 +128,7 @@ impl TrustStore {
         if let Some(error) = X509VersionError::from_certificate(&fields) {
             return Err(error.into());
         }
+
         if !self.certificates.contains(&digest(certificate)) {
             return match error {
                 // In this case webpki reports that an authority is used as a server or client certificate, and not that
@@ -138,7 +139,9 @@ impl TrustStore {
                 error => Err(error),
             };
         }
-        let [not_before, not_after] = [fields.not_before, fields.not_after].map(unix_time);
+
+        let not_before = unix_time(fields.not_before);
+        let not_after = unix_time(fields.not_after);
         if now < not_before {
             return Err(CertificateError::NotValidYetContext { time: now, not_before }.into());
         }
@@ -228,11 +231,12 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity).map_err(|error| {
-            let old = x509::parse_certificate(end_entity)
+            let version_error = x509::parse_certificate(end_entity)
                 .as_ref()
                 .and_then(X509VersionError::from_certificate);
-            old.map_or(error, Error::from)
+            version_error.map_or(error, Error::from)
         })?;
+
         let algorithms = self.provider.signature_verification_algorithms.all;
         let verify_with = |authorities: &Arc<RootCertStore>| {
             verify_server_cert_signed_by_trust_anchor(&certificate, authorities, intermediates, now, algorithms)
@@ -241,6 +245,7 @@ impl ServerCertVerifier for ServerVerifier {
             self.trusted
                 .verify_if_trusted_itself(end_entity, CertificatePurpose::ServerAuth, now, error)
         })?;
+
         verify_server_name(&certificate, server_name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -280,6 +285,7 @@ impl ClientCertVerifier for ClientVerifier {
             let verifier = verifier.map_err(|_| CertificateError::UnknownIssuer)?;
             verifier.verify_client_cert(end_entity, intermediates, now).map(drop)
         };
+
         self.trusted.authorities.verify(now, verify_with).or_else(|error| {
             self.trusted
                 .verify_if_trusted_itself(end_entity, CertificatePurpose::ClientAuth, now, error)

@@ -119,53 +119,64 @@ pub fn expires_at_ms(certificate: &[u8]) -> Option<u64> {
 pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields> {
     let mut certificate = DerReader(DerReader(certificate).next_of_type(tag::SEQUENCE)?);
     let mut body = DerReader(certificate.next_of_type(tag::SEQUENCE)?);
+
     let version = body.read_version()?;
     let serial = body.next_of_type(tag::INTEGER)?.into();
-    body.next_of_type(tag::SEQUENCE)?;
+    let _signature_algorithm = body.next_of_type(tag::SEQUENCE)?;
     let issuer = body.next_of_type(tag::SEQUENCE)?;
     let mut validity = DerReader(body.next_of_type(tag::SEQUENCE)?);
-    let (not_before, not_after) = (validity.read_time()?, validity.read_time()?);
+    let not_before = validity.read_time()?;
+    let not_after = validity.read_time()?;
     let subject = body.next_of_type(tag::SEQUENCE)?;
     let common_name = common_name_text(subject).and_then(|name| CertificateName::parse(&name));
-    let (mut names, mut authority, mut issuer_key_id) = (Vec::new(), None, None);
+
+    let mut names = Vec::new();
+    let mut authority = None;
+    let mut issuer_key_id = None;
     let mut purposes = vec![CertificatePurpose::ServerAuth, CertificatePurpose::ClientAuth];
     while let Some((kind, content)) = body.next()? {
-        if kind == tag::EXTENSIONS {
-            let mut extensions = DerReader(DerReader(content).next_of_type(tag::SEQUENCE)?);
-            while let Some((_, extension)) = extensions.next()? {
-                let mut extension = DerReader(extension);
-                let id = extension.next_of_type(tag::OBJECT)?;
-                // An optional flag between the two marks the extension as critical.
-                let value = match extension.next()?? {
-                    (tag::OCTETS, value) => value,
-                    _ => extension.next_of_type(tag::OCTETS)?,
-                };
-                match id {
-                    SUBJECT_ALT_NAME => names = parse_names(value)?,
-                    AUTHORITY_KEY_ID => issuer_key_id = parse_key_id(value),
-                    BASIC_CONSTRAINTS => authority = Some(parse_basic_constraints(value)?),
-                    EXTENDED_KEY_USAGE => purposes = parse_purposes(value)?,
-                    _ => {}
-                }
+        if kind != tag::EXTENSIONS {
+            continue;
+        }
+        let mut extensions = DerReader(DerReader(content).next_of_type(tag::SEQUENCE)?);
+        while let Some((_, extension)) = extensions.next()? {
+            let (id, value) = parse_extension(extension)?;
+            match id {
+                SUBJECT_ALT_NAME => names = parse_names(value)?,
+                AUTHORITY_KEY_ID => issuer_key_id = parse_key_id(value),
+                BASIC_CONSTRAINTS => authority = Some(parse_basic_constraints(value)?),
+                EXTENDED_KEY_USAGE => purposes = parse_purposes(value)?,
+                _ => {}
             }
         }
     }
-    let (is_authority, may_issue) = (authority == Some(true), authority.unwrap_or(issuer == subject));
-    let (issuer, subject) = (issuer.into(), subject.into());
+
     Some(CertificateFields {
         version,
         names,
         serial,
         issuer_key_id,
         common_name,
-        issuer,
-        subject,
-        is_authority,
-        may_issue,
+        issuer: issuer.into(),
+        subject: subject.into(),
+        is_authority: authority == Some(true),
+        may_issue: authority.unwrap_or(issuer == subject),
         purposes,
         not_before,
         not_after,
     })
+}
+
+/// Returns the identifier and the value of an extension.
+fn parse_extension(extension: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut extension = DerReader(extension);
+    let id = extension.next_of_type(tag::OBJECT)?;
+    // An optional flag between the two marks the extension as critical.
+    let value = match extension.next()?? {
+        (tag::OCTETS, value) => value,
+        _ => extension.next_of_type(tag::OCTETS)?,
+    };
+    Some((id, value))
 }
 
 fn parse_key_id(value: &[u8]) -> Option<Box<[u8]>> {
@@ -261,6 +272,7 @@ impl<'a> DerReader<'a> {
             return Some(None);
         };
         let (&first, mut rest) = rest.split_first()?;
+
         let length = match first {
             0..=0x7f => usize::from(first),
             // Certificates are shorter than 2^24 bytes.
@@ -271,6 +283,7 @@ impl<'a> DerReader<'a> {
             }
             _ => return None,
         };
+
         let (content, rest) = rest.split_at_checked(length)?;
         self.0 = rest;
         Some(Some((tag, content)))
@@ -305,6 +318,7 @@ impl<'a> DerReader<'a> {
         if text.len() != 14 || !text.bytes().all(|digit| digit.is_ascii_digit()) {
             return None;
         }
+
         let since_1970 = DateTime::strptime("%Y%m%d%H%M%S", text)
             .ok()?
             .duration_since(civil::date(1970, 1, 1).into());
