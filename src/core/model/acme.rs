@@ -221,7 +221,10 @@ impl SiteName {
 
     /// Returns the wildcard that is valid for this host name: `*.example.com` for `www.example.com`.
     pub fn covering_wildcard(&self) -> Option<Self> {
-        let (_, parent) = self.0.split_once('.').filter(|_| !self.is_wildcard())?;
+        if self.is_wildcard() {
+            return None;
+        }
+        let (_, parent) = self.0.split_once('.')?;
         Some(Self(format!("*.{parent}").into()))
     }
 

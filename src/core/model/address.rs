@@ -219,7 +219,7 @@ impl FromStr for NodeAddress {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let (tls, implied, rest) = match text.split_once("://") {
+        let (tls, implied_port, rest) = match text.split_once("://") {
             Some(("http", rest)) => (false, Some(80), rest),
             Some(("https", rest)) => (true, Some(443), rest),
             Some((scheme, _)) => return Err(AddressError::Scheme(scheme.to_owned())),
@@ -227,51 +227,58 @@ impl FromStr for NodeAddress {
             None if text.starts_with("unix:/") => return Err(AddressError::Scheme("unix".to_owned())),
             None => (false, None, text),
         };
-        let rest = if implied.is_some() {
+
+        let rest = if implied_port.is_some() {
             rest.strip_suffix('/').unwrap_or(rest)
         } else {
             rest
         };
-        if let Some(at) = rest.find(['/', '?', '#']) {
-            return Err(AddressError::Trailing(rest[at..].to_owned()));
+        if let Some(start) = rest.find(['/', '?', '#']) {
+            return Err(AddressError::Trailing(rest[start..].to_owned()));
         }
         if let Some(address) = add_ipv6_brackets(rest) {
             return Err(AddressError::BracketsMissing(address));
         }
-        let (host, port) = if let Some(bracketed) = rest.strip_prefix('[') {
-            let (host, after) = bracketed
-                .split_once(']')
-                .ok_or_else(|| AddressError::Host(rest.to_owned()))?;
-            let ip = host.parse().map_err(|_| AddressError::Host(host.to_owned()))?;
-            let port = match after.strip_prefix(':') {
-                Some(port) => Some(port),
-                None if after.is_empty() => None,
-                None => return Err(AddressError::Trailing(after.to_owned())),
-            };
-            (Host::Ip(IpAddr::V6(ip)), port)
-        } else {
-            let (host, port) = match rest.split_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (rest, None),
-            };
-            let host = match host.parse::<IpAddr>() {
-                Ok(ip) => Host::Ip(ip),
-                Err(_) if is_host_name(host) => Host::Name(Arc::from(host.to_ascii_lowercase())),
-                Err(_) => return Err(AddressError::Host(host.to_owned())),
-            };
-            (host, port)
-        };
-        let port = match (port, implied) {
+
+        let (host, port) = split_host_and_port(rest)?;
+        let port = match (port, implied_port) {
             (Some(port), _) => port
                 .parse::<u16>()
                 .ok()
                 .filter(|&number| number != 0 && port.bytes().all(|b| b.is_ascii_digit()))
                 .ok_or_else(|| AddressError::Port(port.to_owned()))?,
-            (None, Some(implied)) => implied,
+            (None, Some(implied_port)) => implied_port,
             (None, None) => return Err(AddressError::PortMissing),
         };
         Ok(Self { tls, host, port })
     }
+}
+
+/// Parses the host in `host:port` or `[host]:port`, and returns it with the text of the port, if there is one.
+fn split_host_and_port(text: &str) -> Result<(Host, Option<&str>), AddressError> {
+    if let Some(bracketed) = text.strip_prefix('[') {
+        let (host, after) = bracketed
+            .split_once(']')
+            .ok_or_else(|| AddressError::Host(text.to_owned()))?;
+        let ip = host.parse().map_err(|_| AddressError::Host(host.to_owned()))?;
+        let port = match after.strip_prefix(':') {
+            Some(port) => Some(port),
+            None if after.is_empty() => None,
+            None => return Err(AddressError::Trailing(after.to_owned())),
+        };
+        return Ok((Host::Ip(IpAddr::V6(ip)), port));
+    }
+
+    let (host, port) = match text.split_once(':') {
+        Some((host, port)) => (host, Some(port)),
+        None => (text, None),
+    };
+    let host = match host.parse::<IpAddr>() {
+        Ok(ip) => Host::Ip(ip),
+        Err(_) if is_host_name(host) => Host::Name(Arc::from(host.to_ascii_lowercase())),
+        Err(_) => return Err(AddressError::Host(host.to_owned())),
+    };
+    Ok((host, port))
 }
 
 impl fmt::Display for NodeAddress {

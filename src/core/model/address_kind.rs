@@ -79,6 +79,7 @@ fn classify_ipv4(ip: Ipv4Addr) -> AddressKind {
         Ipv4Addr::new(192, 0, 0, 192),
         Ipv4Addr::new(168, 63, 129, 16),
     ];
+
     match ip.octets() {
         _ if METADATA.contains(&ip) => AddressKind::Metadata,
         [0, ..] => AddressKind::Unspecified,

@@ -103,18 +103,16 @@ impl CatalogParts {
             let hint = "add [acme] with your email address; this accepts the terms of service of Let's Encrypt";
             s.error("certificate", "there is no authority from which to order it", hint);
         }
+
         let mut seen = HashSet::new();
-        for name in self
-            .certificates
-            .iter()
-            .flat_map(|of| &of.names)
-            .filter(|name| !seen.insert(*name))
-        {
-            s.error(
-                "certificate",
-                format!("the name {name} is listed twice"),
-                "remove one of them",
-            );
+        for name in self.certificates.iter().flat_map(|certificate| &certificate.names) {
+            if !seen.insert(name) {
+                s.error(
+                    "certificate",
+                    format!("the name {name} is listed twice"),
+                    "remove one of them",
+                );
+            }
         }
 
         if let Some(acme) = &self.acme {
@@ -148,6 +146,7 @@ impl Catalog {
             routes,
             ..
         } = &parts;
+
         if pools.len() > POOLS_MAX {
             return Err(CatalogError::PoolsTooMany(pools.len()));
         }
@@ -155,16 +154,18 @@ impl Catalog {
         if nodes > NODES_MAX {
             return Err(CatalogError::NodesTooMany(nodes));
         }
-        let mut names = HashSet::new();
-        let mut ids = HashSet::new();
+
+        let mut pool_names = HashSet::new();
+        let mut node_ids = HashSet::new();
         for pool in pools {
-            if !names.insert(&pool.name) {
+            if !pool_names.insert(&pool.name) {
                 return Err(CatalogError::PoolTwice(pool.name.clone()));
             }
-            if let Some(node) = pool.nodes.iter().find(|node| !ids.insert(&node.id)) {
+            if let Some(node) = pool.nodes.iter().find(|node| !node_ids.insert(&node.id)) {
                 return Err(CatalogError::NodeTwice(node.id.clone()));
             }
         }
+
         if regions.len() > REGIONS_MAX {
             return Err(CatalogError::RegionsTooMany(regions.len()));
         }
@@ -174,31 +175,37 @@ impl Catalog {
         if routes.len() > ROUTES_MAX {
             return Err(CatalogError::RoutesTooMany(routes.len()));
         }
-        let mut seen = HashSet::new();
-        if let Some(region) = regions.iter().find(|region| !seen.insert(&region.name)) {
+
+        let mut region_names = HashSet::new();
+        if let Some(region) = regions.iter().find(|region| !region_names.insert(&region.name)) {
             return Err(CatalogError::RegionTwice(region.name.clone()));
         }
-        let mut seen = HashSet::new();
-        if let Some(server) = servers.iter().find(|server| !seen.insert(&server.id)) {
+
+        let mut server_ids = HashSet::new();
+        if let Some(server) = servers.iter().find(|server| !server_ids.insert(&server.id)) {
             return Err(CatalogError::ServerTwice(server.id.clone()));
         }
-        let on = |node: &Node| node.server.clone().filter(|server| !seen.contains(server));
-        let nodes = pools.iter().flat_map(|pool| &pool.nodes);
-        if let Some((node, server)) = nodes.filter_map(|node| Some((node, on(node)?))).next() {
-            return Err(CatalogError::NodeOnNoServer(node.id.clone(), server));
+        for node in pools.iter().flat_map(|pool| &pool.nodes) {
+            if let Some(server) = &node.server
+                && !server_ids.contains(server)
+            {
+                return Err(CatalogError::NodeOnNoServer(node.id.clone(), server.clone()));
+            }
         }
-        let mut seen = HashSet::new();
-        if let Some(route) = routes.iter().find(|route| !seen.insert(&route.name)) {
+
+        let mut route_names = HashSet::new();
+        if let Some(route) = routes.iter().find(|route| !route_names.insert(&route.name)) {
             return Err(CatalogError::RouteTwice(route.name.clone()));
         }
         for route in routes {
-            if let Some(pool) = route.then.pools().find(|pool| !names.contains(pool)) {
+            if let Some(pool) = route.then.pools().find(|pool| !pool_names.contains(pool)) {
                 return Err(CatalogError::RouteToNowhere(route.name.clone(), pool.clone()));
             }
-            if let Some(node) = route.then.node().filter(|node| !ids.contains(node)) {
+            if let Some(node) = route.then.node().filter(|node| !node_ids.contains(node)) {
                 return Err(CatalogError::RouteToNoNode(route.name.clone(), node.clone()));
             }
         }
+
         Ok(Self(parts))
     }
 
@@ -298,12 +305,13 @@ impl Catalog {
             .0
             .regions
             .iter()
-            .filter(|of| of.private)
-            .map(|of| &of.name)
+            .filter(|region| region.private)
+            .map(|region| &region.name)
             .collect();
         if private.is_empty() && self.nodes().all(|(_, node)| node.scope == NodeScope::Cluster) {
             return None;
         }
+
         let mut catalog = self.clone();
         catalog.change_nodes(|node| {
             let is_private = node
@@ -340,14 +348,16 @@ impl Catalog {
     pub fn with_parts(&self, pools: &[Pool], nodes: &[(PoolName, Node)], routes: &[Route], servers: &[Server]) -> Self {
         fn append<T: Clone, K: Eq + Hash>(list: &mut Vec<T>, more: Vec<&T>, max: usize, key: impl Fn(&T) -> K) {
             let mut keys: HashSet<K> = list.iter().map(&key).collect();
-            let room = max.saturating_sub(list.len());
-            list.extend(
-                more.into_iter()
-                    .filter(|part| keys.insert(key(part)))
-                    .take(room)
-                    .cloned(),
-            );
+            for part in more {
+                if list.len() >= max {
+                    break;
+                }
+                if keys.insert(key(part)) {
+                    list.push(part.clone());
+                }
+            }
         }
+
         let mut parts = self.0.clone();
         append(&mut parts.pools, pools.iter().collect(), POOLS_MAX, |pool| {
             pool.name.clone()
@@ -355,20 +365,23 @@ impl Catalog {
         append(&mut parts.servers, servers.iter().collect(), SERVERS_MAX, |server| {
             server.id.clone()
         });
-        let places: HashMap<PoolName, usize> = parts.pools.iter().map(|pool| pool.name.clone()).zip(0..).collect();
-        let complete = routes
+
+        let pool_indexes: HashMap<PoolName, usize> =
+            parts.pools.iter().map(|pool| pool.name.clone()).zip(0..).collect();
+        let complete_routes = routes
             .iter()
-            .filter(|route| route.then.pools().all(|pool| places.contains_key(pool)));
-        append(&mut parts.routes, complete.collect(), ROUTES_MAX, |route| {
+            .filter(|route| route.then.pools().all(|pool| pool_indexes.contains_key(pool)));
+        append(&mut parts.routes, complete_routes.collect(), ROUTES_MAX, |route| {
             route.name.clone()
         });
+
         let mut ids: HashSet<&NodeId> = self.nodes().map(|(_, node)| &node.id).collect();
         for (pool, node) in nodes {
-            if let Some(&at) = places
-                .get(pool)
-                .filter(|_| ids.len() < NODES_MAX && ids.insert(&node.id))
+            if let Some(&index) = pool_indexes.get(pool)
+                && ids.len() < NODES_MAX
+                && ids.insert(&node.id)
             {
-                parts.pools[at].nodes.push(node.clone());
+                parts.pools[index].nodes.push(node.clone());
             }
         }
         Self(parts)

@@ -182,6 +182,7 @@ impl Checks {
         if !s.is_set(key.name) {
             return table(Check::read).read(s, key).map(Self::from);
         }
+
         let checks = one_or_more(CHECKS_PER_POOL_MAX, Check::read).read(s, key)?;
         let mut names = HashSet::new();
         if let Some(twice) = checks.iter().find(|check| !names.insert(&check.name)) {

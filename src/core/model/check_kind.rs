@@ -161,6 +161,7 @@ impl CheckKind {
             command,
         } = KindKeys::read(s)?;
         let database_user = || user.clone().unwrap_or_else(|| DATABASE_USER.into());
+
         Some(match kind {
             "tcp" => Self::Tcp(tcp),
             "http" => Self::Http(http),

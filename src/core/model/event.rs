@@ -467,6 +467,7 @@ impl fmt::Display for EventKind {
             Some(why) if !why.is_empty() => format!(": {why}"),
             _ => String::new(),
         };
+
         match self {
             Self::PlanBegun(plan) => {
                 let to = plan
@@ -509,7 +510,8 @@ impl fmt::Display for EventKind {
                 failure,
                 ..
             } => {
-                let (plan, outcome) = (plan.name(), outcome.name());
+                let plan = plan.name();
+                let outcome = outcome.name();
                 write!(
                     f,
                     "plan {intent}: {plan} of node {node} ended: {outcome}{}",
@@ -524,12 +526,12 @@ impl fmt::Display for EventKind {
                 reason,
                 ..
             } => {
-                let of = node
+                let subject = node
                     .as_ref()
                     .map_or_else(|| format!("in pool {pool}"), |node| format!("of node {node}"));
                 write!(
                     f,
-                    "{} {of} refused ({constraint}){}",
+                    "{} {subject} refused ({constraint}){}",
                     plan.name(),
                     because(Some(reason))
                 )
@@ -553,7 +555,8 @@ impl fmt::Display for EventKind {
                 why,
                 ..
             }) => {
-                let (kind, why) = (shift.name(), because(Some(why)));
+                let kind = shift.name();
+                let why = because(Some(why));
                 write!(
                     f,
                     "traffic of region {region} is shifted to other regions, {stays_percent} % stay ({kind}){why}"

@@ -14,6 +14,7 @@ pub fn sanitize_line(text: &str) -> String {
         c if is_hidden(c) => '?',
         c => c,
     };
+
     let mut characters = text.trim().chars().map(shown);
     let mut line: String = characters.by_ref().take(WORDS_CHARS_MAX - 1).collect();
     match (characters.next(), characters.next()) {

@@ -63,7 +63,7 @@ impl Members {
         let served: BTreeSet<&RegionName> = self.ordinary().map(|member| &member.region).collect();
         let off_duty = self
             .iter()
-            .filter(|of| self.transient.contains(&of.id) && served.contains(&of.region));
+            .filter(|member| self.transient.contains(&member.id) && served.contains(&member.region));
         self.off_duty = off_duty.map(|member| member.id.clone()).collect();
         self
     }

@@ -16,10 +16,10 @@ impl MinElectionTimeout {
 
     /// Creates a minimum election timeout, in whole milliseconds; `None` above [`MinElectionTimeout::MAX`].
     pub fn new(duration: Duration) -> Option<Self> {
-        u32::try_from(duration.as_millis())
-            .ok()
-            .filter(|_| duration <= Self::MAX)
-            .map(Self)
+        if duration > Self::MAX {
+            return None;
+        }
+        u32::try_from(duration.as_millis()).ok().map(Self)
     }
 
     /// Returns the minimum election timeout as a duration.

@@ -14,33 +14,34 @@ impl Pool {
     /// additional check that only connects, and only after such a failure.
     pub fn checks_of(&self, node: &Node) -> Vec<Arc<Check>> {
         let mut checks: Vec<Arc<Check>> = self.checks.iter().cloned().collect();
-        if let (Some(port), Some(first)) = (node.check_port, checks.first_mut()) {
+        if let Some(port) = node.check_port
+            && let Some(first) = checks.first_mut()
+        {
             *first = Arc::new(Check {
                 port: Some(port),
                 ..Check::clone(first)
             });
         }
-        let is_at_the_door = |check: &Arc<Check>| {
-            check.critical && check.kind.connects() && check.port.is_none_or(|port| port.get() == node.address.port)
-        };
-        match checks.iter().position(is_at_the_door) {
-            Some(at) => checks[..=at].rotate_right(1),
-            None => checks.insert(
-                0,
-                Arc::new(Check {
+
+        let uses_request_port = |check: &Check| check.port.is_none_or(|port| port.get() == node.address.port);
+        let can_verify = |check: &Arc<Check>| check.critical && check.kind.connects() && uses_request_port(check);
+        match checks.iter().position(can_verify) {
+            Some(index) => checks[..=index].rotate_right(1),
+            None => {
+                let connection_check = Check {
                     name: connection_check_name(),
                     ..Check::of(CheckKind::None)
-                }),
-            ),
+                };
+                checks.insert(0, Arc::new(connection_check));
+            }
         }
-        let is_for_requests = |check: &&mut Arc<Check>| check.port.is_none_or(|port| port.get() == node.address.port);
-        for check in checks
-            .iter_mut()
-            .filter(|_| self.http2 || self.proxy_protocol.is_some())
-            .filter(is_for_requests)
-        {
-            let check = Arc::make_mut(check);
-            (check.http2, check.proxy_protocol) = (self.http2, self.proxy_protocol);
+
+        if self.http2 || self.proxy_protocol.is_some() {
+            for check in checks.iter_mut().filter(|check| uses_request_port(check)) {
+                let check = Arc::make_mut(check);
+                check.http2 = self.http2;
+                check.proxy_protocol = self.proxy_protocol;
+            }
         }
         checks
     }

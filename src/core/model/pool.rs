@@ -187,7 +187,8 @@ section! {
 impl Pool {
     /// Returns true if the pool has no running node, and a request starts one.
     pub fn is_asleep(&self) -> bool {
-        self.scaling.as_ref().is_some_and(Scaling::sleeps) && self.nodes.iter().all(|of| of.run != RunState::Running)
+        self.scaling.as_ref().is_some_and(Scaling::sleeps)
+            && self.nodes.iter().all(|node| node.run != RunState::Running)
     }
 
     /// Returns true if request bodies without a length get `buffer_wait` to end, so that nodes are told their length.
@@ -241,7 +242,7 @@ impl Pool {
             .strategies
             .values()
             .chain([&self.strategy])
-            .any(|of| *of == Strategy::HealthScore);
+            .any(|strategy| *strategy == Strategy::HealthScore);
         s.warn_if_unused(
             "hash",
             self.strategy != Strategy::ConsistentHash,
@@ -250,6 +251,7 @@ impl Pool {
         s.warn_if_unused("exact", !has_scores, "only health_score uses it");
         s.warn_if_unused("queue_timeout", self.queue == 0, "no request waits with queue = 0");
         warn_of_zero_max_body(self.max_body, s);
+
         let reason = "only a check of type \"postgres\" measures how far a replica lags behind";
         s.warn_if_unused("cut_lagging_after", self.checks.postgres().is_none(), reason);
         if self.proxy_protocol.is_some() && self.speed_test.is_some() {
@@ -259,11 +261,17 @@ impl Pool {
             );
         }
 
+        self.warn_of_nodes(s);
+    }
+
+    /// Warns of nodes that share an address, or that do not fit the health checks of the pool.
+    fn warn_of_nodes(&self, s: &mut SectionReader<'_>) {
         let mut warn = |node: &Node, key: &str, message: String| {
             s.reader
                 .warn(&format!("pool \"{}\" node \"{}\" {key}", self.name, node.id), message);
         };
-        let first = &self.checks.first().kind;
+
+        let first_check = &self.checks.first().kind;
         let mut addresses = HashMap::new();
         for node in &self.nodes {
             if let Some(other) = addresses.insert((&node.address, &node.region), &node.id) {
@@ -274,20 +282,23 @@ impl Pool {
                     format!("node \"{other}\" has the same address, {consequence}"),
                 );
             }
-            if node.check_port.is_some() && !first.uses_port() {
-                let reason = format!("the first health check of the pool has type \"{}\"", first.name());
+            if node.check_port.is_some() && !first_check.uses_port() {
+                let reason = format!("the first health check of the pool has type \"{}\"", first_check.name());
                 warn(node, "check_port", format!("it has no effect, because {reason}"));
             }
         }
-        let only_connects = self
+
+        let has_tcp_check = self
             .checks
             .iter()
-            .any(|of| of.port.is_none() && matches!(of.kind, CheckKind::Tcp(_)))
-            && !self.checks.iter().any(|of| matches!(of.kind, CheckKind::Mysql(_)));
-        if let Some(node) = self
-            .nodes
+            .any(|check| check.port.is_none() && matches!(check.kind, CheckKind::Tcp(_)));
+        let has_mysql_check = self
+            .checks
             .iter()
-            .find(|node| only_connects && node.address.port == MYSQL_PORT)
+            .any(|check| matches!(check.kind, CheckKind::Mysql(_)));
+        if has_tcp_check
+            && !has_mysql_check
+            && let Some(node) = self.nodes.iter().find(|node| node.address.port == MYSQL_PORT)
         {
             let message = "the health check connects without a login, and after 100 such connections MySQL and MariaDB \
                 refuse all clients of this peer; add health = { type = \"mysql\" } to the pool";

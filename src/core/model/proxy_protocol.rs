@@ -102,17 +102,23 @@ impl ProxyVersion {
                 Self::V2 => v2_header(LOCAL, UNSPECIFIED, &[]),
             };
         };
+
         // Both addresses must have the same family.
         let is_ipv4 = client.is_ipv4() && destination.is_ipv4();
         let [from, to] = [client, destination].map(|address| match address.ip() {
             IpAddr::V4(ip) if !is_ipv4 => IpAddr::V6(ip.to_ipv6_mapped()),
             ip => ip,
         });
-        let (from_port, to_port) = (client.port(), destination.port());
+        let from_port = client.port();
+        let to_port = destination.port();
+
         if self == Self::V1 {
-            let (family, from, to) = (if is_ipv4 { "TCP4" } else { "TCP6" }, v1_address(from), v1_address(to));
+            let family = if is_ipv4 { "TCP4" } else { "TCP6" };
+            let from = v1_address(from);
+            let to = v1_address(to);
             return format!("PROXY {family} {from} {to} {from_port} {to_port}\r\n").into_bytes();
         }
+
         let mut content = Vec::new();
         for ip in [from, to] {
             match ip {
@@ -206,19 +212,17 @@ impl ProxyHeader {
             [_, "UNKNOWN", ..] => None,
             [_, family @ ("TCP4" | "TCP6"), from, to, from_port, to_port] => {
                 let address = |ip: &str, port: &str| {
-                    let ip = ip
-                        .parse::<IpAddr>()
-                        .ok()
-                        .filter(|ip| ip.is_ipv4() == (family == "TCP4"))?;
-                    Some(SocketAddr::new(
-                        ip,
-                        port.parse().ok().filter(|_| !port.starts_with('+'))?,
-                    ))
+                    let ip: IpAddr = ip.parse().ok()?;
+                    if ip.is_ipv4() != (family == "TCP4") || port.starts_with('+') {
+                        return None;
+                    }
+                    Some(SocketAddr::new(ip, port.parse().ok()?))
                 };
                 Some(ConnectionInfo::new(address(from, from_port)?, address(to, to_port)?))
             }
             _ => return None,
         };
+
         Some(Self {
             length: line.len(),
             connection,
@@ -251,13 +255,15 @@ where
     let (to_port, mut fields) = rest.split_first_chunk()?;
     let address = |ip: &[u8; N], port: &[u8; 2]| SocketAddr::new(IpAddr::from(*ip), u16::from_be_bytes(*port));
     let mut connection = ConnectionInfo::new(address(from, from_port), address(to, to_port));
+
     while !fields.is_empty() {
         let (&[kind, high, low], rest) = fields.split_first_chunk()?;
-        let value;
-        (value, fields) = rest.split_at_checked(usize::from(u16::from_be_bytes([high, low])))?;
+        let length = usize::from(u16::from_be_bytes([high, low]));
+        let (value, rest) = rest.split_at_checked(length)?;
         if kind == AUTHORITY {
             connection.server_name = parse_server_name(value);
         }
+        fields = rest;
     }
     Some(connection)
 }

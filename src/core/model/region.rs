@@ -167,10 +167,9 @@ impl Region {
             };
             s.error("prefer", why, "list each other region once, the preferred ones first");
         }
-        if self
-            .drill
-            .as_ref()
-            .is_some_and(|scheduled| scheduled.drill.to.as_ref() == Some(&self.name))
+
+        if let Some(scheduled) = &self.drill
+            && scheduled.drill.to.as_ref() == Some(&self.name)
         {
             s.error(
                 "drill.to",
@@ -178,6 +177,7 @@ impl Region {
                 "write another region, or remove the key",
             );
         }
+
         if self.countries.iter().any(|country| country.to_string() == "UK") {
             s.warn(
                 "countries",

@@ -104,16 +104,17 @@ section! {
         /// Scales by the number of concurrent requests and connections of a node, over all peers. The average of the
         /// usable nodes in the region counts.
         connections: Option<LoadThresholds> =
-            table(|s| LoadThresholds::read(s, 50, 10)).map(|load| Some(load).filter(|_| target == Some(None))),
+            table(|s| LoadThresholds::read(s, 50, 10)).map(|load| (target == Some(None)).then_some(load)),
         /// Scales by the CPU usage of a node, in percent of the CPU available to it. The average counts, as for
         /// `connections`. Without this section, CPU usage is ignored. See docs/manual/nodes.md for the nodes whose
         /// usage is known.
-        cpu: Option<LoadThresholds> = optional_table(read_cpu).map(|load| load.filter(|_| target == Some(None))),
+        cpu: Option<LoadThresholds> =
+            optional_table(read_cpu).map(|load| if target == Some(None) { load } else { None }),
         /// Scales by the memory usage of a node, in MB (1,000,000 bytes). The average counts, as for `connections`.
         /// Without this section, memory usage is ignored. See docs/manual/nodes.md for the nodes whose usage is
         /// known.
-        memory: Option<LoadThresholds> =
-            optional_table(|s| LoadThresholds::read(s, 500, 300)).map(|load| load.filter(|_| target == Some(None))),
+        memory: Option<LoadThresholds> = optional_table(|s| LoadThresholds::read(s, 500, 300))
+            .map(|load| if target == Some(None) { load } else { None }),
         /// Time for which the load must be too low before a node is stopped.
         down_for: Duration = duration("1s", "24h").default("5m"),
         /// Minimum time between two starts.
@@ -166,6 +167,7 @@ impl Scaling {
                 "only a pool with min_nodes = 0 and `regions` sleeps",
             );
         }
+
         if self.driver.as_str() == FailoverDriver::STATIC {
             s.error(
                 "driver",
@@ -180,6 +182,7 @@ impl Scaling {
                 "write a higher number",
             );
         }
+
         for key in ["connections", "cpu", "memory"] {
             s.warn_if_unused(key, self.target.is_some(), "`target` replaces it");
         }

@@ -47,6 +47,7 @@ impl FromStr for ServerAddress {
         if let Some((scheme, _)) = text.split_once("://") {
             return Err(AddressError::Scheme(scheme.to_owned()));
         }
+
         match text.parse::<NodeAddress>() {
             Ok(address) => Ok(Self {
                 host: address.host,

@@ -85,12 +85,14 @@ impl FromStr for SpeedTarget {
         {
             return Err(SpeedTargetError::Character(character));
         }
+
         if text.starts_with('/') && !text.starts_with("//") {
             return Ok(Self {
                 address: None,
                 path: text.into(),
             });
         }
+
         let (scheme, rest) = text.split_once("://").ok_or(SpeedTargetError::Scheme)?;
         if !matches!(scheme, "http" | "https") {
             return Err(SpeedTargetError::Scheme);
@@ -102,6 +104,7 @@ impl FromStr for SpeedTarget {
         {
             return Err(SpeedTargetError::Number(name.to_string()));
         }
+
         let path = if path.starts_with('/') {
             path.to_owned()
         } else {
@@ -226,6 +229,7 @@ impl SpeedTestSettings {
                 _ => {}
             }
         }
+
         if !is_direct && self.download.is_none() && self.upload.is_none() && !s.is_set("endpoints") {
             s.error(
                 "",

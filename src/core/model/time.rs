@@ -49,14 +49,16 @@ impl FromStr for MinuteOfDay {
     fn from_str(text: &str) -> Result<Self, TimeError> {
         let (hours, minutes) = text.split_once(':').ok_or(TimeError::Minute)?;
         let number = |text: &str| {
-            let is_one = matches!(text.len(), 1 | 2) && text.bytes().all(|b| b.is_ascii_digit());
-            if is_one {
+            let is_number = matches!(text.len(), 1 | 2) && text.bytes().all(|b| b.is_ascii_digit());
+            if is_number {
                 text.parse::<u16>().map_err(|_| TimeError::Minute)
             } else {
                 Err(TimeError::Minute)
             }
         };
-        let (hours, minutes) = (number(hours)?, number(minutes)?);
+
+        let hours = number(hours)?;
+        let minutes = number(minutes)?;
         let minute = hours * 60 + minutes;
         if minutes < 60 && minute <= Self::END.0 {
             Ok(Self(minute))
@@ -167,11 +169,13 @@ section! {
 impl TimeWindow {
     /// Returns whether the moment `now` is in this period of the day.
     pub fn holds(&self, now: jiff::Timestamp) -> bool {
-        let there = now.to_zoned(self.zone.0.clone());
-        let minute = u16::try_from(i32::from(there.hour()) * 60 + i32::from(there.minute())).unwrap_or(0);
-        let today = there.weekday();
+        let local = now.to_zoned(self.zone.0.clone());
+        let minute = u16::try_from(i32::from(local.hour()) * 60 + i32::from(local.minute())).unwrap_or(0);
+        let today = local.weekday();
         let begins_on = |day: Weekday| self.days.is_empty() || self.days.iter().any(|day_of_week| day_of_week.0 == day);
-        let (from, to) = (self.from.get(), self.to.get());
+
+        let from = self.from.get();
+        let to = self.to.get();
         if from < to {
             return (from..to).contains(&minute) && begins_on(today);
         }
@@ -216,16 +220,19 @@ impl DailyTime {
         let mut day = from.to_zoned(self.zone.0.clone()).date();
         // A week, and the days before and after it.
         for _ in 0..10 {
-            let is_one_of_them = self.days.is_empty() || self.days.iter().any(|weekday| weekday.0 == day.weekday());
+            let is_scheduled_day = self.days.is_empty() || self.days.iter().any(|weekday| weekday.0 == day.weekday());
             let moment = || {
                 let midnight = day.to_datetime(civil::Time::midnight());
-                let at = midnight
+                let local = midnight
                     .checked_add(jiff::SignedDuration::from_mins(i64::from(self.at.get())))
                     .ok()?;
                 // A time that clocks skip is shifted by the skipped time. If a time occurs twice, the first one counts.
-                Some(at.to_zoned(self.zone.0.clone()).ok()?.timestamp())
+                Some(local.to_zoned(self.zone.0.clone()).ok()?.timestamp())
             };
-            if let Some(moment) = moment().filter(|moment| is_one_of_them && fits(*moment)) {
+            if is_scheduled_day
+                && let Some(moment) = moment()
+                && fits(moment)
+            {
                 return Some(moment);
             }
             day = step(day).ok()?;

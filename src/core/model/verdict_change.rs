@@ -48,12 +48,14 @@ impl fmt::Display for VerdictChange {
             ..
         } = self;
         write!(f, "node {node} is {}, it was {}", verdict.name(), was.name())?;
-        let mut before = ": ";
+
+        let mut separator = ": ";
         for PeerVote { by, vote, counts } in votes {
             let counts = if *counts { "" } else { " (does not count)" };
-            write!(f, "{before}{by} says {}{counts}", vote.name())?;
-            before = ", ";
+            write!(f, "{separator}{by} says {}{counts}", vote.name())?;
+            separator = ", ";
         }
+
         if found.is_empty() {
             Ok(())
         } else {

@@ -103,10 +103,12 @@ impl FinalAction {
     /// Reads the final action of a route, which need not have one.
     pub(super) fn read(s: &mut SectionReader<'_>) -> Option<Option<Self>> {
         let keys = DestinationKeys::read(s);
-        if let [first, second, ..] = Self::KEYS.into_iter().filter(|key| s.is_set(key)).collect::<Vec<_>>()[..] {
+        let set_keys: Vec<_> = Self::KEYS.into_iter().filter(|key| s.is_set(key)).collect();
+        if let [first, second, ..] = set_keys[..] {
             let hint = "a route can have only one of pool, node, redirect, answer, refuse, files and direct";
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
         }
+
         let DestinationKeys {
             pool,
             node,
@@ -121,6 +123,7 @@ impl FinalAction {
             direct,
             allow,
         } = keys?;
+
         let to = pool
             .map(ForwardTarget::Pool)
             .or(node.map(|node| ForwardTarget::Node { node, strict }));
@@ -133,6 +136,7 @@ impl FinalAction {
                 passthrough,
             })
         });
+
         let local = redirect
             .map(Self::Redirect)
             .or(answer.map(Self::Answer))

@@ -78,13 +78,13 @@ const HEADERS: Custom<Vec<FieldValue>> = Custom {
 pub(super) fn is_forwarded_origin(name: &str) -> bool {
     ["x-forwarded-host", "x-forwarded-proto"]
         .iter()
-        .any(|of| name.eq_ignore_ascii_case(of))
+        .any(|header| name.eq_ignore_ascii_case(header))
 }
 
 /// Declares a key with the names and values of headers.
 fn headers<'f>() -> Field<'f, Vec<FieldValue>> {
-    HEADERS.default_empty().since_if(CatalogLevel::V0_2, |all| {
-        all.iter().any(|of| is_forwarded_origin(&of.name))
+    HEADERS.default_empty().since_if(CatalogLevel::V0_2, |fields| {
+        fields.iter().any(|field| is_forwarded_origin(&field.name))
     })
 }
 
@@ -107,9 +107,9 @@ section! {
 impl FieldChanges {
     fn check(&self, s: &mut SectionReader<'_>) {
         for (key, fields) in [("set", &self.set), ("add", &self.add)] {
-            fields
-                .iter()
-                .for_each(|field| field.value.warn_of_foreign_variable(s, key));
+            for field in fields {
+                field.value.warn_of_foreign_variable(s, key);
+            }
         }
     }
 

@@ -144,10 +144,7 @@ impl FromStr for Rate {
 
     fn from_str(text: &str) -> Result<Self, LimitError> {
         let (count, period) = text.split_once('/').ok_or(LimitError::Rate)?;
-        let mut letters = period.chars();
-        let (Some(letter), None) = (letters.next(), letters.next()) else {
-            return Err(LimitError::Rate);
-        };
+        let letter: char = period.parse().map_err(|_| LimitError::Rate)?;
         let period = RatePeriod::ALL
             .iter()
             .find(|(sign, _)| *sign == letter)

@@ -32,7 +32,8 @@ impl Redirect {
                 "write 301, 302, 303, 307 or 308",
             );
         }
-        let is_of_url = |piece: &TemplateSegment| match piece {
+
+        let is_allowed_in_url = |piece: &TemplateSegment| match piece {
             TemplateSegment::Text(text) => text
                 .bytes()
                 .all(|byte| byte.is_ascii_graphic() && !b"\"<>\\".contains(&byte)),
@@ -40,7 +41,7 @@ impl Redirect {
         };
         if self.to.pieces().is_empty() {
             s.error("to", "it is empty", "write to = \"https://{host}{target}\"");
-        } else if !self.to.pieces().iter().all(is_of_url) {
+        } else if !self.to.pieces().iter().all(is_allowed_in_url) {
             let hint = "write it percent-encoded: %20 for a space";
             s.error("to", "it contains a character that is not allowed in a URL", hint);
         }

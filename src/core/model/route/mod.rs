@@ -86,6 +86,7 @@ impl Route {
             let hint = "write when = { server_name = \"mail.example.com\" }, or \"*\" for every name";
             s.error("when", "passthrough needs a server name", hint);
         }
+
         for key in self.then.http_keys() {
             s.error(
                 key,

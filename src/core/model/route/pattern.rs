@@ -125,19 +125,17 @@ fn parse_host(text: &str) -> Result<Arc<str>, PatternError> {
     if text.contains(['/', ' ']) || text.ends_with("*.") {
         return Err(PatternError::Host);
     }
+
     // A trailing dot marks an absolute name. It is the same host, and requests are compared without it.
     let text = text.strip_suffix('.').unwrap_or(text);
     // The syntax is that of a node's host. The port is only added for the parser, and each wildcard is replaced by a
     // letter.
-    let read = |text: &str| {
-        format!("{text}:1")
-            .parse::<NodeAddress>()
-            .map_err(|_| PatternError::Host)
-    };
-    let address = read(&text.replace('*', "x"))?;
+    let address = format!("{}:1", text.replace('*', "x"));
+    let address: NodeAddress = address.parse().map_err(|_| PatternError::Host)?;
     if !text.contains('*') {
         return Ok(Arc::from(address.host.to_string()));
     }
+
     // An address with wildcards is treated as a name, which can match an address: 10.0.0.* matches 10.0.0.1.
     if matches!(address.host, Host::Ip(_)) {
         Err(PatternError::Host)

@@ -40,6 +40,7 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
         not,
         ..
     } = conditions;
+
     // `/.*` matches hidden files, which a route may refuse on purpose.
     let is_of_hidden_files = |path: &str| {
         path.split_once("/.*")
@@ -49,27 +50,29 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
         .iter()
         .map(PathPattern::as_str)
         .filter(|path| !is_refused || !is_of_hidden_files(path));
-    let values = headers
-        .iter()
-        .flat_map(|header| &header.values)
-        .chain(cookies.iter().chain(queries).flat_map(|of| &of.values));
-    let values = values
+    let paths = paths.filter(|path| looks_like_regex(path));
+
+    let header_values = headers.iter().flat_map(|header| &header.values);
+    let other_values = cookies.iter().chain(queries).flat_map(|condition| &condition.values);
+    let values = header_values
+        .chain(other_values)
         .map(TextPattern::as_str)
-        .filter(|of| of.starts_with('^') || of.starts_with(".*") || of.contains("(.*)"));
-    let patterns = paths.filter(|path| looks_like_regex(path)).chain(values);
-    let agents = user_agents
+        .filter(|text| text.starts_with('^') || text.starts_with(".*") || text.contains("(.*)"));
+
+    let mut warnings = Vec::new();
+    for text in paths.chain(values) {
+        warnings.push(format!("\"{text}\" looks like a regular expression, but {REGEX_HINT}"));
+    }
+    for text in user_agents
         .iter()
-        .filter(|text| text.contains('*') || text.starts_with('^'));
-    patterns
-        .map(|text| format!("\"{text}\" looks like a regular expression, but {REGEX_HINT}"))
-        .chain(
-            agents
-                .map(|text| format!("user_agent \"{text}\" is a pattern, but plain text is searched; remove * and ^")),
-        )
-        .chain(
-            any.iter()
-                .chain(not)
-                .flat_map(|nested| explain_regexes(nested, is_refused)),
-        )
-        .collect()
+        .filter(|text| text.contains('*') || text.starts_with('^'))
+    {
+        warnings.push(format!(
+            "user_agent \"{text}\" is a pattern, but plain text is searched; remove * and ^"
+        ));
+    }
+    for nested in any.iter().chain(not) {
+        warnings.extend(explain_regexes(nested, is_refused));
+    }
+    warnings
 }

@@ -131,22 +131,26 @@ impl FromStr for Template {
         if text.chars().any(char::is_control) {
             return Err(TemplateError::Invisible);
         }
+
         let mut pieces = Vec::new();
         let mut plain = String::new();
         let mut rest = text;
-        while let Some(at) = rest.find(['{', '}']) {
-            plain.push_str(&rest[..at]);
-            let brace = &rest[at..=at];
-            let behind = &rest[at + 1..];
+        while let Some(index) = rest.find(['{', '}']) {
+            plain.push_str(&rest[..index]);
+            let brace = &rest[index..=index];
+            let behind = &rest[index + 1..];
+
+            // A doubled brace stands for the brace itself.
             if let Some(after) = behind.strip_prefix(brace) {
                 plain.push_str(brace);
                 rest = after;
                 continue;
             }
-            let (word, after) = behind
-                .split_once('}')
-                .filter(|_| brace == "{")
-                .ok_or(TemplateError::Brace)?;
+            if brace == "}" {
+                return Err(TemplateError::Brace);
+            }
+
+            let (word, after) = behind.split_once('}').ok_or(TemplateError::Brace)?;
             let found = TemplateVariable::ALL.iter().find(|(name, _)| *name == word);
             let (_, variable) = found.ok_or_else(|| TemplateError::Unknown { word: word.to_owned() })?;
             if !plain.is_empty() {
@@ -155,6 +159,7 @@ impl FromStr for Template {
             pieces.push(TemplateSegment::Variable(*variable));
             rest = after;
         }
+
         plain.push_str(rest);
         if !plain.is_empty() {
             pieces.push(TemplateSegment::Text(plain.into()));
