@@ -29,16 +29,19 @@ pub async fn download(url: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Resu
 }
 
 async fn try_download(first: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Result<Bytes, BoxError> {
-    let (mut url, mut before) = (first.clone(), first.address.clone());
+    let mut url = first.clone();
+    let mut before = first.address.clone();
+
     for _ in 0..=REDIRECTS_MAX {
         let ips = resolve(&url.address.host, &NameResolver::from_system_files()).await?;
         check_redirect(&first.address, &before, &url.address, &ips)?;
-        let response = send(&url, ips, tls, (Request::builder(), Bytes::new())).await?;
+        let response = send(&url, ips, tls, Request::builder(), Bytes::new()).await?;
         let location = match (response.status(), response.headers().get(LOCATION)) {
             (StatusCode::OK, _) => return response.into_body().read_to_end(bytes_max).await,
             (status, Some(location)) if status.is_redirection() => location.to_str()?.split('#').next(),
             (status, _) => return Err(format!("the server responded with {status}").into()),
         };
+
         let next = complete_url(&url.path, url.address.tls, location.unwrap_or_default());
         before = url.address.clone();
         if next.starts_with('/') {
@@ -54,9 +57,12 @@ async fn try_download(first: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Re
 
 /// Checks that a download that began at the server `first` may go on from `before` to a server with these addresses.
 fn check_redirect(first: &NodeAddress, before: &NodeAddress, to: &NodeAddress, ips: &[IpAddr]) -> Result<(), String> {
+    if before.tls && !to.tls {
+        return Err("a redirect leads from HTTPS to HTTP".to_owned());
+    }
+
     let mut kinds = ips.iter().map(|ip| AddressKind::from_ip(*ip));
     match kinds.find(|kind| !matches!(kind, AddressKind::Public | AddressKind::Private)) {
-        _ if before.tls && !to.tls => Err("a redirect leads from HTTPS to HTTP".to_owned()),
         Some(kind) if to != first => Err(format!("a redirect leads to {kind}")),
         _ => Ok(()),
     }
@@ -72,7 +78,8 @@ pub async fn request_url(
 ) -> Result<(StatusCode, Bytes), String> {
     let exchange = async {
         let ips = resolve(&url.address.host, &NameResolver::from_system_files()).await?;
-        let response = send(url, ips, tls, request).await?;
+        let (head, body) = request;
+        let response = send(url, ips, tls, head, body).await?;
         Ok((response.status(), response.into_body().read_to_end(bytes_max).await?))
     };
     exchange
@@ -85,19 +92,19 @@ async fn send(
     SecretUrl { address, path }: &SecretUrl,
     ips: Vec<IpAddr>,
     (tls, profile): Trust<'_>,
-    (head, body): (Builder, Bytes),
+    head: Builder,
+    body: Bytes,
 ) -> Result<Response<ResponseBody>, BoxError> {
     let secure = profile.cloned().map_or(Transport::Tls, Transport::Profile);
-    let tls = tls.of(
-        if address.tls { &secure } else { &Transport::Plain },
-        InnerProtocol::Http,
-        &address.host,
-    )?;
+    let transport = if address.tls { &secure } else { &Transport::Plain };
+    let tls = tls.of(transport, InnerProtocol::Http, &address.host)?;
+
     let stream = connect_to_any(ips, address.port).await?;
     let stream: BoxedStream = match tls {
         None => Box::new(stream),
         Some((config, name)) => Box::new(TlsConnector::from(config).connect(name, stream).await?),
     };
+
     let head = head
         .uri(&**path)
         .header(HOST, address.authority())

@@ -70,13 +70,11 @@ pub async fn resolve(host: &Host, names: &NameResolver) -> Result<Vec<IpAddr>, H
     match host {
         Host::Ip(ip) => Ok(vec![*ip]),
         Host::Name(name) => {
-            let resolved = names.resolve(name).await;
-            Ok(resolved
-                .map_err(|error| HostConnectError {
-                    ip: None,
-                    reason: error.to_string(),
-                })?
-                .addresses)
+            let resolved = names.resolve(name).await.map_err(|error| HostConnectError {
+                ip: None,
+                reason: error.to_string(),
+            })?;
+            Ok(resolved.addresses)
         }
     }
 }
@@ -89,10 +87,12 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
     };
     let mut waiting = addresses.into_iter();
     let mut connecting = JoinSet::new();
+
     loop {
         if let Some(ip) = waiting.next() {
             connecting.spawn(async move { (ip, TcpStream::connect((ip, port)).await) });
         }
+
         let connected = connecting.join_next();
         let connected = if waiting.as_slice().is_empty() {
             connected.await
@@ -102,6 +102,7 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
                 Err(_) => continue,
             }
         };
+
         match connected {
             Some(Ok((_, Ok(stream)))) => return Ok(stream),
             Some(Ok((ip, Err(error)))) => {

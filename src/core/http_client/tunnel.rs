@@ -75,17 +75,19 @@ pub async fn open_http_tunnel(
     let head = format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\n{login}\r\n");
     stream.write_all(head.as_bytes()).await?;
     stream.flush().await?;
+
     let mut read = Vec::with_capacity(256);
     loop {
         if stream.read_buf(&mut read).await? == 0 {
             return Err(protocol_error("the proxy closed the connection"));
         }
+
         let mut fields = [httparse::EMPTY_HEADER; HEAD_FIELDS_MAX];
-        let mut answer = httparse::Response::new(&mut fields);
-        let parsed = answer
+        let mut response = httparse::Response::new(&mut fields);
+        let parsed = response
             .parse(&read)
             .map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
-        let status = answer.code.unwrap_or_default();
+        let status = response.code.unwrap_or_default();
         match parsed {
             httparse::Status::Partial if read.len() <= HEAD_BYTES_MAX => {}
             httparse::Status::Partial => return Err(protocol_error("the response headers of the proxy are too long")),
@@ -93,7 +95,7 @@ pub async fn open_http_tunnel(
                 return Ok(Ok(read[length..].to_vec()));
             }
             httparse::Status::Complete(_) => {
-                let server = answer
+                let server = response
                     .headers
                     .iter()
                     .find(|field| field.name.eq_ignore_ascii_case("server"));
@@ -112,6 +114,7 @@ pub async fn authenticate_socks5(
     login: Option<&ProxyLogin>,
 ) -> io::Result<()> {
     use socks::{NOBODY, PASSWORD};
+
     let methods: &[u8] = if login.is_some() {
         &[5, 2, NOBODY, PASSWORD]
     } else {
@@ -119,33 +122,37 @@ pub async fn authenticate_socks5(
     };
     stream.write_all(methods).await?;
     stream.flush().await?;
+
     let mut chosen = [0; 2];
     stream.read_exact(&mut chosen).await?;
     match (chosen, login) {
         ([5, NOBODY], _) => Ok(()),
-        ([5, PASSWORD], Some(ProxyLogin { user, password })) => {
-            let (Ok(user_length), Ok(password_length)) = (u8::try_from(user.len()), u8::try_from(password.len()))
-            else {
-                return Err(protocol_error(
-                    "the user or the password is longer than 255 bytes, the maximum for SOCKS5",
-                ));
-            };
-            let request = [&[1, user_length], user.as_bytes(), &[password_length], password].concat();
-            stream.write_all(&request).await?;
-            stream.flush().await?;
-            let mut status = [0; 2];
-            stream.read_exact(&mut status).await?;
-            if status[1] == 0 {
-                Ok(())
-            } else {
-                Err(protocol_error("the proxy rejects the user or the password"))
-            }
-        }
+        ([5, PASSWORD], Some(login)) => send_socks5_login(stream, login).await,
         ([5, _], None) => Err(protocol_error("the proxy requires a user and a password")),
         ([5, _], Some(_)) => Err(protocol_error(
             "the proxy does not support login with user and password",
         )),
         _ => Err(protocol_error("it is not a SOCKS5 proxy")),
+    }
+}
+
+/// Sends the user and the password to a SOCKS5 proxy, and waits until it accepts them (RFC 1929).
+async fn send_socks5_login(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), login: &ProxyLogin) -> io::Result<()> {
+    let ProxyLogin { user, password } = login;
+    let too_long = |_| protocol_error("the user or the password is longer than 255 bytes, the maximum for SOCKS5");
+    let user_length = u8::try_from(user.len()).map_err(too_long)?;
+    let password_length = u8::try_from(password.len()).map_err(too_long)?;
+
+    let request = [&[1, user_length], user.as_bytes(), &[password_length], password].concat();
+    stream.write_all(&request).await?;
+    stream.flush().await?;
+
+    let mut status = [0; 2];
+    stream.read_exact(&mut status).await?;
+    if status[1] == 0 {
+        Ok(())
+    } else {
+        Err(protocol_error("the proxy rejects the user or the password"))
     }
 }
 
@@ -157,16 +164,16 @@ pub async fn connect_socks5(
     let address = match &target.host {
         Host::Ip(IpAddr::V4(ip)) => [&[socks::IPV4][..], &ip.octets()].concat(),
         Host::Ip(IpAddr::V6(ip)) => [&[socks::IPV6][..], &ip.octets()].concat(),
-        Host::Name(name) => [
-            &[socks::NAME, u8::try_from(name.len()).map_err(io::Error::other)?],
-            name.as_bytes(),
-        ]
-        .concat(),
+        Host::Name(name) => {
+            let length = u8::try_from(name.len()).map_err(io::Error::other)?;
+            [&[socks::NAME, length], name.as_bytes()].concat()
+        }
     };
     stream
         .write_all(&[&[5, 1, 0][..], &address, &target.port.to_be_bytes()].concat())
         .await?;
     stream.flush().await?;
+
     let mut head = [0; 4];
     stream.read_exact(&mut head).await?;
     // The rest is the address from which the proxy connects. It is read and ignored.

@@ -48,6 +48,7 @@ impl FromStr for SecretUrl {
         if !matches!(scheme, "http" | "https") {
             return Err(SecretUrlError::Scheme);
         }
+
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let hide_text = |error: AddressError| match error {
             AddressError::Port(_) => AddressError::Port("***".to_owned()),
@@ -56,6 +57,7 @@ impl FromStr for SecretUrl {
         let address = format!("{scheme}://{authority}")
             .parse::<NodeAddress>()
             .map_err(hide_text)?;
+
         let path = if path.starts_with('/') {
             path.to_owned()
         } else {
@@ -100,6 +102,7 @@ pub fn complete_url(path: &str, tls: bool, location: &str) -> String {
     if location.starts_with("//") {
         return format!("{}:{location}", if tls { "https" } else { "http" });
     }
+
     // There may be another URL in the query.
     let has_scheme = location
         .split_once("://")
@@ -107,6 +110,7 @@ pub fn complete_url(path: &str, tls: bool, location: &str) -> String {
     if location.starts_with('/') || has_scheme {
         return location.to_owned();
     }
+
     let path = path.split('?').next().unwrap_or_default();
     if location.starts_with('?') {
         return format!("{path}{location}");

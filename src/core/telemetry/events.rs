@@ -44,8 +44,11 @@ impl EventLog {
     /// Adds an event and logs it. An event whose id is already known is ignored. If there are too many events, the
     /// oldest one is dropped.
     pub fn push(&self, event: Event) {
-        let Event { id, happened, .. } = &event;
-        let (id, kind, is_trouble, text) = (id.clone(), happened.kind(), happened.is_trouble(), happened.to_string());
+        let id = event.id.clone();
+        let kind = event.happened.kind();
+        let is_trouble = event.happened.is_trouble();
+        let text = event.happened.to_string();
+
         if !self.keep(event) {
             return;
         }
@@ -62,11 +65,13 @@ impl EventLog {
         if !state.ids.insert(event.id.clone()) {
             return false;
         }
+
         if state.last.len() >= EVENTS_KEPT_MAX
             && let Some(oldest) = state.last.pop_front()
         {
             state.ids.remove(&oldest.id);
         }
+
         if let Some(unwritten) = &mut state.unwritten {
             unwritten.push_back(event.clone());
             if unwritten.len() > EVENTS_UNWRITTEN_MAX {
@@ -74,10 +79,12 @@ impl EventLog {
                 state.lost += 1;
             }
         }
+
         state.counts.add(&event);
         state.last.push_back(event);
         state.total += 1;
         drop(state);
+
         self.added.send_replace(());
         true
     }
@@ -181,15 +188,19 @@ impl Stream for EventSubscription {
             let state = log.lock();
             let oldest = state.total - state.last.len();
             if *next < oldest {
-                return Poll::Ready(Some(Err(SkippedError(
-                    (oldest - std::mem::replace(next, oldest)) as u64,
-                ))));
+                let skipped = oldest - *next;
+                *next = oldest;
+                return Poll::Ready(Some(Err(SkippedError(skipped as u64))));
             }
-            let event = state.last.get(*next - oldest).cloned();
-            if event.is_some() || state.is_closed {
-                *next += usize::from(event.is_some());
-                return Poll::Ready(event.map(Ok));
+
+            if let Some(event) = state.last.get(*next - oldest) {
+                *next += 1;
+                return Poll::Ready(Some(Ok(event.clone())));
             }
+            if state.is_closed {
+                return Poll::Ready(None);
+            }
+
             drop(state);
             ready!(Pin::new(&mut *added).poll_next(cx));
         }
@@ -236,7 +247,8 @@ impl EventCounts {
         let recovered = match happened {
             EventKind::PlanEnded { plan, outcome, .. } => {
                 *self.plans.entry([plan.plan.name(), outcome.name()]).or_default() += 1;
-                Some(&plan.node).filter(|_| (plan.plan, *outcome) == (PlanKind::Move, PlanOutcome::Done))
+                let has_moved = plan.plan == PlanKind::Move && *outcome == PlanOutcome::Done;
+                has_moved.then_some(&plan.node)
             }
             EventKind::ShiftBegun(shift) => {
                 *self.shifts.entry([shift.shift.name()]).or_default() += 1;
@@ -252,9 +264,10 @@ impl EventCounts {
                 }
                 None
             }
-            EventKind::VerdictChanged(change) => Some(&change.node).filter(|_| change.verdict != Verdict::Unknown),
+            EventKind::VerdictChanged(change) if change.verdict != Verdict::Unknown => Some(&change.node),
             _ => None,
         };
+
         if let Some(since_ms) = recovered.and_then(|node| self.down_since_ms.remove(node)) {
             self.recoveries += 1;
             self.recovery_time += Duration::from_millis(at_ms.saturating_sub(since_ms));

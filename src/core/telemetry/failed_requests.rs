@@ -101,24 +101,16 @@ impl FailedRequests {
 
     /// Takes the limit for slow requests from a new catalog.
     pub fn follow_catalog(&self, catalog: &Catalog) {
-        self.0.slow_ms.store(
-            catalog
-                .alerts(None)
-                .limits
-                .response_ms
-                .unwrap_or(f64::INFINITY)
-                .to_bits(),
-            Relaxed,
-        );
+        let slow_ms = catalog.alerts(None).limits.response_ms.unwrap_or(f64::INFINITY);
+        self.0.slow_ms.store(slow_ms.to_bits(), Relaxed);
     }
 
     /// Returns true if a response of this pool is slow after this time.
     pub fn is_slow(&self, pool: &Pool, time: Duration) -> bool {
-        let of_all = || Some(f64::from_bits(self.0.slow_ms.load(Relaxed)));
-        let limit_ms = pool
-            .alerts
-            .as_ref()
-            .map_or_else(of_all, |alerts| alerts.limits.response_ms);
+        let limit_ms = match &pool.alerts {
+            Some(alerts) => alerts.limits.response_ms,
+            None => Some(f64::from_bits(self.0.slow_ms.load(Relaxed))),
+        };
         limit_ms.is_some_and(|limit_ms| time.as_secs_f64() * 1_000.0 > limit_ms)
     }
 
@@ -153,24 +145,18 @@ impl FailedRequests {
 pub fn select_latest<T>(mut items: Vec<T>, count: usize, request: impl Fn(&T) -> &FailedRequest) -> Vec<T> {
     let ended_ms = |item: &T| request(item).at_ms as f64 + request(item).duration_ms;
     items.sort_by(|a, b| ended_ms(b).total_cmp(&ended_ms(a)));
-    let mut seen: HashMap<u64, usize> = HashMap::new();
-    let mut turn_of = |FailedRequest {
-                           site,
-                           route,
-                           status,
-                           cause,
-                           ..
-                       }: &FailedRequest| {
-        *seen
-            .entry(hash((site, route, status, cause)))
-            .and_modify(|turn| *turn += 1)
-            .or_default()
-    };
-    let mut ranked: Vec<_> = items
-        .into_iter()
-        .enumerate()
-        .map(|(age, of)| (turn_of(request(&of)), age, of))
-        .collect();
+
+    // The newest request of each cause has turn 0, the one before it turn 1, and so on.
+    let mut next_turns: HashMap<u64, usize> = HashMap::new();
+    let mut ranked = Vec::with_capacity(items.len());
+    for (age, item) in items.into_iter().enumerate() {
+        let failed = request(&item);
+        let cause = hash((&failed.site, &failed.route, &failed.status, &failed.cause));
+        let turn = next_turns.entry(cause).or_default();
+        ranked.push((*turn, age, item));
+        *turn += 1;
+    }
+
     ranked.sort_by_key(|(turn, age, _)| (*turn, *age));
     ranked.truncate(count);
     ranked.sort_by_key(|(_, age, _)| *age);

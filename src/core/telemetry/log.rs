@@ -88,6 +88,7 @@ pub fn init(settings: &LogSettings) -> Result<(), LoggerError> {
     let subscriber = tracing_subscriber::registry().with(lines.with_filter(level_filter(settings.level)));
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LoggerError)?;
     thread::spawn(|| LOG.write_lines(io::stderr()));
+
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string);
         let payload = panic.payload();
@@ -144,15 +145,18 @@ impl LogQueue {
             let is_idle = |waiting: &mut WaitingLines| waiting.text.is_empty();
             let waiting = self.has_changed.wait_while(self.lock(), is_idle);
             let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
-            let (text, dropped) = (take(&mut waiting.text), take(&mut waiting.dropped));
+            let text = take(&mut waiting.text);
+            let dropped = take(&mut waiting.dropped);
             waiting.is_writing = true;
             drop(waiting);
+
             // This is the next line after `text`.
             if dropped > 0 {
                 tracing::error!(lines = dropped, "Dropped log lines: nobody read standard error");
             }
             // There is no other place to report an error.
             let _ = output.write_all(&text);
+
             self.lock().is_writing = false;
             self.has_changed.notify_all();
         }
@@ -195,19 +199,21 @@ fn level_filter(level: LogLevel) -> Targets {
         LogLevel::Warn => LevelFilter::WARN,
         LogLevel::Error => LevelFilter::ERROR,
     };
-    let of_dependencies = if level == LevelFilter::TRACE {
+
+    let dependency_level = if level == LevelFilter::TRACE {
         LevelFilter::DEBUG
     } else {
         level.min(LevelFilter::WARN)
     };
-    let of_gossip = if level == LevelFilter::TRACE {
+    let gossip_level = if level == LevelFilter::TRACE {
         LevelFilter::DEBUG
     } else {
         LevelFilter::ERROR
     };
+
     Targets::new()
-        .with_default(of_dependencies)
-        .with_target("chitchat", of_gossip)
+        .with_default(dependency_level)
+        .with_target("chitchat", gossip_level)
         .with_target("evenkeel", level)
 }
 
