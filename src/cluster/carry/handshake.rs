@@ -59,20 +59,28 @@ pub(super) fn transport_config() -> TransportConfig {
 impl PathConfig {
     pub(super) fn new(
         source: &TrustSource,
-        (cluster, own): (&ClusterName, &PathEnd),
+        cluster: &ClusterName,
+        own: &PathEnd,
         transport: TransportConfig,
     ) -> io::Result<Self> {
         let trust = PeerTlsConfig::new(source, Protocols::OWN, cluster, &own.id).map_err(io::Error::other)?;
-        let (mut client, mut server) = ((*trust.client).clone(), (*trust.server).clone());
-        (client.alpn_protocols, server.alpn_protocols) = (vec![PROTOCOL.to_vec()], vec![PROTOCOL.to_vec()]);
-        let mut client = ClientConfig::new(Arc::new(QuicClientConfig::try_from(client).map_err(io::Error::other)?));
-        let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
-        let (mut server, transport) = (ServerConfig::with_crypto(Arc::new(server)), Arc::new(transport));
+        let transport = Arc::new(transport);
+
+        let mut client_tls = (*trust.client).clone();
+        client_tls.alpn_protocols = vec![PROTOCOL.to_vec()];
+        let client_tls = QuicClientConfig::try_from(client_tls).map_err(io::Error::other)?;
+        let mut client = ClientConfig::new(Arc::new(client_tls));
         client.transport_config(Arc::clone(&transport));
+
+        let mut server_tls = (*trust.server).clone();
+        server_tls.alpn_protocols = vec![PROTOCOL.to_vec()];
+        let server_tls = QuicServerConfig::try_from(server_tls).map_err(io::Error::other)?;
+        let mut server = ServerConfig::with_crypto(Arc::new(server_tls));
         server
             .transport_config(transport)
             .max_incoming(HANDSHAKES_MAX)
             .incoming_buffer_size_total(WINDOW_MAX);
+
         Ok(Self {
             own: own.clone(),
             trust,
@@ -86,27 +94,26 @@ impl PathConfig {
         &self,
         endpoint: &Endpoint,
         address: SocketAddr,
-        (other, is_outgoing): (PathEnd, bool),
+        other: PathEnd,
+        is_outgoing: bool,
     ) -> Option<NewPath> {
         let connecting = endpoint.connect_with(self.client.clone(), address, &self.trust.cluster_name.to_str());
-        let connection = connecting
-            .ok()?
-            .await
-            .ok()
-            .filter(|of| self.trust.is_connected_to(of, &other.id))?;
+        let connection = connecting.ok()?.await.ok()?;
+        if !self.trust.is_connected_to(&connection, &other.id) {
+            return None;
+        }
+
         let (entry, carrier) = if is_outgoing {
             (&self.own, &other)
         } else {
             (&other, &self.own)
         };
-        send(
-            &connection,
-            &PathMessage::Hello {
-                entry: entry.clone(),
-                carrier: carrier.clone(),
-            },
-        )
-        .await;
+        let hello = PathMessage::Hello {
+            entry: entry.clone(),
+            carrier: carrier.clone(),
+        };
+        send(&connection, &hello).await;
+
         Some((connection, other, is_outgoing))
     }
 
@@ -118,6 +125,7 @@ impl PathConfig {
             PathMessage::Hello { entry, carrier } if carrier == self.own => (entry, false),
             _ => return None,
         };
+
         self.trust
             .is_connected_to(&connection, &other.id)
             .then_some((connection, other, is_outgoing))

@@ -36,7 +36,8 @@ enum Failed {
 
 /// Serves one stream from its start to its end.
 pub(super) async fn carry(
-    (mut from, mut to): (StreamReader, StreamWriter),
+    mut from: StreamReader,
+    mut to: StreamWriter,
     targets: watch::Receiver<Arc<Targets>>,
     rules: watch::Receiver<Vec<CarryRule>>,
 ) {
@@ -92,12 +93,14 @@ async fn connect(target: &Target, limit: Duration) -> Result<(TcpStream, SocketA
         let first = Rng::new().below(addresses.len());
         addresses.rotate_left(first);
     }
-    let (until, mut last) = (sys::now() + limit, CarryError::NotCarried);
+
+    let until = sys::now() + limit;
+    let mut last_error = CarryError::NotCarried;
     while !addresses.is_empty() {
         // An unreachable address must not use up the time of the addresses after it.
         let share = until.saturating_duration_since(sys::now()) / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
         let address = addresses.remove(0);
-        last = match timeout(share, sys::connect_to_node(host, address)).await {
+        last_error = match timeout(share, sys::connect_to_node(host, address)).await {
             // The address may have passed to another container.
             Ok(Ok(_)) if live.is_address_stale() => CarryError::NotCarried,
             Ok(Ok(stream)) => {
@@ -112,7 +115,7 @@ async fn connect(target: &Target, limit: Duration) -> Result<(TcpStream, SocketA
             Err(_) => CarryError::Unreachable,
         };
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Copies until both directions have ended. Returns an error if the entry has aborted the stream.
@@ -120,6 +123,7 @@ async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut 
     let (mut from_node, mut to_node) = node.split();
     // The kernel reports a reset once. If a write gets the error, the next read sees a normal end.
     let is_rejected = AtomicBool::new(false);
+
     let up = async {
         match copy(from, &mut to_node).await {
             Err(Failed::Source) => return Err(Failed::Source),
@@ -132,6 +136,7 @@ async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut 
         }
         Ok(())
     };
+
     let stopped = to.stopped();
     let down = async {
         match copy(&mut from_node, to).await {
@@ -142,6 +147,7 @@ async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut 
         // The end of the stream would look like a normal one.
         std::future::pending::<()>().await;
     };
+    // Gives true if the node has ended its data normally, and false if the entry has stopped reading.
     let mut down = pin!(async {
         tokio::select! {
             biased;
@@ -149,6 +155,7 @@ async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut 
             () = stopped => false,
         }
     });
+
     let mut up = pin!(up);
     let is_complete = tokio::select! {
         biased;
@@ -159,6 +166,7 @@ async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut 
         }
         is_complete = &mut down => is_complete,
     };
+
     if is_complete {
         up.await
     } else {

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::handshake::HANDSHAKE_TIMEOUT;
-use super::path::{Path, lock};
+use super::path::Path;
 use super::paths::Paths;
 use super::targets::find_targets;
 use crate::context::PeerContext;
@@ -53,15 +53,14 @@ impl PeerCall for PathRequest {
 impl Paths {
     /// Handles the request of a linked peer for a path.
     pub fn handle_request(&self, link: &dyn Link, from: &PeerId, request: &PathRequest) -> PathOutcome {
-        let entry = link
-            .known()
-            .peers
-            .into_iter()
-            .find(|peer| peer.id == *from && self.has_offer())?;
-        request
-            .port
-            .into_iter()
-            .for_each(|port| self.dial_peer(&entry, port, false));
+        let entry = link.known().peers.into_iter().find(|peer| peer.id == *from)?;
+        if !self.has_offer() {
+            return None;
+        }
+
+        if let Some(port) = request.port {
+            self.dial_peer(&entry, port, false);
+        }
         Some(self.listen())
     }
 
@@ -72,7 +71,7 @@ impl Paths {
         };
         // Behind NAT, or after a change of its address, a peer is not where it says.
         for ip in BTreeSet::from([peer.address.ip(), peer.remote.unwrap_or(peer.address).ip()]) {
-            self.dial(SocketAddr::new(ip, port), (other.clone(), is_outgoing));
+            self.dial(SocketAddr::new(ip, port), other.clone(), is_outgoing);
         }
     }
 
@@ -86,12 +85,16 @@ impl Paths {
         let port = response
             .map_err(|_| PathObstacle::NoLink)?
             .ok_or(PathObstacle::NoOffer)?;
-        port.iter().for_each(|port| self.dial_peer(carrier, *port, true));
+        if let Ok(port) = port {
+            self.dial_peer(carrier, port, true);
+        }
+
         let mut list = self.shared.list.subscribe();
         let found = list.wait_for(|paths| paths.iter().any(|path| is_ready(path) && leads_to(path, carrier)));
         if timeout(HANDSHAKE_TIMEOUT, found).await.is_ok() {
             return Ok(());
         }
+
         Err(PathObstacle::Blocked {
             here: own_port.map_err(PathObstacle::Port)?,
             there: port.map_err(PathObstacle::Port)?,
@@ -150,10 +153,12 @@ impl Part for PathsPart {
         match event {
             Event::Changed(changes) => self.changes = Some(changes),
             Event::Requested(peer, result) => {
-                self.requests
-                    .entry(peer.clone())
-                    .and_modify(|sent| sent.repeats_at = Some(step.now + sent.pause));
-                lock(&self.paths.shared.obstacles).extend(result.err().map(|obstacle| (peer, obstacle)));
+                if let Some(sent) = self.requests.get_mut(&peer) {
+                    sent.repeats_at = Some(step.now + sent.pause);
+                }
+                if let Err(obstacle) = result {
+                    sys::lock(&self.paths.shared.obstacles).insert(peer, obstacle);
+                }
             }
         }
     }
@@ -162,6 +167,7 @@ impl Part for PathsPart {
         if let Some(mut changes) = self.changes.take() {
             step.spawn(async { changes.changed().await.ok().map(|()| Event::Changed(changes)) });
         }
+
         let view = self.context.view.load();
         let rules = &step.state.report.carry_policy.rules;
         self.paths.set_rules(rules);
@@ -169,13 +175,31 @@ impl Part for PathsPart {
             self.paths
                 .set_targets(find_targets(&view, rules, &step.state.discovered));
         }
+
         let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| &**node);
         let carried: Vec<&NodeView> = nodes().filter(|node| node.node.is_carried).collect();
-        let mut carriers = if carried.is_empty() {
-            Vec::new()
-        } else {
-            self.link.known().peers
-        };
+        let carriers = self.find_carriers(&view, &carried);
+
+        let chosen = self.choose_paths(&view, &carriers);
+        self.request_missing_paths(&carriers, &chosen, step);
+
+        if carried.is_empty() && !self.paths.has_offer() {
+            self.paths.stop_if_unused();
+        }
+
+        let has_private_nodes = nodes().any(|node| node.node.scope != NodeScope::Cluster);
+        has_private_nodes.then_some(step.now + TICK)
+    }
+}
+
+impl PathsPart {
+    /// Returns the known peers that may carry connections to one of these nodes.
+    fn find_carriers(&self, view: &View, carried: &[&NodeView]) -> Vec<PeerLink> {
+        if carried.is_empty() {
+            return Vec::new();
+        }
+
+        let mut carriers = self.link.known().peers;
         carriers.retain(|peer| {
             let member = Member {
                 id: peer.id.clone(),
@@ -183,30 +207,14 @@ impl Part for PathsPart {
             };
             carried.iter().any(|node| view.members().may_carry(&member, &node.node))
         });
-        let chosen = self.choose_paths(&view, &carriers);
-        self.request_missing_paths(&carriers, &chosen, step);
-        if carried.is_empty() && !self.paths.has_offer() {
-            self.paths.stop_if_unused();
-        }
-        nodes()
-            .any(|node| node.node.scope != NodeScope::Cluster)
-            .then_some(step.now + TICK)
+        carriers
     }
-}
 
-impl PathsPart {
     /// Gives the newest path of each carrier to the nodes that it offers, and returns these paths. Retires the others
     /// afterwards, so that no node is without a path in between.
     fn choose_paths(&self, view: &View, carriers: &[PeerLink]) -> Vec<Arc<Path>> {
-        let ready: Vec<Arc<Path>> = self
-            .paths
-            .shared
-            .list
-            .borrow()
-            .iter()
-            .filter(|of| is_ready(of))
-            .cloned()
-            .collect();
+        let list = &self.paths.shared.list;
+        let ready: Vec<Arc<Path>> = list.borrow().iter().filter(|path| is_ready(path)).cloned().collect();
         let newest = |carrier: &PeerLink| {
             // Of two paths to one process, the first stays.
             ready
@@ -216,49 +224,37 @@ impl PathsPart {
                 .max_by_key(|path| path.other.incarnation)
         };
         let chosen: Vec<Arc<Path>> = carriers.iter().filter_map(newest).cloned().collect();
-        let offers: Vec<_> = chosen
-            .iter()
-            .filter_map(|path| Some((path, path.offer.load_full()?)))
-            .collect();
-        for pool in view.pools() {
-            for node in pool.nodes.iter().filter(|node| node.node.is_carried) {
-                let works = offers.iter().filter_map(|(_, offer)| offer.get(&node.key)).max();
-                let best = offers
-                    .iter()
-                    .filter(|(_, offer)| works.is_some() && offer.get(&node.key) == works);
-                let lacked_path = node.live.lacks_path();
-                node.live.set_paths(
-                    best.map(|(path, _)| Arc::<Path>::clone(path) as Arc<dyn PeerPath>)
-                        .collect(),
-                );
-                if lacked_path && works.is_some() {
-                    pool.live.wake_all();
-                }
+
+        give_paths_to_nodes(view, &chosen);
+
+        for path in &ready {
+            let is_chosen = chosen.iter().any(|other| Arc::ptr_eq(other, path));
+            if !is_chosen {
+                path.retire();
             }
         }
-        ready
-            .iter()
-            .filter(|path| !chosen.iter().any(|of| Arc::ptr_eq(of, path)))
-            .for_each(|path| path.retire());
         chosen
     }
 
     fn request_missing_paths(&mut self, carriers: &[PeerLink], chosen: &[Arc<Path>], step: &mut Step<Event>) {
         let missing: Vec<_> = carriers
             .iter()
-            .filter(|of| !chosen.iter().any(|path| leads_to(path, of)))
+            .filter(|carrier| !chosen.iter().any(|path| leads_to(path, carrier)))
             .collect();
         let is_missing = |peer: &PeerId| missing.iter().any(|carrier| carrier.id == *peer);
         self.requests.retain(|peer, _| is_missing(peer));
-        lock(&self.paths.shared.obstacles).retain(|peer, _| is_missing(peer));
+        sys::lock(&self.paths.shared.obstacles).retain(|peer, _| is_missing(peer));
+
         for carrier in missing.into_iter().filter(|carrier| carrier.state == LinkState::Up) {
             let last = self
                 .requests
                 .get(&carrier.id)
                 .filter(|sent| sent.incarnation == carrier.incarnation);
-            if last.is_some_and(|sent| sent.repeats_at.is_none_or(|at| step.now < at)) {
+            let must_wait = last.is_some_and(|sent| sent.repeats_at.is_none_or(|due| step.now < due));
+            if must_wait {
                 continue;
             }
+
             let pause = last.map_or(TICK, |sent| PAUSE_MAX.min(2 * sent.pause));
             self.requests.insert(
                 carrier.id.clone(),
@@ -268,8 +264,36 @@ impl PathsPart {
                     repeats_at: None,
                 },
             );
-            let (paths, link, carrier) = (self.paths.clone(), Arc::clone(&self.link), carrier.clone());
+
+            let paths = self.paths.clone();
+            let link = Arc::clone(&self.link);
+            let carrier = carrier.clone();
             step.spawn(async move { Event::Requested(carrier.id.clone(), paths.request(&*link, &carrier).await) });
+        }
+    }
+}
+
+/// Gives each carried node the paths whose carriers offer it. Carriers whose checks reach the node are preferred.
+fn give_paths_to_nodes(view: &View, paths: &[Arc<Path>]) {
+    let offers: Vec<_> = paths
+        .iter()
+        .filter_map(|path| Some((path, path.offer.load_full()?)))
+        .collect();
+
+    for pool in view.pools() {
+        for node in pool.nodes.iter().filter(|node| node.node.is_carried) {
+            let best_offer = offers.iter().filter_map(|(_, offer)| offer.get(&node.key)).max();
+            let is_offered = best_offer.is_some();
+            let best_paths = offers
+                .iter()
+                .filter(|(_, offer)| is_offered && offer.get(&node.key) == best_offer)
+                .map(|(path, _)| Arc::<Path>::clone(path) as Arc<dyn PeerPath>);
+
+            let lacked_path = node.live.lacks_path();
+            node.live.set_paths(best_paths.collect());
+            if lacked_path && is_offered {
+                pool.live.wake_all();
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -58,19 +58,17 @@ impl Path {
         is_outgoing: bool,
         window_budget: Arc<Semaphore>,
     ) -> Self {
-        let (offer, streams, stream_count, is_retired, may_be_unused) = Default::default();
-        let runtime = Handle::current();
         Self {
             connection,
             other,
             is_outgoing,
-            offer,
+            offer: ArcSwapOption::empty(),
             window_budget,
-            runtime,
-            streams,
-            stream_count,
-            is_retired,
-            may_be_unused,
+            runtime: Handle::current(),
+            streams: Mutex::default(),
+            stream_count: AtomicUsize::new(0),
+            is_retired: AtomicBool::new(false),
+            may_be_unused: Notify::new(),
         }
     }
 
@@ -100,6 +98,7 @@ impl Path {
     ) {
         self.connection
             .set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX));
+
         let send_offers = async {
             offers.mark_changed();
             while offers.changed().await.is_ok() {
@@ -108,14 +107,12 @@ impl Path {
             }
         };
         let accept_streams = async {
-            while let Ok(stream) = self.connection.accept_bi().await {
-                tokio::spawn(carry(
-                    register(Arc::clone(self), stream),
-                    targets.clone(),
-                    rules.clone(),
-                ));
+            while let Ok((send, recv)) = self.connection.accept_bi().await {
+                let (reader, writer) = register(Arc::clone(self), send, recv);
+                tokio::spawn(carry(reader, writer, targets.clone(), rules.clone()));
             }
         };
+
         tokio::select! {
             () = self.receive_messages(|| ()) => {}
             () = send_offers => {}
@@ -123,6 +120,7 @@ impl Path {
             // If only one direction is blocked, the entry still hears this side, and learns of the loss by the close.
             () = self.wait_for_silence() => return self.close(),
         }
+
         // The last data of the entry may still be on its way to a node.
         self.retire();
         tokio::select! {
@@ -142,9 +140,11 @@ impl Path {
     pub(super) fn close(&self) {
         self.retire();
         self.connection.close(VarInt::from_u32(0), b"");
-        self.lock_streams()
-            .values()
-            .for_each(|signals| lock(signals).credit(u64::MAX, u64::MAX));
+
+        // A writer that waits for credit must go on to notice the failure.
+        for signals in self.lock_streams().values() {
+            sys::lock(signals).credit(u64::MAX, u64::MAX);
+        }
     }
 
     pub(super) fn status(&self) -> PathStatus {
@@ -178,7 +178,7 @@ impl Path {
     }
 
     fn lock_streams(&self) -> MutexGuard<'_, HashMap<u64, Arc<Mutex<StreamSignals>>>> {
-        lock(&self.streams)
+        sys::lock(&self.streams)
     }
 
     async fn wait_unused(&self) {
@@ -194,18 +194,23 @@ impl Path {
         }
     }
 
+    /// Changes the signals of a stream, unless the stream has ended.
+    fn signal_stream(&self, index: u64, change: impl FnOnce(&mut StreamSignals)) {
+        if let Some(signals) = self.lock_streams().get(&index) {
+            change(&mut sys::lock(signals));
+        }
+    }
+
     /// Handles the messages of the other side, until the path is closed or unused.
     async fn receive_messages(&self, on_offer: impl Fn()) {
-        let signal = |index: u64, change: &dyn Fn(&mut StreamSignals)| {
-            self.lock_streams()
-                .get(&index)
-                .into_iter()
-                .for_each(|signals| change(&mut lock(signals)));
-        };
         while let Some(message) = receive(&self.connection).await {
             match message {
-                Some(PathMessage::Credit { stream, read, limit }) => signal(stream, &|of| of.credit(read, limit)),
-                Some(PathMessage::Broken { stream, after }) => signal(stream, &|signals| signals.break_after(after)),
+                Some(PathMessage::Credit { stream, read, limit }) => {
+                    self.signal_stream(stream, |signals| signals.credit(read, limit));
+                }
+                Some(PathMessage::Broken { stream, after }) => {
+                    self.signal_stream(stream, |signals| signals.break_after(after));
+                }
                 Some(PathMessage::Offer(offer)) => {
                     if offer.is_empty() {
                         self.retire();
@@ -251,22 +256,26 @@ impl PeerPath for Path {
         timeout: Duration,
         carrier: Arc<Carrier>,
     ) -> Result<Box<dyn CarriedStream>, CarryError> {
-        let stream = match pin!(self.connection.open_bi()).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Ok(stream)) => register(Arc::clone(&self), stream),
+        let (reader, writer) = match pin!(self.connection.open_bi()).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok((send, recv))) => register(Arc::clone(&self), send, recv),
             Poll::Ready(Err(_)) => return Err(CarryError::NoPath),
             Poll::Pending => return Err(CarryError::Busy),
         };
+
         // The stream counts by now, so a path that is retired later waits for it.
         if self.is_retired.load(SeqCst) {
             return Err(CarryError::NoPath);
         }
-        Ok(Box::new(EntryStream::request(stream, (node, timeout), carrier)?))
+        Ok(Box::new(EntryStream::request(reader, writer, node, timeout, carrier)?))
     }
 }
 
 /// Sends a message before the data of all streams. A failure means that the path has ended.
 pub(super) async fn send(connection: &Connection, message: &PathMessage) {
-    if let (Ok(bytes), Ok(mut stream)) = (message.encode(), connection.open_uni().await) {
+    let encoded = message.encode();
+    if let Ok(mut stream) = connection.open_uni().await
+        && let Ok(bytes) = encoded
+    {
         let _ = stream.set_priority(1);
         let _ = stream.write_all(&bytes).await;
     }
@@ -281,9 +290,4 @@ pub(super) async fn receive(connection: &Connection) -> Option<Option<PathMessag
         .read_to_end(PathMessage::BYTES_MAX)
         .await;
     Some(bytes.ok().and_then(|bytes| PathMessage::decode(&bytes).ok()))
-}
-
-/// Takes a lock under which no code panics in the middle of a change.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

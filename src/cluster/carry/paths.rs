@@ -16,11 +16,11 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::handshake::{HANDSHAKE_TIMEOUT, NewPath, PathConfig, transport_config};
-use super::path::{Path, lock};
+use super::path::Path;
 use super::port::{Port, dialing_endpoint};
 use super::targets::Targets;
 use crate::guard::CarryRule;
-use crate::link::{Link, LinkState, TrustSource};
+use crate::link::{Link, LinkState, PeerLink, TrustSource};
 use crate::wire::{Offer, PathEnd};
 
 /// The unread bytes that all streams together may have sent beyond their smallest windows.
@@ -81,30 +81,43 @@ struct Threads {
     port: Option<Port>,
 }
 
+impl Threads {
+    fn start(count: usize) -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(count)
+            .thread_name("traffic")
+            .on_thread_start(sys::reset_priority)
+            .enable_all()
+            .build()?;
+        Ok(Self {
+            runtime: Some(runtime),
+            port: None,
+        })
+    }
+}
+
 impl Drop for Threads {
     fn drop(&mut self) {
         // A runtime must not be dropped inside another one.
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 
 impl Paths {
     /// Creates the handle of a process without paths.
     pub fn new(settings: PathSettings, trust: TrustSource) -> Self {
-        let (rules, list, targets, offer, obstacles) = Default::default();
-        let trust = Mutex::new((trust, None));
-        let phase = Mutex::new(PathsPhase::Serving);
-        let window_budget = Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES));
         let shared = SharedPaths {
             settings,
-            trust,
-            rules,
-            list,
-            targets,
-            offer,
-            obstacles,
-            phase,
-            window_budget,
+            trust: Mutex::new((trust, None)),
+            rules: watch::Sender::default(),
+            list: watch::Sender::default(),
+            targets: watch::Sender::default(),
+            offer: watch::Sender::default(),
+            obstacles: Mutex::default(),
+            phase: Mutex::new(PathsPhase::Serving),
+            window_budget: Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES)),
         };
         Self {
             shared: Arc::new(shared),
@@ -126,22 +139,14 @@ impl Paths {
 
     /// Returns the reason why there is no path to a carrier; `None`: there is one, or the first request is on its way.
     pub fn obstacle(&self, link: &dyn Link, carrier: &PeerId) -> Option<PathObstacle> {
-        let has_path = self
-            .shared
-            .list
-            .borrow()
-            .iter()
-            .any(|path| path.is_outgoing && path.other.id == *carrier);
-        if !has_path
-            && !link
-                .known()
-                .peers
-                .iter()
-                .any(|peer| peer.id == *carrier && peer.state == LinkState::Up)
-        {
+        let leads_to_carrier = |path: &Arc<Path>| path.is_outgoing && path.other.id == *carrier;
+        let has_path = self.shared.list.borrow().iter().any(leads_to_carrier);
+        let is_linked_carrier = |peer: &PeerLink| peer.id == *carrier && peer.state == LinkState::Up;
+        if !has_path && !link.known().peers.iter().any(is_linked_carrier) {
             return Some(PathObstacle::NoLink);
         }
-        lock(&self.shared.obstacles).get(carrier).cloned()
+
+        sys::lock(&self.shared.obstacles).get(carrier).cloned()
     }
 
     /// Replaces the rules, and ends the connections that they no longer permit.
@@ -154,8 +159,11 @@ impl Paths {
 
     /// Uses new keys or certificates for new paths.
     pub fn set_trust(&self, trust: TrustSource) {
-        *lock(&self.shared.trust) = (trust, None);
-        if let Some(port) = lock(&self.threads).as_ref().and_then(|threads| threads.port.as_ref()) {
+        *sys::lock(&self.shared.trust) = (trust, None);
+        if let Some(port) = sys::lock(&self.threads)
+            .as_ref()
+            .and_then(|threads| threads.port.as_ref())
+        {
             port.endpoint
                 .set_server_config(self.shared.config().ok().map(|config| config.server.clone()));
         }
@@ -163,32 +171,28 @@ impl Paths {
 
     /// Tells the other peers to send no new connections, because this one shuts down.
     pub fn withdraw(&self) {
-        let mut phase = lock(&self.shared.phase);
+        let mut phase = sys::lock(&self.shared.phase);
         *phase = PathsPhase::Withdrawn.max(*phase);
         self.shared.offer.send_replace(Offer::new());
     }
 
     /// Leaves the port to the next process. The paths go on until the other peers have new ones.
     pub fn hand_over(&self) {
-        *lock(&self.shared.phase) = PathsPhase::Ending;
-        let all: Vec<_> = self
-            .shared
-            .list
-            .borrow()
-            .iter()
-            .map(|path| path.connection.clone())
-            .collect();
-        let accepted: Vec<_> = all
-            .into_iter()
-            .filter(|connection| connection.side() == Side::Server)
-            .collect();
+        *sys::lock(&self.shared.phase) = PathsPhase::Ending;
+
+        let list = &self.shared.list;
+        let mut accepted: Vec<_> = list.borrow().iter().map(|path| path.connection.clone()).collect();
+        accepted.retain(|connection| connection.side() == Side::Server);
+
         if let Some(Threads {
             runtime: Some(runtime),
             port,
-        }) = &mut *lock(&self.threads)
+        }) = &mut *sys::lock(&self.threads)
         {
             let _entered = runtime.enter();
-            if let Some(Err(error)) = port.take().map(|port| port.hand_over(&accepted)) {
+            if let Some(port) = port.take()
+                && let Err(error) = port.hand_over(&accepted)
+            {
                 tracing::error!(%error, "Cannot keep the paths for traffic through other peers during the restart");
             }
         }
@@ -202,17 +206,20 @@ impl Paths {
 
     /// Lets all paths end until `deadline`, after the workers have. Returns false if that cuts connections.
     pub async fn finish(&self, deadline: Instant) -> bool {
-        *lock(&self.shared.phase) = PathsPhase::Ending;
+        *sys::lock(&self.shared.phase) = PathsPhase::Ending;
         let mut list = self.shared.list.subscribe();
-        list.borrow()
-            .iter()
-            .filter(|path| path.is_outgoing)
-            .for_each(|path| path.retire());
+        for path in list.borrow().iter().filter(|path| path.is_outgoing) {
+            path.retire();
+        }
+
         let _ = timeout_at(deadline.into(), list.wait_for(Vec::is_empty)).await;
         let left = list.borrow().clone();
         let is_complete = left.iter().all(|path| path.streams() == 0);
-        left.iter().for_each(|path| path.close());
-        if lock(&self.threads).is_some() {
+        for path in &left {
+            path.close();
+        }
+
+        if sys::lock(&self.threads).is_some() {
             sleep(CLOSE_PAUSE).await;
         }
         self.close();
@@ -221,19 +228,17 @@ impl Paths {
 
     /// Ends all paths at once, with their threads and their port.
     pub fn close(&self) {
-        *lock(&self.shared.phase) = PathsPhase::Ending;
-        self.shared
-            .list
-            .send_replace(Vec::new())
-            .iter()
-            .for_each(|path| path.close());
-        lock(&self.threads).take();
+        *sys::lock(&self.shared.phase) = PathsPhase::Ending;
+        for path in &self.shared.list.send_replace(Vec::new()) {
+            path.close();
+        }
+        sys::lock(&self.threads).take();
     }
 
     /// Ends the threads and closes the port if there is no path.
     pub(super) fn stop_if_unused(&self) {
         if self.shared.list.borrow().is_empty() {
-            lock(&self.threads).take();
+            sys::lock(&self.threads).take();
         }
     }
 
@@ -241,7 +246,7 @@ impl Paths {
     pub(super) fn set_targets(&self, targets: Targets) {
         let new: Offer = targets.iter().map(|(node, target)| (*node, target.works)).collect();
         self.shared.targets.send_replace(Arc::new(targets));
-        let phase = lock(&self.shared.phase);
+        let phase = sys::lock(&self.shared.phase);
         if *phase == PathsPhase::Serving && *self.shared.offer.borrow() != new {
             self.shared.offer.send_replace(new);
         }
@@ -266,13 +271,15 @@ impl Paths {
         opened.map_err(|error| format!("peer {} cannot listen on {listen} (UDP): {error}", own.id))
     }
 
-    /// Dials a path in the background. `other`: its other end, and true if this one is the entry.
-    pub(super) fn dial(&self, address: SocketAddr, other: (PathEnd, bool)) {
+    /// Dials a path to `other` in the background. `is_outgoing` is true if this end is the entry.
+    pub(super) fn dial(&self, address: SocketAddr, other: PathEnd, is_outgoing: bool) {
         let shared = Arc::clone(&self.shared);
         let started = self.with_threads(|_| {
-            let (config, endpoint) = (shared.config()?, dialing_endpoint(shared.settings.listen.ip())?);
+            let config = shared.config()?;
+            let endpoint = dialing_endpoint(shared.settings.listen.ip())?;
             tokio::spawn(async move {
-                if let Ok(Some(path)) = timeout(HANDSHAKE_TIMEOUT, config.dial(&endpoint, address, other)).await {
+                let dialing = config.dial(&endpoint, address, other, is_outgoing);
+                if let Ok(Some(path)) = timeout(HANDSHAKE_TIMEOUT, dialing).await {
                     shared.run_path(path).await;
                 }
             });
@@ -285,24 +292,16 @@ impl Paths {
 
     /// Calls the function `work` in the runtime of the paths, which is started if necessary.
     fn with_threads<T>(&self, work: impl FnOnce(&mut Option<Port>) -> io::Result<T>) -> io::Result<T> {
-        let mut threads = lock(&self.threads);
-        if *lock(&self.shared.phase) == PathsPhase::Ending {
+        let mut threads = sys::lock(&self.threads);
+        if *sys::lock(&self.shared.phase) == PathsPhase::Ending {
             return Err(io::Error::other("it restarts or shuts down"));
         }
+
         let Threads { runtime, port } = match &mut *threads {
             Some(threads) => threads,
-            none => {
-                let mut builder = Builder::new_multi_thread();
-                builder
-                    .worker_threads(self.shared.settings.threads)
-                    .thread_name("traffic");
-                let runtime = builder.on_thread_start(sys::reset_priority).enable_all().build()?;
-                none.insert(Threads {
-                    runtime: Some(runtime),
-                    port: None,
-                })
-            }
+            empty => empty.insert(Threads::start(self.shared.settings.threads)?),
         };
+
         let _entered = runtime.as_ref().map(Runtime::enter);
         work(port)
     }
@@ -310,11 +309,16 @@ impl Paths {
 
 impl SharedPaths {
     fn config(&self) -> io::Result<Arc<PathConfig>> {
+        let mut trust = sys::lock(&self.trust);
+        let (source, cached) = &mut *trust;
+        if let Some(config) = cached {
+            return Ok(Arc::clone(config));
+        }
+
         let PathSettings { cluster, own, .. } = &self.settings;
-        Ok(Arc::clone(match &mut *lock(&self.trust) {
-            (_, Some(config)) => config,
-            (source, none) => none.insert(Arc::new(PathConfig::new(source, (cluster, own), transport_config())?)),
-        }))
+        let config = Arc::new(PathConfig::new(source, cluster, own, transport_config())?);
+        *cached = Some(Arc::clone(&config));
+        Ok(config)
     }
 
     /// Accepts paths until the endpoint is closed.
@@ -324,7 +328,13 @@ impl SharedPaths {
             if !incoming.remote_address_validated() {
                 // The source address may be forged. The proof costs this peer one small packet and no memory.
                 let _ = incoming.retry();
-            } else if let (Ok(permit), Ok(config)) = (Arc::clone(&handshakes).try_acquire_owned(), self.config()) {
+                continue;
+            }
+
+            let permit = Arc::clone(&handshakes).try_acquire_owned();
+            if let Ok(config) = self.config()
+                && let Ok(permit) = permit
+            {
                 let shared = Arc::clone(&self);
                 tokio::spawn(async move {
                     if let Ok(Some(path)) = timeout(HANDSHAKE_TIMEOUT, config.accept(incoming)).await {
@@ -338,9 +348,10 @@ impl SharedPaths {
 
     /// Runs a path until it ends.
     async fn run_path(&self, (connection, other, is_outgoing): NewPath) {
-        if self.list.borrow().len() >= PATHS_MAX || *lock(&self.phase) == PathsPhase::Ending {
+        if self.list.borrow().len() >= PATHS_MAX || *sys::lock(&self.phase) == PathsPhase::Ending {
             return;
         }
+
         let path = Arc::new(Path::new(
             connection,
             other,
@@ -348,12 +359,14 @@ impl SharedPaths {
             Arc::clone(&self.window_budget),
         ));
         self.list.send_modify(|list| list.push(Arc::clone(&path)));
+
         if is_outgoing {
             path.run_as_entry(|| self.list.send_modify(|_| ())).await;
         } else {
             path.run_as_carrier(self.targets.subscribe(), self.rules.subscribe(), self.offer.subscribe())
                 .await;
         }
+
         self.list
             .send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &path)));
     }

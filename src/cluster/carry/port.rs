@@ -62,6 +62,7 @@ impl Port {
     pub(super) fn hand_over(self, connections: &[Connection]) -> io::Result<()> {
         self.endpoint.set_server_config(None);
         self.socket.set_reuse_address(true)?;
+
         let connect = |connection: &Connection| {
             let local = match connection.local_ip().unwrap_or(self.address.ip()) {
                 IpAddr::V4(ip) if self.address.is_ipv6() => ip.to_ipv6_mapped().into(),
@@ -79,6 +80,7 @@ impl Port {
             self.endpoint.close(0_u32.into(), b"");
             return Ok(());
         }
+
         let sockets: Arc<dyn AsyncUdpSocket> = Arc::new(ConnectedSockets {
             sockets,
             turn: AtomicUsize::new(0),
@@ -103,9 +105,10 @@ impl AsyncUdpSocket for ConnectedSockets {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let socket = self.sockets.iter().find(|(remote, _)| *remote == transmit.destination);
-        // The poller watches only one socket, so a packet for a full one is lost, and QUIC sends it again.
-        let _ = socket.map(|(_, socket)| socket.try_send(transmit));
+        if let Some((_, socket)) = self.sockets.iter().find(|(remote, _)| *remote == transmit.destination) {
+            // The poller watches only one socket, so a packet for a full one is lost, and QUIC sends it again.
+            let _ = socket.try_send(transmit);
+        }
         Ok(())
     }
 

@@ -11,12 +11,13 @@
 use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use evenkeel_core::model::NodeKey;
 use evenkeel_core::peer_path::{CarriedStream, Carrier, CarryError};
+use evenkeel_core::sys;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -62,8 +63,12 @@ impl StreamSignals {
             let taken = usize::try_from(read.saturating_sub(self.read)).unwrap_or(usize::MAX);
             drop(paid.split(taken.min(paid.num_permits())));
         }
-        (self.read, self.limit) = (self.read.max(read), self.limit.max(limit));
-        self.writer.take().into_iter().for_each(Waker::wake);
+
+        self.read = self.read.max(read);
+        self.limit = self.limit.max(limit);
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
+        }
     }
 
     /// Returns the total number of bytes that may be written now, at most `wanted`, and pays for them.
@@ -71,20 +76,26 @@ impl StreamSignals {
         let wanted = wanted.min(self.limit.max(WINDOW_MIN));
         let paid = self.paid.as_ref().map_or(0, |paid| paid.num_permits() as u64);
         let covered = self.read.saturating_add(WINDOW_MIN + paid);
+
         let Ok(missing @ 1..) = u32::try_from(wanted.saturating_sub(covered)) else {
             return wanted.min(covered);
         };
-        match (Arc::clone(budget).try_acquire_many_owned(missing), &mut self.paid) {
-            (Ok(more), Some(paid)) => paid.merge(more),
-            (Ok(more), paid) => *paid = Some(more),
-            (Err(_), _) => return covered,
+        let Ok(more) = Arc::clone(budget).try_acquire_many_owned(missing) else {
+            return covered;
+        };
+
+        match &mut self.paid {
+            Some(paid) => paid.merge(more),
+            None => self.paid = Some(more),
         }
         wanted
     }
 
     pub(super) fn break_after(&mut self, bytes: u64) {
         self.broken_after = Some(bytes);
-        self.reader.take().into_iter().for_each(Waker::wake);
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
     }
 }
 
@@ -98,7 +109,7 @@ struct StreamRegistration {
 
 impl StreamRegistration {
     fn signals(&self) -> MutexGuard<'_, StreamSignals> {
-        self.signals.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.signals)
     }
 }
 
@@ -109,29 +120,28 @@ impl Drop for StreamRegistration {
 }
 
 /// Adds a stream to its path, and returns its halves.
-pub(super) fn register(path: Arc<Path>, (send, recv): (SendStream, RecvStream)) -> (StreamReader, StreamWriter) {
+pub(super) fn register(path: Arc<Path>, send: SendStream, recv: RecvStream) -> (StreamReader, StreamWriter) {
     let index = send.id().index();
     let stream = Arc::new(StreamRegistration {
         signals: path.add_stream(index),
         path,
         index,
     });
+
     let writer = StreamWriter {
         send,
         stream: Arc::clone(&stream),
         written: 0,
     };
-    (
-        StreamReader {
-            recv,
-            stream,
-            read: 0,
-            credited_at: 0,
-            window: WINDOW_MIN,
-            has_waited: false,
-        },
-        writer,
-    )
+    let reader = StreamReader {
+        recv,
+        stream,
+        read: 0,
+        credited_at: 0,
+        window: WINDOW_MIN,
+        has_waited: false,
+    };
+    (reader, writer)
 }
 
 /// The receiving half of a stream.
@@ -152,10 +162,8 @@ impl StreamReader {
     pub(super) async fn read_request(&mut self) -> io::Result<(NodeKey, Duration)> {
         let mut key = [0; NodeKey::BYTES];
         self.read_exact(&mut key).await?;
-        Ok((
-            NodeKey::from_bytes(key),
-            Duration::from_millis(self.read_u32().await?.into()),
-        ))
+        let timeout_ms = self.read_u32().await?;
+        Ok((NodeKey::from_bytes(key), Duration::from_millis(timeout_ms.into())))
     }
 
     /// Takes no more data. The writer gets an error, also if it waits for credit.
@@ -181,6 +189,7 @@ impl StreamReader {
                 Poll::Pending
             };
         }
+
         self.read += (buf.filled().len() - before) as u64;
         if self.read - self.credited_at >= WINDOW_MIN.min(self.window / CREDIT_PART) {
             self.give_credit();
@@ -190,18 +199,20 @@ impl StreamReader {
 
     /// Gives credit for what was read. With each whole window, a reader that waits doubles it, and another halves it.
     fn give_credit(&mut self) {
-        let taken = self.read - std::mem::replace(&mut self.credited_at, self.read);
-        self.window = if std::mem::take(&mut self.has_waited) {
+        let taken = self.read - self.credited_at;
+        let window = if self.has_waited {
             self.window + taken
         } else {
             self.window.saturating_sub(taken / 2)
-        }
-        .clamp(WINDOW_MIN, WINDOW_MAX);
-        let (stream, read) = (self.stream.index, self.read);
+        };
+        self.window = window.clamp(WINDOW_MIN, WINDOW_MAX);
+        self.credited_at = self.read;
+        self.has_waited = false;
+
         self.stream.path.send_soon(PathMessage::Credit {
-            stream,
-            read,
-            limit: read + self.window,
+            stream: self.stream.index,
+            read: self.read,
+            limit: self.read + self.window,
         });
     }
 }
@@ -226,7 +237,8 @@ impl StreamWriter {
         let position = (1..).zip(REFUSALS).find(|(_, refusal)| *refusal == error);
         let code = position.map_or(ABORTED, |(code, _)| VarInt::from_u32(code));
         // These fail only if the entry has given up.
-        let _ = (self.send.reset(code), reader.recv.stop(code));
+        let _ = self.send.reset(code);
+        let _ = reader.recv.stop(code);
     }
 
     /// Makes the stream fail at once. The node may have received data.
@@ -258,6 +270,7 @@ impl StreamWriter {
             return Poll::Pending;
         }
         drop(signals);
+
         let count = ready!(Pin::new(&mut self.send).poll_write(cx, &bytes[..room]))?;
         self.written += count as u64;
         Poll::Ready(Ok(count))
@@ -292,8 +305,10 @@ pub(super) struct EntryStream {
 impl EntryStream {
     /// Asks for a connection to a node on a new stream.
     pub(super) fn request(
-        (reader, mut writer): (StreamReader, StreamWriter),
-        (node, timeout): (NodeKey, Duration),
+        reader: StreamReader,
+        mut writer: StreamWriter,
+        node: NodeKey,
+        timeout: Duration,
         carrier: Arc<Carrier>,
     ) -> Result<Self, CarryError> {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
@@ -311,10 +326,12 @@ impl EntryStream {
 
     /// Stores the refusal that has this code, if any.
     fn note_refusal(&self, code: VarInt) {
-        let found = (1..).zip(REFUSALS).find(|(of, _)| VarInt::from_u32(*of) == code);
-        found
-            .into_iter()
-            .for_each(|(_, refusal)| _ = self.carrier.refusal.set(refusal));
+        let found = (1..)
+            .zip(REFUSALS)
+            .find(|(number, _)| VarInt::from_u32(*number) == code);
+        if let Some((_, refusal)) = found {
+            let _ = self.carrier.refusal.set(refusal);
+        }
     }
 }
 
@@ -325,8 +342,12 @@ impl CarriedStream for EntryStream {
         {
             self.note_refusal(code);
         }
-        let error = || self.carrier.refusal.get().copied().unwrap_or(CarryError::Lost);
-        Poll::Ready(if self.reader.read > 0 { Ok(()) } else { Err(error()) })
+
+        if self.reader.read > 0 {
+            return Poll::Ready(Ok(()));
+        }
+        let error = self.carrier.refusal.get().copied().unwrap_or(CarryError::Lost);
+        Poll::Ready(Err(error))
     }
 
     fn abort_on_close(&self) {

@@ -33,40 +33,52 @@ pub(super) type Targets = HashMap<NodeKey, Target>;
 /// Returns the nodes of the own private region that `rules` permit, the own discovered nodes that ask for it, and the
 /// services of the own program.
 pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discovered) -> Targets {
+    let own_id = &view.members().own().id;
+    let own_scope = NodeScope::Peer(own_id.clone());
+    let is_on_duty = view.members().is_on_duty(own_id);
+
     // A move in the catalog could give a discovered node another address.
-    let own = NodeScope::Peer(view.members().own().id.clone());
-    let is_on_duty = view.members().is_on_duty(&view.members().own().id);
-    let is_offered = |node: &Node| node.scope == own || (is_on_duty && discovered.own_services.contains(&node.id));
-    let listed = discovered.nodes.iter().filter(|(_, node)| is_offered(node));
-    let listed: HashMap<_, _> = listed.map(|(_, node)| (&node.id, &node.address)).collect();
-    let is_own = |node: &Node| listed.get(&node.id) == Some(&&node.address);
-    let permits = |node: &Node, address: &SocketAddr| {
-        let has_rule = || rules.iter().any(|rule| rule.permits(&node.address.host, *address));
-        is_own(node) || (node.scope != own && is_on_duty && has_rule())
-    };
-    let is_reached_here_alone =
-        |node: &Node| node.scope == own || node.scope == NodeScope::Region && node.region.is_some();
+    let own_addresses: HashMap<_, _> = discovered
+        .nodes
+        .iter()
+        .filter(|(_, node)| node.scope == own_scope || (is_on_duty && discovered.own_services.contains(&node.id)))
+        .map(|(_, node)| (&node.id, &node.address))
+        .collect();
+
     let mut targets = Targets::new();
     for pool in view.pools() {
-        for node in pool
-            .nodes
-            .iter()
-            .filter(|node| !node.node.is_carried && is_reached_here_alone(&node.node))
-        {
+        for node in &pool.nodes {
+            let settings: &Node = &node.node;
+            let is_on_this_peer = settings.scope == own_scope;
+            let is_in_private_region = settings.scope == NodeScope::Region && settings.region.is_some();
+            let is_private = is_on_this_peer || is_in_private_region;
+            if settings.is_carried || !is_private {
+                continue;
+            }
+
+            let host = &settings.address.host;
+            let is_own = own_addresses.get(&settings.id) == Some(&&settings.address);
+            let rules_apply = is_on_duty && !is_on_this_peer;
             let machines = best_machines(pool, node);
-            let addresses = machines.iter().flat_map(|machine| &machine.addresses);
+            let addresses: Vec<SocketAddr> = machines
+                .iter()
+                .flat_map(|machine| &machine.addresses)
+                .copied()
+                .filter(|address| is_own || (rules_apply && rules.iter().any(|rule| rule.permits(host, *address))))
+                .collect();
+            if addresses.is_empty() {
+                continue;
+            }
+
             let target = Target {
-                host: node.node.address.host.clone(),
-                addresses: addresses
-                    .filter(|address| permits(&node.node, address))
-                    .copied()
-                    .collect(),
+                host: host.clone(),
+                addresses,
                 takes_turns: machines.len() > 1,
                 works: node.may_work(),
-                is_own: is_own(&node.node),
+                is_own,
                 live: Arc::clone(&node.live),
             };
-            targets.extend((!target.addresses.is_empty()).then_some((node.key, target)));
+            targets.insert(node.key, target);
         }
     }
     targets

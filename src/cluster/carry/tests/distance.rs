@@ -128,7 +128,7 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
     let directions = [1, 2].map(|seed| Arc::new(Mutex::new(direction(seed))));
     let addresses = [1, 2].map(|host| SocketAddr::from(([192, 0, 2, host], 7_941)));
     let [(near, dialing), (far, accepting)] = [("eu", [0, 1]), ("ap", [1, 0])].map(|(id, order)| {
-        let config = PathConfig::new(&trust("prod"), (&"prod".parse().unwrap(), &end(id, 1)), transport()).unwrap();
+        let config = PathConfig::new(&trust("prod"), &"prod".parse().unwrap(), &end(id, 1), transport()).unwrap();
         let (addresses, directions) = (
             order.map(|at| addresses[at]),
             order.map(|at| Arc::clone(&directions[at])),
@@ -147,7 +147,7 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
         )
     });
     let accepted = async { far.accept(accepting.accept().await?).await };
-    let ends: [_; 2] = tokio::join!(near.dial(&dialing, addresses[1], (end("ap", 1), true)), accepted).into();
+    let ends: [_; 2] = tokio::join!(near.dial(&dialing, addresses[1], end("ap", 1), true), accepted).into();
     let budget = Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES));
     let [entry, carrier] = ends.map(|new| {
         let (connection, other, is_outgoing) = new.unwrap();
@@ -158,8 +158,8 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
         path
     });
     tokio::spawn(async move {
-        while let Ok(stream) = carrier.connection.accept_bi().await {
-            let (mut from, mut to) = register(Arc::clone(&carrier), stream);
+        while let Ok((send, recv)) = carrier.connection.accept_bi().await {
+            let (mut from, mut to) = register(Arc::clone(&carrier), send, recv);
             tokio::spawn(async move {
                 let (mut left, part) = (usize::try_from(from.read_u64().await?).unwrap(), vec![7; 32 * 1024]);
                 while left > 0 {
@@ -175,7 +175,8 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
 }
 
 async fn request(path: &Arc<Path>, bytes: u64) -> (StreamReader, StreamWriter) {
-    let (from, mut to) = register(Arc::clone(path), path.connection.open_bi().await.unwrap());
+    let (send, recv) = path.connection.open_bi().await.unwrap();
+    let (from, mut to) = register(Arc::clone(path), send, recv);
     to.write_u64(bytes).await.unwrap();
     (from, to)
 }

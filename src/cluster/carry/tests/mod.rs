@@ -91,7 +91,8 @@ async fn connect(node: SocketAddr) -> (Paths, Paths, Arc<Path>) {
     carrier.set_targets(targets(node));
     entry.dial(
         (Ipv4Addr::LOCALHOST, carrier.listen().unwrap()).into(),
-        (end("ap", 1), true),
+        end("ap", 1),
+        true,
     );
     let path = path_of(&entry, 1).await;
     (entry, carrier, path)
@@ -254,12 +255,12 @@ async fn a_path_ends_only_at_the_process_that_was_meant() {
         process(end("eu", 1), 0, trust("test")),
         process(end("eu", 1), 0, trust("prod")),
     );
-    stranger.dial(address, (end("ap", 2), true));
-    entry.dial(address, (end("us", 2), true));
-    entry.dial(address, (end("ap", 1), true));
+    stranger.dial(address, end("ap", 2), true);
+    entry.dial(address, end("us", 2), true);
+    entry.dial(address, end("ap", 1), true);
     sleep(Duration::from_millis(500)).await;
     assert!(carrier.statuses().is_empty());
-    entry.dial(address, (end("ap", 2), true));
+    entry.dial(address, end("ap", 2), true);
     path_of(&entry, 2).await;
     assert_eq!((carrier.statuses().len(), stranger.statuses().len()), (1, 0));
 }
@@ -284,7 +285,7 @@ async fn three_processes_keep_their_paths_at_one_port() {
                 .unwrap_err()
                 .contains("in use")
         );
-        entry.dial((Ipv4Addr::LOCALHOST, port).into(), (end("ap", incarnation), true));
+        entry.dial((Ipv4Addr::LOCALHOST, port).into(), end("ap", incarnation), true);
         let path = path_of(&entry, incarnation).await;
         streams.push((open(&path, key()).1, path));
         for (stream, path) in &mut streams {
