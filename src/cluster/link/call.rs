@@ -128,6 +128,7 @@ impl dyn Link + '_ {
             .query()
             .map_err(|error| CallError::Request(WireError::Unreadable(error.to_string())))?;
         let bytes = Bytes::from(query.encode().map_err(CallError::Request)?);
+
         let response = match query {
             Query::Value(_)
             | Query::Desired(_)
@@ -139,6 +140,7 @@ impl dyn Link + '_ {
             _ => self.ask(peer.clone(), bytes, limit),
         };
         let response = response.await?;
+
         if response.len() <= DECODED_AT_ONCE_MAX {
             return decode_response::<C>(&response);
         }

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use evenkeel_core::model::bounds::LINK_EVENTS_MAX;
 use evenkeel_core::model::{PeerId, RegionName};
+use evenkeel_core::sys;
 use tokio::sync::Notify;
 
 use crate::wire::RejectReason;
@@ -90,11 +91,7 @@ impl LinkEvents {
 
     /// Returns the next event, if there is one already.
     pub fn try_next(&mut self) -> Option<LinkEvent> {
-        self.0
-            .waiting
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .pop_front()
+        sys::lock(&self.0.waiting).pop_front()
     }
 }
 
@@ -118,7 +115,7 @@ impl LinkSubscribers {
     pub(super) fn send(&mut self, event: &LinkEvent) {
         self.0.retain(|queue| {
             let Some(queue) = queue.upgrade() else { return false };
-            let mut waiting = queue.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = sys::lock(&queue.waiting);
             if waiting.len() < LINK_EVENTS_MAX {
                 waiting.push_back(event.clone());
             } else {

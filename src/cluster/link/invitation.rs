@@ -16,7 +16,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use evenkeel_core::keys::ClusterKey;
 use evenkeel_core::model::PeerId;
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ConnectionError, Endpoint};
+use quinn::{Connection, ConnectionError, Endpoint};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -109,37 +109,35 @@ impl Invitation {
         } else {
             Ipv6Addr::UNSPECIFIED.into()
         };
+
         let endpoint = Endpoint::client(SocketAddr::new(any, 0)).map_err(failed)?;
         let connecting = endpoint.connect_with(self.client_config().map_err(failed)?, self.address, "invite.evenkeel");
         let exchange = async {
             let connection = connecting.map_err(failed)?.await.map_err(|error| self.explain(error))?;
-            let response = async {
-                let (mut to, mut from) = connection.open_bi().await?;
-                to.write_all(&Zeroizing::new(
-                    [self.secret.as_slice(), id.as_str().as_bytes()].concat(),
-                ))
-                .await?;
-                to.finish()?;
-                from.read_to_end(ADMISSION_BYTES_MAX)
-                    .await
-                    .map(Zeroizing::new)
-                    .map_err(io::Error::other)
-            };
-            let explain = |error| {
-                connection
-                    .close_reason()
-                    .map_or_else(|| failed(error), |of| self.explain(of))
-            };
+            let response = self.send_secret(&connection, id).await;
+            let response = response.map_err(|error| match connection.close_reason() {
+                Some(reason) => self.explain(reason),
+                None => failed(error),
+            })?;
             // The error of the parser could quote the key.
-            let admission = serde_json::from_slice(&response.await.map_err(explain)?);
-            Ok((
-                admission.map_err(|_| failed("its response cannot be read"))?,
-                connection.stats().path.min_rtt,
-            ))
+            let admission = serde_json::from_slice(&response).map_err(|_| failed("its response cannot be read"))?;
+            Ok((admission, connection.stats().path.min_rtt))
         };
+
         timeout(EXCHANGE_LIMIT, exchange)
             .await
             .unwrap_or(Err(InvitationError::Silent(self.address)))
+    }
+
+    /// Sends the secret and the id, and returns the response.
+    async fn send_secret(&self, connection: &Connection, id: &PeerId) -> io::Result<Zeroizing<Vec<u8>>> {
+        let (mut to, mut from) = connection.open_bi().await?;
+        let request = Zeroizing::new([self.secret.as_slice(), id.as_str().as_bytes()].concat());
+        to.write_all(&request).await?;
+        to.finish()?;
+
+        let response = from.read_to_end(ADMISSION_BYTES_MAX).await.map_err(io::Error::other)?;
+        Ok(Zeroizing::new(response))
     }
 
     fn client_config(&self) -> io::Result<quinn::ClientConfig> {
@@ -148,6 +146,7 @@ impl Invitation {
             hash: self.authority,
             provider: Arc::clone(&provider),
         });
+
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13]);
         let builder = builder
             .map_err(io::Error::other)?
@@ -155,9 +154,9 @@ impl Invitation {
             .with_custom_certificate_verifier(verifier);
         let mut config = builder.with_no_client_auth();
         config.alpn_protocols = vec![INVITATION_ALPN.to_vec()];
-        Ok(quinn::ClientConfig::new(Arc::new(
-            QuicClientConfig::try_from(config).map_err(io::Error::other)?,
-        )))
+
+        let config = QuicClientConfig::try_from(config).map_err(io::Error::other)?;
+        Ok(quinn::ClientConfig::new(Arc::new(config)))
     }
 
     fn explain(&self, error: ConnectionError) -> InvitationError {
@@ -191,12 +190,11 @@ impl FromStr for Invitation {
 
     fn from_str(text: &str) -> Result<Self, InvitationError> {
         let parse = || {
-            let is_other = |c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c);
-            let bytes = Zeroizing::new(
-                URL_SAFE_NO_PAD
-                    .decode(text.split_once(PREFIX)?.1.split(is_other).next()?)
-                    .ok()?,
-            );
+            let (_, after_prefix) = text.split_once(PREFIX)?;
+            let ends_base64 = |c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c);
+            let encoded = after_prefix.split(ends_base64).next()?;
+            let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(encoded).ok()?);
+
             let (rest, secret) = bytes.split_last_chunk()?;
             let (address, authority) = rest.split_last_chunk()?;
             let address = std::str::from_utf8(address).ok()?.parse().ok()?;
@@ -231,6 +229,7 @@ impl ServerCertVerifier for KnownAuthority {
         roots
             .roots
             .retain(|anchor| sha256(&anchor.subject_public_key_info) == self.hash);
+
         let algorithms = self.provider.signature_verification_algorithms.all;
         let certificate = ParsedCertificate::try_from(end_entity)?;
         verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], now, algorithms)?;

@@ -273,27 +273,28 @@ impl InboxSenders {
         let (election_in, election) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (catalog_in, catalog) = mpsc::channel(INBOX_CATALOGS_MAX);
         let (speed_in, speed) = mpsc::channel(INBOX_MESSAGES_MAX);
+
         let inbox_senders = Self {
             one_way: [gossip_in, hint_in, election_in, catalog_in, speed_in],
             query: query_in,
         };
-        (
-            inbox_senders,
-            Inboxes {
-                gossip,
-                hint,
-                query,
-                election,
-                catalog,
-                speed,
-            },
-        )
+        let inboxes = Inboxes {
+            gossip,
+            hint,
+            query,
+            election,
+            catalog,
+            speed,
+        };
+        (inbox_senders, inboxes)
     }
 
     /// Adds a message to its inbox. Returns false if it was dropped, because the inbox is full or closed.
     pub(super) fn deliver_message(&self, message: ReceivedMessage) -> bool {
-        let at = Channel::ONE_WAY.iter().position(|channel| *channel == message.channel);
-        at.is_some_and(|at| self.one_way[at].try_send(message).is_ok())
+        let Some(position) = Channel::ONE_WAY.iter().position(|channel| *channel == message.channel) else {
+            return false;
+        };
+        self.one_way[position].try_send(message).is_ok()
     }
 
     /// Adds a request to its inbox and returns the channel for the response; `None` if the request was dropped.

@@ -50,6 +50,7 @@ impl Refusals {
     /// Counts a rejection. Returns whether to report it.
     pub(super) fn record(&mut self, reason: RejectReason, address: SocketAddr, by_other: bool, now: Instant) -> bool {
         self.totals[reason as usize] += 1;
+
         let key = (reason, address.ip(), by_other);
         if let Some(entry) = self.seen.get_mut(&key) {
             entry.seen = SeenRefusal {
@@ -58,20 +59,24 @@ impl Refusals {
                 last: now,
                 ..entry.seen
             };
-            let again = now.duration_since(entry.reported) >= REPORT_INTERVAL;
-            if again {
-                entry.reported = now;
+            if now.duration_since(entry.reported) < REPORT_INTERVAL {
+                return false;
             }
-            return again && self.count_report_if_allowed(now);
+            entry.reported = now;
+            return self.count_report_if_allowed(now);
         }
+
         if self.seen.len() == REFUSALS_MAX {
             let oldest = self
                 .seen
                 .iter()
                 .min_by_key(|(_, entry)| entry.seen.last)
                 .map(|(key, _)| *key);
-            oldest.and_then(|key| self.seen.remove(&key));
+            if let Some(oldest) = oldest {
+                self.seen.remove(&oldest);
+            }
         }
+
         let seen = SeenRefusal {
             reason,
             address,
@@ -89,9 +94,9 @@ impl Refusals {
             .reported
             .filter(|(began, _)| now.duration_since(*began) < REPORT_INTERVAL)
             .unwrap_or((now, 0));
-        let may = times < REFUSALS_MAX;
-        self.reported = Some((began, times + usize::from(may)));
-        may
+        let is_allowed = times < REFUSALS_MAX;
+        self.reported = Some((began, times + usize::from(is_allowed)));
+        is_allowed
     }
 
     /// Returns the recent rejections.

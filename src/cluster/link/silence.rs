@@ -34,11 +34,16 @@ impl SilenceTimer {
     /// gets the whole idle timeout again.
     pub(crate) fn look(&mut self, packets: u64, now: Instant) -> Option<Instant> {
         let interval = self.timing.keep_alive / 2;
-        if std::mem::replace(&mut self.packets, packets) != packets {
-            (self.lost_at, self.pauses) = (now + self.timing.idle, 0);
-        } else if now > self.looks_at + interval && self.pauses < PAUSES_EXCUSED_MAX {
-            (self.lost_at, self.pauses) = (now + self.timing.idle, self.pauses + 1);
+        let was_paused = now > self.looks_at + interval;
+        if packets != self.packets {
+            self.packets = packets;
+            self.lost_at = now + self.timing.idle;
+            self.pauses = 0;
+        } else if was_paused && self.pauses < PAUSES_EXCUSED_MAX {
+            self.lost_at = now + self.timing.idle;
+            self.pauses += 1;
         }
+
         self.looks_at = self.lost_at.min(now + interval);
         (now < self.lost_at).then_some(self.looks_at)
     }

@@ -142,6 +142,7 @@ impl PeerTlsConfig {
             TrustSource::Keys(ring) => LocalCertificate::issue(ring, [&id_name.to_str(), &cluster_name.to_str()])?,
             TrustSource::Authority(files) => LocalCertificate::read(files)?,
         };
+
         let names = [&id_name, &cluster_name];
         let missing = chain
             .first()
@@ -153,16 +154,13 @@ impl PeerTlsConfig {
                 both,
             });
         }
+
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
+        let client = client_config(&provider, &roots, protocols, chain.clone(), key.clone_key())?;
+        let server = server_config(&provider, clients, protocols, chain, key)?;
         Ok(Self {
-            client: Arc::new(client_config(
-                &provider,
-                &roots,
-                protocols,
-                chain.clone(),
-                key.clone_key(),
-            )?),
-            server: Arc::new(server_config(&provider, clients, protocols, chain, key)?),
+            client: Arc::new(client),
+            server: Arc::new(server),
             cluster_name,
         })
     }
@@ -172,6 +170,7 @@ impl PeerTlsConfig {
     pub(super) fn add_guests(&mut self, ring: &KeyRing, protocols: Protocols, id: &PeerId) -> Result<(), TrustError> {
         let mut local = LocalCertificate::issue(ring, [&name_of_peer(id)?.to_str(), &self.cluster_name.to_str()])?;
         local.chain.push(derive_authority(ring.issuing())?.der().clone());
+
         let provider = Arc::new(aws_lc_rs::default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(local.roots, Arc::clone(&provider));
         let mut config = server_config(
@@ -218,8 +217,8 @@ impl TrustSource {
     /// cluster keys, because certificates derived from them do not expire.
     pub fn validity(&self) -> [Option<ValidityPeriod>; 2] {
         let Self::Authority(files) = self else { return [None; 2] };
-        let [authorities, chain] =
-            [&files.authorities, &files.certificate].map(|pem| tls::read_certificates(pem).unwrap_or_default());
+        let authorities = tls::read_certificates(&files.authorities).unwrap_or_default();
+        let chain = tls::read_certificates(&files.certificate).unwrap_or_default();
         let certificate = chain
             .first()
             .and_then(|certificate| ValidityPeriod::from_certificate(certificate));
@@ -266,11 +265,13 @@ impl LocalCertificate {
         for key in ring.trusted() {
             roots.add(derive_authority(key)?.der().clone())?;
         }
+
         let mut parameters = CertificateParams::new(names.map(str::to_owned))?;
         parameters.distinguished_name = DistinguishedName::new();
         parameters.distinguished_name.push(DnType::CommonName, names[0]);
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+
         let key = KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
         let issuer = derive_authority(ring.issuing())?;
         let certificate = parameters.signed_by(&key, &issuer)?;
@@ -289,11 +290,13 @@ impl LocalCertificate {
                 why: error.to_string(),
             })?;
         }
+
         let chain = parse_certificates("certificate_file", &files.certificate)?;
         let mut keys = tls::read_private_keys(&files.key).map_err(|error| TrustError::Pem {
             what: "certificate_key_file",
             why: error.to_string(),
         })?;
+
         // The file may also have keys of other certificates. If none fits, rustls returns an error.
         let provider = aws_lc_rs::default_provider();
         let fits =
@@ -330,6 +333,7 @@ pub(super) fn derive_authority(key: &ClusterKey) -> Result<CertifiedIssuer<'stat
     pkcs8.extend_from_slice(&ED25519_PKCS8);
     pkcs8.extend_from_slice(key.authority_seed().as_slice());
     let pair = KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8.as_slice()))?;
+
     let mut parameters = CertificateParams::new(Vec::new())?;
     parameters.distinguished_name = DistinguishedName::new();
     parameters

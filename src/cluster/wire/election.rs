@@ -174,17 +174,19 @@ pub(super) mod samples {
 
     /// Returns one message of each type with the maximum length.
     pub(crate) fn all() -> Vec<ElectionMessage> {
-        let (run_id, number, campaign_term) = (u64::MAX, u64::MAX, Term::MAX);
+        let run_id = u64::MAX;
+        let number = u64::MAX;
+        let campaign_term = Term::MAX;
         let min_timeout = MinElectionTimeout::new(Duration::from_millis(300)).expect("the sample is valid");
-        let (accepted, committed) = (Some(entry_header()), Some(entry_header()));
         let newest = entry_header().newness();
         let status = ElectorStatus {
             run_id,
             memory: BallotMemory::Whole,
-            accepted,
-            committed,
+            accepted: Some(entry_header()),
+            committed: Some(entry_header()),
             min_timeout,
         };
+
         let messages = [
             Message::StatusRequest { run_id },
             Message::Status(status),
@@ -215,7 +217,9 @@ pub(super) mod samples {
             },
             Message::Resign,
         ];
-        let (cluster, electors) = (Some(ClusterId([7; 16])), Some(entry_header().electors.hash()));
+
+        let cluster = Some(ClusterId([7; 16]));
+        let electors = Some(entry_header().electors.hash());
         messages
             .into_iter()
             .map(|content| ElectionMessage {

@@ -101,9 +101,13 @@ impl Query {
     pub fn may_be_relayed(&self) -> bool {
         let is_for_operator = matches!(
             self,
-            Self::Events | Self::History(_) | Self::Check(_) | Self::Rebalance(_)
+            Self::Events
+                | Self::History(_)
+                | Self::Check(_)
+                | Self::Rebalance(_)
+                | Self::Requests(_)
+                | Self::Counters(_)
         );
-        let is_for_operator = is_for_operator || matches!(self, Self::Requests(_) | Self::Counters(_));
         is_for_operator
             || matches!(
                 self,

@@ -77,6 +77,7 @@ impl LinkMachine {
         target.failures = target.failures.saturating_add(1);
         target.not_before = now + pause;
         let reports_failure = std::mem::take(&mut target.reports_failure);
+
         match refused {
             // The peer is linked through another connection, or about to be. This address belongs to it too.
             Some(DialRefusal {
@@ -98,11 +99,13 @@ impl LinkMachine {
             }
             _ => {}
         }
+
         self.counts.dials_failed += 1;
         let mut dropped = 0;
         self.counts.drop_messages(&mut target.outbox, &mut dropped);
-        let id = target.peer.clone();
-        if let Some((id, peer)) = id.and_then(|id| self.peers.get_mut(&id).map(|peer| (id, peer)))
+
+        if let Some(id) = target.peer.clone()
+            && let Some(peer) = self.peers.get_mut(&id)
             && peer.link.is_none()
         {
             self.counts.drop_messages(&mut peer.outbox, &mut peer.dropped);
@@ -157,9 +160,11 @@ impl LinkMachine {
             let Some(address) = next.map(|(address, _)| *address) else {
                 return;
             };
+
             let token = self.new_token();
             let target = self.targets.get_mut(&address).expect("it was found there");
-            (target.dialing, target.dialed_at) = (Some(token), now);
+            target.dialing = Some(token);
+            target.dialed_at = now;
             self.counts.dials += 1;
             self.outputs.push_back(Output::Dial { token, address });
         }
@@ -213,6 +218,7 @@ impl LinkMachine {
                 .map(|(address, _)| *address)?;
             self.targets.remove(&oldest);
         }
+
         let own = self.own.advertised.get();
         Some(self.targets.entry(address).or_insert_with(|| DialTarget {
             is_advertised: address == own,

@@ -177,6 +177,7 @@ impl LinkMachine {
             counts.dropped += 1;
             return None;
         }
+
         let (id, address) = match to {
             MessageTarget::Peer(id) => {
                 let Some(peer) = self.peers.get(id) else {
@@ -187,6 +188,7 @@ impl LinkMachine {
             }
             MessageTarget::Address(address) => (self.peer_at(*address), *address),
         };
+
         let linked = match id.and_then(|id| self.peers.get_mut(&id)) {
             Some(peer) => {
                 if peer.outbox.push_evicting_oldest(channel, bytes) {
@@ -205,6 +207,7 @@ impl LinkMachine {
                 None
             }
         };
+
         if linked.is_none() {
             self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
             self.start_due_dials(now);
@@ -239,6 +242,7 @@ impl LinkMachine {
             self.reject(&newcomer, reason, now);
             return;
         }
+
         let Some(peer) = self.peers.get(&newcomer.hello.id) else {
             if self.evict_lost_peer_if_full() {
                 self.accept(newcomer, now);
@@ -251,6 +255,7 @@ impl LinkMachine {
             self.accept(newcomer, now);
             return;
         };
+
         let existing = ConnectionInfo {
             side,
             incarnation: peer.hello.incarnation,
@@ -287,21 +292,23 @@ impl LinkMachine {
             self.reject(&newcomer, reason, now);
             return;
         }
-        let link = self
-            .peers
-            .get(&newcomer.hello.id)
-            .and_then(|peer| peer.link.map(|link| (link, &peer.hello)));
-        match link {
-            Some(((link, _), hello)) if link == old && answered => {
-                match (hello.incarnation == newcomer.hello.incarnation, newcomer.side) {
-                    (true, ConnectionSide::Dialed) => self.accept_and_retire(&newcomer, now),
-                    (true, ConnectionSide::Accepted) => self.reject(&newcomer, RejectReason::Duplicate, now),
-                    (false, _) => self.reject(&newcomer, RejectReason::IdTaken, now),
-                }
-            }
-            Some(((link, _), _)) if link == old => self.accept(newcomer, now),
+
+        let peer = self.peers.get(&newcomer.hello.id);
+        let still_uses_old = |peer: &&LinkedPeer| peer.link.is_some_and(|(token, _)| token == old);
+        let Some(peer) = peer.filter(still_uses_old) else {
             // The situation has changed meanwhile, so decide again.
-            _ => self.on_hello(newcomer, now),
+            self.on_hello(newcomer, now);
+            return;
+        };
+
+        if !answered {
+            self.accept(newcomer, now);
+        } else if peer.hello.incarnation != newcomer.hello.incarnation {
+            self.reject(&newcomer, RejectReason::IdTaken, now);
+        } else if newcomer.side == ConnectionSide::Dialed {
+            self.accept_and_retire(&newcomer, now);
+        } else {
+            self.reject(&newcomer, RejectReason::Duplicate, now);
         }
     }
 
@@ -335,12 +342,15 @@ impl LinkMachine {
         if peer.link.is_none_or(|(link, _)| link != token) {
             return;
         }
+
         peer.link = None;
         peer.since = now;
         if self.is_closed {
             return;
         }
-        let (incarnation, address) = (peer.hello.incarnation, peer.hello.advertised.get());
+
+        let incarnation = peer.hello.incarnation;
+        let address = peer.hello.advertised.get();
         let said_goodbye = cause == CloseCause::Goodbye;
         if said_goodbye {
             self.counts.drop_messages(&mut peer.outbox, &mut peer.dropped);
@@ -355,6 +365,7 @@ impl LinkMachine {
         if let CloseCause::Refused(reason) = cause {
             self.record_refusal(reason, address, true, now);
         }
+
         if let Some(target) = self.get_or_insert_target(address, now) {
             target.peer = Some(id);
             target.failures = 0;
@@ -365,6 +376,7 @@ impl LinkMachine {
                 CloseCause::Lost => now,
             };
         }
+
         self.keep_dialing(address, DIAL_TIME_AFTER_LOSS, now);
         self.start_due_dials(now);
     }
@@ -398,6 +410,7 @@ impl LinkMachine {
         let foreign: Vec<_> = linked
             .map(|(id, peer)| (id.clone(), peer.hello.advertised.get()))
             .collect();
+
         for (id, address) in foreign {
             self.remove_peer(&id, Some(RejectReason::OtherCluster));
             self.record_refusal(RejectReason::OtherCluster, address, false, now);
@@ -483,6 +496,7 @@ impl LinkMachine {
             }
             link
         };
+
         LinksSnapshot {
             peers: self.peers.iter().map(describe).collect(),
             refusals: self.refusals.recent(now).collect(),
@@ -504,6 +518,7 @@ impl LinkMachine {
         if !newcomer.is_named {
             return Err(RejectReason::WrongId);
         }
+
         if hello.id == self.own.id {
             let itself = hello.incarnation == self.own.incarnation;
             return Err(if itself {
@@ -512,6 +527,7 @@ impl LinkMachine {
                 RejectReason::IdTaken
             });
         }
+
         match (hello.cluster_id, self.own.cluster_id) {
             (Some(peer_cluster), Some(own_cluster)) if peer_cluster != own_cluster => Err(RejectReason::OtherCluster),
             _ => Ok(()),
@@ -521,24 +537,11 @@ impl LinkMachine {
     fn accept(&mut self, newcomer: NewConnection, now: Instant) {
         let NewConnection { token, side, hello, .. } = newcomer;
         let id = hello.id.clone();
-        let (incarnation, region, address) = (hello.incarnation, hello.region.clone(), hello.advertised.get());
-        let before = self.peers.get(&id).map(|peer| (peer.link, peer.hello.incarnation));
+        let incarnation = hello.incarnation;
+        let region = hello.region.clone();
+        let address = hello.advertised.get();
 
-        // A new incarnation replaces a linked one: first report the loss of the old one.
-        let replaced = before.and_then(|(link, _)| link);
-        let same_run = before.is_some_and(|(_, last_incarnation)| last_incarnation == incarnation);
-        if let Some((old, _)) = replaced {
-            self.outputs.push_back(Output::Retire { token: old });
-            if let Some((_, incarnation)) = before.filter(|_| !same_run) {
-                self.counts.losses += 1;
-                let lost = LinkEvent::Lost {
-                    peer: id.clone(),
-                    incarnation,
-                    said_goodbye: false,
-                };
-                self.outputs.push_back(Output::Notify(lost));
-            }
-        }
+        let was_linked = self.retire_old_connection(&id, incarnation);
 
         let peer = self.peers.entry(id.clone()).or_insert_with(|| LinkedPeer {
             hello: hello.clone(),
@@ -551,8 +554,9 @@ impl LinkMachine {
         peer.link = Some((token, side));
         self.accepted.insert(token, id.clone());
         self.outputs.push_back(Output::Accept { token });
-        if !(replaced.is_some() && same_run) {
-            self.peers.get_mut(&id).expect("it was put there").since = now;
+
+        if !was_linked {
+            peer.since = now;
             self.counts.ups += 1;
             self.outputs.push_back(Output::Notify(LinkEvent::Up {
                 peer: id.clone(),
@@ -562,21 +566,50 @@ impl LinkMachine {
             }));
         }
 
+        self.settle_dial_targets(token, address, &id, now);
+        self.start_due_dials(now);
+    }
+
+    /// Retires the connection to a peer, if there is one. Returns true if it led to the same incarnation, so that the
+    /// link stays up.
+    fn retire_old_connection(&mut self, id: &PeerId, incarnation: u64) -> bool {
+        let Some(peer) = self.peers.get(id) else { return false };
+        let Some((old, _)) = peer.link else { return false };
+
+        self.outputs.push_back(Output::Retire { token: old });
+        if peer.hello.incarnation == incarnation {
+            return true;
+        }
+
+        // A new incarnation replaces a linked one: first report the loss of the old one.
+        self.counts.losses += 1;
+        let lost = LinkEvent::Lost {
+            peer: id.clone(),
+            incarnation: peer.hello.incarnation,
+            said_goodbye: false,
+        };
+        self.outputs.push_back(Output::Notify(lost));
+        false
+    }
+
+    /// Ends the dial of an accepted connection. Assigns the dialed and the advertised address to its peer, and resets
+    /// their backoff.
+    fn settle_dial_targets(&mut self, token: ConnectionToken, advertised: SocketAddr, id: &PeerId, now: Instant) {
         let dialed = self.dialed_address(token);
         if let Some(target) = dialed.and_then(|address| self.targets.get_mut(&address)) {
             target.dialing = None;
         }
-        let _ = self.get_or_insert_target(address, now);
-        for address in dialed.into_iter().chain([address]) {
+
+        let _ = self.get_or_insert_target(advertised, now);
+        for address in dialed.into_iter().chain([advertised]) {
             if let Some(target) = self.targets.get_mut(&address) {
                 target.failures = 0;
                 target.reports_failure = false;
                 target.not_before = now;
                 target.own_until = None;
             }
-            self.assign_address_and_messages(address, &id);
+            self.assign_address_and_messages(address, id);
         }
-        self.start_due_dials(now);
     }
 
     /// Accepts a dialed connection and retires it at once, because another connection stays. The other peer may have
@@ -585,18 +618,7 @@ impl LinkMachine {
         self.accepted.insert(newcomer.token, newcomer.hello.id.clone());
         self.outputs.push_back(Output::Accept { token: newcomer.token });
         self.outputs.push_back(Output::Retire { token: newcomer.token });
-        if let Some(address) = self.dialed_address(newcomer.token) {
-            let peer = Some(newcomer.hello.id.clone());
-            self.on_dial_failed(
-                address,
-                Some(DialRefusal {
-                    reason: RejectReason::Duplicate,
-                    by_other: false,
-                    peer,
-                }),
-                now,
-            );
-        }
+        self.fail_dial(newcomer, RejectReason::Duplicate, now);
         self.start_due_dials(now);
     }
 
@@ -606,46 +628,45 @@ impl LinkMachine {
             reason,
         });
         self.record_refusal(reason, newcomer.remote, false, now);
-        if let Some(address) = self.dialed_address(newcomer.token) {
-            let peer = Some(newcomer.hello.id.clone());
-            self.on_dial_failed(
-                address,
-                Some(DialRefusal {
-                    reason,
-                    by_other: false,
-                    peer,
-                }),
-                now,
-            );
-        }
+        self.fail_dial(newcomer, reason, now);
         self.start_due_dials(now);
+    }
+
+    /// Ends the dial that led to a connection which this peer does not keep. Does nothing if the other peer dialed.
+    fn fail_dial(&mut self, newcomer: &NewConnection, reason: RejectReason, now: Instant) {
+        if let Some(address) = self.dialed_address(newcomer.token) {
+            let refusal = DialRefusal {
+                reason,
+                by_other: false,
+                peer: Some(newcomer.hello.id.clone()),
+            };
+            self.on_dial_failed(address, Some(refusal), now);
+        }
     }
 
     /// Removes a peer and its addresses, and closes the link to it.
     fn remove_peer(&mut self, id: &PeerId, reason: Option<RejectReason>) {
-        if let Some(LinkedPeer {
-            link: Some((token, _)),
-            hello,
-            ..
-        }) = self.peers.remove(id)
+        if let Some(peer) = self.peers.remove(id)
+            && let Some((token, _)) = peer.link
         {
             self.outputs.push_back(Output::Close { token, reason });
             if !self.is_closed {
                 let closed = LinkEvent::Closed {
                     peer: id.clone(),
-                    incarnation: hello.incarnation,
+                    incarnation: peer.hello.incarnation,
                 };
                 self.outputs.push_back(Output::Notify(closed));
             }
         }
+
         self.targets
             .retain(|_, target| target.peer.as_ref() != Some(id) || target.dialing.is_some());
         // The dial that is in progress is the last one.
-        let dialed = self
-            .targets
-            .values_mut()
-            .filter(|target| target.peer.as_ref() == Some(id));
-        dialed.for_each(|target| target.wanted_until = target.dialed_at);
+        for target in self.targets.values_mut() {
+            if target.peer.as_ref() == Some(id) {
+                target.wanted_until = target.dialed_at;
+            }
+        }
     }
 
     /// Removes the peer that has been lost for longest, if the table is full. Returns false if all peers are linked.

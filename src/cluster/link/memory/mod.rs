@@ -13,7 +13,7 @@ mod network_state;
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -91,14 +91,13 @@ impl SimulatedNetwork {
             let (run, inboxes) = state.start_peer(own.hello(advertised), timing);
             (address, run, inboxes)
         });
-        (
-            MemoryLink {
-                network: self.clone(),
-                address,
-                run,
-            },
-            inboxes,
-        )
+
+        let link = MemoryLink {
+            network: self.clone(),
+            address,
+            run,
+        };
+        (link, inboxes)
     }
 
     /// Sets the path in one direction.
@@ -150,7 +149,7 @@ impl fmt::Debug for SimulatedNetwork {
 
 impl SharedNetwork {
     fn lock(&self) -> MutexGuard<'_, NetworkState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.state)
     }
 
     fn with_state<T>(&self, change: impl FnOnce(&mut NetworkState) -> T) -> T {
@@ -165,20 +164,21 @@ async fn run_events(shared: Arc<SharedNetwork>) {
     loop {
         let next = shared.lock().next_due();
         let changed = shared.has_changed.notified();
-        if let Some(due) = next {
-            let wait = due.saturating_duration_since(sys::now());
-            if !wait.is_zero() && timeout(wait, changed).await.is_ok() {
-                continue;
-            }
-        } else {
+        let Some(due) = next else {
             changed.await;
             continue;
+        };
+        let wait = due.saturating_duration_since(sys::now());
+        if !wait.is_zero() && timeout(wait, changed).await.is_ok() {
+            continue;
         }
+
         let requests = {
             let mut state = shared.lock();
             state.run(sys::now());
             state.take_requests()
         };
+
         for request in requests {
             let shared = Arc::clone(&shared);
             tokio::spawn(async move {

@@ -61,8 +61,8 @@ pub(super) fn close_cause(error: &ConnectionError) -> CloseCause {
 }
 
 fn refusal_from_code(code: VarInt) -> Option<RejectReason> {
-    let at = code.into_inner().checked_sub(u64::from(REFUSED))?;
-    RejectReason::ALL.get(usize::try_from(at).ok()?).copied()
+    let position = code.into_inner().checked_sub(u64::from(REFUSED))?;
+    RejectReason::ALL.get(usize::try_from(position).ok()?).copied()
 }
 
 /// Converts a TLS alert. In QUIC, it is the lower byte of a transport error from 0x100 (RFC 9001 section 4.8).

@@ -64,9 +64,11 @@ pub(super) fn quic_configs(
 ) -> Result<(ClientConfig, ServerConfig), TrustError> {
     let transport = Arc::new(transport_config(timing)?);
     let setup = |error: quinn::crypto::rustls::NoInitialCipherSuite| TrustError::Setup(error.to_string());
+
     let client = QuicClientConfig::try_from(Arc::clone(&trust.client)).map_err(setup)?;
     let mut client = ClientConfig::new(Arc::new(client));
     client.transport_config(Arc::clone(&transport));
+
     let server = QuicServerConfig::try_from(Arc::clone(&trust.server)).map_err(setup)?;
     let mut server = ServerConfig::with_crypto(Arc::new(server));
     server.transport_config(transport);
@@ -74,6 +76,7 @@ pub(super) fn quic_configs(
     server.migration(false);
     server.max_incoming(HANDSHAKES_MAX);
     server.incoming_buffer_size_total(INCOMING_BYTES_MAX);
+
     Ok((client, server))
 }
 
@@ -82,6 +85,7 @@ fn transport_config(timing: LinkTiming) -> Result<TransportConfig, TrustError> {
     let idle = IdleTimeout::try_from(timing.idle * (u32::from(PAUSES_EXCUSED_MAX) + 1))
         .map_err(|_| TrustError::Setup(format!("an idle time of {:?} is too long", timing.idle)))?;
     let requests = VarInt::from_u32(u32::try_from(QUESTIONS_PER_PEER_MAX + STREAMS_OF_THE_LINK).unwrap_or(u32::MAX));
+
     let mut transport = TransportConfig::default();
     transport
         .max_idle_timeout(Some(idle))

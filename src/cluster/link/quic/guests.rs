@@ -65,6 +65,7 @@ impl GuestList {
         if self.open.len() >= INVITATIONS_MAX {
             return Err(InviteError::Full);
         }
+
         let invitation = Invitation::generate(address, ring.issuing())?;
         self.open.push(OpenInvitation {
             secret_hash: sha256(invitation.secret.as_slice()),
@@ -81,11 +82,13 @@ impl GuestList {
     /// Returns the response to a request from this address; `None` unless it has the secret of an open invitation.
     pub(super) fn admit(&self, request: &[u8], seen_at: IpAddr) -> Option<Admission> {
         let (secret, id) = request.split_at_checked(SECRET_BYTES)?;
-        let (hash, id) = (sha256(secret), std::str::from_utf8(id).ok()?.parse().ok()?);
+        let hash = sha256(secret);
+        let id = std::str::from_utf8(id).ok()?.parse().ok()?;
         let invitation = self
             .open
             .iter()
-            .find(|of| of.secret_hash == hash && sys::now() < of.until)?;
+            .find(|invitation| invitation.secret_hash == hash && sys::now() < invitation.until)?;
+
         let TrustSource::Keys(ring) = &self.trust else {
             return None;
         };

@@ -80,15 +80,15 @@ pub(super) async fn dial_and_transfer_messages(shared: Arc<QuicState>, token: Co
     let (connection, hello) = match greeting.unwrap_or(Err(GreetingError::Silent)) {
         Ok(greeted) => greeted,
         Err(failed) => {
-            let refused = if let GreetingError::Refused(refused) = failed {
-                Some(refused)
-            } else {
-                None
+            let refused = match failed {
+                GreetingError::Refused(refused) => Some(refused),
+                GreetingError::Silent => None,
             };
             shared.update(|core| core.machine.on_connect_failed(token, refused, sys::now()));
             return;
         }
     };
+
     let peer_connection = shared.register(token, &connection);
     let is_named = shared.certificate_matches(&connection, &hello);
     let newcomer = NewConnection {
@@ -98,6 +98,7 @@ pub(super) async fn dial_and_transfer_messages(shared: Arc<QuicState>, token: Co
         hello,
         is_named,
     };
+
     match shared.request_verdict(newcomer).await {
         Some(ConnectionVerdict::Accept) => transfer::transfer_messages(&shared, token, &peer_connection).await,
         Some(ConnectionVerdict::Reject(reason)) => {
@@ -111,8 +112,9 @@ pub(super) async fn dial_and_transfer_messages(shared: Arc<QuicState>, token: Co
 /// Connects to the peer at `address` and returns the connection with the peer's hello.
 async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection, Hello), GreetingError> {
     let dialing = shared.client.load_full();
-    let own = shared.lock().machine.own_hello().encode();
-    let own = own.expect("the bounds of ids and software leave room: model::limits asserts it");
+    let own_hello = shared.lock().machine.own_hello().encode();
+    let own_hello = own_hello.expect("the bounds of ids and software leave room: model::limits asserts it");
+
     let connecting = shared
         .endpoint
         .connect_with(dialing.config.clone(), address, &dialing.trust.cluster_name.to_str())
@@ -120,7 +122,8 @@ async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection,
     let connection = timeout(shared.timing.idle, connecting)
         .await
         .map_err(|_| GreetingError::Silent)??;
-    match exchange_hello(&connection, &own).await {
+
+    match exchange_hello(&connection, &own_hello).await {
         Some(Ok(HelloResponse::Welcome(hello))) => Ok((connection, hello)),
         Some(Ok(HelloResponse::Refused { reason, by })) => {
             connection.close(close::GOODBYE, b"refused");
@@ -171,12 +174,14 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
             incoming.refuse();
             continue;
         };
+
         let in_progress = HANDSHAKES_MAX - permits.available_permits();
         if in_progress > HANDSHAKES_UNPROVEN_MAX && incoming.may_retry() {
             // The source address may be forged. The proof costs this peer one small packet and no memory.
             let _ = incoming.retry();
             continue;
         }
+
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             let remote = canonical(incoming.remote_address());
@@ -207,11 +212,13 @@ async fn accept_and_read_hello(
         guests::serve_guest(&connection, |request, from| shared.lock_guests().admit(request, from)).await;
         return Err(GreetingError::Silent);
     }
+
     // While an invitation is open, TLS lets clients without a certificate come this far.
     if connection.peer_identity().is_none() {
         connection.close(close::close_code(RejectReason::WrongKey), b"certificate");
         return Err(GreetingError::Silent);
     }
+
     let (response_stream, mut from) = connection.accept_bi().await?;
     let Some(message) = read_message(&mut from).await else {
         return Err(connection.closed().await.into());
@@ -247,6 +254,7 @@ async fn respond_and_transfer_messages(
         hello,
         is_named,
     };
+
     match shared.request_verdict(newcomer).await {
         Some(ConnectionVerdict::Accept) => {
             let welcome = HelloResponse::Welcome(shared.lock().machine.own_hello().clone());
@@ -258,10 +266,8 @@ async fn respond_and_transfer_messages(
             let by = shared.lock().machine.own_hello().id.clone();
             // The rejected peer closes the connection once it has read the reason.
             let rejection = async {
-                if send_hello_response(&mut response_stream, &HelloResponse::Refused { reason, by })
-                    .await
-                    .is_ok()
-                {
+                let response = HelloResponse::Refused { reason, by };
+                if send_hello_response(&mut response_stream, &response).await.is_ok() {
                     connection.closed().await;
                 }
             };

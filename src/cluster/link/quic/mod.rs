@@ -84,6 +84,7 @@ impl QuicLink {
         } = settings;
         let trust = PeerTlsConfig::new(source, *protocols, &own.cluster, &own.id)?;
         let (client, server) = endpoint::quic_configs(&trust, *timing)?;
+
         let bind_error = |error| LinkStartError::Bind {
             address: *listen,
             error,
@@ -91,6 +92,7 @@ impl QuicLink {
         let socket = endpoint::bind(*listen).map_err(bind_error)?;
         let endpoint = endpoint::open(socket, &source.derive_reset_secret(&own.id), server).map_err(bind_error)?;
         let address = endpoint.local_addr().map_err(bind_error)?;
+
         // With a configured port of 0, advertise the port that the system chose.
         let advertised = match advertise {
             Some(advertise) if advertise.port() == 0 => SocketAddr::new(advertise.ip(), address.port()),
@@ -98,6 +100,7 @@ impl QuicLink {
             None => address,
         };
         let own = own.hello(AdvertisedAddress::new(advertised).ok_or(LinkStartError::Advertise(advertised))?);
+
         let (inbox_senders, inboxes) = InboxSenders::new();
         let shared = Arc::new(QuicState {
             core: Mutex::new(QuicCore::new(own)),
@@ -113,17 +116,17 @@ impl QuicLink {
             runtime: Handle::current(),
             has_changed: Notify::new(),
         });
+
         let mut tasks = JoinSet::new();
         tasks.spawn(handshake::accept_connections(Arc::clone(&shared)));
         tasks.spawn(run_timers(Arc::clone(&shared)));
-        Ok((
-            Self {
-                shared,
-                address,
-                _tasks: tasks,
-            },
-            inboxes,
-        ))
+
+        let link = Self {
+            shared,
+            address,
+            _tasks: tasks,
+        };
+        Ok((link, inboxes))
     }
 
     /// Returns the listening address, with the actual port if the configured one is 0.
@@ -146,16 +149,18 @@ impl QuicLink {
 
     /// Opens an invitation, with which any number of machines get the cluster key for this time.
     pub fn invite(&self, valid_for: Duration, on_admission: OnAdmission) -> Result<Invitation, InviteError> {
-        let (address, until) = (self.advertised(), sys::now() + valid_for);
+        let address = self.advertised();
+        let until = sys::now() + valid_for;
         let mut guests = self.shared.lock_guests();
         let invitation = guests.invite(address, until, on_admission)?;
         self.shared.configure_tls(&guests.trust, true)?;
+
         let shared = Arc::downgrade(&self.shared);
         self.shared.runtime.spawn(async move {
             sleep_until(until.into()).await;
-            shared
-                .upgrade()
-                .inspect(|shared| _ = shared.close_invitations(|guests| guests.remove_expired(until)));
+            if let Some(shared) = shared.upgrade() {
+                shared.close_invitations(|guests| guests.remove_expired(until));
+            }
         });
         Ok(invitation)
     }
@@ -170,7 +175,7 @@ impl QuicState {
     fn configure_tls(&self, source: &TrustSource, accepts_guests: bool) -> Result<(), TrustError> {
         let Hello { cluster, id, .. } = self.lock().machine.own_hello().clone();
         let mut trust = PeerTlsConfig::new(source, self.protocols, &cluster, &id)?;
-        if let (TrustSource::Keys(ring), true) = (source, accepts_guests) {
+        if accepts_guests && let TrustSource::Keys(ring) = source {
             trust.add_guests(ring, self.protocols, &id)?;
         }
         let (client, server) = endpoint::quic_configs(&trust, self.timing)?;
@@ -207,6 +212,7 @@ impl QuicLink {
                 .and_then(|token| core.connections.get(&token).cloned())
         };
         let peer_connection = peer_connection.ok_or(PeerRequestError::NotLinked)?;
+
         let response = peer_connection.send_request(&self.shared, request, timing);
         timeout(limit, response)
             .await
@@ -248,7 +254,8 @@ impl Link for QuicLink {
         core.machine.snapshot(sys::now(), |token, link| {
             if let Some(peer_connection) = core.connections.get(&token) {
                 let stats = peer_connection.connection.stats();
-                (link.rtt, link.min_rtt) = (Some(stats.path.rtt), Some(stats.path.min_rtt));
+                link.rtt = Some(stats.path.rtt);
+                link.min_rtt = Some(stats.path.min_rtt);
                 link.remote = Some(handshake::canonical(peer_connection.connection.remote_address()));
                 link.bytes_sent = stats.udp_tx.bytes;
                 link.bytes_received = stats.udp_rx.bytes;

@@ -8,7 +8,7 @@
 //! lines. [`crate::link::LinkCounts`] and the events include every change.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -73,7 +73,7 @@ pub(super) enum ConnectionVerdict {
 
 impl QuicState {
     pub(super) fn lock_guests(&self) -> MutexGuard<'_, GuestList> {
-        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.guests)
     }
 
     /// Passes an input to the link machine and executes its outputs.
@@ -90,7 +90,7 @@ impl QuicState {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, QuicCore> {
         // A panic of another task leaves consistent data: every input is processed completely or not at all.
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.core)
     }
 
     fn execute_output(self: &Arc<Self>, core: &mut QuicCore, output: Output) {
@@ -122,9 +122,10 @@ impl QuicState {
             }
             Output::Close { token, reason } => {
                 if let Some(peer_connection) = core.connections.get(&token) {
-                    let (code, name) = reason.map_or((close::GOODBYE, "forgotten"), |why| {
-                        (close::close_code(why), why.name())
-                    });
+                    let (code, name) = match reason {
+                        Some(reason) => (close::close_code(reason), reason.name()),
+                        None => (close::GOODBYE, "forgotten"),
+                    };
                     peer_connection.connection.close(code, name.as_bytes());
                 }
             }
@@ -186,6 +187,7 @@ fn log_event(event: &LinkEvent, log_limiter: &mut LogLimiter, now: Instant) {
         }
         LinkEvent::Closed { .. } | LinkEvent::Refused { .. } | LinkEvent::Missed => None,
     };
+
     match event {
         LinkEvent::Up {
             peer,
@@ -236,19 +238,16 @@ pub(super) async fn run_timers(shared: Arc<QuicState>) {
     loop {
         let deadline = shared.lock().machine.next_deadline(sys::now());
         let changed = shared.has_changed.notified();
-        match deadline {
-            Some(deadline) => {
-                let wait = deadline.saturating_duration_since(sys::now());
-                if timeout(wait, changed).await.is_ok() {
-                    continue;
-                }
-            }
-            None => {
-                changed.await;
-                continue;
-            }
+        let Some(deadline) = deadline else {
+            changed.await;
+            continue;
+        };
+
+        let wait = deadline.saturating_duration_since(sys::now());
+        let is_due = timeout(wait, changed).await.is_err();
+        if is_due {
+            shared.update(|core| core.machine.on_deadline(sys::now()));
         }
-        shared.update(|core| core.machine.on_deadline(sys::now()));
     }
 }
 
@@ -278,16 +277,21 @@ impl LogLimiter {
                 .iter()
                 .min_by_key(|(_, logged)| logged.since)
                 .map(|(id, _)| id.clone());
-            oldest.and_then(|oldest| self.0.remove(&oldest));
+            if let Some(oldest) = oldest {
+                self.0.remove(&oldest);
+            }
         }
+
         let logged = self.0.entry(peer.clone()).or_insert(LoggedLines {
             since: now,
             lines: 0,
             suppressed: 0,
         });
         if now.saturating_duration_since(logged.since) >= SPAN {
-            (logged.since, logged.lines) = (now, 0);
+            logged.since = now;
+            logged.lines = 0;
         }
+
         if logged.lines >= LINES_MAX {
             logged.suppressed += 1;
             return None;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::model::bounds::{PATIENT_QUESTIONS_PER_PEER_MAX, QUESTIONS_PER_PEER_MAX};
 use evenkeel_core::sys;
-use quinn::{Connection, ReadError, ReadExactError, ReadToEndError, RecvStream, SendStream, VarInt, WriteError};
+use quinn::{Connection, ReadError, ReadExactError, ReadToEndError, RecvStream, SendStream, WriteError};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -29,7 +29,7 @@ const RETIRED_FOR: Duration = Duration::from_secs(1);
 /// Messages longer than this are read one at a time from each peer.
 const LARGE_BYTES: usize = 256 * 1024;
 /// Maximum number of speed test messages with decreasing priorities. After it, the priorities begin again.
-const BEHIND_MAX: i32 = 1 << 30;
+const PRIORITY_DROP_MAX: i32 = 1 << 30;
 
 /// An active connection, for the tasks that send on it.
 pub(super) struct QuicConnection {
@@ -71,7 +71,9 @@ impl QuicConnection {
     pub(super) fn retire(&self) {
         self.retired.notify_one();
         // Wake the writers, so that they see that there is nothing more to write.
-        self.wakers.iter().for_each(Notify::notify_one);
+        for waker in &self.wakers {
+            waker.notify_one();
+        }
     }
 
     /// Sends a ping, and returns whether the other peer responds. The caller must set a timeout.
@@ -97,14 +99,16 @@ impl QuicConnection {
             shared.update_counts(Channel::Query, |counts| counts.oversized += 1);
             return Err(PeerRequestError::TooLong);
         }
+
         // Acquire this permit first, so that a request that waits for it does not block others.
         let _slow_permit = match timing {
             ResponseTiming::AtOnce => None,
             ResponseTiming::Later => Some(self.slow_requests.acquire().await.map_err(|_| PeerRequestError::Lost)?),
         };
         let _permit = self.requests.acquire().await.map_err(|_| PeerRequestError::Lost)?;
+
         let (mut to, mut from) = self.connection.open_bi().await.map_err(|_| PeerRequestError::Lost)?;
-        write_message(&mut to, (Channel::Query, 0), request)
+        write_message(&mut to, Channel::Query, 0, request)
             .await
             .map_err(|error| match error {
                 WriteError::Stopped(_) => PeerRequestError::NotTaken,
@@ -114,6 +118,7 @@ impl QuicConnection {
             counts.sent += 1;
             counts.bytes_sent += length as u64;
         });
+
         match from.read_to_end(Channel::Query.bytes_max()).await {
             Ok(response) => Ok(Bytes::from(response)),
             Err(ReadToEndError::TooLong) => Err(PeerRequestError::TooLong),
@@ -146,6 +151,7 @@ pub(super) async fn transfer_messages(
     }
     tasks.spawn(read_messages(Arc::clone(shared), token, Arc::clone(peer_connection)));
     tasks.spawn(read_requests(Arc::clone(shared), token, Arc::clone(peer_connection)));
+
     let connection = &peer_connection.connection;
     let why = tokio::select! {
         biased;
@@ -159,10 +165,9 @@ pub(super) async fn transfer_messages(
             connection.closed().await
         }
     };
-    shared.update(|core| {
-        core.machine
-            .on_connection_closed(token, close::close_cause(&why), sys::now())
-    });
+
+    let cause = close::close_cause(&why);
+    shared.update(|core| core.machine.on_connection_closed(token, cause, sys::now()));
 }
 
 /// Waits until nothing has arrived for the idle timeout.
@@ -186,29 +191,31 @@ async fn write_messages(
     peer_connection: Arc<QuicConnection>,
     channel: Channel,
 ) {
-    let mut behind = 0;
+    let mut priority_drop = 0;
     loop {
-        let is_woken = peer_connection.wakers[channel as usize].notified();
+        let woken = peer_connection.wakers[channel as usize].notified();
         let message = shared.lock().machine.next_message(token, channel);
         let bytes = match message {
             Err(ConnectionRetiredError) => return,
             Ok(None) => {
-                is_woken.await;
+                woken.await;
                 continue;
             }
             Ok(Some(bytes)) => bytes,
         };
+
         let length = bytes.len() as u64;
         let written = timeout(channel.timeout(), async {
             let mut stream = MessageStream::new(peer_connection.connection.open_uni().await.map_err(drop)?);
-            stream.write_message((channel, behind), bytes).await.map_err(drop)
+            stream.write_message(channel, priority_drop, bytes).await.map_err(drop)
         });
         let written = written.await;
         if channel == Channel::Speed {
             // Send the parts one after the other. In parallel, all would arrive at the end, and the link would be idle
             // until they are acknowledged.
-            behind = (behind + 1) % BEHIND_MAX;
+            priority_drop = (priority_drop + 1) % PRIORITY_DROP_MAX;
         }
+
         shared.update_counts(channel, |counts| match written {
             Ok(Ok(())) => {
                 counts.sent += 1;
@@ -234,8 +241,8 @@ impl MessageStream {
         }
     }
 
-    async fn write_message(&mut self, (channel, behind): (Channel, i32), bytes: Bytes) -> Result<(), WriteError> {
-        write_message(&mut self.stream, (channel, behind), bytes).await?;
+    async fn write_message(&mut self, channel: Channel, priority_drop: i32, bytes: Bytes) -> Result<(), WriteError> {
+        write_message(&mut self.stream, channel, priority_drop, bytes).await?;
         self.is_whole = true;
         Ok(())
     }
@@ -250,14 +257,15 @@ impl Drop for MessageStream {
     }
 }
 
-/// Writes a message. `behind` lowers its priority within the channel.
+/// Writes a message. `priority_drop` lowers its priority within the channel.
 async fn write_message(
     stream: &mut SendStream,
-    (channel, behind): (Channel, i32),
+    channel: Channel,
+    priority_drop: i32,
     bytes: Bytes,
 ) -> Result<(), WriteError> {
     // This fails if the stream is closed, which the write reports too.
-    let _ = stream.set_priority(priority(channel) - behind);
+    let _ = stream.set_priority(priority(channel) - priority_drop);
     let number = Bytes::copy_from_slice(&[channel.number()]);
     stream.write_all_chunks(&mut [number, bytes]).await?;
     stream.finish().map_err(|_| WriteError::ClosedStream)
@@ -283,6 +291,7 @@ async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream
         let _ = stream.stop(close::DROPPED);
         return;
     }
+
     let max = channel.bytes_max();
     let read = timeout(2 * channel.timeout(), async {
         // Many large messages at once could use much memory for one peer. This never fails, because the semaphore is
@@ -309,6 +318,7 @@ async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream
             return;
         }
     };
+
     let mut core = shared.lock();
     let Some((from, address)) = core.machine.peer_of_connection(token) else {
         return;
@@ -320,6 +330,7 @@ async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream
         channel,
         bytes,
     });
+
     let counts = &mut core.machine.counts_mut().channels[channel as usize];
     counts.received += 1;
     counts.bytes_received += length;
@@ -350,10 +361,6 @@ async fn read_request(
     mut from: RecvStream,
     large: Arc<Semaphore>,
 ) {
-    let refuse = |to: &mut SendStream, from: &mut RecvStream, code: VarInt| {
-        let _ = to.reset(code);
-        let _ = from.stop(code);
-    };
     match read_channel_number(&mut from).await {
         Some(PING) => {
             // The sender of the ping has a timeout.
@@ -361,8 +368,9 @@ async fn read_request(
             return;
         }
         Some(number) if Channel::from_number(number) == Some(Channel::Query) => {}
-        _ => return refuse(&mut to, &mut from, close::DROPPED),
+        _ => return refuse_request(&mut to, &mut from),
     }
+
     let read = timeout(Channel::Query.timeout(), async {
         let _permit = large.acquire().await.ok();
         from.read_to_end(Channel::Query.bytes_max()).await
@@ -371,14 +379,15 @@ async fn read_request(
         Ok(Ok(bytes)) => Bytes::from(bytes),
         Ok(Err(ReadToEndError::TooLong)) => {
             shared.update_counts(Channel::Query, |counts| counts.oversized += 1);
-            return refuse(&mut to, &mut from, close::DROPPED);
+            return refuse_request(&mut to, &mut from);
         }
         Ok(Err(_)) => return,
         Err(_) => {
             shared.update_counts(Channel::Query, |counts| counts.late += 1);
-            return refuse(&mut to, &mut from, close::DROPPED);
+            return refuse_request(&mut to, &mut from);
         }
     };
+
     let length = bytes.len() as u64;
     let Some((sender, _)) = shared.lock().machine.peer_of_connection(token) else {
         return;
@@ -390,15 +399,17 @@ async fn read_request(
         counts.untaken += u64::from(response.is_none());
     });
     let Some(response) = response else {
-        return refuse(&mut to, &mut from, close::DROPPED);
+        return refuse_request(&mut to, &mut from);
     };
+
     // A sender that no longer waits stops the stream, so the response is not needed.
-    let is_canceled = to.stopped();
+    let canceled = to.stopped();
     let response = tokio::select! {
         biased;
         response = response => response.ok(),
-        _ = is_canceled => return,
+        _ = canceled => return,
     };
+
     match response {
         Some(bytes) if bytes.len() <= Channel::Query.bytes_max() => {
             if to.write_all_chunks(&mut [bytes]).await.is_ok() {
@@ -413,4 +424,9 @@ async fn read_request(
             let _ = to.reset(close::DROPPED);
         }
     }
+}
+
+fn refuse_request(to: &mut SendStream, from: &mut RecvStream) {
+    let _ = to.reset(close::DROPPED);
+    let _ = from.stop(close::DROPPED);
 }

@@ -20,6 +20,11 @@ pub(super) struct SimulatedEnd {
 }
 
 impl SimulatedEnd {
+    /// The side of the end that dialed.
+    pub(super) const DIALING: usize = 0;
+    /// The side of the end that accepted.
+    pub(super) const ACCEPTING: usize = 1;
+
     pub(super) fn opposite(self) -> Self {
         Self {
             side: 1 - self.side,
@@ -82,6 +87,7 @@ impl NetworkState {
         let Some(process) = self.peers.get_mut(&address) else {
             return;
         };
+
         let lost: Vec<SequenceNumber> = process
             .pending_requests
             .iter()
@@ -93,23 +99,23 @@ impl NetworkState {
                 let _ = sender.send(Err(PeerRequestError::Lost));
             }
         }
-        let refused = match why {
-            CloseReason::Refused(reason) => Some(reason),
-            _ => None,
-        };
+
         if is_accepted {
-            let how = match (why, refused) {
-                (CloseReason::Goodbye, _) => CloseCause::Goodbye,
-                (_, Some(reason)) => CloseCause::Refused(reason),
-                _ => CloseCause::Lost,
+            let cause = match why {
+                CloseReason::Goodbye => CloseCause::Goodbye,
+                CloseReason::Refused(reason) => CloseCause::Refused(reason),
+                CloseReason::Retired | CloseReason::Reset => CloseCause::Lost,
             };
-            process.machine.on_connection_closed(token, how, now);
+            process.machine.on_connection_closed(token, cause, now);
         } else {
-            let refused = refused.map(|reason| DialRefusal {
-                reason,
-                by_other: true,
-                peer: None,
-            });
+            let refused = match why {
+                CloseReason::Refused(reason) => Some(DialRefusal {
+                    reason,
+                    by_other: true,
+                    peer: None,
+                }),
+                _ => None,
+            };
             process.machine.on_connect_failed(token, refused, now);
         }
         self.execute_outputs(address, now);

@@ -152,6 +152,7 @@ impl NetworkState {
         let (inbox_senders, inboxes) = InboxSenders::new();
         let address = own.advertised.get();
         self.kill(address);
+
         let process = SimulatedPeer {
             run,
             machine: LinkMachine::new(own, Rng::from_seed(self.rng.bits())),
@@ -200,12 +201,10 @@ impl NetworkState {
 
     /// Removes a peer with the ends of its connections, so that their timers do not reach its successor.
     pub(super) fn kill(&mut self, address: SocketAddr) {
-        for end in self
-            .peers
-            .remove(&address)
-            .into_iter()
-            .flat_map(|process| process.ends.into_values())
-        {
+        let Some(process) = self.peers.remove(&address) else {
+            return;
+        };
+        for end in process.ends.into_values() {
             self.take_end(end, sys::now());
         }
     }
@@ -233,11 +232,13 @@ impl NetworkState {
             self.update_counts(from, Channel::Query, |counts| counts.oversized += 1);
             return Err(PeerRequestError::TooLong);
         }
+
         let number = self.next_number();
         let process = self.peers.get_mut(&from).ok_or(PeerRequestError::NotLinked)?;
         let token = process.machine.connection_to(to).ok_or(PeerRequestError::NotLinked)?;
         let end = *process.ends.get(&token).ok_or(PeerRequestError::NotLinked)?;
         process.pending_requests.insert(number, (token, sender));
+
         let length = request.len() as u64;
         self.update_counts(from, Channel::Query, |counts| {
             counts.sent += 1;
@@ -329,11 +330,12 @@ impl NetworkState {
     fn handle_event(&mut self, event: NetworkEvent, now: Instant) {
         if let NetworkEvent::RemoveConnection { connection } = event {
             let is_live = |side| self.running_peer_at(SimulatedEnd { connection, side }).is_some();
-            if !is_live(0) && !is_live(1) {
+            if !is_live(SimulatedEnd::DIALING) && !is_live(SimulatedEnd::ACCEPTING) {
                 self.connections.remove(&connection);
             }
             return;
         }
+
         let Some(address) = self.address_of_event(&event) else {
             return;
         };
@@ -341,6 +343,7 @@ impl NetworkState {
             paused.push(event);
             return;
         }
+
         match event {
             NetworkEvent::Try {
                 from,
@@ -362,28 +365,14 @@ impl NetworkState {
                     self.schedule(now + pause, NetworkEvent::KeepAlive { end });
                 }
             }
-            NetworkEvent::Idle { end } => {
-                let Some(idle) = self.running_peer_at(end).map(|process| process.timing.idle) else {
-                    return;
-                };
-                let Some(state) = self.end_state_mut(end) else { return };
-                // The start of a connection has its own timeout.
-                match state
-                    .silence
-                    .look(state.packets, now)
-                    .or((!state.is_accepted).then_some(now + idle))
-                {
-                    Some(next) => self.schedule(next, NetworkEvent::Idle { end }),
-                    None => self.remove_end(end, CloseReason::Reset, now),
-                }
-            }
+            NetworkEvent::Idle { end } => self.check_idle_timeout(end, now),
             NetworkEvent::GiveUp { end } => {
                 if self.end_state(end).is_some_and(|state| !state.is_accepted) {
                     self.remove_end(end, CloseReason::Reset, now);
                 }
             }
             NetworkEvent::NoPong { address, run, ping } => {
-                if self.peers.get(&address).is_some_and(|process| process.run == run) {
+                if self.is_running(address, run) {
                     self.on_ping_result(address, ping, false, now);
                 }
             }
@@ -396,6 +385,20 @@ impl NetworkState {
                 }
             }
             NetworkEvent::RemoveConnection { .. } => {}
+        }
+    }
+
+    fn check_idle_timeout(&mut self, end: SimulatedEnd, now: Instant) {
+        let Some(idle) = self.running_peer_at(end).map(|process| process.timing.idle) else {
+            return;
+        };
+        let Some(state) = self.end_state_mut(end) else { return };
+
+        match state.silence.look(state.packets, now) {
+            Some(next) => self.schedule(next, NetworkEvent::Idle { end }),
+            // The start of a connection has its own timeout.
+            None if !state.is_accepted => self.schedule(now + idle, NetworkEvent::Idle { end }),
+            None => self.remove_end(end, CloseReason::Reset, now),
         }
     }
 
@@ -425,7 +428,9 @@ impl NetworkState {
         let Some(connection) = self.connections.get(&from.connection) else {
             return;
         };
-        let (here, there) = (connection.addresses[from.side], connection.addresses[1 - from.side]);
+        let here = connection.addresses[from.side];
+        let there = connection.addresses[from.opposite().side];
+
         let path = self.path_between(here, there);
         let is_lost = self.rng.fraction() < path.loss || self.cuts.contains(&(here, there));
         if !is_lost {
@@ -438,6 +443,7 @@ impl NetworkState {
             );
             return;
         }
+
         let Some(limit) = packet.retry_limit() else { return };
         let retry_at = now + (RETRY_FIRST + 4 * path.delay) * (1 << tries.min(10));
         if retry_at.duration_since(first_try) <= limit {

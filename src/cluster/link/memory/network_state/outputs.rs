@@ -16,10 +16,12 @@ impl NetworkState {
         if self.peers.get(&address).is_none_or(|process| process.paused.is_some()) {
             return;
         }
+
         while let Some(output) = self.with_machine(address, LinkMachine::poll_output).flatten() {
             self.execute_output(address, output, now);
         }
         self.send_queued_messages(address, now);
+
         let Some(process) = self.peers.get_mut(&address) else {
             return;
         };
@@ -33,7 +35,8 @@ impl NetworkState {
     }
 
     fn execute_output(&mut self, address: SocketAddr, output: Output, now: Instant) {
-        let end = |state: &Self, token| state.peers.get(&address)?.ends.get(&token).copied();
+        let end_of = |state: &Self, token| state.peers.get(&address)?.ends.get(&token).copied();
+
         match output {
             Output::Dial { token, address: there } => self.dial(address, token, there, now),
             Output::Ping { old, newcomer } => {
@@ -43,25 +46,25 @@ impl NetworkState {
                 };
                 process.pinging.insert(ping, (old, newcomer));
                 let run = process.run;
-                if let Some(end) = end(self, old) {
+                if let Some(end) = end_of(self, old) {
                     self.send_packet(end, SimulatedPacket::Ping(ping), now);
                 }
                 self.schedule(now + PING_LIMIT, NetworkEvent::NoPong { address, run, ping });
             }
             Output::Accept { token } => {
-                let Some(end) = end(self, token) else { return };
+                let Some(end) = end_of(self, token) else { return };
                 if let Some(state) = self.end_state_mut(end) {
                     state.is_accepted = true;
                 }
-                if end.side == 1
+                if end.side == SimulatedEnd::ACCEPTING
                     && let Some(own) = self.with_machine(address, |machine| machine.own_hello().clone())
                 {
                     self.send_packet(end, hello_response_packet(&HelloResponse::Welcome(own)), now);
                 }
             }
             Output::Reject { token, reason } => {
-                let Some(end) = end(self, token) else { return };
-                if end.side == 0 {
+                let Some(end) = end_of(self, token) else { return };
+                if end.side == SimulatedEnd::DIALING {
                     self.close_end(end, CloseReason::Refused(reason), now);
                 } else if let Some(by) = self.with_machine(address, |machine| machine.own_hello().id.clone()) {
                     self.send_packet(end, hello_response_packet(&HelloResponse::Refused { reason, by }), now);
@@ -69,18 +72,13 @@ impl NetworkState {
                 }
             }
             Output::Retire { token } => {
-                if let Some(end) = end(self, token) {
-                    self.schedule(
-                        now + RETIRED_FOR,
-                        NetworkEvent::Close {
-                            end,
-                            why: CloseReason::Retired,
-                        },
-                    );
+                if let Some(end) = end_of(self, token) {
+                    let why = CloseReason::Retired;
+                    self.schedule(now + RETIRED_FOR, NetworkEvent::Close { end, why });
                 }
             }
             Output::Close { token, reason } => {
-                if let Some(end) = end(self, token) {
+                if let Some(end) = end_of(self, token) {
                     self.close_end(end, reason.map_or(CloseReason::Goodbye, CloseReason::Refused), now);
                 }
             }
@@ -94,7 +92,10 @@ impl NetworkState {
 
     fn dial(&mut self, from: SocketAddr, token: ConnectionToken, to: SocketAddr, now: Instant) {
         let connection = self.next_number();
-        let end = SimulatedEnd { connection, side: 0 };
+        let end = SimulatedEnd {
+            connection,
+            side: SimulatedEnd::DIALING,
+        };
         self.connections.insert(
             connection,
             SimulatedConnection {
@@ -103,9 +104,11 @@ impl NetworkState {
             },
         );
         self.open_end(end, from, token, now);
+
         let Some(Ok(hello)) = self.with_machine(from, |machine| machine.own_hello().encode()) else {
             return;
         };
+
         // First, the TLS handshake takes one round trip.
         let handshake = self.path_between(from, to).delay + self.path_between(to, from).delay;
         let packet = SimulatedPacket::Hello(hello.into());
@@ -129,10 +132,12 @@ impl NetworkState {
         };
         let ends: Vec<(ConnectionToken, SimulatedEnd)> =
             process.ends.iter().map(|(token, end)| (*token, *end)).collect();
+
         for (token, end) in ends {
             if !self.end_state(end).is_some_and(|state| state.is_accepted) {
                 continue;
             }
+
             for channel in Channel::ONE_WAY {
                 while let Some(Ok(Some(bytes))) =
                     self.with_machine(address, |machine| machine.next_message(token, channel))

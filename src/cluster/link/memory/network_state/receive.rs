@@ -15,45 +15,49 @@ use crate::link::{Channel, PeerRequestError, ReceivedMessage};
 use crate::wire::{Hello, HelloResponse, RejectReason};
 
 impl NetworkState {
-    pub(super) fn on_packet(&mut self, at: SimulatedEnd, packet: SimulatedPacket, now: Instant) {
+    pub(super) fn on_packet(&mut self, end: SimulatedEnd, packet: SimulatedPacket, now: Instant) {
         let (kind, bytes) = packet.trace_data();
         self.trace.write_u8(kind);
         self.trace.write_u128(now.duration_since(self.began).as_nanos());
-        self.trace.write_u64(at.connection);
+        self.trace.write_u64(end.connection);
         self.trace.write(bytes);
 
-        let Some(connection) = self.connections.get(&at.connection) else {
+        let Some(connection) = self.connections.get(&end.connection) else {
             return;
         };
-        let address = connection.addresses[at.side];
+        let address = connection.addresses[end.side];
         if !self.peers.contains_key(&address) {
             return;
         }
+
         if let SimulatedPacket::Hello(bytes) = &packet
-            && connection.sides[at.side].is_none()
+            && connection.sides[end.side].is_none()
         {
-            self.on_hello(at, bytes, now);
+            self.on_hello(end, bytes, now);
             return;
         }
-        let Some(state) = self.end_state_mut(at) else {
+
+        let Some(state) = self.end_state_mut(end) else {
             // The connection was closed here, or belongs to a previous process. A reset has no response.
             if !matches!(packet, SimulatedPacket::Close(_)) {
-                self.send_packet(at, SimulatedPacket::Close(CloseReason::Reset), now);
+                self.send_packet(end, SimulatedPacket::Close(CloseReason::Reset), now);
             }
             return;
         };
         state.packets += 1;
-        let (token, is_accepted) = (state.token, state.is_accepted);
+        let token = state.token;
+        let is_accepted = state.is_accepted;
+
         match packet {
             SimulatedPacket::Hello(_) | SimulatedPacket::KeepAlive => {}
-            SimulatedPacket::HelloResponse(bytes) => self.on_hello_response(at, token, &bytes, now),
+            SimulatedPacket::HelloResponse(bytes) => self.on_hello_response(end, token, &bytes, now),
             SimulatedPacket::Message(..) | SimulatedPacket::Request(..) if !is_accepted => {
                 // The message has overtaken the welcome. Over QUIC, it would wait in its stream.
-                self.schedule(now + RETRY_FIRST, NetworkEvent::Arrive { at, packet });
+                self.schedule(now + RETRY_FIRST, NetworkEvent::Arrive { at: end, packet });
             }
             SimulatedPacket::Message(channel, bytes) => self.deliver_message(address, token, channel, bytes),
             SimulatedPacket::Request(request, bytes) => {
-                self.on_request(ResponseTarget { end: at, request }, address, token, bytes, now);
+                self.on_request(ResponseTarget { end, request }, address, token, bytes, now);
             }
             SimulatedPacket::Response(request, response) => {
                 let pending = self
@@ -64,23 +68,25 @@ impl NetworkState {
                     let _ = sender.send(response.ok_or(PeerRequestError::NotTaken));
                 }
             }
-            SimulatedPacket::Ping(ping) => self.send_packet(at, SimulatedPacket::Pong(ping), now),
+            SimulatedPacket::Ping(ping) => self.send_packet(end, SimulatedPacket::Pong(ping), now),
             SimulatedPacket::Pong(ping) => self.on_ping_result(address, ping, true, now),
-            SimulatedPacket::Close(why) => self.remove_end(at, why, now),
+            SimulatedPacket::Close(why) => self.remove_end(end, why, now),
         }
     }
 
     /// Processes the hello of a peer that dials.
-    fn on_hello(&mut self, at: SimulatedEnd, bytes: &[u8], now: Instant) {
-        let Some(connection) = self.connections.get(&at.connection) else {
+    fn on_hello(&mut self, end: SimulatedEnd, bytes: &[u8], now: Instant) {
+        let Some(connection) = self.connections.get(&end.connection) else {
             return;
         };
-        let (address, remote) = (connection.addresses[at.side], connection.addresses[1 - at.side]);
+        let address = connection.addresses[end.side];
+        let remote = connection.addresses[end.opposite().side];
         let Ok(hello) = Hello::decode(bytes) else { return };
         let Some(token) = self.with_machine(address, LinkMachine::new_token) else {
             return;
         };
-        self.open_end(at, address, token, now);
+
+        self.open_end(end, address, token, now);
         let newcomer = NewConnection {
             token,
             side: ConnectionSide::Accepted,
@@ -93,11 +99,13 @@ impl NetworkState {
     }
 
     /// Processes the response to a hello.
-    fn on_hello_response(&mut self, at: SimulatedEnd, token: ConnectionToken, bytes: &[u8], now: Instant) {
-        let Some(connection) = self.connections.get(&at.connection) else {
+    fn on_hello_response(&mut self, end: SimulatedEnd, token: ConnectionToken, bytes: &[u8], now: Instant) {
+        let Some(connection) = self.connections.get(&end.connection) else {
             return;
         };
-        let (address, remote) = (connection.addresses[at.side], connection.addresses[1 - at.side]);
+        let address = connection.addresses[end.side];
+        let remote = connection.addresses[end.opposite().side];
+
         match HelloResponse::decode(bytes) {
             Ok(HelloResponse::Welcome(hello)) => {
                 let newcomer = NewConnection {
@@ -110,7 +118,7 @@ impl NetworkState {
                 self.with_machine(address, |machine| machine.on_hello(newcomer, now));
             }
             Ok(HelloResponse::Refused { reason, by }) => {
-                self.take_end(at, now);
+                self.take_end(end, now);
                 let refused = DialRefusal {
                     reason,
                     by_other: true,
@@ -118,8 +126,9 @@ impl NetworkState {
                 };
                 self.with_machine(address, |machine| machine.on_connect_failed(token, Some(refused), now));
             }
-            Err(_) => self.close_end(at, CloseReason::Refused(RejectReason::Malformed), now),
+            Err(_) => self.close_end(end, CloseReason::Refused(RejectReason::Malformed), now),
         }
+
         self.execute_outputs(address, now);
     }
 
@@ -130,6 +139,7 @@ impl NetworkState {
         let Some((from, sender)) = process.machine.peer_of_connection(token) else {
             return;
         };
+
         let length = bytes.len() as u64;
         let is_accepted = process.inbox_senders.deliver_message(ReceivedMessage {
             from,
@@ -158,6 +168,7 @@ impl NetworkState {
         let Some((from, _)) = process.machine.peer_of_connection(token) else {
             return;
         };
+
         let length = bytes.len() as u64;
         let response = process.inbox_senders.deliver_request(from, bytes);
         self.update_counts(address, Channel::Query, |counts| {
@@ -165,6 +176,7 @@ impl NetworkState {
             counts.bytes_received += length;
             counts.untaken += u64::from(response.is_none());
         });
+
         match response {
             Some(response) => self.requests.push(UnansweredRequest { target, response }),
             None => self.respond(target, None, now),
