@@ -1,9 +1,10 @@
 //! The queues of a part. They outlive it, so that a restarted part continues with the events that are left.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
+use evenkeel_core::sys;
 use tokio::sync::mpsc;
 
 /// The bounded queues from which a part gets its events. All clones share them.
@@ -18,17 +19,16 @@ trait Queue<E>: Send {
 
 impl<T: Send, E> Queue<E> for (mpsc::Receiver<T>, fn(T) -> E) {
     fn poll(&mut self, cx: &mut Context<'_>) -> Option<E> {
+        let (receiver, to_event) = self;
+
         // `poll_recv` alone would pause after 128 messages. A queue without senders stays empty.
-        let waiting = self.0.try_recv().ok();
-        waiting
-            .or_else(|| {
-                if let Poll::Ready(message) = self.0.poll_recv(cx) {
-                    message
-                } else {
-                    None
-                }
-            })
-            .map(self.1)
+        if let Ok(message) = receiver.try_recv() {
+            return Some(to_event(message));
+        }
+        match receiver.poll_recv(cx) {
+            Poll::Ready(message) => message.map(*to_event),
+            Poll::Pending => None,
+        }
     }
 
     fn len(&self) -> usize {
@@ -66,10 +66,13 @@ impl<E: 'static> Inbox<E> {
     /// Takes the next event, from each queue in turn.
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Option<E> {
         let mut queues = self.lock();
-        (0..queues.len()).find_map(|_| {
+        for _ in 0..queues.len() {
             queues.rotate_left(1);
-            queues[0].poll(cx)
-        })
+            if let Some(event) = queues[0].poll(cx) {
+                return Some(event);
+            }
+        }
+        None
     }
 
     /// Returns a function that counts the waiting events. It does not keep the queues open.
@@ -83,6 +86,6 @@ impl<E: 'static> Inbox<E> {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Box<dyn Queue<E>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.0)
     }
 }

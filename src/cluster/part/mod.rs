@@ -121,5 +121,6 @@ pub async fn catch_panic<T>(task: impl Future<Output = T>) -> Result<T, String> 
 
 /// Replaces the value that a part has seen last by the current one. Returns true if that is another one.
 pub fn follow<T: ?Sized>(seen: &mut Arc<T>, current: &Arc<T>) -> bool {
-    !Arc::ptr_eq(&std::mem::replace(seen, Arc::clone(current)), current)
+    let previous = std::mem::replace(seen, Arc::clone(current));
+    !Arc::ptr_eq(&previous, current)
 }

@@ -26,27 +26,24 @@ impl ChildSpec {
     /// Creates the specification of a child that is a part.
     pub fn part<P: Part>(context: &PeerContext, setup: P::Setup, inbox: Inbox<P::Event>) -> Self {
         let meter = Arc::new(ChildMeter::with_queue(inbox.counter()));
-        let state = (
-            context.clone(),
-            setup,
-            inbox,
-            Arc::new(Mutex::new(())),
-            Arc::clone(&meter),
-        );
+        let ownership = Arc::new(Mutex::new(()));
+        let state = (context.clone(), setup, inbox, ownership, Arc::clone(&meter));
+
         Self::metered(
             P::NAME,
             meter,
             state,
             |(context, setup, inbox, ownership, meter)| async move {
+                // Waits until the previous start of the part and its writes have ended.
                 let ownership = Arc::new(ownership.lock_owned().await);
                 let state = context.state.clone();
                 let part = P::start(context, setup).await?;
-                let (tasks, leader_tasks) = (JoinSet::new(), JoinSet::new());
+
                 let runner = Runner {
                     part,
                     inbox,
-                    tasks,
-                    leader_tasks,
+                    tasks: JoinSet::new(),
+                    leader_tasks: JoinSet::new(),
                     term: None,
                     meter,
                     ownership,
@@ -73,16 +70,21 @@ impl<P: Part> Runner<P> {
     /// Runs the part until it fails, and returns the reason.
     async fn run(mut self, state: StateCell) -> Result<(), String> {
         let mut changes = state.subscribe();
-        let (mut event, mut busy) = (None, Duration::ZERO);
+        let mut event = None;
+        let mut busy = Duration::ZERO;
+
         loop {
-            let (began, state) = (sys::now(), Arc::clone(&changes.borrow_and_update()));
+            let began = sys::now();
+            let state = Arc::clone(&changes.borrow_and_update());
             let (deadline, events) = self.step(event, state, began)?;
             self.meter.count_events(events);
+
             busy += sys::now().saturating_duration_since(began);
             if busy >= TIME_SLICE || events == STEP_EVENTS_MAX {
                 busy = Duration::ZERO;
                 yield_now().await;
             }
+
             event = tokio::select! {
                 // The state comes first, so that no result of a lost term is taken.
                 biased;
@@ -101,8 +103,11 @@ impl<P: Part> Runner<P> {
         began: Instant,
     ) -> Result<(Option<Instant>, u64), String> {
         if self.term != state.election.leads() {
-            (self.term, self.leader_tasks) = (state.election.leads(), JoinSet::new());
+            self.term = state.election.leads();
+            // Dropping the set cancels the tasks of the previous term.
+            self.leader_tasks = JoinSet::new();
         }
+
         let mut step = Step {
             state,
             now: began,
@@ -110,26 +115,40 @@ impl<P: Part> Runner<P> {
             failure: None,
         };
         self.part.on_wake(&mut step);
+
         let mut events = 0;
         while events < STEP_EVENTS_MAX && step.now < began + TIME_SLICE {
-            let next = || self.poll_event(&mut Context::from_waker(Waker::noop()));
-            let Poll::Ready(event) = first.take().map_or_else(next, |event| Poll::Ready(Ok(event))) else {
-                break;
+            let event = match first.take() {
+                Some(event) => event,
+                None => match self.poll_event(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(event) => event?,
+                    Poll::Pending => break,
+                },
             };
-            self.part.on_event(event?, &mut step);
-            (events, step.now) = (events + 1, sys::now());
+            self.part.on_event(event, &mut step);
+            events += 1;
+            step.now = sys::now();
         }
+
         let deadline = self.part.advance(&mut step);
-        step.effects.into_iter().for_each(|effect| self.start(effect));
-        step.failure.map_or(Ok((deadline, events)), Err)
+        for effect in step.effects {
+            self.start(effect);
+        }
+
+        match step.failure {
+            Some(reason) => Err(reason),
+            None => Ok((deadline, events)),
+        }
     }
 
     /// Takes the next result of an effect, or else the next message.
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<P::Event, String>> {
         for tasks in [&mut self.tasks, &mut self.leader_tasks] {
             while let Poll::Ready(Some(ended)) = tasks.poll_join_next(cx) {
-                if let Some(event) = ended.map_err(|error| error.to_string()).transpose() {
-                    return Poll::Ready(event);
+                match ended {
+                    Ok(Some(event)) => return Poll::Ready(Ok(event)),
+                    Ok(None) => {}
+                    Err(error) => return Poll::Ready(Err(error.to_string())),
                 }
             }
         }
@@ -158,9 +177,10 @@ impl<P: Part> Runner<P> {
 fn run_blocking<E: Send + 'static>(work: impl FnOnce() -> E + Send + 'static) -> impl Future<Output = Option<E>> {
     let running = sys::spawn_blocking(work);
     async {
-        running
-            .await
-            .map_err(|error| error.try_into_panic().map(resume_unwind))
-            .ok()
+        match running.await {
+            Ok(event) => Some(event),
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            Err(_) => None,
+        }
     }
 }

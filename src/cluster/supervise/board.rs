@@ -3,9 +3,10 @@
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -41,10 +42,9 @@ pub struct ChildStatus {
 impl ChildStatus {
     /// Returns the status of a child before its first start.
     pub fn starting(name: &str, critical: bool) -> Self {
-        let (name, state) = (name.to_owned(), ChildState::Starting);
         Self {
-            name,
-            state,
+            name: name.to_owned(),
+            state: ChildState::Starting,
             critical,
             restarts: 0,
             last_failure: None,
@@ -121,8 +121,11 @@ impl ChildStatusBoard {
     /// Returns the status of all children, in the order in which they were added.
     pub fn children(&self) -> Vec<ChildStatus> {
         let rows = self.lock().clone().into_iter();
-        rows.map(|(status, meter)| meter.iter().fold(status, |status, meter| meter.add_to(status)))
-            .collect()
+        rows.map(|(status, meter)| match meter {
+            Some(meter) => meter.add_to(status),
+            None => status,
+        })
+        .collect()
     }
 
     /// Returns true if a critical child was given up.
@@ -153,6 +156,6 @@ impl ChildStatusBoard {
     /// Locks the list of children. Nothing panics while it holds the lock, so the list is complete even if the lock is
     /// poisoned.
     fn lock(&self) -> MutexGuard<'_, Vec<BoardRow>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.0)
     }
 }

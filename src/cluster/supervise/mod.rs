@@ -63,15 +63,16 @@ impl ChildSpec {
     {
         let start = move |supervisor: ActorCell| -> StartFuture {
             // A panic in `make` would end the supervisor. Panics in the actor are caught by ractor.
-            let made = catch_unwind(AssertUnwindSafe(&make));
+            let created = catch_unwind(AssertUnwindSafe(&make));
             Box::pin(async move {
                 let (actor, arguments) =
-                    made.map_err(|panic| SpawnErr::StartupFailed(panic_message(&*panic).into()))?;
+                    created.map_err(|panic| SpawnErr::StartupFailed(panic_message(&*panic).into()))?;
                 // The actor has no name, because names are unique in a process and one process may run several peers.
                 let (child, _ended) = supervisor.spawn_linked(None, actor, arguments).await?;
                 Ok(child.get_cell())
             })
         };
+
         Self {
             name: name.into(),
             start: Box::new(start),
@@ -227,6 +228,7 @@ impl Actor for SupervisorActor {
         if state.stopping {
             return Ok(());
         }
+
         match message {
             Message::Add(spec, first) => state.add(&myself, *spec, first),
             Message::Started(index, Ok(cell)) => state.on_child_started(&myself, index, cell),
@@ -251,15 +253,11 @@ impl Actor for SupervisorActor {
     ) -> Result<(), ActorProcessingErr> {
         let (cell, reason) = match event {
             SupervisionEvent::ActorFailed(cell, error) => (cell, error.to_string()),
-            SupervisionEvent::ActorTerminated(cell, _, reason) => (
-                cell,
-                reason.map_or_else(
-                    || "it stopped unexpectedly".to_owned(),
-                    |reason| format!("it ended: {reason}"),
-                ),
-            ),
+            SupervisionEvent::ActorTerminated(cell, _, Some(reason)) => (cell, format!("it ended: {reason}")),
+            SupervisionEvent::ActorTerminated(cell, _, None) => (cell, "it stopped unexpectedly".to_owned()),
             _ => return Ok(()),
         };
+
         if !state.stopping {
             state.on_child_ended(&myself, &cell, reason);
         }
@@ -290,10 +288,11 @@ impl State {
 
     fn on_child_started(&mut self, myself: &ActorRef<Message>, index: usize, cell: ActorCell) {
         // Supervision events overtake messages, so the failure of a child right after its start may already be known.
-        if let Some(at) = self.ended_early.iter().position(|(id, _)| *id == cell.get_id()) {
-            let (_, reason) = self.ended_early.swap_remove(at);
+        if let Some(position) = self.ended_early.iter().position(|(id, _)| *id == cell.get_id()) {
+            let (_, reason) = self.ended_early.swap_remove(position);
             return self.on_child_failed(myself, index, &reason);
         }
+
         let child = &mut self.children[index];
         child.phase = ChildPhase::Running(cell);
         child.restarts.on_child_started(sys::now());
@@ -306,11 +305,8 @@ impl State {
     }
 
     fn on_child_ended(&mut self, myself: &ActorRef<Message>, cell: &ActorCell, reason: String) {
-        match self
-            .children
-            .iter()
-            .position(|child| matches!(&child.phase, ChildPhase::Running(of) if of == cell))
-        {
+        let has_ended = |child: &SupervisedChild| matches!(&child.phase, ChildPhase::Running(actor) if actor == cell);
+        match self.children.iter().position(has_ended) {
             Some(index) => self.on_child_failed(myself, index, &reason),
             None => self.ended_early.push((cell.get_id(), reason)),
         }
@@ -326,6 +322,7 @@ impl State {
                 reason: reason.to_owned(),
             }));
         }
+
         let state = match child.restarts.on_child_failed(sys::now(), &mut self.rng) {
             RestartDecision::StartAfter(pause) => {
                 tracing::warn!(
@@ -347,6 +344,7 @@ impl State {
                 ChildState::GivenUp
             }
         };
+
         self.board.update(index, |status| {
             status.state = state;
             status.last_failure = Some(reason.to_owned());
@@ -354,11 +352,15 @@ impl State {
     }
 
     fn kill(&self, name: &str) -> bool {
-        let running = self.children.iter().find_map(|child| match &child.phase {
-            ChildPhase::Running(cell) if child.spec.name == name => Some(cell),
-            _ => None,
-        });
-        running.inspect(|cell| cell.kill()).is_some()
+        for child in &self.children {
+            if let ChildPhase::Running(cell) = &child.phase
+                && child.spec.name == name
+            {
+                cell.kill();
+                return true;
+            }
+        }
+        false
     }
 
     /// Stops the children one after the other, the last added first, because later ones may depend on earlier ones.
@@ -376,6 +378,7 @@ impl State {
                 }
             });
         }
+
         // A start may have succeeded just before it was aborted.
         for cell in myself.get_children() {
             stop_child("a child that had just started", &cell, KILL_TIMEOUT).await;
@@ -406,6 +409,7 @@ async fn stop_child(name: &str, cell: &ActorCell, stop_timeout: Duration) {
     if cell.wait(Some(stop_timeout)).await.is_ok() {
         return;
     }
+
     tracing::warn!(
         child = name,
         ?stop_timeout,

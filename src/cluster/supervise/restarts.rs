@@ -47,18 +47,18 @@ impl RestartPolicy {
     /// Records a failure of the child: it did not start, failed while it ran, or ended by itself. Returns the action to
     /// take.
     pub(super) fn on_child_failed(&mut self, now: Instant, rng: &mut Rng) -> RestartDecision {
-        if self
-            .running_since
-            .take()
-            .is_some_and(|since| now.saturating_duration_since(since) >= CALM)
+        if let Some(since) = self.running_since.take()
+            && now.saturating_duration_since(since) >= CALM
         {
             self.in_a_row = 0;
         }
+
         self.failed.push_back(now);
         self.failed.retain(|&at| now.saturating_duration_since(at) < WINDOW);
         if self.failed.len() > FAILURES_MAX {
             return RestartDecision::GiveUp;
         }
+
         let whole = PAUSE_MIN.saturating_mul(1 << self.in_a_row.min(16)).min(PAUSE_MAX);
         self.in_a_row += 1;
         // Wait between half of the pause and all of it, so that children that failed together do not restart together.

@@ -38,10 +38,11 @@ impl ChildSpec {
     {
         Self::new(name, move || {
             let starting = start();
-            (
-                TaskActor,
-                Box::pin(async { Ok(Box::pin(starting.await?) as BoxFuture<String>) }) as BoxFuture<_>,
-            )
+            let starting: BoxFuture<Result<BoxFuture<String>, String>> = Box::pin(async {
+                let work: BoxFuture<String> = Box::pin(starting.await?);
+                Ok(work)
+            });
+            (TaskActor, starting)
         })
     }
 
@@ -54,7 +55,8 @@ impl ChildSpec {
     {
         let shown = Some(Arc::clone(&meter));
         let start = move || {
-            let (starting, meter) = (start(state.clone()), Arc::clone(&meter));
+            let starting = start(state.clone());
+            let meter = Arc::clone(&meter);
             async { Ok(measure_steps(starting.await?, meter)) }
         };
         Self {
@@ -68,7 +70,8 @@ impl ChildSpec {
 async fn measure_steps<T>(work: impl Future<Output = T>, meter: Arc<ChildMeter>) -> T {
     let mut work = pin!(work);
     poll_fn(|cx| {
-        let (began, polled) = (sys::now(), work.as_mut().poll(cx));
+        let began = sys::now();
+        let polled = work.as_mut().poll(cx);
         meter.record_step(sys::now().saturating_duration_since(began));
         polled
     })
