@@ -78,15 +78,29 @@ impl MeasurementRequest {
     /// Returns the command that measures: `curl`, with a shell if the number of bytes must be limited. Values from the
     /// settings are separate arguments and never part of the script.
     pub fn command(&self) -> Vec<String> {
-        let Self {
-            what,
-            server,
-            path,
-            at,
-            bytes,
-            within_s,
-        } = self;
-        let size = if *what == MeasurementKind::Upload {
+        let mut curl = self.curl_command();
+        let bytes = self.bytes;
+
+        let script = match self.what {
+            MeasurementKind::Latency => {
+                curl.extend(["--head", "--output", "/dev/null"].map(str::to_owned));
+                return curl;
+            }
+            // curl ends the download when `head` closes the pipe.
+            MeasurementKind::Download => format!("\"$@\" | head -c {bytes} > /dev/null"),
+            MeasurementKind::Upload => {
+                format!("head -c {bytes} /dev/zero | \"$@\" --request POST --upload-file - --output /dev/null")
+            }
+        };
+
+        let shell = ["/bin/sh", "-c", &script, "measure"].map(str::to_owned);
+        shell.into_iter().chain(curl).collect()
+    }
+
+    /// Returns `curl` with the arguments that every kind of measurement needs.
+    fn curl_command(&self) -> Vec<String> {
+        let Self { server, path, at, .. } = self;
+        let size = if self.what == MeasurementKind::Upload {
             "size_upload"
         } else {
             "size_download"
@@ -95,8 +109,10 @@ impl MeasurementRequest {
             "%{{stderr}}\\n{WORD} %{{time_namelookup}} %{{time_connect}} %{{time_pretransfer}} \
                 %{{time_starttransfer}} %{{time_total}} %{{{size}}} %{{http_code}}\\n"
         );
-        let (within, scheme) = (within_s.to_string(), if server.tls { "https" } else { "http" });
+        let within = self.within_s.to_string();
+        let scheme = if server.tls { "https" } else { "http" };
         let url = format!("{scheme}://{}{path}", server.authority());
+
         // curl must ignore its configuration file and the proxy settings of the image, and must not expand patterns in
         // the URL.
         let mut curl = vec![
@@ -119,47 +135,31 @@ impl MeasurementRequest {
             "--write-out",
             &write_out,
         ]);
-        let named = match &server.host {
+
+        let resolved_name = match &server.host {
             Host::Ip(_) => None,
             Host::Name(name) if at.is_ipv6() => Some(format!("{name}:{}:[{at}]", server.port)),
             Host::Name(name) => Some(format!("{name}:{}:{at}", server.port)),
         };
-        curl.extend(named.iter().flat_map(|named| ["--resolve", named]));
-        curl.push(&url);
-        let curl: Vec<String> = curl.into_iter().map(str::to_owned).collect();
-        let shell = |script: String| {
-            let words = ["/bin/sh", "-c", &script, "measure"].map(str::to_owned);
-            words.into_iter().chain(curl.clone()).collect()
-        };
-        match what {
-            MeasurementKind::Latency => {
-                let quiet = ["--head", "--output", "/dev/null"].map(str::to_owned);
-                curl.iter().cloned().chain(quiet).collect()
-            }
-            // curl ends the download when `head` closes the pipe.
-            MeasurementKind::Download => shell(format!("\"$@\" | head -c {bytes} > /dev/null")),
-            MeasurementKind::Upload => shell(format!(
-                "head -c {bytes} /dev/zero | \"$@\" --request POST --upload-file - --output /dev/null"
-            )),
+        if let Some(resolved_name) = &resolved_name {
+            curl.extend(["--resolve", resolved_name.as_str()]);
         }
+
+        curl.push(&url);
+        curl.into_iter().map(str::to_owned).collect()
     }
 
     /// Parses the output of the command. Returns an error if nothing was measured.
     pub fn read(&self, command_output: &str) -> Result<MeasurementResult, String> {
         let line = command_output.lines().find_map(|line| line.trim().strip_prefix(WORD));
-        let last_line = |without: &str| {
-            let mut lines = command_output
-                .lines()
-                .map(str::trim)
-                .filter(|line| !line.is_empty() && !line.starts_with(WORD));
-            lines.next_back().unwrap_or(without).to_owned()
-        };
         let Some(line) = line else {
             return Err(format!(
                 "speed tests need curl and a shell in the container; the output was {:?}",
-                last_line("nothing")
+                last_message(command_output).unwrap_or("nothing")
             ));
         };
+
+        // The numbers have the order of `--write-out`. The times are seconds since the start.
         let mut numbers = line
             .split_ascii_whitespace()
             .map_while(|number| number.replace(',', ".").parse::<f64>().ok());
@@ -168,17 +168,23 @@ impl MeasurementRequest {
                 .next()
                 .ok_or_else(|| format!("unexpected output of curl: {line:?}"))
         };
-        let (resolved, connected, ready, first_byte) = (number()?, number()?, number()?, number()?);
-        let (end, bytes, status) = (number()?, number()?, number()?);
+        let resolved = number()?;
+        let connected = number()?;
+        let ready = number()?;
+        let first_byte = number()?;
+        let end = number()?;
+        let bytes = number()?;
+        let status = number()?;
+
         let is_cut = command_output.contains(TIMED_OUT);
         if connected <= 0.0 {
-            let is_the_way = is_cut || command_output.contains(NOT_CONNECTED);
-            return Err(if is_the_way {
-                NO_CONNECTION.to_owned()
-            } else {
-                last_line("curl did not connect")
-            });
+            if is_cut || command_output.contains(NOT_CONNECTED) {
+                return Err(NO_CONNECTION.to_owned());
+            }
+            let message = last_message(command_output).unwrap_or("curl did not connect");
+            return Err(message.to_owned());
         }
+
         let transfer_start = if self.what == MeasurementKind::Upload {
             ready
         } else {
@@ -190,8 +196,9 @@ impl MeasurementRequest {
             reason = "it saturates, and nothing is below 0"
         )]
         let (bytes, status) = (bytes as u64, status as u16);
-        let is_all = self.what == MeasurementKind::Download && command_output.contains(READ_NO_MORE);
-        let bytes = if is_all { bytes.max(self.bytes) } else { bytes };
+        let is_complete = self.what == MeasurementKind::Download && command_output.contains(READ_NO_MORE);
+        let bytes = if is_complete { bytes.max(self.bytes) } else { bytes };
+
         let ms = |seconds: f64| (seconds * 1e3).max(0.0);
         Ok(MeasurementResult {
             connect_ms: ms(connected - resolved),
@@ -201,6 +208,14 @@ impl MeasurementRequest {
             is_cut,
         })
     }
+}
+
+/// Returns the last line of the output that is neither empty nor the line with the results.
+fn last_message(command_output: &str) -> Option<&str> {
+    command_output
+        .lines()
+        .map(str::trim)
+        .rfind(|line| !line.is_empty() && !line.starts_with(WORD))
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Tracks the addresses of the containers of all drivers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use evenkeel_core::model::DriverName;
+use evenkeel_core::sys;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -13,30 +14,36 @@ use super::location::{ContainerLocation, ContainerLocations};
 impl Executor {
     /// Lets drivers that look for their nodes only at intervals do so soon.
     pub fn locate_nodes_soon(&self) {
-        self.0.drivers.borrow().values().for_each(|driver| driver.locate_soon());
+        for driver in self.0.drivers.borrow().values() {
+            driver.locate_soon();
+        }
     }
 
     /// Publishes the addresses of containers, now and after each change, while the future is polled.
     pub async fn watch_containers(&self, containers: &watch::Sender<Arc<ContainerLocations>>) {
         let mut drivers = self.0.drivers.subscribe();
         loop {
-            let now = Arc::clone(&drivers.borrow_and_update());
+            let current_drivers = Arc::clone(&drivers.borrow_and_update());
             let locations = Arc::new(Mutex::new(BTreeMap::<DriverName, Vec<ContainerLocation>>::new()));
             // Containers of removed drivers are forgotten.
             containers.send_replace(Arc::default());
+
             let mut following = JoinSet::new();
-            for (name, driver) in &*now {
-                let (name, driver) = (name.clone(), Arc::clone(driver));
-                let (locations, containers) = (Arc::clone(&locations), containers.clone());
+            for (name, driver) in &*current_drivers {
+                let name = name.clone();
+                let driver = Arc::clone(driver);
+                let locations = Arc::clone(&locations);
+                let containers = containers.clone();
                 following.spawn(async move {
                     let publish = |placed: Vec<ContainerLocation>| {
-                        let mut locations = locations.lock().unwrap_or_else(PoisonError::into_inner);
+                        let mut locations = sys::lock(&locations);
                         locations.insert(name.clone(), placed);
                         containers.send_replace(Arc::new(locations.values().flatten().cloned().collect()));
                     };
                     driver.watch_locations(&publish).await;
                 });
             }
+
             if drivers.changed().await.is_err() {
                 // The peer is shutting down.
                 std::future::pending::<()>().await;

@@ -2,7 +2,7 @@
 //! does not delay the others.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::NODES_MAX;
@@ -31,7 +31,7 @@ pub(crate) struct DriverQueries(Mutex<BTreeMap<DriverName, DriverQuery>>);
 /// A query of one driver. It continues even if its caller is gone.
 #[derive(Clone, Debug)]
 struct DriverQuery {
-    of: Arc<dyn Driver>,
+    driver: Arc<dyn Driver>,
     /// The result; `None` while the query is running.
     report: watch::Receiver<Option<DriverReport>>,
     /// Time until which callers wait for the result.
@@ -49,14 +49,12 @@ struct DriverReport {
 impl DriverQueries {
     /// Queries all drivers concurrently.
     pub(crate) async fn query_all(&self, drivers: &Drivers) -> DriverList {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|name, _| drivers.contains_key(name));
+        sys::lock(&self.0).retain(|name, _| drivers.contains_key(name));
         let running: Vec<_> = drivers
             .iter()
             .map(|(name, driver)| (name, self.get_or_start_query(name, driver)))
             .collect();
+
         let mut left = NODES_DESCRIBED_MAX;
         let mut described = Vec::with_capacity(running.len());
         for (name, query) in running {
@@ -81,20 +79,24 @@ impl DriverQueries {
     /// Starts a query of a driver, or returns the current one if it is running or recent.
     fn get_or_start_query(&self, name: &DriverName, driver: &Arc<dyn Driver>) -> DriverQuery {
         let now = sys::now();
-        let mut queries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queries = sys::lock(&self.0);
+
         let mut failed_before = None;
-        if let Some(query) = queries.get(name).filter(|query| Arc::ptr_eq(&query.of, driver)) {
+        if let Some(query) = queries.get(name)
+            && Arc::ptr_eq(&query.driver, driver)
+        {
             let report = query.report.borrow();
-            let is_new = match &*report {
+            let is_current = match &*report {
                 Some(report) => now.saturating_duration_since(report.at) < DESCRIBED_FOR,
                 // The channel is closed if the driver panicked, and no result will follow.
                 None => query.report.has_changed().is_ok(),
             };
-            if is_new {
+            if is_current {
                 return query.clone();
             }
             failed_before = report.as_ref().and_then(|report| report.nodes.as_ref().err().cloned());
         }
+
         let (sender, report) = watch::channel(None);
         let queried = Arc::clone(driver);
         tokio::spawn(async move {
@@ -103,13 +105,14 @@ impl DriverQueries {
                 .unwrap_or_else(|_| Err(timeout_error()));
             sender.send_replace(Some(DriverReport { at: sys::now(), nodes }));
         });
+
         let max_wait = if failed_before.is_some() {
             FAILING_WAITED_FOR
         } else {
             DESCRIBE_TIMEOUT
         };
         let query = DriverQuery {
-            of: Arc::clone(driver),
+            driver: Arc::clone(driver),
             report,
             until: now + max_wait,
             failed_before,
@@ -130,17 +133,17 @@ impl DriverQuery {
             )),
             Err(_) => Err(self.failed_before.unwrap_or_else(timeout_error)),
         };
+
         let (nodes, failing) = match nodes {
             Ok(nodes) => (nodes, None),
             Err(EffectError { why }) => (Vec::new(), Some(sanitize_line(&why))),
         };
-        let (cannot_locate, ignores_regions) = (!self.of.can_locate(), self.of.ignores_regions());
         DriverStatus {
             name: name.clone(),
             nodes,
             failing,
-            cannot_locate,
-            ignores_regions,
+            cannot_locate: !self.driver.can_locate(),
+            ignores_regions: self.driver.ignores_regions(),
         }
     }
 }

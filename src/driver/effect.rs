@@ -85,28 +85,17 @@ impl Effect {
     /// Returns true if this text is part of a name or an address in the effect. These are public, so the text is not a
     /// secret.
     pub(crate) fn is_public_text(&self, text: &str) -> bool {
-        let Self {
-            intent,
-            node:
-                EffectNode {
-                    id,
-                    pool,
-                    region,
-                    address,
-                },
-            from,
-            to,
-            ..
-        } = self;
-        let servers = [from, to]
+        let node = &self.node;
+        let servers = [&self.from, &self.to]
             .into_iter()
             .flatten()
             .flat_map(|server| [server.id.as_str(), server.address.as_str()]);
-        let names = [id.as_str(), pool.as_str(), region.as_str()]
+        let mut names = [node.id.as_str(), node.pool.as_str(), node.region.as_str()]
             .into_iter()
-            .chain(address.as_deref())
+            .chain(node.address.as_deref())
             .chain(servers);
-        names.into_iter().any(|name| name.contains(text)) || intent.to_string() == text
+
+        names.any(|name| name.contains(text)) || self.intent.to_string() == text
     }
 }
 

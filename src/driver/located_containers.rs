@@ -65,24 +65,25 @@ impl LocatedContainers {
         if signs.is_failing {
             container.failed = Some(now);
         }
+
         let was_located = std::mem::replace(&mut container.was_located, signs.is_located);
         if signs.is_located {
             container.knowledge = Knowledge::Unchanged;
             return true;
         }
-        let is_within = |since: Option<Instant>, time| since.is_some_and(|at| now.saturating_duration_since(at) < time);
-        let ConnectionHistory {
-            unbroken_since,
-            was_broken,
-            refused_at: _,
-        } = signs.connection;
-        let failed_at_outage = was_located && is_within(container.failed, FAILURE_COUNTS_FOR);
-        let is_watched = unbroken_since.is_some();
-        if signs.is_gone || was_broken || failed_at_outage || signs.is_failing && !is_watched {
+
+        let is_within = |time: Instant, span: Duration| now.saturating_duration_since(time) < span;
+        let unbroken_since = signs.connection.unbroken_since;
+        let failed_at_outage = was_located && container.failed.is_some_and(|time| is_within(time, FAILURE_COUNTS_FOR));
+        let fails_unwatched = signs.is_failing && unbroken_since.is_none();
+        let is_watched_long_enough = unbroken_since.is_some_and(|time| !is_within(time, PROOF_TIME));
+
+        if signs.is_gone || signs.connection.was_broken || failed_at_outage || fails_unwatched {
             container.knowledge = Knowledge::Uncertain;
-        } else if signs.is_unchanged_elsewhere && is_watched && !is_within(unbroken_since, PROOF_TIME) {
+        } else if signs.is_unchanged_elsewhere && is_watched_long_enough {
             container.knowledge = Knowledge::Unchanged;
         }
+
         match container.knowledge {
             Knowledge::None => signs.is_unchanged_elsewhere,
             Knowledge::Unchanged => true,

@@ -44,8 +44,9 @@ impl ContainerAddresses {
     /// Returns true if the container is reachable at this address.
     pub fn is_reachable_at(&self, address: SocketAddr) -> bool {
         let is_everywhere = |ip: IpAddr| ip.is_unspecified() && ip.is_ipv4() == address.is_ipv4();
-        let is_published =
-            |at: &SocketAddr| at.port() == address.port() && (at.ip() == address.ip() || is_everywhere(at.ip()));
+        let is_published = |bound: &SocketAddr| {
+            bound.port() == address.port() && (bound.ip() == address.ip() || is_everywhere(bound.ip()))
+        };
         self.networks.iter().any(|network| network.ip == address.ip()) || self.published.iter().any(is_published)
     }
 
@@ -66,15 +67,23 @@ impl ContainerAddresses {
         if self.is_reachable_at(address) {
             return None;
         }
+
         if !self.networks.iter().any(is_gateway)
             && let Some(network) = self.networks.iter().find(|network| network.contains_ip(address.ip()))
         {
             return Some(SocketAddr::new(network.ip, address.port()));
         }
-        let of_host = self.published.iter().find(|at| at.ip() == address.ip());
-        let is_only = self.networks.is_empty() && self.published.len() == 1;
-        let only = self.published.first().filter(|at| is_only && !at.ip().is_unspecified());
-        of_host.or(only).filter(|_| is_from_driver).copied()
+
+        if !is_from_driver {
+            return None;
+        }
+        if let Some(on_same_host) = self.published.iter().find(|bound| bound.ip() == address.ip()) {
+            return Some(*on_same_host);
+        }
+        match self.published[..] {
+            [only] if self.networks.is_empty() && !only.ip().is_unspecified() => Some(only),
+            _ => None,
+        }
     }
 }
 

@@ -43,7 +43,9 @@ pub fn locate_folder(folder: &Path) -> String {
 fn find_on_file_system(folder: &Path, mounts: &str) -> String {
     let mounts = mounts.lines().rev().filter_map(|line| {
         let mut fields = line.split(' ').skip(2);
-        let (device, root, mounted_at) = (fields.next()?, fields.next()?, fields.next()?);
+        let device = fields.next()?;
+        let root = fields.next()?;
+        let mounted_at = fields.next()?;
         Some((device, Path::new(root), folder.strip_prefix(mounted_at).ok()?))
     });
     // The folder is in the innermost mount. If there are several in one place, the last one covers the others.

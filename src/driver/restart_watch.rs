@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::NodeKey;
@@ -84,17 +84,20 @@ impl RestartWatch {
         self.containers.retain(|node, _| nodes.contains_key(node));
         self.count
             .store(u32::try_from(nodes.len()).unwrap_or(u32::MAX), Relaxed);
+
         for (node, address) in nodes {
             let address = *address;
             self.containers.entry(*node).or_insert_with(|| {
                 let history = Arc::<Mutex<ConnectionHistory>>::default();
-                let [.., last] = node.to_bytes();
-                let watched = (Arc::clone(&history), Arc::clone(&self.count), Arc::clone(&self.broken));
+                let task_history = Arc::clone(&history);
+                let count = Arc::clone(&self.count);
+                let broken = Arc::clone(&self.broken);
+                let [.., last_byte] = node.to_bytes();
+
                 let task = tokio::spawn(async move {
-                    let (history, count, broken) = watched;
                     // Spreads the first connections over the interval.
-                    sleep(connection_interval(count.load(Relaxed)) * u32::from(last) / 256).await;
-                    watch_container(address, &history, &count, &broken).await;
+                    sleep(connection_interval(count.load(Relaxed)) * u32::from(last_byte) / 256).await;
+                    watch_container(address, &task_history, &count, &broken).await;
                 });
                 WatchedContainer {
                     history,
@@ -109,7 +112,7 @@ impl RestartWatch {
         let Some(watched) = self.containers.get(&node) else {
             return ConnectionHistory::default();
         };
-        let mut history = lock(&watched.history);
+        let mut history = sys::lock(&watched.history);
         let taken = *history;
         history.was_broken = false;
         taken
@@ -121,10 +124,6 @@ impl RestartWatch {
     }
 }
 
-fn lock(history: &Mutex<ConnectionHistory>) -> MutexGuard<'_, ConnectionHistory> {
-    history.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns the time between two connections to a container.
 fn connection_interval(count: u32) -> Duration {
     INTERVAL_MIN.max(Duration::from_secs(1) * count / CONNECTIONS_PER_SECOND_MAX)
@@ -134,49 +133,45 @@ impl ConnectionHistory {
     /// Applies the result of a connection. `last`: time of the last successful one. `pause_max`: the longest time
     /// between two of them in which a restart is noticed. Returns true if the container may have restarted.
     fn record_contact(&mut self, contact: Contact, last: &mut Option<Instant>, pause_max: Duration) -> bool {
-        let at = match contact {
-            Contact::Accepted(at) => at,
-            Contact::Refused(at) => {
-                *self = Self {
-                    unbroken_since: None,
-                    was_broken: true,
-                    refused_at: Some(at),
-                };
+        match contact {
+            Contact::Accepted(time) => {
+                let is_late = last.is_some_and(|last| time.saturating_duration_since(last) > pause_max);
+                *last = Some(time);
+
+                if is_late {
+                    self.mark_broken();
+                }
+                self.unbroken_since.get_or_insert(time);
+                is_late
+            }
+            Contact::Refused(time) => {
+                self.mark_broken();
+                self.refused_at = Some(time);
                 *last = None;
-                return true;
+                true
             }
             Contact::Closed => {
-                *self = Self {
-                    unbroken_since: None,
-                    was_broken: true,
-                    ..*self
-                };
+                self.mark_broken();
                 *last = None;
-                return true;
+                true
             }
-            Contact::Unknown => return false,
-        };
-        let is_late = last
-            .replace(at)
-            .is_some_and(|last| at.saturating_duration_since(last) > pause_max);
-        if is_late {
-            *self = Self {
-                unbroken_since: Some(at),
-                was_broken: true,
-                ..*self
-            };
+            Contact::Unknown => false,
         }
-        self.unbroken_since.get_or_insert(at);
-        is_late
+    }
+
+    fn mark_broken(&mut self) {
+        self.unbroken_since = None;
+        self.was_broken = true;
     }
 }
 
 async fn watch_container(address: SocketAddr, history: &Mutex<ConnectionHistory>, count: &AtomicU32, broken: &Notify) {
     let mut last = None;
     loop {
-        let (began, interval) = (sys::now(), connection_interval(count.load(Relaxed)));
+        let began = sys::now();
+        let interval = connection_interval(count.load(Relaxed));
         let contact = check_connection(address).await;
-        if lock(history).record_contact(contact, &mut last, interval + LATE_MAX) {
+        if sys::lock(history).record_contact(contact, &mut last, interval + LATE_MAX) {
             broken.notify_one();
         }
         sleep(interval.saturating_sub(sys::now().saturating_duration_since(began))).await;

@@ -123,15 +123,14 @@ impl<'a, S: Sync> DockerClient<'a, S> {
             }
             .into());
         }
+
         let version = response
             .headers()
             .get("api-version")
             .and_then(|version| parse_version(version.to_str().ok()?));
         let version = version.ok_or("its API version is missing; check that a Docker engine listens there")?;
-        Ok((
-            version.min(API_VERSION_MAX),
-            response.headers().contains_key("libpod-api-version"),
-        ))
+        let is_podman = response.headers().contains_key("libpod-api-version");
+        Ok((version.min(API_VERSION_MAX), is_podman))
     }
 
     /// Returns the containers in any state that match the filters.
@@ -272,6 +271,7 @@ impl DockerClient<'_> {
         let last = image.rsplit('/').next().unwrap_or(image);
         let tag = if last.contains([':', '@']) { "" } else { "&tag=latest" };
         let path = format!("/images/create?fromImage={}{tag}", percent_encode(image));
+
         let fetching = async {
             let response = self.send_with_login(Method::POST, &path, None, login).await?;
             let progress = response.read_to_end(RESPONSE_BYTES_MAX).await?;
@@ -344,21 +344,19 @@ impl DockerClient<'_> {
             .await
             .ok()?
             .ok()?;
-        let reading =
-            async { while body.buffer.len() < RESPONSE_BYTES_MAX && matches!(body.fill_buffer().await, Ok(true)) {} };
+
+        let reading = async {
+            while body.buffer.len() < RESPONSE_BYTES_MAX {
+                let has_more = matches!(body.fill_buffer().await, Ok(true));
+                if !has_more {
+                    break;
+                }
+            }
+        };
         // After a timeout or an error, the part that was read is used.
         let _ = timeout_at(deadline.into(), reading).await;
-        let log = demultiplex_output(&body.buffer);
-        // A character has at most four bytes.
-        let end = String::from_utf8_lossy(&log[log.len().saturating_sub(4 * LOG_CHARS_MAX)..]);
-        let lines: Vec<String> = end
-            .lines()
-            .map(|line| truncate_line(line, LOG_CHARS_MAX))
-            .filter(|line| !line.is_empty())
-            .collect();
-        let lines = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join(" / ");
-        let surplus = lines.chars().count().saturating_sub(LOG_CHARS_MAX);
-        (!lines.is_empty()).then(|| lines.chars().skip(surplus).collect())
+
+        join_last_lines(&demultiplex_output(&body.buffer))
     }
 
     /// Returns the current resource usage of a container.
@@ -388,12 +386,15 @@ impl DockerClient<'_> {
             let id = self
                 .post_for_id(&path, &body, "the id of the started command is missing")
                 .await?;
-            let (path, body) = (format!("/exec/{id}/start"), json!({ "Detach": false, "Tty": false }));
+
+            let path = format!("/exec/{id}/start");
+            let body = json!({ "Detach": false, "Tty": false });
             self.send(Method::POST, &path, Some(&body))
                 .await?
                 .read_to_end(PRINTED_BYTES_MAX)
                 .await
         };
+
         let printed = self.with_timeout(limit, request).await?;
         Ok(String::from_utf8_lossy(&demultiplex_output(&printed)).into_owned())
     }
@@ -417,11 +418,13 @@ impl<S: Sync> DockerClient<'_, S> {
             .wire
             .send_request(method, &format!("/v{major}.{minor}{path}"), body, login)
             .await?;
+
         let status = response.status();
         // A container that is already started or stopped is not modified.
         if status.is_success() || status == StatusCode::NOT_MODIFIED {
             return Ok(response.into_body());
         }
+
         let body = response.into_body().read_to_end(RESPONSE_BYTES_MAX).await?;
         let json = serde_json::from_slice::<Value>(&body).unwrap_or_default();
         let message = json["message"]
@@ -479,15 +482,35 @@ impl<S: Sync> DockerClient<'_, S> {
     }
 
     fn error(&self, error: BoxError) -> DockerError {
-        let error = error.downcast().map_or_else(
-            |error| EngineError::Odd(describe_error(&*error)),
-            |engine_error| *engine_error,
-        );
+        let error = match error.downcast::<EngineError>() {
+            Ok(engine_error) => *engine_error,
+            Err(other) => EngineError::Odd(describe_error(&*other)),
+        };
         DockerError {
             engine: self.wire.engine.to_string(),
             error,
         }
     }
+}
+
+/// Returns the last lines of a log as one line; `None` if they are empty.
+fn join_last_lines(log: &[u8]) -> Option<String> {
+    // A character has at most four bytes.
+    let first_byte = log.len().saturating_sub(4 * LOG_CHARS_MAX);
+    let end = String::from_utf8_lossy(&log[first_byte..]);
+    let lines: Vec<String> = end
+        .lines()
+        .map(|line| truncate_line(line, LOG_CHARS_MAX))
+        .filter(|line| !line.is_empty())
+        .collect();
+    if lines.is_empty() {
+        return None;
+    }
+
+    let first_line = lines.len().saturating_sub(LOG_LINES_MAX);
+    let joined = lines[first_line..].join(" / ");
+    let surplus = joined.chars().count().saturating_sub(LOG_CHARS_MAX);
+    Some(joined.chars().skip(surplus).collect())
 }
 
 fn ignore_not_found(outcome: Result<(), DockerError>) -> Result<(), DockerError> {

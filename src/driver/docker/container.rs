@@ -96,7 +96,9 @@ impl Container {
             .and_then(|settings| settings.networks)
             .unwrap_or_default();
         let location = read_addresses(&networks, summary.ports.unwrap_or_default(), port);
+        let network_mode = summary.host_config.and_then(|config| config.network_mode);
         let id = summary.id.filter(|id| is_container_id(id))?;
+
         Some(Self {
             name: read_name(summary.names, &id),
             id,
@@ -115,8 +117,7 @@ impl Container {
             },
             is_healthy: read_health(summary.health, summary.status.as_deref()),
             location,
-            shares_network: (summary.host_config.and_then(|config| config.network_mode))
-                .is_some_and(|mode| mode.starts_with("container:")),
+            shares_network: network_mode.is_some_and(|mode| mode.starts_with("container:")),
         })
     }
 
@@ -136,37 +137,39 @@ fn read_addresses(
     ports: Vec<PortSummary>,
     port: u16,
 ) -> ContainerAddresses {
-    let in_network = |ip: &Option<String>, prefix: Option<i64>, gateway: &Option<String>| {
+    // Sorted by name, so that the order is always the same.
+    let networks: BTreeMap<&String, &EndpointSettings> = networks.iter().collect();
+    let in_networks = networks.into_values().flat_map(read_network_addresses).flatten();
+
+    let published = ports
+        .into_iter()
+        .filter(|entry| entry.private_port == port && matches!(entry.protocol.as_deref(), None | Some("" | "tcp")))
+        .filter_map(|entry| Some(SocketAddr::new(entry.ip?.parse().ok()?, entry.public_port?)));
+
+    ContainerAddresses {
+        networks: in_networks.take(ADDRESSES_MAX).collect(),
+        published: published.take(ADDRESSES_MAX).collect(),
+    }
+}
+
+/// Returns the IPv4 and the IPv6 address of a container on one network.
+fn read_network_addresses(network: &EndpointSettings) -> [Option<NetworkAddress>; 2] {
+    let parse = |ip: &Option<String>, prefix: Option<i64>, gateway: &Option<String>| {
         Some(NetworkAddress {
             ip: ip.as_ref()?.parse().ok()?,
             prefix: u8::try_from(prefix?).ok()?,
             gateway: gateway.as_ref().and_then(|gateway| gateway.parse().ok()),
         })
     };
-    // Sorted by name, so that the order is always the same.
-    let networks: BTreeMap<&String, &EndpointSettings> = networks.iter().collect();
-    let of_network = |of: &&EndpointSettings| {
-        [
-            in_network(&of.ip_address, of.ip_prefix_len, &of.gateway),
-            in_network(&of.global_ipv6_address, of.global_ipv6_prefix_len, &of.ipv6_gateway),
-        ]
-    };
-    let published = |of: PortSummary| {
-        let is_of_node = of.private_port == port && matches!(of.protocol.as_deref(), None | Some("" | "tcp"));
-        Some(SocketAddr::new(
-            of.ip?.parse().ok()?,
-            of.public_port.filter(|_| is_of_node)?,
-        ))
-    };
-    ContainerAddresses {
-        networks: networks
-            .values()
-            .flat_map(of_network)
-            .flatten()
-            .take(ADDRESSES_MAX)
-            .collect(),
-        published: ports.into_iter().filter_map(published).take(ADDRESSES_MAX).collect(),
-    }
+
+    [
+        parse(&network.ip_address, network.ip_prefix_len, &network.gateway),
+        parse(
+            &network.global_ipv6_address,
+            network.global_ipv6_prefix_len,
+            &network.ipv6_gateway,
+        ),
+    ]
 }
 
 /// Returns the name of a container in the list.
@@ -301,10 +304,11 @@ impl NodeContainers {
             }
             None => {}
         }
-        self.current_container()
-            .map_or(PreviousContainer::Nothing, |container| {
-                PreviousContainer::Container(container.clone())
-            })
+
+        match self.current_container() {
+            Some(container) => PreviousContainer::Container(container.clone()),
+            None => PreviousContainer::Nothing,
+        }
     }
 
     /// Returns the current container of the node without the plan: a running one, or else that of the latest plan.
@@ -340,6 +344,7 @@ pub(super) fn container_labels(
     .chain(owner_labels(owner))
     .map(|(label, text)| (label.to_owned(), text))
     .collect();
+
     if let Some(server) = &effect.to {
         labels.insert(SERVER_LABEL.to_owned(), server.id.to_string());
     }
@@ -380,6 +385,7 @@ impl ContainerDetails {
     /// Reads the response of the engine. Returns `None` if it does not describe a container.
     pub(super) fn from_response(response: ContainerInspectResponse, port: u16, owner: &ContainerOwner) -> Option<Self> {
         let labels = relevant_labels(response.config.and_then(|config| config.labels), owner);
+
         let network = response.network_settings.unwrap_or_default();
         let bindings = network
             .ports
@@ -397,6 +403,7 @@ impl ContainerDetails {
             let port = binding.host_port.as_deref()?.parse().ok().filter(|&port| port != 0)?;
             Some((ip.parse().ok()?, port))
         });
+
         Some(Self {
             id: response.id.filter(|id| is_container_id(id))?,
             made_for: (
@@ -448,38 +455,37 @@ impl ContainerDetails {
     pub(super) fn node_address(&self, publish: PublishMode, networks: &[String], port: u16) -> Option<String> {
         let (ip, port) = match publish {
             PublishMode::Nowhere => (self.network_ip(networks)?, port),
-            PublishMode::At(address) => {
-                let at = |ip: IpAddr| {
-                    self.published
-                        .iter()
-                        .find(|(bound, _)| *bound == ip)
-                        .map(|(_, port)| *port)
-                };
-                let everywhere = if address.is_ipv4() {
-                    IpAddr::from([0, 0, 0, 0])
-                } else {
-                    IpAddr::from([0_u16; 8])
-                };
-                (address, at(address).or_else(|| at(everywhere))?)
-            }
+            PublishMode::At(address) => (address, self.published_port(address)?),
         };
         Some(SocketAddr::new(ip, port).to_string())
+    }
+
+    /// Returns the port that is published at this address, or else at all addresses of its family.
+    fn published_port(&self, address: IpAddr) -> Option<u16> {
+        let everywhere = if address.is_ipv4() {
+            IpAddr::from([0, 0, 0, 0])
+        } else {
+            IpAddr::from([0_u16; 8])
+        };
+        let binding_at = |ip: IpAddr| self.published.iter().find(|(bound, _)| *bound == ip);
+        let (_, port) = binding_at(address).or_else(|| binding_at(everywhere))?;
+        Some(*port)
     }
 
     /// Returns the address on the first of these networks. If the container is not connected to it, returns one on any
     /// network.
     fn network_ip(&self, networks: &[String]) -> Option<IpAddr> {
-        let of = |network: &EndpointSettings| {
+        let ip_on = |network: &EndpointSettings| {
             let addresses = [&network.ip_address, &network.global_ipv6_address];
             addresses.into_iter().flatten().find_map(|ip| ip.parse::<IpAddr>().ok())
         };
         if let Some(first) = networks.first().and_then(|first| self.networks.get(first)) {
-            return of(first);
+            return ip_on(first);
         }
         // Sorted by name, so that the result is always the same.
         let mut names: Vec<&String> = self.networks.keys().collect();
         names.sort();
-        names.into_iter().find_map(|name| of(&self.networks[name]))
+        names.into_iter().find_map(|name| ip_on(&self.networks[name]))
     }
 }
 

@@ -43,15 +43,13 @@ struct TrackedContainer {
 
 impl TrackedContainer {
     fn new(node: NodeId, shares_network: bool) -> Self {
-        let location = ContainerAddresses::default();
-        let (before, is_current, located_at) = (Vec::new(), true, None);
         let placed = ContainerLocation {
             node,
-            location,
-            before,
+            location: ContainerAddresses::default(),
+            before: Vec::new(),
             shares_network,
-            is_current,
-            located_at,
+            is_current: true,
+            located_at: None,
         };
         Self {
             placed,
@@ -79,18 +77,18 @@ impl TrackedContainer {
         let old = self.left.iter().take_while(|left| is_old(left)).count();
         // The node of a stopped container is still expected at its last location, so that one is kept.
         let reserved = usize::from(is_listed && !self.runs);
-        let old = old.min(self.left.len().saturating_sub(reserved));
-        let old = old.max(self.left.len().saturating_sub(LOCATIONS_MAX));
-        self.left.drain(..old);
-        self.placed.before.drain(..old);
+        let removable = self.left.len().saturating_sub(reserved);
+        let surplus = self.left.len().saturating_sub(LOCATIONS_MAX);
+        let expired = old.min(removable).max(surplus);
+        self.left.drain(..expired);
+        self.placed.before.drain(..expired);
+
         // Another program may use a published port by now. An address on a network of the engine can only belong to
         // another container.
-        let was_old = self.left.iter().take_while(|left| is_old(left)).count();
-        self.placed
-            .before
-            .iter_mut()
-            .take(was_old)
-            .for_each(|before| before.published.clear());
+        let old_but_kept = self.left.iter().take_while(|left| is_old(left)).count();
+        for before in self.placed.before.iter_mut().take(old_but_kept) {
+            before.published.clear();
+        }
     }
 }
 
@@ -106,38 +104,31 @@ impl TrackedContainers {
             .filter(|(_, seen)| is_gone(seen))
             .map(|(id, _)| id.clone())
             .collect();
-        for Container {
-            id,
-            node,
-            location,
-            state,
-            shares_network,
-            ..
-        } in containers
-        {
-            gone.remove(&id);
+
+        for container in containers {
+            gone.remove(&container.id);
             let seen = self
                 .0
-                .entry(id)
-                .or_insert_with(|| TrackedContainer::new(node, shares_network));
-            seen.runs = state == ContainerPhase::Up;
+                .entry(container.id)
+                .or_insert_with(|| TrackedContainer::new(container.node, container.shares_network));
+            seen.runs = container.state == ContainerPhase::Up;
             seen.placed.is_current = true;
+
             // A stopped container has no addresses, even if the list has some.
-            seen.set_location(
-                if seen.runs {
-                    location
-                } else {
-                    ContainerAddresses::default()
-                },
-                now,
-            );
+            let location = if seen.runs {
+                container.location
+            } else {
+                ContainerAddresses::default()
+            };
+            seen.set_location(location, now);
         }
+
         for id in &gone {
             self.mark_stopped(id, now);
         }
-        self.0
-            .iter_mut()
-            .for_each(|(id, seen)| seen.expire_locations(now, !gone.contains(id)));
+        for (id, seen) in &mut self.0 {
+            seen.expire_locations(now, !gone.contains(id));
+        }
         self.0.retain(|id, seen| !gone.contains(id) || !seen.left.is_empty());
     }
 
@@ -147,19 +138,17 @@ impl TrackedContainers {
         event: Option<&ContainerEvent>,
         publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync),
     ) -> bool {
-        if let Some(removed) = event
-            .filter(|event| event.is_removed)
-            .and_then(|event| self.0.get_mut(&event.id))
+        let Some(event) = event else { return false };
+
+        if event.is_removed
+            && let Some(seen) = self.0.get_mut(&event.id)
         {
-            removed.is_removed = true;
+            seen.is_removed = true;
         }
-        let Some(ended) = event.filter(|event| event.has_ended) else {
-            return false;
-        };
-        if self.mark_stopped(&ended.id, sys::now()) {
+        if event.has_ended && self.mark_stopped(&event.id, sys::now()) {
             publish(self.list_locations());
         }
-        true
+        event.has_ended
     }
 
     /// Notes that a container has stopped. Returns true if it was running before.
@@ -171,11 +160,11 @@ impl TrackedContainers {
 
     /// Notes that the engine does not respond, so that containers may restart unnoticed. Returns true if that is news.
     fn mark_outdated(&mut self) -> bool {
-        let were_current = self
-            .0
-            .values_mut()
-            .map(|seen| std::mem::take(&mut seen.placed.is_current));
-        were_current.fold(false, |is_any, was_current| is_any | was_current)
+        let was_any_current = self.0.values().any(|seen| seen.placed.is_current);
+        for seen in self.0.values_mut() {
+            seen.placed.is_current = false;
+        }
+        was_any_current
     }
 
     fn list_locations(&self) -> Vec<ContainerLocation> {
@@ -190,6 +179,7 @@ impl Docker {
         loop {
             let Err(error) = self.watch_engine(&mut tracked, publish).await;
             tracing::debug!(%error, "Cannot follow the containers of the Docker engine; trying again");
+
             // A proxy of the engine may reject the request for events, or close idle connections.
             let is_changed = match self.list_once().await {
                 Ok(containers) => {
@@ -218,7 +208,8 @@ impl Docker {
         let client = self.connect().await?;
         let mut events = pin!(client.events());
         let mut list_at = sys::now();
-        let mut is_first = true;
+        let mut interval = SECOND_LIST_DELAY;
+
         loop {
             tokio::select! {
                 biased;
@@ -227,41 +218,45 @@ impl Docker {
                     if !tracked.try_apply_event(event.as_ref(), publish) {
                         list_at = sys::now();
                     }
+                    continue;
                 }
-                () = sleep_until(list_at.into()) => {
-                    let mut listing = pin!(client.list_all());
-                    let mut meanwhile = Vec::new();
-                    // A busy engine needs time for a list, and the end of a container must be noticed meanwhile.
-                    let containers = loop {
-                        tokio::select! {
-                            biased;
-                            Some(event) = events.next() => {
-                                let event = event?;
-                                tracked.try_apply_event(event.as_ref(), publish);
-                                meanwhile.push(event);
-                            }
-                            containers = &mut listing => break containers,
-                        }
-                    };
-                    let containers = match containers {
-                        Ok(containers) => containers,
-                        // The events continue, and are better than no information.
-                        Err(error) => {
-                            tracing::debug!(%error, "Cannot list the containers of the Docker engine; trying again");
-                            list_at = sys::now() + RECONNECT_DELAY;
-                            continue;
-                        }
-                    };
-                    tracked.apply_list(containers, sys::now());
-                    // The list may be older than these events.
-                    for event in meanwhile.iter().flatten().filter(|event| event.has_ended) {
-                        tracked.mark_stopped(&event.id, sys::now());
-                    }
-                    publish(tracked.list_locations());
-                    let wait = if std::mem::take(&mut is_first) { SECOND_LIST_DELAY } else { LIST_INTERVAL };
-                    list_at = sys::now() + if meanwhile.is_empty() { wait } else { Duration::ZERO };
-                }
+                () = sleep_until(list_at.into()) => {}
             }
+
+            // A busy engine needs time for a list, and the end of a container must be noticed meanwhile.
+            let mut listing = pin!(client.list_all());
+            let mut meanwhile = Vec::new();
+            let listed = loop {
+                tokio::select! {
+                    biased;
+                    Some(event) = events.next() => {
+                        let event = event?;
+                        tracked.try_apply_event(event.as_ref(), publish);
+                        meanwhile.push(event);
+                    }
+                    listed = &mut listing => break listed,
+                }
+            };
+            let containers = match listed {
+                Ok(containers) => containers,
+                // The events continue, and are better than no information.
+                Err(error) => {
+                    tracing::debug!(%error, "Cannot list the containers of the Docker engine; trying again");
+                    list_at = sys::now() + RECONNECT_DELAY;
+                    continue;
+                }
+            };
+
+            tracked.apply_list(containers, sys::now());
+            // The list may be older than these events.
+            for event in meanwhile.iter().flatten().filter(|event| event.has_ended) {
+                tracked.mark_stopped(&event.id, sys::now());
+            }
+            publish(tracked.list_locations());
+
+            let wait = if meanwhile.is_empty() { interval } else { Duration::ZERO };
+            list_at = sys::now() + wait;
+            interval = LIST_INTERVAL;
         }
     }
 }

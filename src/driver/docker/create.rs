@@ -28,29 +28,35 @@ pub(super) struct ContainerTexts {
 
 impl ContainerTexts {
     pub(super) fn from_settings(settings: &DockerSettings) -> Result<Self, DockerSettingsError> {
-        let read = |key: String, text: &str| {
+        let parse = |key: String, text: &str| {
             text.parse::<ContainerTemplate>().map_err(|error| DockerSettingsError {
                 key,
                 why: error.to_string(),
             })
         };
-        let command = settings.command.iter().enumerate();
-        let named = |key: &str, texts: &std::collections::BTreeMap<String, String>| {
-            let texts = texts.iter();
-            let read = texts.map(|(name, text)| Ok((name.clone(), read(format!("{key}.{name}"), text)?)));
-            read.collect::<Result<Vec<_>, DockerSettingsError>>()
-        };
+
+        let mut command = Vec::new();
+        for (index, word) in settings.command.iter().enumerate() {
+            command.push(parse(format!("command[{index}]"), word)?);
+        }
+
+        let mut environment = Vec::new();
+        for (name, text) in &settings.environment {
+            environment.push((name.clone(), parse(format!("environment.{name}"), text)?));
+        }
+
+        let mut labels = Vec::new();
+        for (name, text) in &settings.labels {
+            labels.push((name.clone(), parse(format!("labels.{name}"), text)?));
+        }
+
         Ok(Self {
-            command: command
-                .map(|(at, word)| read(format!("command[{at}]"), word))
-                .collect::<Result<_, _>>()?,
-            environment: named("environment", &settings.environment)?,
-            labels: named("labels", &settings.labels)?,
+            command,
+            environment,
+            labels,
         })
     }
-}
 
-impl ContainerTexts {
     /// Returns the environment values for this effect. Values that cannot be filled in are left out.
     pub(super) fn environment_values(&self, effect: &Effect) -> impl Iterator<Item = String> {
         self.environment.iter().filter_map(|(_, value)| value.fill(effect).ok())
@@ -77,39 +83,26 @@ impl Docker {
         if let Some(own) = containers.own.iter().find(|own| own.state != ContainerPhase::Going) {
             return Ok(own.clone());
         }
+
         // These are being removed. An earlier removal may not have finished.
         self.remove_all(client, &containers.own.iter().collect::<Vec<_>>())
             .await?;
+
         let first_name = container::container_name(effect);
         let cannot = |why: &dyn Display| EffectError::new(format!("cannot create container {first_name}: {why}"));
         let mut name = first_name.clone();
         let previous_id = previous.map(|previous| previous.id.as_str());
         let body = build_create_request(&self.settings, &self.texts, effect, previous_id, &self.owner)
             .map_err(|why| cannot(&why))?;
+
         let mut created = client.create(&name, &body).await;
         if matches!(&created, Err(error) if error.is_not_found())
             && matches!(client.has_image(&self.settings.image).await, Ok(false))
         {
-            let image = &self.settings.image;
-            if !self.settings.pull {
-                let engine = &self.settings.engine;
-                return Err(cannot(&format!(
-                    "the Docker engine at {engine} has no image {image}; pull it on this machine, or set pull = true"
-                )));
-            }
-            let cannot_pull = |why: &dyn Display| cannot(&format!("cannot pull image {image}: {why}"));
-            let login = match &self.settings.registry_login_file {
-                Some(file) => read_registry_login(file, image)
-                    .await
-                    .map_err(|why| cannot_pull(&why))?,
-                None => None,
-            };
-            client
-                .pull(image, login.as_deref())
-                .await
-                .map_err(|error| cannot_pull(&error))?;
+            self.pull_missing_image(client).await.map_err(|why| cannot(&why))?;
             created = client.create(&name, &body).await;
         }
+
         if matches!(&created, Err(error) if error.is_conflict()) {
             // An earlier request may have created the container, and its response was lost.
             let own = (Some(effect.node.id.clone()), Some(effect.intent));
@@ -123,6 +116,7 @@ impl Docker {
                 }
             };
         }
+
         let id = created.map_err(|error| cannot(&error))?;
         Ok(Container {
             id,
@@ -136,6 +130,28 @@ impl Docker {
             state: ContainerPhase::New,
             is_healthy: None,
         })
+    }
+
+    /// Pulls the image of the containers, if the settings permit it.
+    async fn pull_missing_image(&self, client: &DockerClient<'_>) -> Result<(), String> {
+        let DockerSettings { engine, image, .. } = &self.settings;
+        if !self.settings.pull {
+            return Err(format!(
+                "the Docker engine at {engine} has no image {image}; pull it on this machine, or set pull = true"
+            ));
+        }
+
+        let cannot_pull = |why: &dyn Display| format!("cannot pull image {image}: {why}");
+        let login = match &self.settings.registry_login_file {
+            Some(file) => read_registry_login(file, image)
+                .await
+                .map_err(|why| cannot_pull(&why))?,
+            None => None,
+        };
+        client
+            .pull(image, login.as_deref())
+            .await
+            .map_err(|error| cannot_pull(&error))
     }
 }
 
@@ -159,6 +175,7 @@ fn build_create_request(
     for (name, text) in &texts.labels {
         labels.insert(name.clone(), text.fill(effect)?);
     }
+
     let port = format!("{}/tcp", settings.port);
     let mut body = json!({
         "Image": settings.image,
@@ -183,6 +200,7 @@ fn host_config(settings: &DockerSettings, port: &str) -> Value {
     let device = |path| json!({ "PathOnHost": path, "PathInContainer": path, "CgroupPermissions": "rwm" });
     let devices: Vec<Value> = settings.devices.iter().map(device).collect();
     let mut config = json!({ "Devices": devices, "CapAdd": settings.capabilities });
+
     if let Some(bytes) = settings.memory_max_bytes {
         config["Memory"] = json!(bytes);
         // Memory and swap together. By default, the engine allows as much swap again.
@@ -222,13 +240,11 @@ async fn read_registry_login(file: &Path, image: &str) -> Result<Option<String>,
 fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
     let config: Value = serde_json::from_slice(text).map_err(|_| "it is not a config.json of Docker")?;
     let registry = registry_of_image(image);
-    let logins = config["auths"].as_object().into_iter().flatten();
-    let Some((address, login)) = logins
-        .into_iter()
-        .find(|(address, _)| registry_of_login(address) == registry)
-    else {
+    let mut logins = config["auths"].as_object().into_iter().flatten();
+    let Some((address, login)) = logins.find(|(address, _)| registry_of_login(address) == registry) else {
         return Ok(None);
     };
+
     let decoded = login["auth"]
         .as_str()
         .and_then(|auth| BASE64_STANDARD.decode(auth).ok());
@@ -243,6 +259,7 @@ fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
                 no helper: docker --config FOLDER login {registry}"
         ));
     }
+
     let login = json!({ "username": user, "password": password, "identitytoken": token, "serveraddress": address });
     Ok(Some(BASE64_URL_SAFE.encode(login.to_string())))
 }

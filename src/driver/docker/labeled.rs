@@ -90,9 +90,10 @@ impl LabeledContainer {
         let ports = summary.ports.unwrap_or_default().into_iter();
         let ports = ports.filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "tcp")));
         let mut ports: Vec<_> = ports
-            .map(|of| ContainerPort::new(of.private_port, of.ip, of.public_port))
+            .map(|port| ContainerPort::new(port.private_port, port.ip, port.public_port))
             .collect();
         ports.sort_unstable();
+
         Some(Self {
             name: read_name(summary.names, &id),
             id,
@@ -115,6 +116,7 @@ impl LabeledContainer {
         if self.networks.is_empty() {
             self.networks = read_networks(&settings);
         }
+
         if self.ports.iter().any(|port| port.published.is_some()) {
             return;
         }
@@ -122,16 +124,13 @@ impl LabeledContainer {
             let Some(inner) = name.strip_suffix("/tcp").and_then(|port| port.parse().ok()) else {
                 continue;
             };
-            let bindings = bindings
-                .into_iter()
-                .flatten()
-                .map(|of| (of.host_ip, of.host_port.and_then(|of| of.parse().ok())));
-            self.ports.extend(
-                bindings
-                    .chain([(None, None)])
-                    .map(|(ip, public)| ContainerPort::new(inner, ip, public)),
-            );
+            for binding in bindings.unwrap_or_default() {
+                let public = binding.host_port.and_then(|port| port.parse().ok());
+                self.ports.push(ContainerPort::new(inner, binding.host_ip, public));
+            }
+            self.ports.push(ContainerPort { inner, published: None });
         }
+
         self.ports.sort_unstable();
         self.ports.dedup();
     }
@@ -142,14 +141,10 @@ fn read_network_mode(config: Option<HostConfig>) -> String {
 }
 
 fn read_networks(settings: &NetworkSettings) -> BTreeMap<String, IpAddr> {
-    let networks = settings.networks.iter().flatten().filter_map(|(name, of)| {
-        Some((
-            name.clone(),
-            [&of.ip_address, &of.global_ipv6_address]
-                .into_iter()
-                .flatten()
-                .find_map(|ip| ip.parse().ok())?,
-        ))
+    let networks = settings.networks.iter().flatten().filter_map(|(name, network)| {
+        let addresses = [&network.ip_address, &network.global_ipv6_address];
+        let ip: IpAddr = addresses.into_iter().flatten().find_map(|ip| ip.parse().ok())?;
+        Some((name.clone(), ip))
     });
     networks.collect()
 }
@@ -175,20 +170,25 @@ async fn watch_engine(
     publish: &(impl Fn(Result<Vec<LabeledContainer>, String>) + Sync),
 ) -> Result<Infallible, DockerError> {
     let client = DockerClient::connect(wire, ()).await?;
+
     // The engine may respond to the request for events after the first list, and must include those in between.
     let actions = [LIFE_EVENTS, STATE_EVENTS].concat();
     let filters = encode_filters(&json!({ "type": ["container"], "event": actions }));
     let mut events = pin!(client.stream_events(format!("since={}&filters={filters}", sys::wall_now_ms() / 1_000)));
+
     let mut stopping: HashMap<String, Instant> = HashMap::new();
     let mut containers = list_containers(&client, labels, &Containers::new()).await?;
     let mut lists_at = sys::now() + LIST_INTERVAL;
+
     loop {
         stopping.retain(|_, since| sys::now() < *since + STOPPING_MAX);
-        let current = |of: &LabeledContainer| LabeledContainer {
-            is_running: of.is_running && !stopping.contains_key(&of.id),
-            ..of.clone()
+        let current = |container: &LabeledContainer| LabeledContainer {
+            is_running: container.is_running && !stopping.contains_key(&container.id),
+            ..container.clone()
         };
         publish(Ok(containers.values().map(current).collect()));
+
+        // The inner loop ends when there is something new to publish.
         let inspects_at = sys::now() + INSPECT_INTERVAL;
         loop {
             let event = tokio::select! {
@@ -196,7 +196,8 @@ async fn watch_engine(
                 Some(event) = events.next() => event?,
                 () = sleep_until(lists_at.into()) => match list_containers(&client, labels, &containers).await {
                     Ok(listed) => {
-                        (containers, lists_at) = (listed, sys::now() + LIST_INTERVAL);
+                        containers = listed;
+                        lists_at = sys::now() + LIST_INTERVAL;
                         break;
                     }
                     // An engine that shuts down takes no requests, but still reports the stops of its containers.
@@ -211,14 +212,18 @@ async fn watch_engine(
                     break;
                 }
             };
-            let (id, attributes) = (
-                event["Actor"]["ID"].as_str().unwrap_or_default(),
-                &event["Actor"]["Attributes"],
-            );
-            let is_owner = containers.values().any(|of| of.network_owner.as_deref() == Some(id));
-            if !is_container_id(id) || (!is_owner && labels.iter().all(|label| attributes[label].is_null())) {
+
+            let id = event["Actor"]["ID"].as_str().unwrap_or_default();
+            let attributes = &event["Actor"]["Attributes"];
+            let owns_network = containers
+                .values()
+                .any(|container| container.network_owner.as_deref() == Some(id));
+            let has_label = labels.iter().any(|label| !attributes[label].is_null());
+            let is_relevant = is_container_id(id) && (owns_network || has_label);
+            if !is_relevant {
                 continue;
             }
+
             lists_at = lists_at.min(sys::now());
             if event["Action"] == "start" {
                 stopping.remove(id);
@@ -238,14 +243,14 @@ async fn list_containers(
     let mut containers = Containers::new();
     for label in labels {
         let listed = client.list_summaries(&json!({ "label": [label] })).await?;
-        let listed = listed.into_iter().filter_map(LabeledContainer::from_summary);
-        // A proxy of the engine may ignore the filter.
-        containers.extend(
-            listed
-                .filter(|of| of.labels.contains_key(*label))
-                .map(|of| (of.id.clone(), of)),
-        );
+        for container in listed.into_iter().filter_map(LabeledContainer::from_summary) {
+            // A proxy of the engine may ignore the filter.
+            if container.labels.contains_key(*label) {
+                containers.insert(container.id.clone(), container);
+            }
+        }
     }
+
     // Once its tag has moved to a newer image, the list has only the id of a container's image.
     for container in containers
         .values_mut()
@@ -256,14 +261,18 @@ async fn list_containers(
             None => read_config(client, &container.id, "Image").await?,
         };
     }
+
     for container in containers.values_mut().filter(|container| container.is_running) {
         let Some(owner) = &container.network_owner else {
             continue;
         };
         let details: ContainerInspectResponse = read_details(client, owner).await?;
-        container.network_owner = details.id.clone().or(container.network_owner.take());
+        if let Some(owner_id) = &details.id {
+            container.network_owner = Some(owner_id.clone());
+        }
         container.add_network(details);
     }
+
     if client.is_podman {
         add_podman_details(client, &mut containers).await?;
     }
@@ -299,10 +308,8 @@ async fn is_stop_signal(client: &DockerClient<'_, ()>, id: &str, signal: &Value)
 
 /// Returns a text of the configuration of a container. It is empty if it is not set, or if the container is gone.
 async fn read_config(client: &DockerClient<'_, ()>, id: &str, key: &str) -> Result<String, DockerError> {
-    Ok(read_details::<Value>(client, id).await?["Config"][key]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned())
+    let details: Value = read_details(client, id).await?;
+    Ok(details["Config"][key].as_str().unwrap_or_default().to_owned())
 }
 
 /// Returns the details of the container with this id or name. They are empty if the container is gone.

@@ -21,7 +21,7 @@ mod usage;
 mod wire;
 
 use std::fmt::{self, Display};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -145,18 +145,16 @@ impl Docker {
         let own = self
             .ensure_own_container(client, effect, &containers, containers.current_container())
             .await?;
+
         let running_others: Vec<&Container> = containers.other_running_containers().collect();
         self.stop_all(client, &running_others).await?;
-        let done = self.start_own_container(client, &own).await?;
+        let mut done = self.start_own_container(client, &own).await?;
+
         let stopped = join_names(&running_others);
-        Ok(if stopped.is_empty() {
-            done
-        } else {
-            EffectResult {
-                note: format!("{}; {stopped} stopped", done.note),
-                ..done
-            }
-        })
+        if !stopped.is_empty() {
+            done.note = format!("{}; {stopped} stopped", done.note);
+        }
+        Ok(done)
     }
 
     async fn start(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
@@ -172,6 +170,7 @@ impl Docker {
                 container.name, self.settings.engine
             )));
         }
+
         let all = client
             .list_all()
             .await
@@ -182,6 +181,7 @@ impl Docker {
                 && (container.node == effect.node.id || is_started_by_scaling(&container.node, &effect.node.pool))
         };
         let previous: Vec<&Container> = all.iter().filter(is_replaced).collect();
+
         let own = self.ensure_own_container(client, effect, &containers, None).await?;
         self.stop_all(client, &previous).await?;
         self.remove_all(client, &previous).await?;
@@ -196,6 +196,7 @@ impl Docker {
         } else {
             PreviousContainer::Nothing
         };
+
         // The plan's containers are removed last. Until the previous container is running again, their labels name it.
         for own in containers.own.iter().filter(|own| own.state == ContainerPhase::Up) {
             client
@@ -203,6 +204,7 @@ impl Docker {
                 .await
                 .map_err(|error| container_error(own, "stopped", &error))?;
         }
+
         let restored = match &before {
             PreviousContainer::Nothing => Ok(EffectResult {
                 address: None,
@@ -217,11 +219,13 @@ impl Docker {
                 self.start_container(client, before, unhealthy, false).await
             }
         };
+
         let removed = self
             .remove_all(client, &containers.own.iter().collect::<Vec<_>>())
             .await;
         let done = restored?;
-        removed.map(|()| done)
+        removed?;
+        Ok(done)
     }
 
     async fn finish(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
@@ -234,6 +238,7 @@ impl Docker {
                 effect.node.id, effect.intent, self.settings.engine
             )));
         }
+
         self.remove_all(client, &earlier).await?;
         Ok(EffectResult {
             address: None,
@@ -295,6 +300,7 @@ impl Docker {
                 .await
                 .map_err(|error| container_error(container, "started", &error))?;
         }
+
         let (details, mut note) = self.wait_until_ready(client, container, unhealthy, deadline).await?;
         let address = details.node_address(self.settings.publish, &self.settings.networks, self.settings.port);
         if address.is_none() {
@@ -311,6 +317,7 @@ impl Docker {
             // An operator created the container, and has set the address of the node.
             note.push_str(", at the previous address of the node");
         }
+
         let how = if was_up { "was already running" } else { "was started" };
         Ok(EffectResult {
             address,
@@ -326,7 +333,8 @@ impl Docker {
         unhealthy: UnhealthyPolicy,
         deadline: Instant,
     ) -> Result<(ContainerDetails, String), EffectError> {
-        let mut ran: Option<(String, Instant)> = None;
+        // The start time that the engine reports, which changes with a restart, and when it was first seen here.
+        let mut current_run: Option<(String, Instant)> = None;
         loop {
             // If the engine does not respond now, it may do so at the next attempt.
             let left = deadline
@@ -338,13 +346,13 @@ impl Docker {
                     StartProgress::Healthy => return Ok((details, "is healthy".to_owned())),
                     StartProgress::Runs { since } => {
                         let now = sys::now();
-                        match &ran {
-                            Some((started, from)) if *started == since => {
-                                if now.saturating_duration_since(*from) >= RUNS_FOR_MIN {
+                        match &current_run {
+                            Some((started, first_seen)) if *started == since => {
+                                if now.saturating_duration_since(*first_seen) >= RUNS_FOR_MIN {
                                     return Ok((details, "runs".to_owned()));
                                 }
                             }
-                            _ => ran = Some((since, now)),
+                            _ => current_run = Some((since, now)),
                         }
                         "it has only just started".to_owned()
                     }
@@ -359,6 +367,7 @@ impl Docker {
                 },
                 Err(error) => error.to_string(),
             };
+
             if sys::now() >= deadline {
                 let seconds = self.settings.start_timeout.as_secs();
                 let why = format!("it is not ready after {seconds} s (start_timeout): {waits_for}");
@@ -429,23 +438,11 @@ impl Docker {
         let deadline = sys::now() + USAGE_TIME_MAX;
         let client = self.connect().await?;
         let mut running = client.list_running().await?;
-        // One container per node. During a switch, it is the one of the later plan.
-        running.sort_by(|a, b| (&a.node, b.intent, b.created_s).cmp(&(&b.node, a.intent, a.created_s)));
-        running.dedup_by(|earlier, later| {
-            let is_same = earlier.node == later.node;
-            if is_same {
-                // The node may be reachable at the other container, for example if the later one only runs a single
-                // command.
-                later.location.networks.append(&mut earlier.location.networks);
-                later.location.published.append(&mut earlier.location.published);
-            }
-            is_same
-        });
+        keep_one_per_node(&mut running);
+
         let requests: Vec<_> = {
-            let (cpu_samples, now) = (
-                self.cpu_samples.lock().unwrap_or_else(PoisonError::into_inner),
-                sys::now(),
-            );
+            let cpu_samples = sys::lock(&self.cpu_samples);
+            let now = sys::now();
             running
                 .iter()
                 .map(|container| (container, cpu_samples.needs_cpu_limit(&container.id, now)))
@@ -461,14 +458,16 @@ impl Docker {
             (client.stats(&container.id, deadline).await, config)
         });
         let (responses, configs): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
+
         let now = sys::now();
-        let mut cpu_samples = self.cpu_samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cpu_samples = sys::lock(&self.cpu_samples);
         cpu_samples.retain_containers(&running.iter().map(|container| container.id.as_str()).collect());
         for (container, config) in running.iter().zip(&configs) {
             if let Some(config) = config {
                 cpu_samples.set_cpu_limit(&container.id, config, now);
             }
         }
+
         let usages = running.iter().zip(responses).map(|(container, stats)| NodeUsage {
             node: container.node.clone(),
             cpu_percent: stats
@@ -491,6 +490,7 @@ impl Driver for Docker {
                 .probe(effect.to.as_ref(), PROBE_TIMEOUT.min(self.settings.start_timeout))
                 .await;
         }
+
         let client = self.connect().await.map_err(|error| {
             EffectError::new(format!(
                 "action {} of node {} failed: {error}",
@@ -498,6 +498,7 @@ impl Driver for Docker {
             ))
         })?;
         self.wait_for_cluster().await?;
+
         match effect.action {
             DriverAction::Switch => self.switch(&client, effect).await,
             DriverAction::Finish => self.finish(&client, effect).await,
@@ -518,6 +519,7 @@ impl Driver for Docker {
                 "cannot run a speed test in the container of node {node}: {error}"
             ))
         };
+
         let client = self.connect().await.map_err(cannot)?;
         let mut running = client.list_node_containers(node).await.map_err(cannot)?;
         running.retain(|container| container.state == ContainerPhase::Up);
@@ -528,6 +530,7 @@ impl Driver for Docker {
         else {
             return Ok(None);
         };
+
         let limit = Duration::from_secs(u64::from(measure.within_s)) + CHECK_INTERVAL;
         let printed = client
             .run_command(&container.id, &measure.command(), limit)
@@ -569,6 +572,25 @@ impl fmt::Debug for Docker {
             .field("settings", &self.settings)
             .finish_non_exhaustive()
     }
+}
+
+/// Keeps one container per node. During a switch, it is the one of the later plan.
+fn keep_one_per_node(running: &mut Vec<Container>) {
+    running.sort_by(|a, b| {
+        let latest_first = (b.intent, b.created_s).cmp(&(a.intent, a.created_s));
+        a.node.cmp(&b.node).then(latest_first)
+    });
+
+    running.dedup_by(|earlier, later| {
+        let is_same = earlier.node == later.node;
+        if is_same {
+            // The node may be reachable at the other container, for example if the later one only runs a single
+            // command.
+            later.location.networks.append(&mut earlier.location.networks);
+            later.location.published.append(&mut earlier.location.published);
+        }
+        is_same
+    });
 }
 
 /// Returns true if scaling has started this node for the pool. If that was in a previous cluster, the catalog does not

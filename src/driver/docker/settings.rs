@@ -85,6 +85,7 @@ impl FromStr for EngineAddress {
         if path.starts_with('/') && !path.contains('\0') {
             return Ok(Self::Socket(path.into()));
         }
+
         match text.split_once("://") {
             // The port is required. Without one, 80 is hardly what the user means.
             Some(("http" | "tcp", rest)) => {
@@ -213,6 +214,7 @@ impl DockerSettings {
     /// Returns all invalid settings.
     pub fn faults(&self) -> Vec<DockerSettingsError> {
         let mut faults = DockerSettingsErrors(Vec::new());
+
         if let EngineAddress::Socket(path) = &self.engine
             && !path.is_absolute()
         {
@@ -235,8 +237,10 @@ impl DockerSettings {
                 format!("other machines cannot connect to {ip}; write the address at which peers reach this machine"),
             );
         }
+
         self.find_faulty_texts(&mut faults);
         self.find_faulty_names(&mut faults);
+
         if self
             .memory_max_bytes
             .is_some_and(|bytes| bytes < MEMORY_BYTES_MIN || i64::try_from(bytes).is_err())
@@ -252,14 +256,16 @@ impl DockerSettings {
         if self.stop_timeout > TIMEOUT_MAX {
             faults.add("stop_timeout", "it is not within \"0s\" to \"1h\"");
         }
+
         faults.0
     }
 
     fn find_faulty_texts(&self, faults: &mut DockerSettingsErrors) {
         faults.check_count("command", self.command.len(), ENTRIES_MAX);
-        for (at, word) in self.command.iter().enumerate() {
-            faults.check_template(&format!("command[{at}]"), word);
+        for (index, word) in self.command.iter().enumerate() {
+            faults.check_template(&format!("command[{index}]"), word);
         }
+
         faults.check_count("environment", self.environment.len(), ENTRIES_MAX);
         for (name, value) in &self.environment {
             let key = format!("environment.{name}");
@@ -268,6 +274,7 @@ impl DockerSettings {
             }
             faults.check_template(&key, value);
         }
+
         faults.check_count("labels", self.labels.len(), ENTRIES_MAX);
         for (name, value) in &self.labels {
             let key = format!("labels.{name}");
@@ -284,8 +291,8 @@ impl DockerSettings {
 
     fn find_faulty_names(&self, faults: &mut DockerSettingsErrors) {
         faults.check_count("networks", self.networks.len(), NETWORKS_MAX);
-        for (at, network) in self.networks.iter().enumerate() {
-            let key = format!("networks[{at}]");
+        for (index, network) in self.networks.iter().enumerate() {
+            let key = format!("networks[{index}]");
             if !is_name(network) {
                 faults.add(&key, "it is not the name of a network");
             }
@@ -295,28 +302,27 @@ impl DockerSettings {
                     format!("in the network {network}, a container has no address of its own"),
                 );
             }
-            if self.networks[..at].contains(network) {
+            if self.networks[..index].contains(network) {
                 faults.add(&key, "it is listed twice");
             }
         }
+
         faults.check_count("devices", self.devices.len(), ENTRIES_MAX);
-        for (at, device) in self.devices.iter().enumerate() {
+        for (index, device) in self.devices.iter().enumerate() {
             if !is_name(device) || !Path::new(device).is_absolute() {
                 faults.add(
-                    &format!("devices[{at}]"),
+                    &format!("devices[{index}]"),
                     "it is not the absolute path of a device, such as \"/dev/net/tun\"",
                 );
             }
         }
+
         faults.check_count("capabilities", self.capabilities.len(), ENTRIES_MAX);
-        for (at, capability) in self.capabilities.iter().enumerate() {
-            if !is_name(capability)
-                || !capability
-                    .bytes()
-                    .all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_')
-            {
+        for (index, capability) in self.capabilities.iter().enumerate() {
+            let is_allowed = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
+            if !is_name(capability) || !capability.bytes().all(is_allowed) {
                 faults.add(
-                    &format!("capabilities[{at}]"),
+                    &format!("capabilities[{index}]"),
                     "it is not the name of a capability, such as \"NET_ADMIN\"",
                 );
             }
@@ -344,6 +350,7 @@ impl fmt::Debug for DockerSettings {
             start_timeout,
             stop_timeout,
         } = self;
+
         f.debug_struct("DockerSettings")
             .field("engine", engine)
             .field("image", image)

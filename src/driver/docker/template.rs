@@ -123,6 +123,7 @@ impl ContainerVariable {
                 )
             })
         };
+
         Ok(match self {
             Self::ServerAddress => server()?.address.clone(),
             Self::ServerHost => match address(server()?)?.host {
@@ -191,30 +192,37 @@ impl FromStr for ContainerTemplate {
         if text.contains('\0') {
             return Err(ContainerTemplateError::Zero);
         }
+
         let mut pieces = Vec::new();
         let mut plain = String::new();
         let mut rest = text;
         while let Some(found) = rest.find(['{', '}']) {
-            let at = text[..text.len() - rest.len() + found].chars().count() + 1;
+            let offset = text.len() - rest.len() + found;
+            let at = text[..offset].chars().count() + 1;
             plain.push_str(&rest[..found]);
             let brace = &rest[found..=found];
             let behind = &rest[found + 1..];
+
+            // A doubled brace stands for a single one.
             if let Some(after) = behind.strip_prefix(brace) {
                 plain.push_str(brace);
                 rest = after;
                 continue;
             }
-            let (word, after) = behind
-                .split_once('}')
-                .filter(|_| brace == "{")
-                .ok_or(ContainerTemplateError::Brace { at })?;
+
+            if brace == "}" {
+                return Err(ContainerTemplateError::Brace { at });
+            }
+            let (word, after) = behind.split_once('}').ok_or(ContainerTemplateError::Brace { at })?;
             let word = word.parse().map_err(|()| ContainerTemplateError::Unknown { at })?;
+
             if !plain.is_empty() {
                 pieces.push(ContainerTemplatePart::Text(std::mem::take(&mut plain).into()));
             }
             pieces.push(ContainerTemplatePart::Word(word));
             rest = after;
         }
+
         plain.push_str(rest);
         if !plain.is_empty() {
             pieces.push(ContainerTemplatePart::Text(plain.into()));

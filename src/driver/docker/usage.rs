@@ -41,6 +41,29 @@ struct CpuSample {
     cpu_percent: Option<f64>,
 }
 
+impl CpuSample {
+    /// Returns the usage since an earlier sample, in percent of the processors that the container may use.
+    fn percent_since(&self, earlier: &Self, limit: &CpuLimit, online_cpus: Option<u32>) -> Option<f64> {
+        // The counter is lower than before if the container was restarted.
+        let used = self.container_ns.checked_sub(earlier.container_ns)?;
+        let passed = self
+            .machine_ns
+            .checked_sub(earlier.machine_ns)
+            .filter(|&passed| passed > 0)?;
+        #[expect(clippy::cast_precision_loss, reason = "a percentage needs few digits")]
+        let used_share = used as f64 / passed as f64;
+
+        let machine_cpus = online_cpus.filter(|&cpus| cpus > 0).map(f64::from);
+        let permitted_share = match limit.cpus {
+            Some(cpus) => (cpus / machine_cpus?).min(1.0),
+            None => 1.0,
+        };
+
+        // The usage can exceed 100 % for a moment, because that of an earlier quota period may be counted late.
+        Some((used_share * 100.0 / permitted_share).min(100.0))
+    }
+}
+
 impl UsageSamples {
     /// Removes all containers except these.
     pub(super) fn retain_containers(&mut self, ids: &HashSet<&str>) {
@@ -76,6 +99,7 @@ impl UsageSamples {
             machine_ns: cpu_stats.system_cpu_usage?,
             cpu_percent: None,
         };
+
         let Some(last) = self.samples.get(id).copied() else {
             self.samples.insert(id.to_owned(), sample);
             return None;
@@ -83,27 +107,9 @@ impl UsageSamples {
         if now.saturating_duration_since(last.at) < SAMPLE_INTERVAL_MIN {
             return last.cpu_percent;
         }
-        // The counter is lower than before if the container was restarted.
-        let used = sample.container_ns.checked_sub(last.container_ns);
-        let passed = sample
-            .machine_ns
-            .checked_sub(last.machine_ns)
-            .filter(|&passed| passed > 0);
-        let cpu_percent = used
-            .zip(passed)
-            .zip(self.limits.get(id))
-            .and_then(|((used, passed), limit)| {
-                #[expect(clippy::cast_precision_loss, reason = "a percentage needs few digits")]
-                let share = used as f64 / passed as f64;
-                // Share of the machine, divided by the part of it that the container may use. It can exceed 100 % for a
-                // moment, because the usage of an earlier quota period may be counted late.
-                let machine = cpu_stats.online_cpus.filter(|&cpus| cpus > 0).map(f64::from);
-                let part = match limit.cpus {
-                    Some(cpus) => (cpus / machine?).min(1.0),
-                    None => 1.0,
-                };
-                Some((share * 100.0 / part).min(100.0))
-            });
+
+        let limit = self.limits.get(id);
+        let cpu_percent = limit.and_then(|limit| sample.percent_since(&last, limit, cpu_stats.online_cpus));
         self.samples.insert(id.to_owned(), CpuSample { cpu_percent, ..sample });
         cpu_percent
     }
@@ -119,8 +125,9 @@ fn cpu_limit(config: &HostConfig) -> Option<f64> {
         ..
     } = config;
     #[expect(clippy::cast_precision_loss, reason = "a percentage needs few digits")]
-    let ratio = |of: i64, to: i64| of as f64 / to as f64;
+    let ratio = |part: i64, whole: i64| part as f64 / whole as f64;
     let positive = |number: &Option<i64>| number.filter(|&number| number > 0);
+
     let by_number = positive(nano_cpus).map(|nano| ratio(nano, 1_000_000_000));
     let by_quota = positive(cpu_quota).map(|quota| ratio(quota, positive(cpu_period).unwrap_or(QUOTA_PERIOD_US)));
     let by_set = cpuset_cpus.as_deref().and_then(count_cpus_in_set);
@@ -131,7 +138,8 @@ fn cpu_limit(config: &HostConfig) -> Option<f64> {
 fn count_cpus_in_set(set: &str) -> Option<f64> {
     let counts = set.split(',').map(|part| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        let first: u32 = first.trim().parse().ok()?;
+        let last: u32 = last.trim().parse().ok()?;
         last.checked_sub(first)?.checked_add(1)
     });
     counts.sum::<Option<u32>>().map(f64::from)

@@ -79,6 +79,7 @@ impl DockerTransport {
                 (Box::new(stream), address.authority())
             }
         };
+
         let mut request = Request::builder()
             .method(method)
             .uri(path)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::LOCATED_CONTAINERS_MAX;
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::describe_failure;
+use super::{describe_failure, describe_reported_error};
 use crate::effect::{EffectError, NodeUsage};
 use crate::fence::remove_secrets;
 use crate::location::{ContainerAddresses, ContainerLocation};
@@ -79,17 +79,18 @@ impl Locator {
             ..program.clone()
         };
         let secrets: Vec<String> = program.environment.values().cloned().collect();
-        let (mut located, mut located_at) = (LocatedNodes::default(), None);
+        let mut located = LocatedNodes::default();
+        let mut located_at = None;
         let mut is_failing = false;
+
         loop {
             let began = sys::now();
             let found = run_locate_command(&program).await.map_err(|why| {
                 let path = program.command.first().map_or("", String::as_str);
-                sanitize_line(&remove_secrets(
-                    &format!("command {path}, called to locate nodes: {why}"),
-                    &secrets,
-                ))
+                let message = format!("command {path}, called to locate nodes: {why}");
+                sanitize_line(&remove_secrets(&message, &secrets))
             });
+
             match &found {
                 Ok(nodes) => {
                     located.apply_addresses(nodes, sys::now());
@@ -100,9 +101,11 @@ impl Locator {
                 }
                 Err(error) => tracing::debug!(%error, "Still cannot locate the nodes of a driver"),
             }
+
             is_failing = found.is_err();
             publish(located.list_locations(found.is_ok(), located_at));
-            *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
+            *sys::lock(&self.latest) = Some(found);
+
             // Both a notification and the end of the interval start the next run.
             sleep(PAUSE_MIN).await;
             let _ = timeout(INTERVAL - PAUSE_MIN, self.changed.notified()).await;
@@ -111,7 +114,7 @@ impl Locator {
 
     /// Returns the nodes that were located last.
     pub(super) fn latest_nodes(&self) -> Result<Vec<NodeUsage>, EffectError> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = sys::lock(&self.latest);
         let nodes = match &*latest {
             None => return Ok(Vec::new()),
             Some(Err(why)) => return Err(EffectError::new(why.clone())),
@@ -138,15 +141,13 @@ fn parse_nodes(ended: &CommandResult) -> Result<NodeAddresses, String> {
     if !ended.status.success() {
         return Err(describe_failure(ended, output.ok().and_then(|output| output.error)));
     }
+
     let LocateOutput { nodes, error } =
         output.map_err(|error| format!("it succeeded, but its output is not the expected JSON: {error}"))?;
     if let Some(error) = error {
-        return Err(if error.trim().is_empty() {
-            "it reported a failure without a reason".to_owned()
-        } else {
-            error
-        });
+        return Err(describe_reported_error(error));
     }
+
     let nodes = nodes.ok_or("it succeeded, but its output has no `nodes`")?;
     if nodes.len() > LOCATED_CONTAINERS_MAX {
         return Err(format!(
@@ -154,6 +155,7 @@ fn parse_nodes(ended: &CommandResult) -> Result<NodeAddresses, String> {
             nodes.len()
         ));
     }
+
     let mut by_address: BTreeMap<SocketAddr, NodeId> = BTreeMap::new();
     for (node, text) in nodes {
         let address: NodeAddress = text
@@ -189,16 +191,20 @@ impl LocatedNodes {
         for node in nodes.keys() {
             self.0.entry(node.clone()).or_default();
         }
+
         for (id, node) in &mut self.0 {
             let address = nodes.get(id).copied();
-            if node.address != address {
-                let before = std::mem::replace(&mut node.address, address);
-                node.before.extend(before.map(|before| (before, now)));
+            if let Some(former) = node.address
+                && node.address != address
+            {
+                node.before.push((former, now));
             }
+            node.address = address;
             node.before.retain(|(former, left)| {
                 address != Some(*former) && now.saturating_duration_since(*left) < FORMER_ADDRESS_LIFETIME
             });
         }
+
         self.0
             .retain(|_, node| node.address.is_some() || !node.before.is_empty());
     }

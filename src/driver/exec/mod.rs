@@ -111,6 +111,7 @@ impl Exec {
                 input.len()
             ));
         }
+
         // A probe changes nothing, so it needs no lock.
         let file = match effect.action {
             DriverAction::Probe => create_memory_file()
@@ -120,6 +121,7 @@ impl Exec {
         let file = run_blocking(move || fill_file(file, &input))
             .await
             .map_err(|error| format!("cannot write the input of the command: {error}"))?;
+
         parse_outcome(&program.run(file, &[]).await?)
     }
 
@@ -134,6 +136,7 @@ impl Exec {
             if let Some(file) = locked.map_err(|error| format!("cannot lock {}: {error}", path.display()))? {
                 return Ok(file);
             }
+
             if sys::now() >= until {
                 return Err(format!(
                     "an earlier command for this node, or a process that it started, still has {} open after {} s; \
@@ -201,6 +204,7 @@ fn try_lock_file(path: &Path) -> io::Result<Option<File>> {
     if let Some(folder) = path.parent() {
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
+
     // The content belongs to the process that has the lock, so it is not changed before.
     let file = OpenOptions::new()
         .read(true)
@@ -218,41 +222,44 @@ fn try_lock_file(path: &Path) -> io::Result<Option<File>> {
 
 /// Converts the exit status and the output of a command to the result of the effect.
 fn parse_outcome(ended: &CommandResult) -> Result<EffectResult, String> {
-    let CommandResult { status, stdout, .. } = ended;
-    let printed = stdout.trim_ascii();
-    let output = (!printed.is_empty()).then(|| serde_json::from_slice::<CommandOutput>(printed));
-    if !status.success() {
-        return Err(describe_failure(
-            ended,
-            output.and_then(Result::ok).and_then(|output| output.error),
-        ));
+    let printed = ended.stdout.trim_ascii();
+    let output = serde_json::from_slice::<CommandOutput>(printed);
+    if !ended.status.success() {
+        return Err(describe_failure(ended, output.ok().and_then(|output| output.error)));
     }
-    let Some(output) = output else {
+    if printed.is_empty() {
         return Ok(EffectResult::default());
-    };
+    }
+
     let CommandOutput { address, note, error } =
         output.map_err(|error| format!("it succeeded, but its output is not the expected JSON: {error}"))?;
     if let Some(error) = error {
-        return Err(if error.trim().is_empty() {
-            "it reported a failure without a reason".to_owned()
-        } else {
-            error
-        });
+        return Err(describe_reported_error(error));
     }
-    let address = address.map(|text| {
-        let read = text.parse::<NodeAddress>();
-        read.map_err(|error| format!("it succeeded, but printed an invalid address: {error}"))
-    });
-    let address = address.transpose()?.map(|address| address.to_string());
+
+    let address = address
+        .map(|text| text.parse::<NodeAddress>())
+        .transpose()
+        .map_err(|error| format!("it succeeded, but printed an invalid address: {error}"))?;
     Ok(EffectResult {
-        address,
+        address: address.map(|address| address.to_string()),
         note: sanitize_line(&note.unwrap_or_default()),
     })
 }
 
+/// Describes the `error` that a command printed although its exit status is a success.
+fn describe_reported_error(error: String) -> String {
+    if error.trim().is_empty() {
+        "it reported a failure without a reason".to_owned()
+    } else {
+        error
+    }
+}
+
 /// Describes why a command has failed: by the `error` that it printed, or else by its last line on standard error.
 fn describe_failure(ended: &CommandResult, error: Option<String>) -> String {
-    let (status, complaint) = (ended.status, error.unwrap_or_else(|| ended.last_stderr_line()));
+    let status = ended.status;
+    let complaint = error.unwrap_or_else(|| ended.last_stderr_line());
     if complaint.is_empty() {
         status.to_string()
     } else {

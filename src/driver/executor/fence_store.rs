@@ -8,7 +8,7 @@ use evenkeel_core::sys::{self, spawn_blocking};
 use super::super::fence::{Fence, FenceFile, remove_files_of_gone_nodes};
 use super::super::order::ExecutorResponse;
 use super::nodes::{ExecutorNodeState, FenceState};
-use super::{ExecutorInner, lock, unable_response};
+use super::{ExecutorInner, unable_response};
 
 /// Interval of the cleanup, and minimum age of the files that it removes. They belong to nodes that were started by a
 /// plan and removed again.
@@ -29,29 +29,30 @@ impl ExecutorInner {
             state.memory = match run_blocking(move || file.read()).await.map_err(unable_response)? {
                 Some(fence) => FenceState::Whole { fence, on_disk: true },
                 None => FenceState::Lost {
-                    challenge: lock(&self.rng).bits(),
+                    challenge: sys::lock(&self.rng).bits(),
                     challenged_term: None,
                 },
             };
         }
-        if let (
-            FenceState::Lost {
+
+        if let Some(term) = effect_term
+            && let FenceState::Lost {
                 challenge,
                 challenged_term,
-            },
-            Some(term),
-        ) = (&mut state.memory, effect_term)
+            } = &mut state.memory
         {
             if challenged_term.is_some_and(|challenged_term| challenged_term < term) {
-                *challenge = lock(&self.rng).bits();
+                *challenge = sys::lock(&self.rng).bits();
             }
             *challenged_term = (*challenged_term).max(Some(term));
         }
+
         if let FenceState::Whole { fence, on_disk: false } = &state.memory {
             // The error was already logged when the first attempt failed.
             let fence = fence.clone();
             let _ = self.save_fence(state, fence).await;
         }
+
         match &state.memory {
             FenceState::Unread => Err(unable_response(
                 "the plan state of this node is not loaded yet; try again".to_owned(),
@@ -88,12 +89,13 @@ impl ExecutorInner {
     pub(super) fn clean_up_files_if_due(&self) {
         let now = sys::now();
         {
-            let mut cleaned = lock(&self.cleaned);
+            let mut cleaned = sys::lock(&self.cleaned);
             if cleaned.is_some_and(|at| now.saturating_duration_since(at) < CLEANUP_INTERVAL) {
                 return;
             }
             *cleaned = Some(now);
         }
+
         let folder = self.folder.clone();
         spawn_blocking(move || {
             let removed = remove_files_of_gone_nodes(&folder, GONE_FOR, &[folder.join("exec")]);

@@ -24,7 +24,7 @@ use std::future::poll_fn;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex as StdMutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex as StdMutex, OnceLock, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -151,11 +151,13 @@ impl Executor {
         if let ExecutorRequest::Measure { node, measure } = &request {
             return self.0.measure_inside(node, measure).await;
         }
+
         let Ok(permit) = Arc::clone(&self.0.orders).try_acquire_owned() else {
             return unable_response(format!(
                 "this peer is busy: {ORDERS_MAX} commands for drivers are waiting; try again later"
             ));
         };
+
         let (sender, response) = oneshot::channel();
         let is_settled = Arc::new(AtomicBool::new(false));
         let caller = RequestCaller {
@@ -167,6 +169,7 @@ impl Executor {
             let _permit = permit;
             inner.process_request(request, caller).await;
         });
+
         match timeout(RESPONSE_TIME_MAX, response).await {
             Ok(Ok(response)) => response,
             Ok(Err(_)) => {
@@ -184,15 +187,16 @@ impl ExecutorInner {
     async fn measure_inside(&self, node: &NodeId, measure: &MeasurementRequest) -> ExecutorResponse {
         // The requesting peer has checked the target against its own settings. The settings of this peer decide what
         // may be reached from here.
-        let may = self.may_measure.0.get().map_or(
-            Err("this peer cannot run speed tests inside containers".to_owned()),
-            |may| may(measure),
-        );
-        if let Err(why) = may {
+        let permission = match self.may_measure.0.get() {
+            Some(guard) => guard(measure),
+            None => Err("this peer cannot run speed tests inside containers".to_owned()),
+        };
+        if let Err(why) = permission {
             return ExecutorResponse::Failed {
                 why: sanitize_line(&why),
             };
         }
+
         let Ok(_permit) = self.measures.acquire().await else {
             return ExecutorResponse::Measured(None);
         };
@@ -205,9 +209,13 @@ impl ExecutorInner {
                 Err(EffectError { why }) => failed = Some(why),
             }
         }
-        failed.map_or(ExecutorResponse::Measured(None), |why| ExecutorResponse::Failed {
-            why: sanitize_line(&why),
-        })
+
+        match failed {
+            Some(why) => ExecutorResponse::Failed {
+                why: sanitize_line(&why),
+            },
+            None => ExecutorResponse::Measured(None),
+        }
     }
 
     async fn process_request(self: Arc<Self>, request: ExecutorRequest, caller: RequestCaller) {
@@ -217,13 +225,14 @@ impl ExecutorInner {
             ExecutorRequest::Act { effect, .. } => &effect.node.id,
             ExecutorRequest::Fence { node, .. } => node,
         };
-        let Some(node) = lock(&self.nodes).get_or_create(id) else {
+        let Some(node) = sys::lock(&self.nodes).get_or_create(id) else {
             let why = format!(
                 "this peer is busy: the results for {NODES_REMEMBERED_MAX} nodes are not on disk yet; try again later"
             );
             let _ = caller.reply.send(unable_response(why));
             return;
         };
+
         let mut turn = node.lock().await;
         // A caller that waited too long has received the response that nothing was done.
         if caller.reply.is_closed() {
@@ -239,6 +248,7 @@ impl ExecutorInner {
             }
         };
         drop(turn);
+
         match step {
             RequestStep::Gone => {}
             RequestStep::Respond(response) => {
@@ -264,26 +274,30 @@ impl ExecutorInner {
             Ok(fence) => fence.clone(),
             Err(response) => return RequestStep::Respond(response),
         };
-        let key = EffectKey::from_effect(&effect);
+
         let mut fence = before.clone();
         fence.raise_term(effect.term);
+
+        let key = EffectKey::from_effect(&effect);
         let is_probe = effect.action == DriverAction::Probe;
-        let current = match is_probe {
-            true => state.probes.iter().find(|probe| probe.key == key).cloned(),
-            false => state.current.clone(),
+        let current = if is_probe {
+            state.probes.iter().find(|probe| probe.key == key).cloned()
+        } else {
+            state.current.clone()
         };
+
         let step = match fence.decide_effect(&effect, current.is_some()) {
-            FenceDecision::Respond(response) => match (response, current) {
-                (ExecutorResponse::Running, Some(running_effect)) if running_effect.key == key => {
-                    RequestStep::Await(running_effect)
-                }
-                (response, _) => RequestStep::Respond(response),
+            FenceDecision::Respond(ExecutorResponse::Running) => match current {
+                Some(running_effect) if running_effect.key == key => RequestStep::Await(running_effect),
+                _ => RequestStep::Respond(ExecutorResponse::Running),
             },
+            FenceDecision::Respond(response) => RequestStep::Respond(response),
             FenceDecision::Run { again } => {
                 match (state.undelivered_result(&key), self.reserve_driver(driver, is_probe)) {
                     (Some(running_effect), _) => RequestStep::Await(running_effect),
                     (None, Err(response)) => RequestStep::Respond(response),
                     (None, Ok((driver, permit))) => {
+                        // The start must be on disk before the driver is called.
                         fence.record_start(effect.intent, effect.action);
                         if let Err(why) = self.save_fence_if_changed(state, &before, fence).await {
                             return RequestStep::Respond(unable_response(why));
@@ -291,20 +305,22 @@ impl ExecutorInner {
                         if !caller.disable_cancel_if_waiting() {
                             return RequestStep::Gone;
                         }
+
                         let effect = Effect {
                             again: again || effect.again,
                             ..effect
                         };
-                        return RequestStep::Await(
-                            self.start_effect(shared, state, key, (driver, effect, permit)).await,
-                        );
+                        let running_effect = self.start_effect(shared, state, key, driver, effect, permit).await;
+                        return RequestStep::Await(running_effect);
                     }
                 }
             }
         };
+
         if let RequestStep::Respond(ExecutorResponse::Stale { .. }) = step {
             warn_of_stale_request(&effect.node.id, effect.term, fence.term(), Some(&effect));
         }
+        // Even if nothing starts, the raised term must be on disk before the response.
         match self.save_fence_if_changed(state, &before, fence).await {
             Ok(()) => step,
             Err(why) => RequestStep::Respond(unable_response(why)),
@@ -324,6 +340,7 @@ impl ExecutorInner {
             Err(ExecutorResponse::NoFence { challenge: current }) if current == challenge => None,
             Err(response) => return response,
         };
+
         let Some(before) = before else {
             let fence = Fence::new(id.clone(), term);
             return match self.save_fence(state, fence).await {
@@ -335,6 +352,7 @@ impl ExecutorInner {
                 Err(why) => unable_response(why),
             };
         };
+
         // The node was fenced before, and the response was lost.
         let mut fence = before.clone();
         fence.raise_term(term);
@@ -342,9 +360,10 @@ impl ExecutorInner {
             warn_of_stale_request(id, term, fence.term(), None);
             return fence.stale_response();
         }
-        self.save_fence_if_changed(state, &before, fence)
-            .await
-            .map_or_else(unable_response, |()| ExecutorResponse::Fenced)
+        match self.save_fence_if_changed(state, &before, fence).await {
+            Ok(()) => ExecutorResponse::Fenced,
+            Err(why) => unable_response(why),
+        }
     }
 
     /// Returns the driver, and a permit for another effect.
@@ -360,13 +379,18 @@ impl ExecutorInner {
                 "this peer has no driver {driver}; add a [[driver]] with this name to its file"
             ))
         })?;
-        let (permits, most, of) = match is_probe {
-            true => (&self.probes, PROBES_MAX, "probes"),
-            false => (&self.effects, EFFECTS_MAX, "driver actions"),
+
+        let (permits, limit, kind) = if is_probe {
+            (&self.probes, PROBES_MAX, "probes")
+        } else {
+            (&self.effects, EFFECTS_MAX, "driver actions")
         };
         let permit = Arc::clone(permits).try_acquire_owned();
-        let permit = permit
-            .map_err(|_| unable_response(format!("this peer is busy: {most} {of} are running; try again later")))?;
+        let permit = permit.map_err(|_| {
+            unable_response(format!(
+                "this peer is busy: {limit} {kind} are running; try again later"
+            ))
+        })?;
         Ok((found, permit))
     }
 
@@ -376,7 +400,9 @@ impl ExecutorInner {
         shared: &Arc<Mutex<ExecutorNodeState>>,
         state: &mut ExecutorNodeState,
         key: EffectKey,
-        (driver, effect, permit): (Arc<dyn Driver>, Effect, OwnedSemaphorePermit),
+        driver: Arc<dyn Driver>,
+        effect: Effect,
+        permit: OwnedSemaphorePermit,
     ) -> Arc<RunningEffect> {
         tracing::info!(
             node = %effect.node.id,
@@ -386,6 +412,7 @@ impl ExecutorInner {
             again = effect.again,
             "Driver action started"
         );
+
         let running_effect = Arc::new(RunningEffect {
             key,
             intent: effect.intent,
@@ -397,10 +424,13 @@ impl ExecutorInner {
             DriverAction::Probe => state.probes.push(Arc::clone(&running_effect)),
             _ => state.current = Some(Arc::clone(&running_effect)),
         }
-        let (first_poll, first_poll_done) = oneshot::channel();
+
         let id = effect.node.id.clone();
         let mut secrets = driver.secrets(&effect);
         secrets.retain(|secret| !effect.is_public_text(secret));
+
+        // The first poll calls the driver, and is reported so that this function can wait for it.
+        let (first_poll, first_poll_done) = oneshot::channel();
         let act = tokio::spawn(async move {
             let _permit = permit;
             let mut act = pin!(driver.act(&effect));
@@ -411,7 +441,11 @@ impl ExecutorInner {
                 Poll::Pending => act.await,
             }
         });
-        let (executor, shared, effect) = (Arc::downgrade(self), Arc::clone(shared), Arc::clone(&running_effect));
+
+        // A second task takes the result, so that it also sees a panic of the driver.
+        let executor = Arc::downgrade(self);
+        let shared = Arc::clone(shared);
+        let effect = Arc::clone(&running_effect);
         tokio::spawn(async move {
             let outcome = match act.await {
                 Ok(outcome) => sanitize_result(outcome, &secrets),
@@ -423,6 +457,7 @@ impl ExecutorInner {
             };
             Self::finish_effect(&executor, &shared, &id, &effect, outcome).await;
         });
+
         // The channel is closed if the driver panicked at once. The panic becomes the result of the effect.
         let _ = first_poll_done.await;
         running_effect
@@ -444,6 +479,7 @@ impl ExecutorInner {
             Ok(done) => tracing::info!(node = %id, %intent, %action, note = done.note, "Driver action finished"),
             Err(failed) => tracing::warn!(node = %id, %intent, %action, why = failed.why, "Driver action failed"),
         }
+
         // If this executor is gone, another one may use the folder by now.
         let Some(executor) = executor.upgrade() else { return };
         let mut state = shared.lock().await;
@@ -459,17 +495,20 @@ impl ExecutorInner {
                 state.memory = FenceState::Whole { fence, on_disk: false };
             }
         }
+
         match action {
             DriverAction::Probe => state.probes.retain(|probe| !Arc::ptr_eq(probe, running_effect)),
             _ => state.current = None,
         }
-        let is_known = action != DriverAction::Probe && (outcome.is_ok() || !is_retryable(action));
-        if !is_known {
+        // The fence does not repeat the results of probes and failed cleanups, so they wait here to be returned once.
+        let is_returned_once = action == DriverAction::Probe || (outcome.is_err() && is_retryable(action));
+        if is_returned_once {
             if state.undelivered.len() == UNDELIVERED_MAX {
                 state.undelivered.pop_front();
             }
             state.undelivered.push_back(Arc::clone(running_effect));
         }
+
         let _ = running_effect.ended.set(sys::now());
         running_effect.outcome.send_replace(Some(match outcome {
             Ok(done) => ExecutorResponse::Done(done),
@@ -492,12 +531,6 @@ fn warn_of_stale_request(node: &NodeId, term: Term, highest: Term, effect: Optio
 
 fn unable_response(why: String) -> ExecutorResponse {
     ExecutorResponse::Unable { why }
-}
-
-/// Locks a mutex, even after a panic in another thread. The values are consistent after each statement, so a panic does
-/// not damage them.
-fn lock<T>(mutex: &StdMutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

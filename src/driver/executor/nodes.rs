@@ -55,11 +55,12 @@ impl ExecutorNodeStates {
     /// all of them are still needed.
     pub(super) fn get_or_create(&mut self, id: &NodeId) -> Option<Arc<Mutex<ExecutorNodeState>>> {
         self.orders += 1;
-        let now = self.orders;
+        let request_number = self.orders;
         if let Some((last_request, node)) = self.nodes.get_mut(id) {
-            *last_request = now;
+            *last_request = request_number;
             return Some(Arc::clone(node));
         }
+
         if self.nodes.len() >= NODES_REMEMBERED_MAX {
             let idle = self
                 .nodes
@@ -70,8 +71,9 @@ impl ExecutorNodeStates {
                 .map(|(id, _)| id.clone())?;
             self.nodes.remove(&oldest);
         }
+
         let node = Arc::default();
-        self.nodes.insert(id.clone(), (now, Arc::clone(&node)));
+        self.nodes.insert(id.clone(), (request_number, Arc::clone(&node)));
         Some(node)
     }
 }

@@ -141,6 +141,7 @@ impl Fence {
         if effect.term < self.term || is_late {
             return FenceDecision::Respond(self.stale_response());
         }
+
         let plan = self.plan.as_ref().filter(|plan| plan.intent == effect.intent);
         if let Some(response) = plan.and_then(|plan| plan.known_response(effect.action)) {
             return FenceDecision::Respond(response);
@@ -206,8 +207,10 @@ impl Fence {
 
     /// Adds the header with the length and checksum to a body.
     pub(crate) fn add_header(body: &[u8]) -> Result<Vec<u8>, FenceError> {
-        let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= BODY_BYTES_MAX);
-        let length = length.ok_or(FenceError::TooLong(body.len()))?;
+        let length = match u32::try_from(body.len()) {
+            Ok(length) if body.len() <= BODY_BYTES_MAX => length,
+            _ => return Err(FenceError::TooLong(body.len())),
+        };
         Ok([&MAGIC[..], &length.to_be_bytes(), &checksum(body), body].concat())
     }
 
@@ -219,12 +222,16 @@ impl Fence {
         if !head.starts_with(&MAGIC) {
             return Err(FenceError::Foreign);
         }
-        if body.len() > BODY_BYTES_MAX || head[8..12] != u32::try_from(body.len()).unwrap_or(0).to_be_bytes() {
+
+        let (stored_length, stored_checksum) = head[MAGIC.len()..].split_at(size_of::<u32>());
+        let length = u32::try_from(body.len()).unwrap_or(0);
+        if body.len() > BODY_BYTES_MAX || *stored_length != length.to_be_bytes() {
             return Err(FenceError::Length(file.len()));
         }
-        if head[12..] != checksum(body) {
+        if *stored_checksum != checksum(body) {
             return Err(FenceError::Checksum);
         }
+
         let fence: Self = serde_json::from_slice(body).map_err(|error| FenceError::Content(error.to_string()))?;
         if fence.node != *node {
             Err(FenceError::Node(fence.node))
@@ -363,6 +370,7 @@ impl FenceFile {
                 ));
             }
         };
+
         let mut aside = self.file.path().as_os_str().to_owned();
         aside.push(".damaged");
         let moved = fs::rename(self.file.path(), &aside);
@@ -399,7 +407,7 @@ pub(crate) fn remove_files_of_gone_nodes(folder: &Path, older_than: Duration, co
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let is_old = |path: &Path| {
         let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
-        modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= older_than))
+        modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age >= older_than))
     };
     let nodes = entries.filter_map(|entry| {
         let path = entry.ok()?.path();
@@ -407,6 +415,7 @@ pub(crate) fn remove_files_of_gone_nodes(folder: &Path, older_than: Duration, co
         let node: NodeId = name.strip_prefix("fence-")?.strip_suffix(".record")?.parse().ok()?;
         is_old(&path).then_some((path, node))
     });
+
     let mut removed = 0;
     for (path, node) in nodes {
         if !matches!(FenceFile::new(folder, &node).read(), Ok(Some(fence)) if fence.is_removable()) {

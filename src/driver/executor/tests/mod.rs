@@ -36,11 +36,11 @@ enum DriverEvent {
 #[async_trait]
 impl Driver for Recorder {
     async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
-        lock(&self.events).push(DriverEvent::Started(effect.clone()));
+        sys::lock(&self.events).push(DriverEvent::Started(effect.clone()));
         assert!(!self.panics.load(Ordering::Relaxed), "the test makes the driver panic");
         let _ = self.is_held.subscribe().wait_for(|is_held| !is_held).await;
-        let succeeded = !lock(&self.failing).contains(&effect.action);
-        lock(&self.events).push(DriverEvent::Ended {
+        let succeeded = !sys::lock(&self.failing).contains(&effect.action);
+        sys::lock(&self.events).push(DriverEvent::Ended {
             effect: effect.clone(),
             succeeded,
         });
@@ -63,12 +63,12 @@ impl Recorder {
     }
 
     fn fail(&self, actions: &[DriverAction]) {
-        *lock(&self.failing) = actions.iter().copied().collect();
+        *sys::lock(&self.failing) = actions.iter().copied().collect();
     }
 
     /// Returns the term and action of every started run, and whether it was marked as repeated.
     fn started(&self) -> Vec<(u64, DriverAction, bool)> {
-        let events = lock(&self.events);
+        let events = sys::lock(&self.events);
         let started = events.iter().filter_map(|event| match event {
             DriverEvent::Started(effect) => Some((effect.term.get(), effect.action, effect.again)),
             DriverEvent::Ended { .. } => None,
@@ -487,7 +487,7 @@ async fn an_old_executor_does_not_overwrite_the_fence_of_a_new_one() {
     ));
     let written = setup.saved_fence();
     old_driver.hold(false);
-    wait_until(|| matches!(lock(&old_driver.events).last(), Some(DriverEvent::Ended { .. }))).await;
+    wait_until(|| matches!(sys::lock(&old_driver.events).last(), Some(DriverEvent::Ended { .. }))).await;
     // The old task needs less time than this to notice.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(setup.saved_fence(), written);
@@ -568,7 +568,7 @@ async fn probes_are_fenced_and_each_result_is_returned_once() {
     assert_eq!(setup.executor.order(act(&other_probe)).await, ExecutorResponse::Running);
     setup.driver.hold(false);
     let outcome = ExecutorResponse::Done(done(&other_probe));
-    wait_until(|| lock(&setup.driver.events).len() == 2).await;
+    wait_until(|| sys::lock(&setup.driver.events).len() == 2).await;
     // The result for another server does not replace the first one.
     assert_eq!(setup.executor.order(act(&other_probe)).await, outcome);
     assert_eq!(setup.driver.start_count(), 2);
@@ -799,7 +799,7 @@ async fn fences_evicted_from_memory_stay_on_disk() {
         ));
     }
     {
-        let nodes = lock(&setup.executor.0.nodes);
+        let nodes = sys::lock(&setup.executor.0.nodes);
         assert_eq!(nodes.nodes.len(), NODES_REMEMBERED_MAX);
         assert!(!nodes.nodes.contains_key(&node("web-1")) && nodes.nodes.contains_key(&node("busy")));
     }
@@ -866,13 +866,13 @@ struct Log(Arc<StdMutex<Vec<u8>>>);
 
 impl Log {
     fn text(&self) -> String {
-        String::from_utf8(lock(&self.0).clone()).unwrap()
+        String::from_utf8(sys::lock(&self.0).clone()).unwrap()
     }
 }
 
 impl io::Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        lock(&self.0).extend_from_slice(bytes);
+        sys::lock(&self.0).extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

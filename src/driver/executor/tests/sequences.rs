@@ -61,9 +61,9 @@ struct ManualDriver {
 #[async_trait]
 impl Driver for ManualDriver {
     async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
-        lock(&self.observations).push(Observation::Driver(DriverEvent::Started(effect.clone())));
+        sys::lock(&self.observations).push(Observation::Driver(DriverEvent::Started(effect.clone())));
         let succeeded = self.steps.lock().await.recv().await.unwrap_or(false);
-        lock(&self.observations).push(Observation::Driver(DriverEvent::Ended {
+        sys::lock(&self.observations).push(Observation::Driver(DriverEvent::Ended {
             effect: effect.clone(),
             succeeded,
         }));
@@ -86,9 +86,9 @@ fn run_events(folder: &Path, events: &[Event]) -> Vec<Observation> {
             .unwrap();
         runtime.block_on(run_until_restart(folder, life, &observations));
         drop(runtime);
-        lock(&observations).push(Observation::Restart);
+        sys::lock(&observations).push(Observation::Restart);
     }
-    lock(&observations).clone()
+    sys::lock(&observations).clone()
 }
 
 async fn run_until_restart(folder: &Path, events: &[Event], observations: &Arc<StdMutex<Vec<Observation>>>) {
@@ -106,7 +106,7 @@ async fn run_until_restart(folder: &Path, events: &[Event], observations: &Arc<S
         let (executor, observations, effect) = (executor.clone(), Arc::clone(observations), effect(of, action));
         async move {
             let response = executor.order(act(&effect)).await;
-            lock(&observations).push(Observation::Answered(effect, response));
+            sys::lock(&observations).push(Observation::Answered(effect, response));
         }
     };
     for event in events {
