@@ -33,11 +33,13 @@ impl<'a> LivingPeers<'a> {
         earlier.retain(|other| *other < address && self.claims(*other).all(|(_, claim)| claim.holding.is_none()));
         earlier.sort_unstable();
         earlier.dedup();
+
         for other in earlier {
             if let Some((peer, _)) = best(self.candidates(other), &counts) {
                 *counts.entry(peer).or_default() += 1;
             }
         }
+
         best(self.candidates(address), &counts).map(|(peer, _)| peer)
     }
 
@@ -46,6 +48,7 @@ impl<'a> LivingPeers<'a> {
         let counts = self.count_addresses();
         let (peer, claim) = best(self.successors(own.address), &counts)?;
         let count = |peer: &PeerId| counts.get(peer).copied().unwrap_or(0);
+
         let cause = match own.usable_pools {
             None => MoveCause::Shutdown,
             pools if claim.usable_pools > pools => MoveCause::Nodes,
@@ -67,6 +70,7 @@ impl<'a> LivingPeers<'a> {
             &self.count_addresses(),
         );
         let (peer, chosen) = chosen.ok_or_else(|| wanted.cloned().map_or(MoveError::NoSuccessor, MoveError::Unfit))?;
+
         let takes_back = |claim: &Claim| claim.is_preferred && claim.usable_pools >= chosen.usable_pools;
         match self
             .candidates(own.address)
@@ -98,6 +102,7 @@ impl<'a> LivingPeers<'a> {
             let handover = &claim.holding.as_ref()?.handover;
             Some((claim.address, handover.as_ref().map_or(peer, |handover| &handover.to)))
         });
+
         let mut counts = BTreeMap::new();
         for peer in holders.collect::<BTreeMap<_, _>>().into_values() {
             *counts.entry(peer).or_default() += 1;

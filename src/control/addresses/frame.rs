@@ -47,6 +47,7 @@ pub(super) fn sighting_filter(address: IpAddr) -> Vec<PacketWord> {
         mask: 0xff << 24,
         value: u32::from(value) << 24,
     };
+
     if address.is_ipv4() {
         return PacketWord::for_address(ARP_SENDER, address);
     }
@@ -63,9 +64,11 @@ pub(super) fn read_sighting(frame: &[u8], address: IpAddr) -> Option<FrameSighti
         let bytes = frame.get(word.offset as usize..).and_then(<[u8]>::first_chunk);
         bytes.is_some_and(|bytes| u32::from_be_bytes(*bytes) & word.mask == word.value)
     };
+
     if !sighting_filter(address).iter().all(is_met) {
         return None;
     }
+
     let priority_at = if address.is_ipv4() { 42 } else { 86 };
     let priority = frame.get(priority_at..).and_then(decode_priority);
     Some(FrameSighting {
@@ -93,7 +96,8 @@ pub(super) fn announcement(from: HardwareAddress, address: IpAddr, priority: Pri
     match address {
         IpAddr::V4(address) => arp_request(from, address, address, priority),
         IpAddr::V6(address) => {
-            let (head, hardware_option) = ([NEIGHBOR_ADVERTISEMENT, 0, 0, 0, OVERRIDE, 0, 0, 0], [2, 1]);
+            let head = [NEIGHBOR_ADVERTISEMENT, 0, 0, 0, OVERRIDE, 0, 0, 0];
+            let hardware_option = [2, 1];
             let message = [&head[..], &address.octets(), &hardware_option, &from.0, &priority].concat();
             icmpv6(from, address, ALL_NODES, message)
         }
@@ -120,9 +124,12 @@ fn icmpv6(from: HardwareAddress, source: Ipv6Addr, group: Ipv6Addr, mut message:
     let length = u16::try_from(message.len())
         .expect("the message is short")
         .to_be_bytes();
-    let (source, group) = (source.octets(), group.octets());
+    let source = source.octets();
+    let group = group.octets();
+
     let sum = checksum(&[&source[..], &group, &length, &[0, ICMPV6], &message].concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
+
     let ethernet = [&[0x33, 0x33][..], &group[12..], &from.0, &IPV6.to_be_bytes()].concat();
     // Receivers require the hop limit 255, which shows that no router has forwarded the message.
     [
@@ -146,18 +153,12 @@ fn checksum(bytes: &[u8]) -> u16 {
     !bytes.as_chunks().0.iter().fold(0, add)
 }
 
-fn encode_priority(
-    Priority {
-        fitness,
-        term,
-        tie_break,
-    }: Priority,
-) -> [u8; 16] {
+fn encode_priority(priority: Priority) -> [u8; 16] {
     let bytes = [
         &PRIORITY_OPTION[..],
-        &fitness.to_be_bytes(),
-        &term.to_be_bytes(),
-        &tie_break.to_be_bytes(),
+        &priority.fitness.to_be_bytes(),
+        &priority.term.to_be_bytes(),
+        &priority.tie_break.to_be_bytes(),
     ]
     .concat();
     bytes.try_into().expect("the fields have 16 bytes")

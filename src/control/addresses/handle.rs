@@ -1,7 +1,7 @@
 //! The access of the API, of other peers and of a peer that stops to the floating addresses.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use evenkeel_cluster::context::{PeerContext, Responses};
@@ -12,7 +12,7 @@ use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::PeerId;
 use evenkeel_core::model::bounds::PEERS_MAX;
 use evenkeel_core::sys::command::Commands;
-use evenkeel_core::sys::spawn_blocking;
+use evenkeel_core::sys::{self, spawn_blocking};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -102,7 +102,8 @@ impl std::fmt::Debug for AddressHandle {
 impl AddressHandle {
     /// Creates the handle for the addresses in the settings of a peer.
     pub fn new(own: PeerId, settings: &[FloatingAddress], commands: Commands) -> Self {
-        let (inbox, kernel) = (Inbox::default(), Arc::new(Mutex::new(Kernel::new(settings))));
+        let inbox = Inbox::default();
+        let kernel = Arc::new(Mutex::new(Kernel::new(settings)));
         let events = inbox.add_queue(PEERS_MAX, |event| event);
         Self {
             settings: settings.into(),
@@ -164,11 +165,8 @@ impl AddressHandle {
             AddressRequest::Move { address, to } => {
                 let (reply, result) = oneshot::channel();
                 self.events.try_send(Event::Move(address, to, reply)).ok()?;
-                timeout(CALL_TIMEOUT, result)
-                    .await
-                    .ok()?
-                    .ok()
-                    .map(AddressResponse::Move)
+                let result = timeout(CALL_TIMEOUT, result).await.ok()?.ok()?;
+                Some(AddressResponse::Move(result))
             }
         }
     }
@@ -194,10 +192,12 @@ impl AddressHandle {
         to: Option<PeerId>,
     ) -> Result<PeerId, MoveError> {
         let request = AddressRequest::Move { address, to };
-        let response = match *holder == self.own {
-            true => self.handle_request(self.own.clone(), request).await,
-            false => context.call(holder, request, CALL_TIMEOUT).await,
+        let response = if *holder == self.own {
+            self.handle_request(self.own.clone(), request).await
+        } else {
+            context.call(holder, request, CALL_TIMEOUT).await
         };
+
         if let Some(AddressResponse::Move(result)) = response {
             result
         } else {
@@ -217,14 +217,13 @@ impl AddressHandle {
     /// while it starts the one that replaces it.
     pub async fn keep_held(self) {
         while !self.settings.is_empty() {
-            let keep = |claim: Claim| {
-                [
-                    KernelOperation::Set,
-                    KernelOperation::Announce(claim.priority(&self.own)),
-                ]
-                .map(|step| (claim.address, step))
-            };
-            let (handle, operations) = (self.clone(), self.held().into_iter().flat_map(keep).collect::<Vec<_>>());
+            let mut operations = Vec::new();
+            for claim in self.held() {
+                operations.push((claim.address, KernelOperation::Set));
+                operations.push((claim.address, KernelOperation::Announce(claim.priority(&self.own))));
+            }
+
+            let handle = self.clone();
             // After a failure, the address expires, and another peer takes it.
             let _ = spawn_blocking(move || handle.lock_kernel().apply(&operations)).await;
             sleep(KEEP_INTERVAL).await;
@@ -236,7 +235,9 @@ impl AddressHandle {
         if self.settings.is_empty() {
             return;
         }
-        let (handle, held) = (self.clone(), self.held());
+
+        let handle = self.clone();
+        let held = self.held();
         // After a failure, the addresses expire.
         let _ = spawn_blocking(move || handle.lock_kernel().close(held.iter().map(|claim| claim.address))).await;
     }
@@ -250,6 +251,6 @@ impl AddressHandle {
     }
 
     pub(super) fn lock_kernel(&self) -> MutexGuard<'_, Kernel> {
-        self.kernel.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.kernel)
     }
 }

@@ -42,10 +42,12 @@ pub fn check_permissions(addresses: &[FloatingAddress]) -> Result<(), Permission
     if addresses.is_empty() {
         return Ok(());
     }
+
     if !capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::NET_ADMIN)) {
         return Err(PermissionError("the capability CAP_NET_ADMIN"));
     }
     netlink::open().map_err(|_| PermissionError("sockets of the family AF_NETLINK"))?;
+
     if addresses.iter().any(|address| address.command.is_none()) {
         let socket = Socket::new(Domain::PACKET, Type::RAW, None);
         socket.map_err(|_| PermissionError("the capability CAP_NET_RAW, and sockets of the family AF_PACKET"))?;
@@ -125,18 +127,20 @@ impl Kernel {
             return self
                 .0
                 .iter()
-                .map(|of| (of.settings.ip(), interface.inspect()))
+                .map(|floating| (floating.settings.ip(), interface.inspect()))
                 .collect();
         }
+
         let listed = list_interfaces().and_then(|interfaces| Ok((interfaces, netlink::list_addresses()?)));
         // The lists are incomplete if they change while they are read. The last result stays valid then.
         let Ok((interfaces, addresses)) = listed else {
             return Vec::new();
         };
-        let inspect = |of: &mut KernelAddress| {
+        let inspect = |floating: &mut KernelAddress| {
             (
-                of.settings.ip(),
-                of.inspect(&interfaces, &addresses)
+                floating.settings.ip(),
+                floating
+                    .inspect(&interfaces, &addresses)
                     .unwrap_or_else(KernelObservation::NoInterface),
             )
         };
@@ -149,36 +153,35 @@ impl Kernel {
             return self
                 .0
                 .iter()
-                .flat_map(|of| interface.apply(of.settings.ip(), operations))
+                .flat_map(|floating| interface.apply(floating.settings.ip(), operations))
                 .collect();
         }
+
         let mut observed = Vec::new();
         for KernelAddress { settings, interface } in &self.0 {
-            let (address, Some(interface)) = (settings.ip(), interface) else {
-                continue;
-            };
-            for (_, operation) in operations.iter().filter(|(of, _)| *of == address) {
+            let Some(interface) = interface else { continue };
+            let address = settings.ip();
+
+            for (_, operation) in operations.iter().filter(|(target, _)| *target == address) {
                 // An address that cannot be removed expires, and frames are repeated.
-                if let (Err(error), KernelOperation::Set) = (interface.apply(address, *operation), operation) {
+                if let Err(error) = interface.apply(address, *operation)
+                    && matches!(operation, KernelOperation::Set)
+                {
                     observed.push((address, KernelObservation::Failed(HoldError::Kernel(error.to_string()))));
                 }
             }
-            observed.extend(
-                interface
-                    .read_frames(address)
-                    .map(|sighting| (address, KernelObservation::Frame(sighting))),
-            );
+
+            for sighting in interface.read_frames(address) {
+                observed.push((address, KernelObservation::Frame(sighting)));
+            }
         }
         observed
     }
 
     /// Removes these addresses. All later calls do nothing.
     pub(super) fn close(&mut self, held: impl Iterator<Item = IpAddr>) {
-        self.apply(
-            &held
-                .map(|address| (address, KernelOperation::Remove))
-                .collect::<Vec<_>>(),
-        );
+        let removals: Vec<_> = held.map(|address| (address, KernelOperation::Remove)).collect();
+        self.apply(&removals);
         self.0.clear();
     }
 }
@@ -190,10 +193,11 @@ impl KernelAddress {
         addresses: &[InterfaceAddress],
     ) -> Result<KernelObservation, HoldError> {
         let ip = self.settings.ip();
-        let same = || addresses.iter().filter(|of| of.address.address() == ip);
-        if same().any(|of| of.lifetime > LIFETIME) {
+        let entries_with_ip = || addresses.iter().filter(|entry| entry.address.address() == ip);
+        if entries_with_ip().any(|entry| entry.lifetime > LIFETIME) {
             return Err(HoldError::Configured);
         }
+
         let found = find_interface(&self.settings, all, addresses)?;
         if !found
             .flags
@@ -201,25 +205,34 @@ impl KernelAddress {
         {
             return Err(HoldError::InterfaceDown(found.name.clone()));
         }
-        let ethernet = self.settings.command.is_none().then(|| found.ethernet()).transpose()?;
+
+        let ethernet = if self.settings.command.is_none() {
+            Some(found.ethernet()?)
+        } else {
+            None
+        };
         let hardware = ethernet.map(|(hardware, _)| hardware);
-        if self
+        let is_known = self
             .interface
             .as_ref()
-            .is_none_or(|known| (known.index, known.hardware()) != (found.index, hardware))
-        {
-            let ethernet = ethernet.map(|(hardware, link)| io::Result::Ok((hardware, open_frame_socket(ip, &link)?)));
-            let ethernet = ethernet
-                .transpose()
-                .map_err(|error| HoldError::Kernel(error.to_string()))?;
+            .is_some_and(|known| known.index == found.index && known.hardware() == hardware);
+        if !is_known {
+            let ethernet = match ethernet {
+                Some((hardware, link)) => {
+                    let socket = open_frame_socket(ip, &link).map_err(|error| HoldError::Kernel(error.to_string()))?;
+                    Some((hardware, socket))
+                }
+                None => None,
+            };
             self.interface = Some(Interface {
                 index: found.index,
                 ethernet,
             });
         }
+
         Ok(KernelObservation::Interface {
             hardware,
-            has_address: same().any(|of| of.interface == found.index),
+            has_address: entries_with_ip().any(|entry| entry.interface == found.index),
         })
     }
 }
@@ -243,7 +256,8 @@ impl Interface {
 
     fn read_frames(&self, address: IpAddr) -> impl Iterator<Item = FrameSighting> {
         let read = move || {
-            let (mut socket, mut frame) = (&self.ethernet.as_ref()?.1, [0; 128]);
+            let mut socket = &self.ethernet.as_ref()?.1;
+            let mut frame = [0; 128];
             let length = socket.read(&mut frame).ok()?;
             Some(frame::read_sighting(&frame[..length], address))
         };
@@ -301,6 +315,7 @@ fn find_interface<'a>(
             .find(|interface| interface.name == *name)
             .ok_or_else(|| HoldError::NoInterface(name.clone()));
     }
+
     let fits = |own: &&InterfaceAddress| {
         own.lifetime > LIFETIME
             && (settings.address.contains(own.address.address()) || own.address.contains(settings.ip()))
@@ -314,6 +329,7 @@ fn find_interface<'a>(
             interface,
         ))
     });
+
     let best = candidates.max_by_key(|(contains, prefix_bits, _)| (*contains, *prefix_bits));
     best.map(|(.., interface)| interface).ok_or(HoldError::NoNetwork)
 }

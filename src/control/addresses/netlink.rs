@@ -50,7 +50,8 @@ pub(super) fn list_addresses() -> io::Result<Vec<InterfaceAddress>> {
 /// Adds an address to an interface, or renews it. It has no network and is deprecated, so that the machine never uses
 /// it for its own connections. An IPv6 address works at once, without duplicate address detection.
 pub(super) fn set_address(interface: u32, address: IpAddr, lifetime: Duration) -> io::Result<()> {
-    let (preferred, valid) = (0, u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX));
+    let preferred = 0;
+    let valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
     let lifetimes = [preferred, valid, 0, 0].map(u32::to_ne_bytes).concat();
     let flags = libc::IFA_F_NODAD | libc::IFA_F_NOPREFIXROUTE;
     let body = [
@@ -80,7 +81,9 @@ fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         ]
         .concat(),
     )?;
-    let (mut bodies, mut datagram) = (Vec::new(), vec![0; DATAGRAM_BYTES_MAX]);
+
+    let mut bodies = Vec::new();
+    let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         let length = socket.read(&mut datagram)?;
         let mut rest = &datagram[..length];
@@ -100,17 +103,16 @@ fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<Vec<u8>>> {
 /// Takes the first message, and returns its kind and body.
 fn take_message<'a>(bytes: &mut &'a [u8]) -> Option<(u16, &'a [u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
-    let (length, kind) = (
-        u32::from_ne_bytes(*length) as usize,
-        u16::from_ne_bytes(*rest.first_chunk()?),
-    );
+    let length = u32::from_ne_bytes(*length) as usize;
+    let kind = u16::from_ne_bytes(*rest.first_chunk()?);
     Some((kind, take_padded(bytes, length)?.get(HEADER_BYTES..)?))
 }
 
 /// Takes the first attribute, and returns its kind and value.
 fn take_attribute<'a>(bytes: &mut &'a [u8]) -> Option<(u16, &'a [u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
-    let (length, kind) = (u16::from_ne_bytes(*length), u16::from_ne_bytes(*rest.first_chunk()?));
+    let length = u16::from_ne_bytes(*length);
+    let kind = u16::from_ne_bytes(*rest.first_chunk()?);
     Some((kind, take_padded(bytes, length.into())?.get(4..)?))
 }
 
@@ -150,11 +152,13 @@ fn decode_address(message: &[u8]) -> Option<InterfaceAddress> {
             .find(|(kind, _)| *kind == wanted)
             .map(|(_, value)| *value)
     };
+
     let octets = find(libc::IFA_LOCAL).or_else(|| find(libc::IFA_ADDRESS))?;
     let ip = <[u8; 4]>::try_from(octets)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
     let valid = find(libc::IFA_CACHEINFO).and_then(|lifetimes| lifetimes.get(4..)?.first_chunk().copied());
+
     Some(InterfaceAddress {
         interface: u32::from_ne_bytes(*fields.last_chunk()?),
         address: Cidr::new(ip.ok()?, fields[1])?,

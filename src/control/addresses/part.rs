@@ -79,25 +79,27 @@ impl Part for AddressPart {
     async fn start(context: PeerContext, (handle, traffic): Self::Setup) -> Result<Self, String> {
         let now = evenkeel_core::sys::now();
         let machine = PeerMachine::new(context.own.id.clone(), &handle.settings, context.link.is_none(), now);
-        let (vacating, sent) = Default::default();
         Ok(Self {
             context,
             handle,
             traffic,
             machine,
-            vacating,
+            vacating: Vacating::default(),
             polls_at: Some(now),
             inspects_at: now,
-            sent,
+            sent: BTreeMap::new(),
         })
     }
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
         match event {
             Event::Report(peer, report) => {
-                self.sent.entry(peer.clone()).and_modify(|sent| sent.is_ignored = false);
-                if self.machine.on_report(peer, report, step.now) {
-                    self.polls_at = self.polls_at.map(|_| step.now);
+                if let Some(sent) = self.sent.get_mut(&peer) {
+                    sent.is_ignored = false;
+                }
+                let has_changed = self.machine.on_report(peer, report, step.now);
+                if has_changed && self.polls_at.is_some() {
+                    self.polls_at = Some(step.now);
                 }
             }
             Event::Move(address, to, reply) => {
@@ -107,9 +109,10 @@ impl Part for AddressPart {
                 let _ = reply.send(result);
             }
             Event::Sent(peer, is_ignored) => {
-                self.sent
-                    .entry(peer)
-                    .and_modify(|sent| (sent.is_in_flight, sent.is_ignored) = (false, is_ignored));
+                if let Some(sent) = self.sent.get_mut(&peer) {
+                    sent.is_in_flight = false;
+                    sent.is_ignored = is_ignored;
+                }
             }
             Event::Observed(observations) => self.decide(observations, step),
             Event::Routed(address, result) => self.machine.on_routed(address, result, step.now),
@@ -135,12 +138,14 @@ impl AddressPart {
         for (address, observation) in observations {
             self.machine.on_observation(address, observation, now);
         }
+
         let phase = match self.context.readiness.check() {
             Err(NotReadyError::Starting) => PeerPhase::Starting,
             Ok(()) if step.state.report.is_restarting => PeerPhase::Restarting,
             _ => PeerPhase::Running,
         };
         let Effects { operations, commands } = self.machine.advance(phase, |ip| self.traffic.service(ip), now);
+
         self.polls_at = Some(step.now + POLL_INTERVAL);
         if !operations.is_empty() {
             self.call_kernel(operations, step);
@@ -149,6 +154,7 @@ impl AddressPart {
             let routed = route(self.handle.commands.clone(), name, address, self.context.own.id.clone());
             step.spawn(async move { Event::Routed(address, routed.await) });
         }
+
         let vacating = self.machine.vacating(step.now);
         if vacating != self.vacating {
             self.traffic.vacate(&vacating);
@@ -163,6 +169,7 @@ impl AddressPart {
         if inspects {
             self.inspects_at = step.now + INSPECTION_INTERVAL;
         }
+
         self.polls_at = None;
         let handle = self.handle.clone();
         step.write(move || {
@@ -173,26 +180,30 @@ impl AddressPart {
     }
 
     fn publish(&self, now: Instant) {
-        let (report, problems) = (self.machine.report(), self.machine.problems(now));
+        let report = self.machine.report();
+        let problems = self.machine.problems(now);
         let is_leaving = self.context.readiness.check() == Err(NotReadyError::Draining);
         let status = Status {
             report,
             problems,
             is_handed_over: is_leaving && !self.machine.can_hand_over(),
         };
-        log_changes(
-            &self.context,
-            &self.handle.status.send_replace(status),
-            &self.handle.status.borrow(),
-        );
+
+        let before = self.handle.status.send_replace(status);
+        log_changes(&self.context, &before, &self.handle.status.borrow());
     }
 
     /// Sends the report of this peer to the others, at an interval and when it has changed.
     fn send_reports(&mut self, step: &mut Step<Event>) {
-        let (report, state) = (self.handle.report(), Arc::clone(&step.state));
+        let report = self.handle.report();
+        let state = Arc::clone(&step.state);
         let peers: BTreeSet<&PeerId> = living_peers(&state.peers).chain(self.machine.sharing_peers()).collect();
         self.sent.retain(|peer, _| peers.contains(peer));
-        for peer in peers.into_iter().filter(|_| !report.claims.is_empty()) {
+        if report.claims.is_empty() {
+            return;
+        }
+
+        for peer in peers {
             let is_due = self.sent.get(peer).is_none_or(|sent| match sent {
                 SentReport { is_in_flight: true, .. } => false,
                 SentReport { is_ignored: true, .. } => step.now >= sent.at + IDLE_REPORT_INTERVAL,
@@ -206,6 +217,7 @@ impl AddressPart {
                     is_ignored: false,
                 };
                 self.sent.insert(peer.clone(), sent);
+
                 let response = self
                     .context
                     .call(peer, AddressRequest::Report(report.clone()), REPORT_TIMEOUT);
@@ -245,10 +257,8 @@ async fn route(commands: Commands, name: CommandName, address: IpAddr, peer: Pee
 /// Records that this peer has taken an address, unless it only continues after a restart.
 fn record_move(context: &PeerContext, address: IpAddr, &Holding { since_ms, cause, .. }: &Holding) {
     if cause != MoveCause::Restart {
-        let (peer, cause) = (
-            context.own.id.clone(),
-            json!(cause).as_str().unwrap_or_default().to_owned(),
-        );
+        let peer = context.own.id.clone();
+        let cause = json!(cause).as_str().unwrap_or_default().to_owned();
         let happened = EventKind::AddressMoved {
             address,
             holder: peer.clone(),
@@ -266,27 +276,26 @@ fn record_move(context: &PeerContext, address: IpAddr, &Holding { since_ms, caus
 fn log_changes(context: &PeerContext, before: &Status, after: &Status) {
     for claim in &after.report.claims {
         let address = claim.address;
-        match (
-            before.report.claim(address).and_then(|claim| claim.holding.as_ref()),
-            &claim.holding,
-        ) {
+        let held_before = before.report.claim(address).and_then(|claim| claim.holding.as_ref());
+        match (held_before, &claim.holding) {
             (None, Some(holding)) => {
                 tracing::info!(%address, cause = ?holding.cause, "Took a floating address");
                 record_move(context, address, holding);
             }
             (Some(_), None) => tracing::info!(%address, "Released a floating address"),
             (Some(old), Some(new)) => match (&old.handover, &new.handover) {
-                (None, Some(of)) => {
-                    tracing::info!(%address, to = %of.to, cause = ?of.cause, "Handing over a floating address");
+                (None, Some(begun)) => {
+                    tracing::info!(%address, to = %begun.to, cause = ?begun.cause, "Handing over a floating address");
                 }
-                (Some(of), None) => {
-                    tracing::warn!(%address, to = %of.to, "The other peer did not take a floating address");
+                (Some(canceled), None) => {
+                    tracing::warn!(%address, to = %canceled.to, "The other peer did not take a floating address");
                 }
                 _ => {}
             },
             (None, None) => {}
         }
     }
+
     for problem in after
         .problems
         .iter()

@@ -47,12 +47,15 @@ impl FloatingAddress {
 
 fn parse_address(text: &str) -> Result<Cidr, ValueError> {
     let range: Cidr = text.parse().map_err(|_| ValueError::new("it is not an IP address"))?;
-    let (ip, (first, last)) = (range.address(), range.bounds());
+    let ip = range.address();
+    let (first, last) = range.bounds();
+
     let is_reserved = match ip {
         // Networks of one or two addresses have no reserved ones (RFC 3021).
         IpAddr::V4(ip) => ip.is_broadcast() || last - first > 1 && [first, last].contains(&ip.to_bits().into()),
         IpAddr::V6(ip) => ip.is_unicast_link_local() || last - first > 1 && first == ip.to_bits(),
     };
+
     if is_reserved || ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() {
         let hint = "write an unused address of the network, such as \"192.0.2.10/24\"";
         return Err(ValueError::new("a machine cannot hold this address for clients").with_hint(hint));

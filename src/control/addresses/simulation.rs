@@ -44,6 +44,7 @@ impl dyn SimulatedInterface {
                 KernelOperation::Announce(priority) => self.send(&frame::announcement(from, address, priority)),
             }
         }
+
         let sightings = self
             .receive()
             .into_iter()

@@ -232,12 +232,11 @@ impl AddressMachine {
     }
 
     pub(super) fn claim(&self) -> Claim {
+        let can_hold = self.interface.is_some() && self.own_obstacle().is_none();
+
         Claim {
             address: self.ip(),
-            usable_pools: self
-                .service
-                .usable_pools
-                .filter(|_| self.interface.is_some() && self.own_obstacle().is_none()),
+            usable_pools: if can_hold { self.service.usable_pools } else { None },
             is_preferred: self.settings.prefer,
             term: self.term,
             hardware: self.interface.clone().and_then(Result::ok).flatten(),
@@ -262,24 +261,29 @@ impl AddressMachine {
     }
 
     pub(super) fn set_service(&mut self, service: Service) {
-        let has_new_clients = std::mem::replace(&mut self.service, service).connections != service.connections;
+        let has_new_clients = self.service.connections != service.connections;
+        self.service = service;
+
         if let Stage::Held(held) = &mut self.stage
             && has_new_clients
             && !held.is_confirmed
             && self.settings.command.is_none()
         {
+            held.is_confirmed = true;
             // The last announcement may have had a lower priority.
-            (held.is_confirmed, held.announced) = (true, None);
+            held.announced = None;
         }
     }
 
     pub(super) fn on_observation(&mut self, observation: KernelObservation, now: Now) {
         match observation {
             KernelObservation::Interface { hardware, has_address } => {
-                match (self.interface.replace(Ok(hardware)), &mut self.stage) {
-                    (None, stage) if has_address => (*stage, self.term) = (Stage::Held(Held::inherit(now)), 1),
-                    (before, Stage::Held(held)) => held.is_contested |= before != Some(Ok(hardware)),
-                    _ => {}
+                let before = self.interface.replace(Ok(hardware));
+                if before.is_none() && has_address {
+                    self.stage = Stage::Held(Held::inherit(now));
+                    self.term = 1;
+                } else if let Stage::Held(held) = &mut self.stage {
+                    held.is_contested |= before != Some(Ok(hardware));
                 }
             }
             KernelObservation::NoInterface(obstacle) => self.interface = Some(Err(obstacle)),
@@ -292,7 +296,9 @@ impl AddressMachine {
                 if let Stage::Held(held) = &mut self.stage {
                     held.announces_until = now.at + ANNOUNCE_FOR;
                     // Two peers end a conflict at once. A stranger may answer each announcement.
-                    held.announced.take_if(|_| priority.is_some());
+                    if priority.is_some() {
+                        held.announced = None;
+                    }
                 }
             }
         }
@@ -303,7 +309,8 @@ impl AddressMachine {
         let failure = result.err().map(|reason| (HoldError::Command(reason), now));
         match &mut self.stage {
             Stage::Held(held) if held.is_confirmed || failure.is_none() => {
-                (held.is_confirmed, held.reroute_failure) = (true, failure);
+                held.is_confirmed = true;
+                held.reroute_failure = failure;
             }
             _ => self.failure = failure,
         }
@@ -320,6 +327,7 @@ impl AddressMachine {
         let Stage::Held(held) = &mut self.stage else {
             return Err(MoveError::NotHeld);
         };
+
         if held.handover.is_some() || self.is_routing {
             return Err(MoveError::Busy);
         }
@@ -327,6 +335,7 @@ impl AddressMachine {
             held.is_contested = true;
             return Ok(peers.own.clone());
         }
+
         let to = peers.check_move(&own, to)?;
         held.begin_handover(to, MoveCause::Operator, now);
         Ok(to.clone())
@@ -337,18 +346,24 @@ impl AddressMachine {
         self.failure.take_if(|(_, at)| now >= *at + OBSTACLE_FOR);
         self.stranger.take_if(|(_, at)| now >= *at + OBSTACLE_FOR);
         self.announced.take_if(|(_, at)| now >= *at + SILENCE_MAX);
+
         if self.held().is_some() && self.must_release(around) {
-            (self.stage, self.released) = (Stage::Standby, Some(now));
+            self.stage = Stage::Standby;
+            self.released = Some(now);
         }
         if self.released.take_if(|at| now >= *at + RESET_FOR).is_some() {
             effects.operations.push((self.ip(), KernelOperation::Remove));
         }
+
         if self.held().is_none()
             && let Some(cause) = self.wait_for_turn(around, effects)
         {
-            (self.term, self.stranger, self.released) = (self.term.saturating_add(1), None, None);
+            self.term = self.term.saturating_add(1);
+            self.stranger = None;
+            self.released = None;
             self.stage = Stage::Held(Held::new(cause, around.now));
         }
+
         self.hand_over(around);
         self.keep(around, effects);
     }
@@ -366,59 +381,59 @@ impl AddressMachine {
             .filter(|(_, claim)| claim.is_routed());
         let mut rivals = rivals
             .map(|(peer, claim)| claim.priority(peer))
-            .chain(self.announced.map(|(of, _)| of));
+            .chain(self.announced.map(|(priority, _)| priority));
+
         // The winner routes the address again when the loser has released it, so no command may end after that.
         self.own_obstacle().is_some() || !self.is_routing && (has_expired || rivals.any(|rival| rival > own))
     }
 
     /// Follows the other peers, and probes if this one should take the address. Returns the reason to take it now.
     fn wait_for_turn(&mut self, around: &Surroundings<'_>, effects: &mut Effects) -> Option<MoveCause> {
-        let (address, peers, now) = (self.ip(), &around.peers, around.now.at);
+        let address = self.ip();
+        let peers = &around.peers;
+        let now = around.now.at;
         let can_take = self.claim().usable_pools.is_some() && !self.is_routing;
+
         let terms = peers.other_claims(address).map(|(_, claim)| claim.term);
         self.term = terms
             .chain(self.announced.map(|(priority, _)| priority.term))
             .fold(self.term, u32::max);
+
         let mut is_reported = false;
-        for (claim, holding) in peers
-            .other_claims(address)
-            .filter_map(|(_, of)| Some((of, of.holding.as_ref()?)))
-        {
+        for (_, claim) in peers.other_claims(address) {
+            let Some(holding) = &claim.holding else { continue };
             let offer = holding
                 .handover
                 .as_ref()
                 .filter(|handover| handover.is_offered && handover.to == *peers.own);
-            if let Some(offer) = offer.filter(|_| can_take && claim.term == self.term) {
+            if let Some(offer) = offer
+                && can_take
+                && claim.term == self.term
+            {
                 return Some(offer.cause);
             }
             is_reported = true;
         }
+
         // A holder that is cut off cannot hand the address over. It releases it when a fitter peer announces it.
         let fitness = self.claim().priority(peers.own).fitness;
         let is_fitter = can_take && !is_reported && self.announced.is_some_and(|(holder, _)| holder.fitness < fitness);
-        self.fitter_since = self.fitter_since.or(Some(now)).filter(|_| is_fitter);
-        let turn = || {
-            if peers.choose_taker(address) == Some(peers.own) {
-                Duration::ZERO
-            } else {
-                TAKER_WAIT_MAX
-            }
-        };
-        if self
-            .fitter_since
-            .take_if(|since| now >= *since + BETTER_FOR + turn())
-            .is_some()
-        {
+        if !is_fitter {
+            self.fitter_since = None;
+        } else if self.wait_as_fitter_peer(peers, now) {
             return Some(MoveCause::Nodes);
         }
+
         if is_reported || self.announced.is_some() {
             // Until the first report of the holder has arrived, its kernel is a stranger.
-            (self.stage, self.stranger) = (Stage::Standby, None);
+            self.stage = Stage::Standby;
+            self.stranger = None;
             return None;
         }
         if around.is_starting && matches!(self.stage, Stage::Listening) {
             return None;
         }
+
         let Stage::Free { since, probes, probed } = &mut self.stage else {
             self.stage = Stage::Free {
                 since: now,
@@ -427,8 +442,10 @@ impl AddressMachine {
             };
             return self.wait_for_turn(around, effects);
         };
+
         let is_chosen = peers.choose_taker(address) == Some(peers.own) || now >= *since + TAKER_WAIT_MAX;
-        if !can_take || !is_chosen || self.stranger.is_some_and(|(_, at)| now < at + STRANGER_PAUSE) {
+        let waits_for_stranger = self.stranger.is_some_and(|(_, seen_at)| now < seen_at + STRANGER_PAUSE);
+        if !can_take || !is_chosen || waits_for_stranger {
             *probes = 0;
         } else if *probes == 0 || now >= *probed + PROBE_INTERVAL {
             if *probes == PROBES {
@@ -438,30 +455,48 @@ impl AddressMachine {
                     MoveCause::Failure
                 });
             }
-            (*probes, *probed) = (*probes + 1, now);
+            *probes += 1;
+            *probed = now;
             effects.operations.push((address, KernelOperation::Probe));
         }
         None
     }
 
+    /// Measures how long this peer has been fitter than the holder. Returns true when it may take the address.
+    fn wait_as_fitter_peer(&mut self, peers: &LivingPeers<'_>, now: Instant) -> bool {
+        let since = *self.fitter_since.get_or_insert(now);
+        let is_chosen = peers.choose_taker(self.ip()) == Some(peers.own);
+        let delay = if is_chosen { Duration::ZERO } else { TAKER_WAIT_MAX };
+
+        let is_due = now >= since + BETTER_FOR + delay;
+        if is_due {
+            self.fitter_since = None;
+        }
+        is_due
+    }
+
     /// Begins, continues or cancels the handover to a better holder.
     fn hand_over(&mut self, around: &Surroundings<'_>) {
-        let (own, peers, now) = (self.claim(), &around.peers, around.now.at);
+        let own = self.claim();
+        let peers = &around.peers;
+        let now = around.now.at;
         let Stage::Held(held) = &mut self.stage else { return };
         held.has_successor = peers.successors(own.address).next().is_some();
+
         if let Some((handover, pauses_at)) = &mut held.handover {
             handover.is_offered = now >= *pauses_at + PAUSE_FOR;
             let next = peers.successors(own.address).find(|(peer, _)| **peer == handover.to);
             let is_late = now >= *pauses_at + PAUSE_FOR + OFFER_FOR;
             if !around.may_hand_over || next.is_none_or(|(_, claim)| is_late && claim.holding.is_none()) {
-                (held.handover, held.better_since) = (None, None);
+                held.handover = None;
+                held.better_since = None;
             }
             return;
         }
-        let Some((to, cause)) = peers
-            .choose_successor(&own)
-            .filter(|_| around.may_hand_over && !self.is_routing)
-        else {
+
+        let may_begin = around.may_hand_over && !self.is_routing;
+        let successor = if may_begin { peers.choose_successor(&own) } else { None };
+        let Some((to, cause)) = successor else {
             held.better_since = None;
             return;
         };
@@ -472,52 +507,65 @@ impl AddressMachine {
 
     /// Renews the address, and keeps the network sending its clients to this machine.
     fn keep(&mut self, around: &Surroundings<'_>, effects: &mut Effects) {
-        let (address, peers, now) = (self.ip(), &around.peers, around.now.at);
+        let address = self.ip();
+        let peers = &around.peers;
+        let now = around.now.at;
         let Stage::Held(held) = &mut self.stage else { return };
+
         let is_due = |last: Option<Instant>| last.is_none_or(|at| now >= at + RENEWAL_INTERVAL);
         if is_due(held.renewed) {
             held.renewed = Some(now);
             effects.operations.push((address, KernelOperation::Set));
         }
-        let is_rival = |holding: &Holding| holding.handover.as_ref().is_none_or(|of| of.to != *peers.own);
+
+        let is_rival = |holding: &Holding| {
+            holding
+                .handover
+                .as_ref()
+                .is_none_or(|handover| handover.to != *peers.own)
+        };
         let has_rival = peers
             .other_claims(address)
             .any(|(_, claim)| claim.holding.as_ref().is_some_and(is_rival));
+
         // Others may know a later term whose holder is gone, or one of an earlier process of this peer. A living holder
         // has time to show up first, because with its term this peer could win against it.
         let latest = peers
             .other_claims(address)
             .map(|(_, claim)| claim.term)
             .fold(self.term, u32::max);
-        held.behind_since = held
-            .behind_since
-            .or(Some(now))
-            .filter(|_| latest > self.term && !has_rival);
+        if latest > self.term && !has_rival {
+            held.behind_since.get_or_insert(now);
+        } else {
+            held.behind_since = None;
+        }
         if held.behind_since.is_some_and(|since| now >= since + TAKER_WAIT_MAX) {
             held.is_contested |= held.cause != MoveCause::Restart || self.term > 1;
             self.term = latest;
         }
-        held.is_contested |= has_rival
-            || held
-                .reroute_failure
-                .take_if(|(_, at)| now >= *at + OBSTACLE_FOR)
-                .is_some();
+
+        let expired_failure = held
+            .reroute_failure
+            .take_if(|(_, failed_at)| !has_rival && now >= *failed_at + OBSTACLE_FOR);
+        held.is_contested |= has_rival || expired_failure.is_some();
         if held.is_contested && !has_rival && !self.is_routing {
-            (held.is_contested, held.announced, held.announces_until) = (false, None, now + ANNOUNCE_FOR);
-            effects
-                .commands
-                .extend(self.settings.command.clone().map(|command| (address, command)));
-            self.is_routing = self.settings.command.is_some();
+            held.is_contested = false;
+            held.announced = None;
+            held.announces_until = now + ANNOUNCE_FOR;
+            if let Some(command) = &self.settings.command {
+                effects.commands.push((address, command.clone()));
+                self.is_routing = true;
+            }
         }
+
         if (now < held.announces_until || !around.is_heard) && is_due(held.announced) {
             held.announced = Some(now);
             if !around.is_heard {
                 // This one may be lost too, and a peer that had the clients meanwhile may have forgotten that.
                 held.announces_until = held.announces_until.max(now + 2 * RENEWAL_INTERVAL);
             }
-            effects
-                .operations
-                .push((address, KernelOperation::Announce(self.claim().priority(peers.own))));
+            let priority = self.claim().priority(peers.own);
+            effects.operations.push((address, KernelOperation::Announce(priority)));
         }
     }
 }

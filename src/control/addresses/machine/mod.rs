@@ -133,7 +133,7 @@ impl PeerMachine {
             && self
                 .peers
                 .values()
-                .any(|(report, _)| report.claims.iter().any(|of| of.hardware == Some(sighting.from)))
+                .any(|(report, _)| report.claims.iter().any(|claim| claim.hardware == Some(sighting.from)))
         {
             return;
         }
@@ -162,40 +162,46 @@ impl PeerMachine {
             .iter_mut()
             .find(|machine| machine.ip() == address)
             .ok_or(MoveError::NotHeld)?;
+
         if self.phase != PeerPhase::Running {
             return Err(MoveError::Busy);
         }
-        machine.begin_move(
-            &living_peers((&self.own, &own), &self.peers, |_| SILENCE_MAX, now),
-            to,
-            now,
-        )
+
+        let peers = living_peers(&self.own, &own, &self.peers, |_| SILENCE_MAX, now);
+        machine.begin_move(&peers, to, now)
     }
 
     /// Does the work that is due. The function `service` describes this peer at an address.
     pub(super) fn advance(&mut self, phase: PeerPhase, service: impl Fn(IpAddr) -> Service, now: Now) -> Effects {
         self.phase = phase;
-        self.peers.retain(|_, (_, at)| now.at < *at + FORGET_AFTER);
+        self.peers.retain(|_, (_, heard_at)| now.at < *heard_at + FORGET_AFTER);
         for machine in &mut self.addresses {
             machine.set_service(service(machine.ip()));
         }
+
         let mut effects = Effects::default();
         for index in 0..self.addresses.len() {
             // The decision about one address depends on those about the others.
-            let (own, machine) = (self.report(), &mut self.addresses[index]);
+            let own = self.report();
+            let machine = &mut self.addresses[index];
+
             let waits_for_restarts = machine.has_command();
-            let silence_max = |report: &AddressReport| match report.is_restarting && waits_for_restarts {
-                true => RESTART_SILENCE_MAX,
-                false => SILENCE_MAX,
+            let silence_max = |report: &AddressReport| {
+                if report.is_restarting && waits_for_restarts {
+                    RESTART_SILENCE_MAX
+                } else {
+                    SILENCE_MAX
+                }
             };
             let mut sharing = self
                 .peers
                 .values()
                 .filter(|(report, _)| report.claim(machine.ip()).is_some())
                 .peekable();
+
             let surroundings = Surroundings {
-                is_heard: sharing.peek().is_some() && sharing.all(|(_, at)| now.at < *at + LATE_AFTER),
-                peers: living_peers((&self.own, &own), &self.peers, silence_max, now.at),
+                is_heard: sharing.peek().is_some() && sharing.all(|(_, heard_at)| now.at < *heard_at + LATE_AFTER),
+                peers: living_peers(&self.own, &own, &self.peers, silence_max, now.at),
                 is_starting: now.at < self.takes_from,
                 may_hand_over: phase == PeerPhase::Running,
                 now,
@@ -212,13 +218,13 @@ impl PeerMachine {
             paused: self
                 .addresses
                 .iter()
-                .filter(|of| of.is_paused(now))
+                .filter(|machine| machine.is_paused(now))
                 .map(AddressMachine::ip)
                 .collect(),
             moved: self
                 .addresses
                 .iter()
-                .filter(|of| of.is_released())
+                .filter(|machine| machine.is_released())
                 .map(AddressMachine::ip)
                 .collect(),
         }
@@ -226,7 +232,9 @@ impl PeerMachine {
 
     /// Returns true if this peer holds an address that another one could take, or has just released one.
     pub(super) fn can_hand_over(&self) -> bool {
-        self.addresses.iter().any(|of| of.has_successor() || of.is_released())
+        self.addresses
+            .iter()
+            .any(|machine| machine.has_successor() || machine.is_released())
     }
 
     /// Returns the faults that concern the addresses of this peer.
@@ -239,16 +247,20 @@ impl PeerMachine {
 }
 
 fn living_peers<'a>(
-    own: (&'a PeerId, &'a AddressReport),
+    own: &'a PeerId,
+    own_report: &'a AddressReport,
     others: &'a BTreeMap<PeerId, (AddressReport, Instant)>,
     silence_max: impl Fn(&AddressReport) -> Duration,
     now: Instant,
 ) -> LivingPeers<'a> {
     let living = others
         .iter()
-        .filter(|(_, (report, at))| now < *at + silence_max(report));
+        .filter(|(_, (report, heard_at))| now < *heard_at + silence_max(report));
     LivingPeers {
-        own: own.0,
-        reports: living.map(|(peer, (report, _))| (peer, report)).chain([own]).collect(),
+        own,
+        reports: living
+            .map(|(peer, (report, _))| (peer, report))
+            .chain([(own, own_report)])
+            .collect(),
     }
 }
