@@ -39,23 +39,30 @@ fn find_changes(
     let alerts = &inputs.managed.alerts;
     let clear_after = |subject: &AlertSubject| clear_after(subject, inputs);
     let transitions = machine.find_transitions(observed, alerts, clear_after, inputs.now.at);
-    let mut room = ALERTS_MAX.saturating_sub(alerts.len());
+
     let (mut raises, other_transitions): (Vec<_>, Vec<_>) = transitions
         .into_iter()
         .partition(|transition| matches!(transition, AlertTransition::Raise { .. }));
     raises.sort_by_key(|raise| {
         !matches!(raise, AlertTransition::Raise { subject, .. } if subject.condition.level() == AlertLevel::Critical)
     });
-    let raises = raises.into_iter().filter(|raise| {
+
+    let mut transitions = other_transitions;
+    let mut room = ALERTS_MAX.saturating_sub(alerts.len());
+    for raise in raises {
         // An alert whose last end is not delivered to all receivers yet has a place already.
-        let is_listed = matches!(raise, AlertTransition::Raise { subject, .. }
+        let is_listed = matches!(&raise, AlertTransition::Raise { subject, .. }
             if alerts.contains_key(&subject.to_string()));
-        let has_room = is_listed || room > 0;
-        room = room.saturating_sub(usize::from(!is_listed));
-        has_room
-    });
-    let transitions = other_transitions.into_iter().chain(raises);
+        if is_listed {
+            transitions.push(raise);
+        } else if room > 0 {
+            room -= 1;
+            transitions.push(raise);
+        }
+    }
+
     transitions
+        .into_iter()
         .flat_map(|transition| catalog_changes(transition, inputs))
         .collect()
 }
@@ -80,7 +87,7 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
             vec![AlertChange::Raise {
                 alert: build_alert(&subject, of, inputs),
                 notify: notify(&subject),
-                remedy: remedy.filter(|_| !switches),
+                remedy: if switches { None } else { remedy },
                 strategy: switches.then(|| policy.strategy.name().to_owned()),
             }]
         }
@@ -104,6 +111,7 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
             let Some(ManagedAlert { alert, untold, .. }) = inputs.managed.alerts.get(&name) else {
                 return Vec::new();
             };
+
             // Messages about the end have the last text, which must not describe an active problem.
             let ended = Alert {
                 summary: summarize_end(alert),
@@ -115,6 +123,7 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
                 alert: ended,
                 notify: Vec::new(),
             };
+
             // The alerts of a pool that was removed may have had other receivers than those of the whole cluster. Those
             // that know the alert are notified in any case.
             let is_removed = alert

@@ -84,6 +84,7 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
     if alert.subject.condition == AlertCondition::Unknown {
         return None;
     }
+
     let observed: Vec<_> = observed
         .iter()
         .filter(|observed| observed.subject == alert.subject)
@@ -94,10 +95,12 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
             .map(|observed| (observed.affected.clone(), observed.value))
             .collect()
     };
+
     let over = affected(|observed| observed.is_over);
     if !over.is_empty() {
         return Some(build_alert(&alert.subject, over, inputs));
     }
+
     // The alert continues for a while after its condition has ended, because the condition may return.
     if observed.is_empty() {
         let summary = format!("{RECOVERING}{}", summarize_end(alert));
@@ -107,8 +110,12 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
             ..alert.clone()
         });
     }
+
     let near = affected(|observed| observed.value.is_some());
-    let now = (!near.is_empty()).then(|| build_alert(&alert.subject, near, inputs))?;
+    if near.is_empty() {
+        return None;
+    }
+    let now = build_alert(&alert.subject, near, inputs);
     Some(Alert {
         summary: format!("{RECOVERING}{}", now.summary),
         ..now

@@ -70,10 +70,14 @@ pub struct ActiveAlert {
 impl ActiveAlert {
     /// Notes this alert in the problems that it reports. Returns false if there are none.
     pub fn mark_reported(&self, problems: &mut [Problem]) -> bool {
-        let reported = problems
-            .iter_mut()
-            .filter(|problem| problem.is_reported_by(&self.alert.alert.subject));
-        reported.map(|problem| problem.alert = Some(self.to_raised())).count() > 0
+        let mut has_marked = false;
+        for problem in problems {
+            if problem.is_reported_by(&self.alert.alert.subject) {
+                problem.alert = Some(self.to_raised());
+                has_marked = true;
+            }
+        }
+        has_marked
     }
 
     /// Returns the alert as a problem that this peer has seen since the alert was raised, or since its own start at
@@ -86,13 +90,18 @@ impl ActiveAlert {
             summary,
             ..
         } = &self.alert.alert;
+        if summary.starts_with(RECOVERING) {
+            return None;
+        }
+
         let severity = match level {
-            _ if summary.starts_with(RECOVERING) => return None,
             _ if self.silence.is_some() => Severity::Notice,
             AlertLevel::Critical => Severity::Critical,
             AlertLevel::Warning => Severity::Warning,
         };
-        let (message, advice) = summary.split_at(summary.find(". ").map_or(summary.len(), |end| end + 1));
+
+        let first_sentence_end = summary.find(". ").map_or(summary.len(), |period| period + 1);
+        let (message, advice) = summary.split_at(first_sentence_end);
         Some(Problem {
             severity,
             pool: subject.pool.clone(),
@@ -170,10 +179,12 @@ impl AlertHandle {
 
     /// Returns the active alerts with their current values, by name.
     pub fn raised(&self) -> Vec<ActiveAlert> {
-        let (applied, now_ms) = (self.failover.catalog().applied(), sys::wall_now_ms());
+        let applied = self.failover.catalog().applied();
+        let now_ms = sys::wall_now_ms();
         let managed = applied.managed();
         let of_cluster = managed.map(|managed| &managed.alerts);
         let own = Arc::clone(&self.own.borrow());
+
         let all = of_cluster.into_iter().flatten().chain(own.iter());
         let holding = all.filter(|(_, alert)| alert.cleared_ms.is_none());
         let raised = holding.map(|(name, alert)| {
@@ -194,58 +205,57 @@ impl AlertHandle {
         let PeerContext {
             view, state, traffic, ..
         } = self.context();
-        let (view, leads) = (view.load(), state.load().election.leads().is_some());
+        let view = view.load();
+        let leads = state.load().election.leads().is_some();
         let history_failing = self
             .history
             .counts()
             .is_some_and(|counts| counts.state() == history::State::Failing);
-        let report = PeerStatusReport::new(&view, traffic.count(&view), history_failing, (self.writer_pools)());
-        let raised = || {
-            let own = Arc::clone(&self.own.borrow());
-            let active = own.values().filter(|alert| alert.cleared_ms.is_none());
-            active.map(|alert| alert.alert.clone()).collect()
-        };
+        let mut report = PeerStatusReport::new(&view, traffic.count(&view), history_failing, (self.writer_pools)());
+
         let problems = (self.problems)();
         let with_code = |code: ProblemCode| problems.iter().filter(move |problem| problem.code == code);
-        let late = with_code(ProblemCode::CertificateLate).filter(|_| leads);
+
         // Reports are too rare for the leader to tell how long a source has failed.
         let down_for = state.load().applied.catalog.alerts(None).down_for;
         let has_lasted = |since_ms| Duration::from_millis(sys::wall_now_ms().saturating_sub(since_ms)) >= down_for;
         let failing = with_code(ProblemCode::DiscoveryFailing).find(|problem| problem.since_ms.is_some_and(has_lasted));
+        report.failing_source = failing.map(Problem::summary);
 
-        let mut expiring_certificates = self.certificates.expiring(sys::wall_now());
+        report.expiring_certificates = self.certificates.expiring(sys::wall_now());
         if leads {
-            expiring_certificates.extend(self.context().tls.imported.expiring(sys::wall_now()));
-        }
+            // All peers know the same imported and late certificates, so only the leader reports them.
+            let imported = self.context().tls.imported.expiring(sys::wall_now());
+            report.expiring_certificates.extend(imported);
+            let late = with_code(ProblemCode::CertificateLate);
+            report.late_certificates = late.map(|problem| (problem.name.clone(), problem.summary())).collect();
 
-        PeerStatusReport {
-            expiring_certificates,
-            // All peers know the same ones, so only the leader reports them.
-            late_certificates: late.map(|problem| (problem.name.clone(), problem.summary())).collect(),
-            failing_source: failing.map(Problem::summary),
-            alerts: if leads { self.current.list() } else { raised() },
-            ..report
+            report.alerts = self.current.list();
+        } else {
+            let own = Arc::clone(&self.own.borrow());
+            let active = own.values().filter(|alert| alert.cleared_ms.is_none());
+            report.alerts = active.map(|alert| alert.alert.clone()).collect();
         }
+        report
     }
 
     /// Sends a notice for another peer, if this peer's file has the receiver.
-    pub async fn send_notice_for_peer(
-        &self,
-        NoticeRequest {
+    pub async fn send_notice_for_peer(&self, request: NoticeRequest) -> NoticeOutcome {
+        let NoticeRequest {
             receiver,
             notice,
             wants_reply,
-        }: NoticeRequest,
-    ) -> NoticeOutcome {
+        } = request;
         if !self.notifier.has(&receiver) {
             return NoticeOutcome::NotHere;
         }
         if wants_reply {
             return NoticeOutcome::Answered(self.notifier.send_test_message(&receiver, &notice).await);
         }
-        self.notifier
-            .notify(&receiver, &notice)
-            .await
-            .map_or_else(NoticeOutcome::Refused, |()| NoticeOutcome::Taken)
+
+        match self.notifier.notify(&receiver, &notice).await {
+            Ok(()) => NoticeOutcome::Taken,
+            Err(reason) => NoticeOutcome::Refused(reason),
+        }
     }
 }

@@ -32,6 +32,9 @@ pub(super) enum AlertTransition {
 /// The time for which an alert has to affect fewer nodes before that is committed. More nodes are committed at once.
 const CHANGED_FOR: Duration = Duration::from_secs(10);
 
+/// The conditions that are over their limits, by their subject and the affected node or peer.
+type OverLimit<'a> = BTreeMap<(AlertSubject, String), &'a ObservedCondition>;
+
 /// The timers of all conditions and alerts.
 #[derive(Debug, Default)]
 pub(super) struct AlertMachine {
@@ -53,9 +56,18 @@ impl AlertMachine {
         now: Instant,
     ) -> Vec<AlertTransition> {
         let over = observed.iter().filter(|observed| observed.is_over);
-        let over: BTreeMap<(AlertSubject, String), &ObservedCondition> = over
+        let over: OverLimit<'_> = over
             .map(|observed| ((observed.subject.clone(), observed.affected.clone()), observed))
             .collect();
+
+        let mut transitions = self.find_raised(&over, alerts, now);
+        transitions.extend(self.find_changed(&over, alerts, now));
+        transitions.extend(self.find_cleared(observed, alerts, clear_after, now));
+        transitions
+    }
+
+    /// Returns the alerts that begin, because their conditions have lasted long enough.
+    fn find_raised(&mut self, over: &OverLimit<'_>, alerts: &ManagedAlerts, now: Instant) -> Vec<AlertTransition> {
         // While a whole node is down, its addresses are down too, and their time goes on. So one that stays down causes
         // an alert even if the others fail again and again.
         let is_included = |(subject, affected): &(AlertSubject, String)| {
@@ -63,47 +75,54 @@ impl AlertMachine {
         };
         self.over_since
             .retain(|key, _| over.contains_key(key) || is_included(key));
+
         let mut lasting = BTreeSet::new();
-        for (key, observed) in &over {
+        for (key, observed) in over {
             let since = *self.over_since.entry(key.clone()).or_insert(now);
             if now.saturating_duration_since(since) >= observed.lasts {
                 lasting.insert(&observed.subject);
             }
         }
+
         let is_raised = |subject: &AlertSubject| {
             alerts
                 .get(&subject.to_string())
                 .is_some_and(|alert| alert.cleared_ms.is_none())
         };
-        let raised = lasting
-            .into_iter()
-            .filter(|subject| !is_raised(subject))
-            .map(|subject| {
-                // The alert includes the nodes whose condition has not lasted that long yet.
-                let of = over
-                    .values()
-                    .filter(|observed| observed.subject == *subject)
-                    .map(|observed| (observed.affected.clone(), observed.value));
-                AlertTransition::Raise {
-                    subject: subject.clone(),
-                    of: of.collect(),
-                }
+        let mut transitions = Vec::new();
+        for subject in lasting.into_iter().filter(|subject| !is_raised(subject)) {
+            // The alert includes the nodes whose condition has not lasted that long yet.
+            let affected = over
+                .values()
+                .filter(|observed| observed.subject == *subject)
+                .map(|observed| (observed.affected.clone(), observed.value));
+            transitions.push(AlertTransition::Raise {
+                subject: subject.clone(),
+                of: affected.collect(),
             });
-        let mut transitions: Vec<AlertTransition> = raised.collect();
+        }
+        transitions
+    }
+
+    /// Returns the changes of active alerts that affect other nodes or peers than the catalog records.
+    fn find_changed(&mut self, over: &OverLimit<'_>, alerts: &ManagedAlerts, now: Instant) -> Vec<AlertTransition> {
+        let mut transitions = Vec::new();
 
         let mut changed = BTreeMap::new();
         for (name, alert) in alerts.iter().filter(|(_, alert)| alert.cleared_ms.is_none()) {
             let subject = &alert.alert.subject;
-            let of: Vec<_> = over.values().filter(|observed| observed.subject == *subject).collect();
-            if is_up_to_date(&alert.alert, &of) {
+            let conditions: Vec<_> = over.values().filter(|observed| observed.subject == *subject).collect();
+            if is_up_to_date(&alert.alert, &conditions) {
                 continue;
             }
+
             let since = self.changed.get(name).copied().unwrap_or(now);
-            if !affects_more_nodes(&alert.alert, &of) && now.saturating_duration_since(since) < CHANGED_FOR {
+            if !affects_more_nodes(&alert.alert, &conditions) && now.saturating_duration_since(since) < CHANGED_FOR {
                 changed.insert(name.clone(), since);
                 continue;
             }
-            let of = of
+
+            let affected = conditions
                 .into_iter()
                 .map(|observed| (observed.affected.clone(), observed.value))
                 .collect();
@@ -111,18 +130,32 @@ impl AlertMachine {
                 name: name.clone(),
                 begun: alert.begun,
                 subject: subject.clone(),
-                of,
+                of: affected,
             });
         }
-        self.changed = changed;
 
+        self.changed = changed;
+        transitions
+    }
+
+    /// Returns the alerts that end, because their conditions have been gone long enough.
+    fn find_cleared(
+        &mut self,
+        observed: &[ObservedCondition],
+        alerts: &ManagedAlerts,
+        clear_after: impl Fn(&AlertSubject) -> Duration,
+        now: Instant,
+    ) -> Vec<AlertTransition> {
         let named: BTreeSet<String> = observed.iter().map(|observed| observed.subject.to_string()).collect();
         self.fine_since
             .retain(|name, _| alerts.contains_key(name) && !named.contains(name));
-        for (name, alert) in alerts
-            .iter()
-            .filter(|(name, alert)| alert.cleared_ms.is_none() && !named.contains(*name))
-        {
+
+        let mut transitions = Vec::new();
+        for (name, alert) in alerts {
+            if alert.cleared_ms.is_some() || named.contains(name) {
+                continue;
+            }
+
             let since = *self.fine_since.entry(name.clone()).or_insert(now);
             if now.saturating_duration_since(since) >= clear_after(&alert.alert.subject) {
                 transitions.push(AlertTransition::Clear {

@@ -64,6 +64,7 @@ impl Notice {
                 format!("over after {minutes} min: {}", alert.summary)
             }
         };
+
         Self {
             id: format!("{}-{begun}-{}", alert.subject, state.name()),
             state,
@@ -127,7 +128,10 @@ impl Notice {
 
 /// Formats a length of time in its one or two largest units: `40 s`, `5 min`, `2 h 55 min`, `3 d`.
 fn format_duration(seconds: i64) -> String {
-    let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3_600;
+    let days = seconds / 86_400;
+
     let units = match (days, hours, minutes) {
         (0, 0, 0) => [(seconds, "s"), (0, "")],
         (0, 0, _) => [(minutes, "min"), (0, "")],

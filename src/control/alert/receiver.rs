@@ -48,11 +48,10 @@ impl std::fmt::Debug for Notifier {
 impl Notifier {
     /// Creates a sender for these receivers.
     pub fn new(receivers: Receivers, tls: NodeTlsCell) -> Self {
-        let (webhooks, commands, names) = (Arc::default(), Commands::default(), NameResolver::from_system_files());
         let notifier = Self {
-            webhooks,
-            commands,
-            names,
+            webhooks: Arc::default(),
+            commands: Commands::default(),
+            names: NameResolver::from_system_files(),
             tls,
             cluster: "evenkeel".into(),
         };
@@ -115,14 +114,14 @@ impl Notifier {
 
     /// Sends active alerts again to such a webhook, all in one message.
     pub(super) async fn send_active_alerts(&self, receiver: &ReceiverName, notices: &[Notice]) -> Result<(), String> {
-        let webhook = self.webhooks.load().get(receiver).cloned();
-        let body = webhook
-            .as_ref()
-            .and_then(|webhook| webhook.format.body_of_repeated_alerts(notices, self.message_context()));
-        // A reload has replaced the webhook in the meantime.
-        let (Some(webhook), Some(body)) = (webhook, body) else {
+        // A reload may have removed or replaced the webhook in the meantime.
+        let Some(webhook) = self.webhooks.load().get(receiver).cloned() else {
             return Ok(());
         };
+        let Some(body) = webhook.format.body_of_repeated_alerts(notices, self.message_context()) else {
+            return Ok(());
+        };
+
         let id = format!("repeated-{}", sys::wall_now_ms());
         self.post(&webhook, &id, body).await.into_result()
     }
@@ -155,6 +154,7 @@ impl Notifier {
             ("EVENKEEL_ALERT_LEVEL", notice.alert.level.name()),
             ("EVENKEEL_ALERT_TEXT", &text),
         ];
+
         let ended = program.run_with(json, &variables).await?;
         let is_taken = ended.status.success();
         let line = if is_taken {

@@ -53,16 +53,18 @@ impl KnownAlerts {
             .iter()
             .filter(|(name, alert)| alert.cleared_ms.is_none() && knows(name, alert));
         let holding: ManagedAlerts = holding.map(|(name, alert)| (name.clone(), alert.clone())).collect();
+
         for (name, mut alert) in std::mem::replace(&mut self.holding, holding) {
             if !self.holding.contains_key(&name) {
                 let cleared = alerts
                     .get(&name)
-                    .filter(|now| now.begun == alert.begun)
-                    .and_then(|now| now.cleared_ms);
+                    .filter(|current| current.begun == alert.begun)
+                    .and_then(|current| current.cleared_ms);
                 alert.cleared_ms = Some(cleared.unwrap_or(now_ms));
                 self.resolved.insert(name, (alert, now));
             }
         }
+
         // If an alert is active again and the leader still has to notify the receiver, its end must not be sent.
         let holds = |name: &String| alerts.get(name).is_some_and(|alert| alert.cleared_ms.is_none());
         self.resolved
@@ -80,21 +82,24 @@ impl KnownAlerts {
 /// Sends alerts again for as long as the peer runs. It continues without a leader: an alert that is wrongly shown as
 /// active does less harm than one that is wrongly shown as resolved.
 pub(super) async fn repeat_alerts(handle: AlertHandle) {
-    let (mut states, mut of_peer) = (handle.context().state.subscribe(), handle.own.subscribe());
-    let own = &handle.context().own.id;
+    let mut states = handle.context().state.subscribe();
+    let mut own_alerts = handle.own.subscribe();
     // The alert about a missing leader that another peer has raised.
     let mut no_leader: Option<ManagedAlert> = None;
     let mut by_receiver: BTreeMap<ReceiverName, KnownAlerts> = BTreeMap::new();
     let mut send_at = sys::now() + REPEAT_EVERY;
+
     loop {
         tokio::select! {
             _ = states.changed() => {}
-            _ = of_peer.changed() => {}
+            _ = own_alerts.changed() => {}
             () = sleep_until(send_at.into()) => {}
         }
-        let (now, now_ms) = (sys::now(), sys::wall_now_ms());
+        let now = sys::now();
+        let now_ms = sys::wall_now_ms();
         let state = Arc::clone(&states.borrow_and_update());
         let committed = &state.applied;
+
         let receivers = handle.notifier.receivers_that_need_repeats();
         if state.leader().is_some() || receivers.is_empty() {
             no_leader = None;
@@ -106,25 +111,20 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
                 .find(|alert| alert.subject.condition == AlertCondition::NoLeader);
             no_leader = alert.and_then(|alert| {
                 let is_silenced = committed.is_silenced(&alert.subject, now_ms);
-                adopt_alert(
-                    &alert,
-                    no_leader.as_ref(),
-                    &committed.catalog.alerts(None).notify,
-                    is_silenced,
-                    now_ms,
-                )
+                let notify = &committed.catalog.alerts(None).notify;
+                adopt_alert(&alert, no_leader.as_ref(), notify, is_silenced, now_ms)
             });
         }
+
         let mut alerts = committed
             .managed()
             .map(|managed| managed.alerts.clone())
             .unwrap_or_default();
-        alerts.extend(
-            no_leader
-                .iter()
-                .map(|alert| (alert.alert.subject.to_string(), alert.clone())),
-        );
-        alerts.extend(ManagedAlerts::clone(&of_peer.borrow_and_update()));
+        if let Some(alert) = &no_leader {
+            alerts.insert(alert.alert.subject.to_string(), alert.clone());
+        }
+        alerts.extend(ManagedAlerts::clone(&own_alerts.borrow_and_update()));
+
         by_receiver.retain(|receiver, _| receivers.contains(receiver));
         for receiver in receivers {
             let is_notified = |alert: &ManagedAlert| gets_messages(&receiver, alert, committed, now_ms);
@@ -133,29 +133,31 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
                 .or_default()
                 .update(&receiver, &alerts, is_notified, now, now_ms);
         }
+
         if now < send_at {
             continue;
         }
         send_at = now + REPEAT_EVERY;
-        for (receiver, alerts_of_receiver) in &by_receiver {
-            let notice = |alert: &ManagedAlert| {
-                let alert = handle.current.with_current_values(alert);
-                Notice::new(
-                    &alert.alert,
-                    &alert.begun.to_string(),
-                    alert.at_ms,
-                    alert.cleared_ms,
-                    own,
-                )
-            };
-            let notices: Vec<Notice> = alerts_of_receiver.alerts_to_repeat().map(notice).collect();
-            if !notices.is_empty()
-                && let Err(why) = handle.notifier.send_active_alerts(receiver, &notices).await
-            {
-                tracing::warn!(%receiver, why, "Cannot repeat the notifications of active alerts, so the receiver may \
-                    resolve them too early; trying again");
-            }
+        for (receiver, known) in &by_receiver {
+            repeat_to_receiver(&handle, receiver, known).await;
         }
+    }
+}
+
+async fn repeat_to_receiver(handle: &AlertHandle, receiver: &ReceiverName, known: &KnownAlerts) {
+    let own = &handle.context().own.id;
+    let notice = |alert: &ManagedAlert| {
+        let alert = handle.current.with_current_values(alert);
+        let begun = alert.begun.to_string();
+        Notice::new(&alert.alert, &begun, alert.at_ms, alert.cleared_ms, own)
+    };
+    let notices: Vec<Notice> = known.alerts_to_repeat().map(notice).collect();
+
+    if !notices.is_empty()
+        && let Err(why) = handle.notifier.send_active_alerts(receiver, &notices).await
+    {
+        tracing::warn!(%receiver, why, "Cannot repeat the notifications of active alerts, so the receiver may \
+            resolve them too early; trying again");
     }
 }
 
@@ -172,7 +174,10 @@ fn gets_messages(receiver: &ReceiverName, alert: &ManagedAlert, applied: &Applie
 /// Requests the alerts that another peer has raised itself, because there is no leader. Of the live peers, the one with
 /// the lowest id does so. Returns `None` if that is this peer, or if it does not respond.
 async fn request_raised_alerts(handle: &AlertHandle, members: &Members) -> Option<Vec<Alert>> {
-    let peer = Some(&members.first().id).filter(|peer| **peer != members.own().id)?;
+    let peer = &members.first().id;
+    if *peer == members.own().id {
+        return None;
+    }
     Some(handle.request_report(peer).await?.alerts)
 }
 

@@ -57,6 +57,7 @@ impl Redactor {
                 words.push(text);
             }
         }
+
         // The path `/` is not a secret.
         words.retain(|word| word.chars().any(char::is_alphanumeric));
         words.sort_unstable_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
@@ -69,8 +70,9 @@ impl Redactor {
 
     /// Redacts this host name or address, too.
     pub(super) fn with_host(mut self, host: &str) -> Self {
-        self.places
-            .extend((!host.is_empty()).then(|| host.to_ascii_lowercase()));
+        if !host.is_empty() {
+            self.places.push(host.to_ascii_lowercase());
+        }
         self.places.sort_unstable_by_key(|place| std::cmp::Reverse(place.len()));
         self
     }
@@ -78,22 +80,29 @@ impl Redactor {
     /// Returns the text without secrets.
     pub(super) fn redact(&self, text: &str) -> String {
         // The lower-case copy has the same length, so positions are valid in both texts.
-        let small = text.to_ascii_lowercase();
-        let (mut redacted, mut at) = (String::with_capacity(text.len()), 0);
-        while let Some(next) = text[at..].chars().next() {
-            let word = self.words.iter().find(|word| small[at..].starts_with(word.as_str()));
+        let lowercase = text.to_ascii_lowercase();
+        let mut redacted = String::with_capacity(text.len());
+        let mut position = 0;
+
+        while let Some(next) = text[position..].chars().next() {
+            let word = self
+                .words
+                .iter()
+                .find(|word| lowercase[position..].starts_with(word.as_str()));
             let place = self.places.iter().find(|place| {
-                let after = small[at..].strip_prefix(place.as_str());
-                can_precede_host(&text[..at]) && after.is_some_and(|after| !after.starts_with(char::is_alphanumeric))
+                let after = lowercase[position..].strip_prefix(place.as_str());
+                can_precede_host(&text[..position])
+                    && after.is_some_and(|after| !after.starts_with(char::is_alphanumeric))
             });
+
             match word.or(place) {
                 Some(word) => {
                     redacted.push_str(REDACTED);
-                    at += word.len();
+                    position += word.len();
                 }
                 None => {
                     redacted.push(next);
-                    at += next.len_utf8();
+                    position += next.len_utf8();
                 }
             }
         }
@@ -114,18 +123,16 @@ fn can_precede_host(text: &str) -> bool {
 }
 
 fn percent_decoded(text: &str) -> String {
-    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {
-        let hex = after
-            .get(..2)
-            .filter(|_| *first == b'%')
-            .and_then(|hex| std::str::from_utf8(hex).ok());
+        let hex = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
         match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
-            Some(byte) => {
+            Some(byte) if *first == b'%' => {
                 bytes.push(byte);
                 rest = &after[2..];
             }
-            None => {
+            _ => {
                 bytes.push(*first);
                 rest = after;
             }

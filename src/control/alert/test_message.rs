@@ -35,7 +35,9 @@ impl Notifier {
     /// Sends a test message, and closes the incident that it opens.
     pub(super) async fn send_test_message(&self, receiver: &ReceiverName, notice: &Notice) -> ReceiverReply {
         // The task continues after the timeout, because otherwise the incident would stay open.
-        let (notifier, to, notice) = (self.clone(), receiver.clone(), notice.clone());
+        let notifier = self.clone();
+        let to = receiver.clone();
+        let notice = notice.clone();
         let testing = tokio::spawn(async move { notifier.send_test_without_timeout(&to, &notice).await });
         match timeout(RECEIVER_TIMEOUT, testing).await {
             Ok(Ok(reply)) => reply,
@@ -68,6 +70,7 @@ impl AlertHandle {
                 reply: self.notifier.send_test_message(receiver, &notice).await,
             });
         }
+
         let unknown = || UnknownReceiverError(receiver.clone());
         let request = NoticeRequest {
             receiver: receiver.clone(),

@@ -116,8 +116,10 @@ impl PeerStatusReport {
         for ((pool, region), traffic) in sums.into_iter().filter(|(_, traffic)| traffic.tries > 0) {
             pools.entry(pool).or_default().regions.insert(region, traffic);
         }
+
         for pool in view.pools() {
-            let (name, turned_away) = (&pool.pool.name, pool.live.turned_away.load(Relaxed));
+            let name = &pool.pool.name;
+            let turned_away = pool.live.turned_away.load(Relaxed);
             if turned_away > 0 {
                 let traffic = pools.entry(name.clone()).or_default();
                 traffic.turned_away = turned_away;
@@ -127,6 +129,7 @@ impl PeerStatusReport {
                 traffic.times = pool.live.times.counts().to_vec();
             }
         }
+
         Self {
             pools,
             history_failing,
@@ -146,8 +149,8 @@ impl Counters for PoolTraffic {
         let is_restarted = now.times.iter().sum::<u64>() < before.times.iter().sum::<u64>();
         let before: &[u64] = if is_restarted { &[] } else { &before.times };
         self.times.resize(self.times.len().max(now.times.len()), 0);
-        for (at, count) in now.times.iter().enumerate() {
-            self.times[at] += count.saturating_sub(before.get(at).copied().unwrap_or(0));
+        for (bucket, count) in now.times.iter().enumerate() {
+            self.times[bucket] += count.saturating_sub(before.get(bucket).copied().unwrap_or(0));
         }
     }
 }
@@ -215,23 +218,25 @@ impl TrafficWindow {
         {
             self.parts.pop_front();
         }
+
         let mut pools: BTreeMap<PoolName, PoolTraffic> = BTreeMap::new();
-        self.parts
-            .iter()
-            .for_each(|(_, part)| pools.add_increase(&BTreeMap::new(), part));
+        for (_, part) in &self.parts {
+            pools.add_increase(&BTreeMap::new(), part);
+        }
+
         let recent = self
             .parts
             .iter()
             .filter(|(started, _)| now.saturating_duration_since(*started) <= ROOM_AFTER);
         for (name, traffic) in &mut pools {
-            if recent
-                .clone()
-                .filter_map(|(_, part)| part.get(name))
-                .all(|traffic| traffic.turned_away == 0)
-            {
-                (traffic.turned_away, traffic.turned_away_by) = Default::default();
+            let mut recent_traffic = recent.clone().filter_map(|(_, part)| part.get(name));
+            let has_room_again = recent_traffic.all(|traffic| traffic.turned_away == 0);
+            if has_room_again {
+                traffic.turned_away = 0;
+                traffic.turned_away_by = RejectionCauses::default();
             }
         }
+
         let reports = self.reports.iter().map(|(peer, (_, report))| (peer, report));
         let failing = reports.clone().filter(|(_, report)| report.history_failing);
         let writer_pools = reports.clone().flat_map(|(_, report)| &report.writer_pools);
@@ -241,8 +246,9 @@ impl TrafficWindow {
             .collect();
         let sources = reports
             .clone()
-            .filter_map(|(peer, of)| Some((peer.clone(), of.failing_source.clone()?)));
+            .filter_map(|(peer, report)| Some((peer.clone(), report.failing_source.clone()?)));
         let expiring = reports.map(|(peer, report)| (peer.clone(), report.expiring_certificates.clone()));
+
         ClusterReport {
             pools,
             is_partial: self

@@ -84,10 +84,12 @@ impl Webhook {
             Ok(response) => response,
             Err(error) => return ReceiverReply::failed(error.to_string()),
         };
+
         let redactor = redactor.with_host(&ip);
         let status = response.status();
         let text = read_response_text(response.into_body()).await;
         let is_taken = status.is_success() && !self.format.is_error_text(&text);
+
         let separator = if text.is_empty() { "" } else { ": " };
         // The words of this message may occur in the URL too, so only the response is redacted.
         let text = format!(
@@ -126,6 +128,7 @@ impl Webhook {
     ) -> Result<(Response<ResponseBody>, String), PostError> {
         let describe = |error: &dyn fmt::Display| redactor.redact(&error.to_string());
         let SecretUrl { address, path } = &self.url;
+
         let transport = match (&self.tls, address.tls) {
             (Some(profile), _) => Transport::Profile(profile.clone()),
             (None, true) => Transport::Tls,
@@ -133,6 +136,7 @@ impl Webhook {
         };
         let tls = tls.of(&transport, InnerProtocol::Http, &address.host);
         let tls = tls.map_err(|error| PostError::Tls(describe(&error)))?;
+
         let stream = http_client::connect(&address.host, address.port, names).await;
         let stream = stream.map_err(|error| match error.ip {
             Some(_) => PostError::Connect(describe(&error)),
@@ -142,6 +146,7 @@ impl Webhook {
             .peer_addr()
             .map(|peer| peer.ip().to_canonical().to_string())
             .unwrap_or_default();
+
         let stream: BoxedStream = match tls {
             None => Box::new(stream),
             Some((config, name)) => {
@@ -160,6 +165,7 @@ impl Webhook {
                 Box::new(stream?)
             }
         };
+
         let mut request = Request::post(&**path)
             .header(HOST, address.authority())
             .header(CONTENT_TYPE, "application/json")
@@ -171,9 +177,11 @@ impl Webhook {
                 headers.insert(name, value.clone());
             }
         }
+
         let request = request
             .body(Full::new(body))
             .map_err(|error| PostError::Exchange(describe(&error)))?;
+
         let response = http_client::send_request(stream, request).await;
         response
             .map(|response| (response, ip))

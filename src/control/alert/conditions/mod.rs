@@ -162,7 +162,8 @@ fn has_speed_alert(node: &NodeView, pool: &Pool, inputs: &AlertInputs<'_>) -> bo
 }
 
 fn over_or_near_maximum(value: Option<f64>, maximum: Option<f64>) -> Option<(f64, LimitPosition)> {
-    let (value, maximum) = (value?, maximum?);
+    let value = value?;
+    let maximum = maximum?;
     let position = if value > maximum {
         LimitPosition::Over
     } else {
@@ -200,6 +201,7 @@ pub(super) fn evaluate_conditions(inputs: &AlertInputs<'_>) -> Vec<ObservedCondi
     }
     keep_nodes_with_unknown_speed(&mut observed);
     evaluate_cluster(inputs, &mut observed);
+
     let active = inputs
         .managed
         .alerts
@@ -215,6 +217,7 @@ pub(super) fn evaluate_conditions(inputs: &AlertInputs<'_>) -> Vec<ObservedCondi
         is_over: false,
         lasts: Duration::ZERO,
     }));
+
     observed
 }
 
@@ -234,7 +237,7 @@ fn is_end_unknown(alert: &Alert, inputs: &AlertInputs<'_>) -> bool {
                 || inputs
                     .lost
                     .iter()
-                    .any(|peer| alert.of.iter().any(|of| of == peer.as_str()))
+                    .any(|peer| alert.of.iter().any(|affected| affected == peer.as_str()))
         }
         _ => false,
     }
@@ -281,18 +284,18 @@ fn evaluate_nodes(
     observed: &mut Vec<ObservedCondition>,
 ) {
     let name = &pool.pool.name;
-    let subject = |condition, region: Option<&RegionName>| AlertSubject {
-        condition,
-        pool: Some(name.clone()),
-        region: region.cloned(),
-    };
     let of_pool = |condition, affected| ObservedCondition {
-        subject: subject(condition, None),
+        subject: AlertSubject {
+            condition,
+            pool: Some(name.clone()),
+            region: None,
+        },
         affected,
         value: None,
         is_over: true,
         lasts: policy.down_for,
     };
+
     let mut enabled = pool.nodes.iter().filter(|node| is_enabled(node)).peekable();
     let is_used = enabled.peek().is_some();
     let is_down = is_used && enabled.all(|node| node.state.verdict == Verdict::Down);
@@ -305,6 +308,7 @@ fn evaluate_nodes(
             ..of_pool(AlertCondition::PoolDown, String::new())
         });
     }
+
     if is_used && lacks_primary(pool) {
         // Other alerts explain it if all nodes are down or several accept writes. But an active alert does not end
         // before there is a primary again.
@@ -315,51 +319,65 @@ fn evaluate_nodes(
             ..of_pool(AlertCondition::NoPrimary, String::new())
         });
     }
+
     for node in pool.nodes.iter().filter(|node| is_enabled(node)) {
-        let region = node.node.region.as_ref();
-        let affected = || node.node.id.to_string();
-        let down = |affected| ObservedCondition {
-            subject: subject(AlertCondition::NodeDown, region),
-            affected,
-            value: None,
-            is_over: true,
-            lasts: policy.down_for,
-        };
-        if node.state.verdict == Verdict::Down {
-            // Other values of a node that is down mean nothing, and neither do its addresses.
-            observed.push(down(affected()));
-            continue;
-        }
-        let instances = pool
-            .instances
-            .of(node)
-            .filter(|instance| instance.state.verdict == Verdict::Down);
-        let addresses = instances.filter_map(NodeView::instance_address);
-        observed.extend(addresses.map(|address| down(format_address_name(&node.node.id, address))));
-        for row in &ROWS {
-            let Some((value, position)) = (row.sees)(node, policy, inputs) else {
-                continue;
-            };
-            let subject = subject(row.condition, region);
-            if position != LimitPosition::Near || is_affected(node, &subject, inputs) {
-                let (is_over, lasts) = (position == LimitPosition::Over, (row.lasts)(policy));
-                let value = (position != LimitPosition::Unknown).then_some(value);
-                observed.push(ObservedCondition {
-                    subject,
-                    affected: affected(),
-                    value,
-                    is_over,
-                    lasts,
-                });
-            }
+        evaluate_node(pool, node, policy, inputs, observed);
+    }
+
+    for node in pool.rival_primaries() {
+        observed.push(of_pool(AlertCondition::RivalPrimaries, node.node.id.to_string()));
+    }
+}
+
+fn evaluate_node(
+    pool: &PoolView,
+    node: &NodeView,
+    policy: &AlertPolicy,
+    inputs: &AlertInputs<'_>,
+    observed: &mut Vec<ObservedCondition>,
+) {
+    let subject = |condition| AlertSubject {
+        condition,
+        pool: Some(pool.pool.name.clone()),
+        region: node.node.region.clone(),
+    };
+    let down = |affected| ObservedCondition {
+        subject: subject(AlertCondition::NodeDown),
+        affected,
+        value: None,
+        is_over: true,
+        lasts: policy.down_for,
+    };
+
+    if node.state.verdict == Verdict::Down {
+        // Other values of a node that is down mean nothing, and neither do its addresses.
+        observed.push(down(node.node.id.to_string()));
+        return;
+    }
+
+    for instance in pool.instances.of(node) {
+        if instance.state.verdict == Verdict::Down
+            && let Some(address) = instance.instance_address()
+        {
+            observed.push(down(format_address_name(&node.node.id, address)));
         }
     }
-    let rivals = pool.rival_primaries();
-    observed.extend(
-        rivals
-            .iter()
-            .map(|node| of_pool(AlertCondition::RivalPrimaries, node.node.id.to_string())),
-    );
+
+    for row in &ROWS {
+        let Some((value, position)) = (row.sees)(node, policy, inputs) else {
+            continue;
+        };
+        let subject = subject(row.condition);
+        if position != LimitPosition::Near || is_affected(node, &subject, inputs) {
+            observed.push(ObservedCondition {
+                subject,
+                affected: node.node.id.to_string(),
+                value: (position != LimitPosition::Unknown).then_some(value),
+                is_over: position == LimitPosition::Over,
+                lasts: (row.lasts)(policy),
+            });
+        }
+    }
 }
 
 /// Returns how long scaling may take to start the first node of a pool; `None` if the pool has nodes or needs none.
@@ -391,37 +409,36 @@ fn evaluate_traffic(
     observed: &mut Vec<ObservedCondition>,
 ) {
     let name = &pool.pool.name;
-    let Some(pool_traffic) = inputs
-        .cluster_report
-        .and_then(|cluster_report| cluster_report.pools.get(name))
-    else {
+    let Some(pool_traffic) = inputs.cluster_report.and_then(|report| report.pools.get(name)) else {
         return;
     };
-    let mut observe = |condition, region: Option<&RegionName>, (value, position): (f64, LimitPosition)| {
+
+    let mut observe = |condition, region: Option<&RegionName>, value: f64, position: LimitPosition| {
         let subject = AlertSubject {
             condition,
             pool: Some(name.clone()),
             region: region.cloned(),
         };
-        let (affected, is_over) = (String::new(), position == LimitPosition::Over);
         observed.push(ObservedCondition {
             subject,
-            affected,
+            affected: String::new(),
             value: Some(value),
-            is_over,
+            is_over: position == LimitPosition::Over,
             lasts: Duration::ZERO,
         });
     };
+
     for (region, share) in error_shares(pool, pool_traffic) {
-        if let Some(position) = over_or_near_maximum(Some(share.percent), policy.limits.errors_percent) {
-            observe(AlertCondition::Errors, region, position);
+        if let Some((value, position)) = over_or_near_maximum(Some(share.percent), policy.limits.errors_percent) {
+            observe(AlertCondition::Errors, region, value, position);
         }
     }
+
     if pool_traffic.times.iter().sum::<u64>() >= policy.limits.responses_min
-        && let Some(position) =
+        && let Some((value, position)) =
             over_or_near_maximum(percentile_ms(&pool_traffic.times, 95.0), policy.limits.response_ms)
     {
-        observe(AlertCondition::ResponseTime, None, position);
+        observe(AlertCondition::ResponseTime, None, value, position);
     }
 }
 
@@ -447,12 +464,14 @@ pub(super) fn error_shares<'a>(
         let region = (!has_node_without_region || has_node_in(Some(region))).then_some(region);
         *by_region.entry(region).or_default() += *traffic;
     }
+
     // Clients that no node could take got an error too, but the nodes of no region caused it.
     let tries = pool_traffic.regions.values().map(|traffic| traffic.tries).sum::<u64>() + pool_traffic.turned_away;
     let rejected = Traffic {
         tries,
         errors: pool_traffic.turned_away,
     };
+
     let responses = by_region.into_iter().map(|(region, traffic)| (region, traffic, false));
     let mut shares: BTreeMap<Option<&RegionName>, ErrorShare> = BTreeMap::new();
     for (region, traffic, are_rejections) in responses.chain([(None, rejected, true)]) {
@@ -487,44 +506,29 @@ fn evaluate_cluster(inputs: &AlertInputs<'_>, observed: &mut Vec<ObservedConditi
             lasts,
         });
     };
+
     for peer in inputs.lost {
         observe(AlertCondition::PeerLost, peer.to_string(), policy.down_for);
     }
-    for peer in inputs
-        .cluster_report
-        .iter()
-        .flat_map(|cluster_report| &cluster_report.history_failing)
-    {
-        observe(AlertCondition::HistoryFailing, peer.to_string(), policy.down_for);
+
+    if let Some(report) = inputs.cluster_report {
+        for peer in &report.history_failing {
+            observe(AlertCondition::HistoryFailing, peer.to_string(), policy.down_for);
+        }
+        for peer in report.expiring_certificates.keys() {
+            observe(AlertCondition::CertificateExpiring, peer.to_string(), policy.down_for);
+        }
+        for name in report.late_certificates.keys() {
+            observe(AlertCondition::CertificateLate, name.clone(), policy.down_for);
+        }
+        for peer in report.failing_sources.keys() {
+            observe(AlertCondition::DiscoveryFailing, peer.to_string(), Duration::ZERO);
+        }
     }
-    for peer in inputs
-        .cluster_report
-        .iter()
-        .flat_map(|cluster_report| cluster_report.expiring_certificates.keys())
-    {
-        observe(AlertCondition::CertificateExpiring, peer.to_string(), policy.down_for);
-    }
-    for name in inputs
-        .cluster_report
-        .iter()
-        .flat_map(|cluster_report| cluster_report.late_certificates.keys())
-    {
-        observe(AlertCondition::CertificateLate, name.clone(), policy.down_for);
-    }
-    for peer in inputs
-        .cluster_report
-        .iter()
-        .flat_map(|cluster_report| cluster_report.failing_sources.keys())
-    {
-        observe(AlertCondition::DiscoveryFailing, peer.to_string(), Duration::ZERO);
-    }
-    for intent in inputs
-        .managed
-        .intents
-        .values()
-        .filter(|intent| intent.step == PlanStep::Abandoned)
-    {
-        observe(AlertCondition::PlanAbandoned, intent.node.to_string(), Duration::ZERO);
+
+    let plans = inputs.managed.intents.values();
+    for plan in plans.filter(|plan| plan.step == PlanStep::Abandoned) {
+        observe(AlertCondition::PlanAbandoned, plan.node.to_string(), Duration::ZERO);
     }
     for (node, container) in &inputs.managed.containers {
         if container.former.keys().any(|peer| inputs.view.members().contains(peer)) {
@@ -542,11 +546,13 @@ pub(super) fn build_alert(subject: &AlertSubject, mut affected: Vec<Affected>, i
         let order = a.unwrap_or(unknown).total_cmp(&b.unwrap_or(unknown));
         if is_less_worse { order } else { order.reverse() }
     });
+
     let names = affected
         .iter()
         .map(|(name, _)| name)
         .filter(|name| !name.is_empty())
         .take(ALERT_NAMES_MAX);
+
     Alert {
         subject: subject.clone(),
         level: subject.condition.level(),

@@ -11,7 +11,9 @@ pub(super) fn format_alerts(notices: &[Notice], context: MessageContext<'_>) -> 
 }
 
 fn format_alert(notice: &Notice, MessageContext { cluster, now_ms }: MessageContext<'_>) -> Value {
-    let (alert, subject) = (&notice.alert, &notice.alert.subject);
+    let alert = &notice.alert;
+    let subject = &alert.subject;
+
     // Labels must not change while the alert is active: other labels make another alert.
     let mut labels = json!({
         "alertname": subject.condition.name(),
@@ -25,17 +27,20 @@ fn format_alert(notice: &Notice, MessageContext { cluster, now_ms }: MessageCont
     if let Some(region) = &subject.region {
         labels["region"] = region.as_str().into();
     }
+
     // Alertmanager shows the annotations of an alert that has ended in the same place as those of an active one.
     let summary = match notice.state {
         NoticeState::Raised => notice.shown_summary(),
         NoticeState::Cleared => notice.shown_text(),
     };
+
     let ends_ms = now_ms.saturating_add(u64::try_from(ENDS_AFTER.as_millis()).unwrap_or(u64::MAX));
     // Alertmanager rejects an alert that ends before it begins. After the clock was set back, the begin may be in the
     // future.
     let latest_start = notice.cleared_at.clone().unwrap_or_else(|| format_time(now_ms));
     let parse = |time: &str| time.parse::<jiff::Timestamp>().ok();
     let is_too_late = parse(&notice.raised_at) > parse(&latest_start);
+
     json!({
         "labels": labels,
         "annotations": { "summary": summary, "of": alert.of.join(", ") },

@@ -10,12 +10,14 @@ use super::common::{MessageContext, alert_key, truncate};
 const SUMMARY_CHARS_MAX: usize = 1_024;
 
 pub(super) fn format_event(notice: &Notice, routing_key: &Secret, context: MessageContext<'_>) -> Value {
-    let (alert, subject) = (&notice.alert, &notice.alert.subject);
+    let alert = &notice.alert;
+    let subject = &alert.subject;
     let dedup_key = alert_key(subject, context.cluster);
     let routing_key = routing_key.expose();
     if notice.state == NoticeState::Cleared {
         return json!({ "routing_key": routing_key, "event_action": "resolve", "dedup_key": dedup_key });
     }
+
     let mut payload = json!({
         "summary": truncate(&alert.summary, SUMMARY_CHARS_MAX),
         "source": context.cluster,
@@ -30,6 +32,7 @@ pub(super) fn format_event(notice: &Notice, routing_key: &Secret, context: Messa
     if let Some(region) = &subject.region {
         payload["group"] = region.as_str().into();
     }
+
     json!({
         "routing_key": routing_key,
         "event_action": "trigger",

@@ -12,15 +12,17 @@ const TEXT_CHARS_MAX: usize = 590;
 pub(super) fn format_message(notice: &Notice) -> Value {
     let subject = &notice.alert.subject;
     let mut facts = vec![subject.condition.name().to_owned()];
-    facts.extend(subject.pool.as_ref().map(|pool| format!("pool {pool}")));
-    facts.extend(subject.region.as_ref().map(|region| format!("region {region}")));
+    if let Some(pool) = &subject.pool {
+        facts.push(format!("pool {pool}"));
+    }
+    if let Some(region) = &subject.region {
+        facts.push(format!("region {region}"));
+    }
     facts.push(format!("since {}", notice.raised_at));
-    facts.extend(
-        notice
-            .cleared_at
-            .as_ref()
-            .map(|cleared_at| format!("until {cleared_at}")),
-    );
+    if let Some(cleared_at) = &notice.cleared_at {
+        facts.push(format!("until {cleared_at}"));
+    }
+
     let summary = escape_mrkdwn(&truncate(&notice.shown_summary(), TEXT_CHARS_MAX));
     json!({
         "text": escape_mrkdwn(&truncate(&notice.shown_text(), TEXT_CHARS_MAX)),

@@ -11,12 +11,14 @@ use super::common::truncate;
 const TEXT_CHARS_MAX: usize = 2_000;
 
 pub(super) fn format_message(notice: &Notice) -> Value {
-    let (alert, subject) = (&notice.alert, &notice.alert.subject);
+    let alert = &notice.alert;
+    let subject = &alert.subject;
     let (title, color) = match (notice.state, alert.level) {
         (NoticeState::Cleared, _) => (notice.shown_level_or_resolution(), "Good"),
         (NoticeState::Raised, AlertLevel::Critical) => ("Critical".to_owned(), "Attention"),
         (NoticeState::Raised, AlertLevel::Warning) => ("Warning".to_owned(), "Warning"),
     };
+
     let facts = [
         ("Alert", Some(subject.condition.name())),
         ("Pool", subject.pool.as_ref().map(PoolName::as_str)),
@@ -28,6 +30,7 @@ pub(super) fn format_message(notice: &Notice) -> Value {
         .into_iter()
         .filter_map(|(title, value)| Some(json!({ "title": title, "value": value? })));
     let summary = escape_markdown(&truncate(&notice.shown_summary(), TEXT_CHARS_MAX));
+
     json!({
         "type": "message",
         "attachments": [{
@@ -51,12 +54,12 @@ pub(super) fn format_message(notice: &Notice) -> Value {
 
 /// Escapes a text for the Markdown of cards, so that names cannot add links or emphasis.
 fn escape_markdown(text: &str) -> String {
-    text.chars()
-        .flat_map(|c| {
-            matches!(c, '\\' | '*' | '[' | ']')
-                .then_some('\\')
-                .into_iter()
-                .chain([c])
-        })
-        .collect()
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if matches!(character, '\\' | '*' | '[' | ']') {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
 }

@@ -180,6 +180,7 @@ impl BodyTemplate {
                 String::new()
             }
         };
+
         for body in [self.render_with(full), self.render_with(least)] {
             serde_json::from_str::<serde::de::IgnoredAny>(&body).map_err(|error| BodyTemplateError::NotJson {
                 line: error.line(),
@@ -197,7 +198,9 @@ impl std::str::FromStr for BodyTemplate {
         if text.len() > BYTES_MAX {
             return Err(BodyTemplateError::TooLong);
         }
-        let (mut parts, mut rest) = (Vec::new(), text);
+
+        let mut parts = Vec::new();
+        let mut rest = text;
         while let Some((before, after)) = rest.split_once("{{") {
             let (name, after) = after.split_once("}}").ok_or(BodyTemplateError::Unclosed)?;
             let name = name.trim();
@@ -210,6 +213,7 @@ impl std::str::FromStr for BodyTemplate {
             rest = after;
         }
         parts.push(TemplatePart::Text(rest.to_owned()));
+
         let template = Self { parts };
         template.check_json()?;
         Ok(template)

@@ -58,51 +58,27 @@ impl RetryState {
 impl AlertRunner {
     /// Sends the notifications that are due, each to its receiver.
     pub(super) fn send_due_notifications(&mut self, step: &mut AlertStep) {
-        let now = step.now;
         let of_cluster = if self.leader_tasks.is_some() {
             self.committed.clone()
         } else {
             ManagedAlerts::new()
         };
-        let (applied, now_ms) = (Arc::clone(&self.applied), sys::wall_now_ms());
+
         self.contacted.retain(|(name, begun, _)| {
             let alerts = [&of_cluster, &self.own];
             alerts
                 .iter()
                 .any(|alerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun))
         });
-        let all = of_cluster.iter().chain(&self.own);
         self.done
             .retain(|due| is_still_due(&self.committed, due) || is_still_due(&self.own, due));
-        let due: Vec<(DueNotification, Notice)> = all
-            .flat_map(|(name, managed)| {
-                let cleared = managed.cleared_ms.is_some();
-                let is_silenced = applied.is_silenced(&managed.alert.subject, now_ms);
-                let notify = &applied.catalog.alerts(managed.alert.subject.pool.as_ref()).notify;
-                let due = move |receiver: &ReceiverName| DueNotification {
-                    name: name.clone(),
-                    begun: managed.begun,
-                    cleared,
-                    told_of: managed.told_of,
-                    updates: managed.updates,
-                    receiver: receiver.clone(),
-                };
-                let notice = || {
-                    let alert = self.handle.current.with_current_values(managed).alert;
-                    let mut begun = format!("{}-{}", managed.begun, managed.told_of);
-                    if managed.updates > 0 {
-                        begun += &format!("-{}", managed.updates);
-                    }
-                    Notice::new(&alert, &begun, managed.at_ms, managed.cleared_ms, &self.context.own.id)
-                };
-                let receivers = managed
-                    .untold
-                    .iter()
-                    .filter(move |receiver| is_sent_now(managed, receiver, notify, is_silenced));
-                receivers.map(move |receiver| (due(receiver), notice()))
-            })
-            .filter(|(due, _)| !self.done.contains(due) && !self.on_their_way.contains(due))
+
+        let now_ms = sys::wall_now_ms();
+        let alerts = of_cluster.iter().chain(&self.own);
+        let due: Vec<_> = alerts
+            .flat_map(|(name, managed)| self.due_notifications(name, managed, now_ms))
             .collect();
+
         self.tries
             .retain(|tried, _| due.iter().any(|(due, _)| due == tried) || self.on_their_way.contains(tried));
         self.failed_senders.retain(|receiver, _| {
@@ -111,38 +87,81 @@ impl AlertRunner {
                 .chain(&self.on_their_way)
                 .any(|due| due.receiver == *receiver)
         });
+
         for (due, notice) in due {
-            // A receiver that gets the end of an alert before its begin would take them for two alerts.
-            if self
-                .on_their_way
-                .iter()
-                .any(|other| (&other.name, &other.receiver) == (&due.name, &due.receiver))
-            {
-                continue;
-            }
-            let tries = self.tries.entry(due.clone()).or_insert(RetryState {
-                since: now,
-                pause: PAUSE_MIN,
-                again_at: now,
-            });
-            let failed_senders = &self.failed_senders;
-            let is_sent_here =
-                |receiver: &ReceiverName| self.handle.notifier.has(receiver) && !failed_senders.contains_key(receiver);
-            if tries.again_at > now || !has_free_place(&self.on_their_way, &due.receiver, is_sent_here) {
-                continue;
-            }
-            if !due.cleared {
-                self.contacted
-                    .insert((due.name.clone(), due.begun, due.receiver.clone()));
-            }
-            self.on_their_way.insert(due.clone());
-            let failed = failed_senders.get(&due.receiver).cloned();
-            let handle = self.handle.clone();
-            step.spawn(async move {
-                let result = deliver_notice(&handle, failed.as_ref(), &due.receiver, notice).await;
-                AlertEvent::Delivered(due, result)
-            });
+            self.try_send(due, notice, step);
         }
+    }
+
+    /// Returns the notifications about an alert that are to be sent, and are not on their way yet.
+    fn due_notifications(&self, name: &str, managed: &ManagedAlert, now_ms: u64) -> Vec<(DueNotification, Notice)> {
+        let subject = &managed.alert.subject;
+        let is_silenced = self.applied.is_silenced(subject, now_ms);
+        let notify = &self.applied.catalog.alerts(subject.pool.as_ref()).notify;
+
+        let mut notifications = Vec::new();
+        for receiver in &managed.untold {
+            if !is_sent_now(managed, receiver, notify, is_silenced) {
+                continue;
+            }
+
+            let due = DueNotification {
+                name: name.to_owned(),
+                begun: managed.begun,
+                cleared: managed.cleared_ms.is_some(),
+                told_of: managed.told_of,
+                updates: managed.updates,
+                receiver: receiver.clone(),
+            };
+            if !self.done.contains(&due) && !self.on_their_way.contains(&due) {
+                notifications.push((due, self.build_notice(managed)));
+            }
+        }
+        notifications
+    }
+
+    fn build_notice(&self, managed: &ManagedAlert) -> Notice {
+        let alert = self.handle.current.with_current_values(managed).alert;
+        let mut begun = format!("{}-{}", managed.begun, managed.told_of);
+        if managed.updates > 0 {
+            begun += &format!("-{}", managed.updates);
+        }
+        Notice::new(&alert, &begun, managed.at_ms, managed.cleared_ms, &self.context.own.id)
+    }
+
+    /// Begins to send a notification, unless it has to wait for others or for its next retry.
+    fn try_send(&mut self, due: DueNotification, notice: Notice, step: &mut AlertStep) {
+        let now = step.now;
+
+        // A receiver that gets the end of an alert before its begin would take them for two alerts.
+        let is_about_same = |other: &DueNotification| other.name == due.name && other.receiver == due.receiver;
+        if self.on_their_way.iter().any(is_about_same) {
+            return;
+        }
+
+        let tries = self.tries.entry(due.clone()).or_insert(RetryState {
+            since: now,
+            pause: PAUSE_MIN,
+            again_at: now,
+        });
+        let failed_senders = &self.failed_senders;
+        let is_sent_here =
+            |receiver: &ReceiverName| self.handle.notifier.has(receiver) && !failed_senders.contains_key(receiver);
+        if tries.again_at > now || !has_free_place(&self.on_their_way, &due.receiver, is_sent_here) {
+            return;
+        }
+
+        if !due.cleared {
+            self.contacted
+                .insert((due.name.clone(), due.begun, due.receiver.clone()));
+        }
+        self.on_their_way.insert(due.clone());
+        let failed = failed_senders.get(&due.receiver).cloned();
+        let handle = self.handle.clone();
+        step.spawn(async move {
+            let result = deliver_notice(&handle, failed.as_ref(), &due.receiver, notice).await;
+            AlertEvent::Delivered(due, result)
+        });
     }
 
     pub(super) fn handle_send_result(&mut self, due: DueNotification, result: Result<(), DeliveryError>, now: Instant) {
@@ -150,6 +169,7 @@ impl AlertRunner {
         if let Err(DeliveryError::Failed { sender, .. }) = &result {
             self.failed_senders.insert(due.receiver.clone(), sender.clone());
         }
+
         let DueNotification { name, receiver, .. } = &due;
         match (result.map_err(|error| error.to_string()), self.tries.get_mut(&due)) {
             (Ok(()), _) | (Err(_), None) => {
@@ -193,40 +213,35 @@ pub(super) fn record_notifications(
     changes: &[AlertChange],
     alerts: &ManagedAlerts,
 ) -> Vec<AlertChange> {
-    let notified = done.iter().filter(|due| is_still_due(alerts, due)).map(|due| {
-        let DueNotification {
-            name,
-            begun,
-            cleared,
-            told_of,
-            updates,
-            receiver,
-        } = due.clone();
-        AlertChange::Told {
-            name,
-            begun,
-            cleared,
-            told_of,
-            updates,
-            receivers: vec![receiver],
-        }
+    let still_due = done.iter().filter(|due| is_still_due(alerts, due));
+    let notified = still_due.map(|due| AlertChange::Told {
+        name: due.name.clone(),
+        begun: due.begun,
+        cleared: due.cleared,
+        told_of: due.told_of,
+        updates: due.updates,
+        receivers: vec![due.receiver.clone()],
     });
+
     let unrecorded = changes.iter().filter_map(|change| {
         let AlertChange::Clear { name, begun, .. } = change else {
             return None;
         };
         let alert = alerts.get(name).filter(|alert| alert.begun == *begun)?;
-        let receivers = Some(possibly_notified(contacted, name, alert)).filter(|receivers| !receivers.is_empty())?;
-        let (name, told_of, updates) = (name.clone(), alert.told_of, alert.updates);
+        let receivers = possibly_notified(contacted, name, alert);
+        if receivers.is_empty() {
+            return None;
+        }
         Some(AlertChange::Told {
-            name,
+            name: name.clone(),
             begun: *begun,
             cleared: false,
-            told_of,
-            updates,
+            told_of: alert.told_of,
+            updates: alert.updates,
             receivers,
         })
     });
+
     notified.chain(unrecorded).collect()
 }
 
@@ -239,7 +254,7 @@ pub(super) fn possibly_notified(
 ) -> Vec<ReceiverName> {
     let contacted = contacted
         .iter()
-        .filter(|(of, begun, _)| of == name && *begun == alert.begun);
+        .filter(|(alert_name, begun, _)| alert_name == name && *begun == alert.begun);
     contacted
         .map(|(.., receiver)| receiver)
         .filter(|receiver| alert.untold.contains(receiver))

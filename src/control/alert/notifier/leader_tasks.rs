@@ -34,48 +34,48 @@ pub(super) struct LeaderTasks {
 
 impl LeaderTasks {
     pub(super) fn new(term: Term, now: Instant) -> Self {
-        let (traffic, remedied) = Default::default();
         Self {
             term,
             since: now,
-            traffic,
+            traffic: TrafficWindow::default(),
             awaited_reports: 0,
             next_reports_at: now,
             is_writing: false,
-            remedied,
+            remedied: BTreeMap::new(),
         }
     }
 
     /// Records the response of a peer to the request for its report.
     pub(super) fn add_report(&mut self, peer: &PeerId, report: Option<PeerStatusReport>, now: Instant) {
         self.awaited_reports -= 1;
-        report
-            .into_iter()
-            .for_each(|report| self.traffic.add_report(peer, report, now));
+        if let Some(report) = report {
+            self.traffic.add_report(peer, report, now);
+        }
     }
 }
 
 impl AlertRunner {
     /// Requests the status reports of all peers.
     pub(super) fn request_status_reports(&mut self, step: &mut AlertStep) {
-        let (members, now) = (Arc::clone(&step.state.members), step.now);
-        let Some(leader) = self
-            .leader_tasks
-            .as_mut()
-            .filter(|leader| leader.next_reports_at <= now)
-        else {
+        let members = Arc::clone(&step.state.members);
+        let now = step.now;
+        let Some(leader) = &mut self.leader_tasks else { return };
+        if now < leader.next_reports_at {
             return;
-        };
+        }
+
         leader.next_reports_at = now + REPORT_INTERVAL;
         leader
             .traffic
             .add_report(&self.context.own.id, self.handle.status_report(), now);
         leader.traffic.retain_members(|peer| members.contains(peer));
+
         if leader.awaited_reports > 0 {
             return;
         }
         for member in members.others() {
-            let (peer, report) = (member.id.clone(), self.handle.request_report(&member.id));
+            let peer = member.id.clone();
+            let report = self.handle.request_report(&member.id);
             leader.awaited_reports += 1;
             step.spawn_as_leader(async { AlertEvent::Reported(peer, report.await) });
         }
@@ -91,10 +91,12 @@ impl AlertRunner {
         let Some(leader_tasks) = &mut self.leader_tasks else {
             return;
         };
+
         // Notifications that were sent come first, because the end of a silenced alert is sent only to receivers that
         // were notified of its begin.
         let mut alerting = record_notifications(&self.done, &self.contacted, &changes, alerts);
         alerting.extend(changes);
+
         leader_tasks.remedied.retain(|(name, begun), _| {
             alerts
                 .get(name)
@@ -105,11 +107,14 @@ impl AlertRunner {
             name: name.clone(),
             begun: *begun,
         }));
+
         for (name, managed) in alerts {
+            let Some(remedy) = managed.remedy else { continue };
             let key = (name.clone(), managed.begun);
-            let Some(remedy) = managed.remedy.filter(|_| !leader_tasks.remedied.contains_key(&key)) else {
+            if leader_tasks.remedied.contains_key(&key) {
                 continue;
-            };
+            }
+
             leader_tasks.remedied.insert(key.clone(), false);
             let doing = start_remedy(self.handle.failover.clone(), remedy, managed.alert.clone());
             step.spawn_as_leader(async move {
@@ -120,16 +125,14 @@ impl AlertRunner {
                 AlertEvent::Remedied(key)
             });
         }
+
         if !alerting.is_empty() {
-            let (catalog, term) = (self.handle.failover.catalog().clone(), leader_tasks.term);
+            let catalog = self.handle.failover.catalog().clone();
+            let term = leader_tasks.term;
             leader_tasks.is_writing = true;
             step.spawn_as_leader(async move {
-                AlertEvent::Written(
-                    catalog
-                        .write_as_leader(CatalogChange::Alert(alerting), term)
-                        .await
-                        .map(drop),
-                )
+                let result = catalog.write_as_leader(CatalogChange::Alert(alerting), term).await;
+                AlertEvent::Written(result.map(drop))
             });
         }
     }
@@ -141,9 +144,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Starts the remedy for an alert like a request by an operator, with the same safety checks. Returns a description of
 /// the plan, or the reason why there is none.
 async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) -> Result<String, String> {
-    let (catalog, alert) = (failover.catalog(), &alert);
+    let catalog = failover.catalog();
     let subject = &alert.subject;
     let pool = subject.pool.as_ref().ok_or("the alert belongs to no pool")?;
+
     let action = match remedy {
         // The alert itself switches the strategy.
         Remedy::SwitchStrategy => return Ok("another strategy".to_owned()),
@@ -172,6 +176,7 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
             }
         }
     };
+
     let by = format!("alert {subject}");
     let evidence = Some(format!("{by}: {}", alert.summary));
     let operation = ManualOperation {
@@ -179,17 +184,19 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
         by,
         evidence,
     };
+
     loop {
         let refused = match failover.operate(operation.clone()).await {
             OperationResponse::Planned { intent, node, .. } => return Ok(format!("plan {intent} of node {node}")),
             OperationResponse::Resolved { intent } => return Ok(format!("plan {intent}")),
             OperationResponse::Refused(refused) => refused,
         };
+
         let is_needed = || {
             catalog
                 .applied()
                 .managed()
-                .is_some_and(|managed| is_still_needed(&operation.what, alert, managed))
+                .is_some_and(|managed| is_still_needed(&operation.what, &alert, managed))
         };
         if !refused.is_region_busy() || !is_needed() {
             return Err(refused.to_string());

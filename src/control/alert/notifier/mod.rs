@@ -110,8 +110,10 @@ impl Part for AlertRunner {
     type Event = AlertEvent;
 
     async fn start(context: PeerContext, handle: AlertHandle) -> Result<Self, String> {
-        let (applied, now) = (Arc::clone(&context.state.load().applied), sys::now());
+        let applied = Arc::clone(&context.state.load().applied);
+        let now = sys::now();
         let own = ManagedAlerts::clone(&handle.own.borrow());
+
         Ok(Self {
             context,
             handle,
@@ -172,7 +174,9 @@ impl Part for AlertRunner {
                 }
             }
             (AlertEvent::Reported(peer, report), Some(leader)) => leader.add_report(&peer, report, step.now),
-            (AlertEvent::Remedied(alert), Some(leader)) => _ = leader.remedied.insert(alert, true),
+            (AlertEvent::Remedied(alert), Some(leader)) => {
+                leader.remedied.insert(alert, true);
+            }
             // These are results of a leader's tasks, which end with its term.
             (AlertEvent::Written(_) | AlertEvent::Reported(..) | AlertEvent::Remedied(_), None) => {}
         }
@@ -229,13 +233,15 @@ impl AlertRunner {
     /// all peers.
     fn request_leader_alerts(&mut self, step: &mut AlertStep) {
         let is_any_active = self.committed.values().any(|alert| alert.cleared_ms.is_none());
-        if let Some(leader) = step
-            .state
-            .leader()
-            .filter(|leader| is_any_active && **leader != self.context.own.id)
-            && self.leader_alerts_at.take_if(|at| *at <= step.now).is_some()
+        let is_due = self.leader_alerts_at.is_some_and(|due_at| due_at <= step.now);
+        if is_any_active
+            && is_due
+            && let Some(leader) = step.state.leader()
+            && *leader != self.context.own.id
         {
-            let (report, committed) = (self.handle.request_report(leader), self.committed.clone());
+            self.leader_alerts_at = None;
+            let report = self.handle.request_report(leader);
+            let committed = self.committed.clone();
             // A leader of an earlier release reports no alerts, so this peer shows them as they are in the catalog.
             step.spawn(async { AlertEvent::FromLeader(report.await.unwrap_or_default().alerts, committed) });
         }
@@ -265,11 +271,15 @@ impl AlertRunner {
 
     /// Begins to evaluate the conditions, and to measure active alerts.
     fn start_evaluation(&mut self, step: &mut AlertStep) {
-        let (state, now) = (Arc::clone(&step.state), step.now);
+        let state = Arc::clone(&step.state);
+        let now = step.now;
         if !self.must_evaluate(&state.election, now) {
             return;
         }
-        let (lost, view) = (state.lost_peers(now), self.context.view.load());
+
+        let lost = state.lost_peers(now);
+        let view = self.context.view.load();
+
         // A peer that is cut off from the others sees the nodes differently, so its timers do not count later.
         let is_cut_off = state
             .election
@@ -277,6 +287,7 @@ impl AlertRunner {
         if is_cut_off {
             self.machine = AlertMachine::default();
         }
+
         let CatalogSource::Committed { body, .. } = &state.applied.source else {
             return;
         };
@@ -289,11 +300,15 @@ impl AlertRunner {
         if state.lags() || !view.is_settled(now.saturating_duration_since(since)) {
             return;
         }
+
         let cluster_report = self
             .leader_tasks
             .as_mut()
             .map(|leader| leader.traffic.cluster_report(now));
-        let (mut machine, body, term) = (std::mem::take(&mut self.machine), Arc::clone(body), self.term());
+        let mut machine = std::mem::take(&mut self.machine);
+        let body = Arc::clone(body);
+        let term = self.term();
+
         self.is_evaluating = true;
         step.compute(move || {
             let inputs = AlertInputs {
@@ -319,17 +334,16 @@ impl AlertRunner {
         });
     }
 
-    fn apply_evaluation(
-        &mut self,
-        Evaluated {
+    fn apply_evaluation(&mut self, evaluated: Evaluated, step: &mut AlertStep) {
+        let Evaluated {
             machine,
             result,
             body,
             term,
-        }: Evaluated,
-        step: &mut AlertStep,
-    ) {
-        (self.machine, self.is_evaluating) = (machine, false);
+        } = evaluated;
+        self.machine = machine;
+        self.is_evaluating = false;
+
         let alerts = &body.managed.alerts;
         // The other peers get the current values of alerts from the leader.
         if term.is_some() || step.state.election.is_leaderless(&self.context.own.id, step.now) {
@@ -358,17 +372,13 @@ fn events_between(before: &ManagedAlerts, after: &ManagedAlerts, own: &PeerId, n
         peer: own.clone(),
         happened,
     };
+
     let mut events = Vec::new();
     for (name, alert) in after {
         let previous = before.get(name).filter(|previous| previous.begun == alert.begun);
         if previous.is_none() {
-            events.push(event(
-                name,
-                alert,
-                "raised",
-                alert.at_ms,
-                EventKind::AlertRaised(alert.alert.clone()),
-            ));
+            let raised = EventKind::AlertRaised(alert.alert.clone());
+            events.push(event(name, alert, "raised", alert.at_ms, raised));
         }
         if let Some(cleared_ms) = alert.cleared_ms
             && previous.is_none_or(|previous| previous.cleared_ms.is_none())
@@ -376,9 +386,10 @@ fn events_between(before: &ManagedAlerts, after: &ManagedAlerts, own: &PeerId, n
             events.push(event(name, alert, "cleared", cleared_ms, resolved_event(&alert.alert)));
         }
     }
+
     // An alert without notifications disappears from the catalog as soon as it ends.
     for (name, alert) in before.iter().filter(|(_, alert)| alert.cleared_ms.is_none()) {
-        if after.get(name).is_none_or(|now| now.begun != alert.begun) {
+        if after.get(name).is_none_or(|current| current.begun != alert.begun) {
             events.push(event(name, alert, "cleared", now_ms, resolved_event(&alert.alert)));
         }
     }

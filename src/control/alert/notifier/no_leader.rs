@@ -22,24 +22,29 @@ impl AlertRunner {
     /// Raises an alert when there is no leader for long, and ends it later. Of the peers that are left, the one with
     /// the lowest id does so. The alert is not in the catalog: it is saved for the next start.
     pub(super) fn update_no_leader_alert(&mut self, state: &State, now: Instant) {
-        let (name, now_ms) = (AlertCondition::NoLeader.name(), sys::wall_now_ms());
+        let name = AlertCondition::NoLeader.name();
+        let now_ms = sys::wall_now_ms();
+
         // Perhaps only the path between this peer and the leader is broken.
         let is_led = state.leader().or(leader_known_elsewhere(&state.peers)).is_some();
         if is_led {
             self.led_at = now;
         }
+
         let is_responsible = state.members.first().id == self.context.own.id;
-        let had_one = state.applied.revision().is_some();
+        let had_leader = state.applied.revision().is_some();
         let lasts = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
+
         let before = self.own.clone();
-        let notify = || state.applied.catalog.alerts(None).notify.clone();
         for due in &self.done {
-            let is_that =
-                |alert: &&mut ManagedAlert| alert.begun == due.begun && alert.cleared_ms.is_some() == due.cleared;
-            if let Some(alert) = self.own.get_mut(&due.name).filter(is_that) {
+            if let Some(alert) = self.own.get_mut(&due.name)
+                && alert.begun == due.begun
+                && alert.cleared_ms.is_some() == due.cleared
+            {
                 alert.record_notified(std::slice::from_ref(&due.receiver));
             }
         }
+
         match self.own.get_mut(name).filter(|alert| alert.cleared_ms.is_none()) {
             Some(alert) if is_led => {
                 let receivers = possibly_notified(&self.contacted, name, alert);
@@ -48,12 +53,15 @@ impl AlertRunner {
             }
             // More peers may be unreachable now.
             Some(alert) => alert.alert = no_leader_alert(state, now),
-            None if !is_led && had_one && lasts && is_responsible => {
-                let begun = begin_alert(&no_leader_alert(state, now), self.own.get(name), &notify(), now_ms);
-                self.own.extend(begun.map(|alert| (name.to_owned(), alert)));
+            None if !is_led && had_leader && lasts && is_responsible => {
+                let notify = &state.applied.catalog.alerts(None).notify;
+                if let Some(alert) = begin_alert(&no_leader_alert(state, now), self.own.get(name), notify, now_ms) {
+                    self.own.insert(name.to_owned(), alert);
+                }
             }
             _ => {}
         }
+
         self.own
             .retain(|_, alert| alert.cleared_ms.is_none() || !alert.untold.is_empty());
         if self.own != before {
@@ -90,18 +98,16 @@ fn no_leader_alert(state: &State, now: Instant) -> Alert {
         region: None,
     };
     let of: Vec<String> = state.lost_peers(now).iter().map(ToString::to_string).collect();
+    let now = Now {
+        at: now,
+        ms: sys::wall_now_ms(),
+    };
+
     Alert {
         level: subject.condition.level(),
         count: u32::try_from(of.len()).unwrap_or(u32::MAX),
         value: None,
-        summary: no_leader(
-            state,
-            Now {
-                at: now,
-                ms: sys::wall_now_ms(),
-            },
-        )
-        .summary(),
+        summary: no_leader(state, now).summary(),
         of,
         subject,
     }

@@ -44,6 +44,7 @@ pub(super) async fn deliver_notice(
         notice,
         wants_reply: false,
     };
+
     for sender in list_senders(&members, failed) {
         let sent = if sender == members.own().id {
             if !handle.notifier.has(receiver) {

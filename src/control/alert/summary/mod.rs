@@ -10,7 +10,7 @@ use evenkeel_core::view::{NodeView, PoolView};
 use super::conditions::{AlertInputs, counts_all_peers, error_shares};
 use super::traffic::RejectionCauses;
 use crate::problems::address_name::format_address_name;
-use crate::problems::{self, Problem, format_time, is_enabled, join_names};
+use crate::problems::{self, format_time, is_enabled, join_names};
 
 /// An affected node or peer with its measured value. The name is empty if the alert is about a pool as a whole.
 pub(super) type Affected = (String, Option<f64>);
@@ -18,19 +18,19 @@ pub(super) type Affected = (String, Option<f64>);
 /// Describes a problem from the nodes or peers that are affected now, the worst first.
 pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
     let limits = &inputs.catalog.alerts(subject.pool.as_ref()).limits;
-    let (place, names) = (
-        describe_place(subject),
-        join_names(affected.iter().map(|(name, _)| name.as_str()), affected.len()),
-    );
+    let place = describe_place(subject);
+    let names = join_names(affected.iter().map(|(name, _)| name.as_str()), affected.len());
     let first = affected.first().map(|(name, _)| name.as_str()).unwrap_or_default();
     let value = affected.first().and_then(|(_, value)| *value);
     let value = value
         .map(|value| round_value(value, measured_limit(subject, inputs)).to_string())
         .unwrap_or_default();
+
     let limit = |limit: Option<f64>| limit.map(|limit| limit.to_string()).unwrap_or_default();
     let all_names = || affected.iter().map(|(name, _)| name.clone()).collect();
     let pool = subject.pool.as_ref().and_then(|pool| inputs.view.pool(pool));
     let of_pool = |describe: &dyn Fn(&PoolView) -> String| pool.map(|pool| describe(pool)).unwrap_or_default();
+
     match subject.condition {
         AlertCondition::NodeDown => of_pool(&|pool| describe_down_nodes(pool, subject.region.as_ref(), affected)),
         AlertCondition::PoolDown => of_pool(&|pool| problems::pool_outage(inputs.view, pool, inputs.managed).summary()),
@@ -111,6 +111,7 @@ fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &
         .map(|node| &**node)
         .filter(|node| names.contains(node.node.id.as_str()))
         .collect();
+
     let is_named = |machine: &&NodeView| {
         let name = machine
             .instance_address()
@@ -123,53 +124,51 @@ fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &
         .map(|machine| &**machine)
         .filter(is_named)
         .collect();
+
     // The result of a check may quote the node or a command, so it is not sent to receivers or kept in the catalog.
-    let nodes = (!nodes.is_empty()).then(|| problems::nodes_down(pool, region, &nodes, |_| String::new()));
-    let addresses = (!addresses.is_empty()).then(|| problems::addresses_down(pool, region, &addresses));
-    nodes
-        .iter()
-        .chain(&addresses)
-        .map(Problem::summary)
-        .collect::<Vec<_>>()
-        .join(" ")
+    let mut summaries = Vec::new();
+    if !nodes.is_empty() {
+        summaries.push(problems::nodes_down(pool, region, &nodes, |_| String::new()).summary());
+    }
+    if !addresses.is_empty() {
+        summaries.push(problems::addresses_down(pool, region, &addresses).summary());
+    }
+    summaries.join(" ")
 }
 
 /// Describes nodes by their measured values and the limit.
 fn describe_measurements(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
     let limits = &inputs.catalog.alerts(subject.pool.as_ref()).limits;
     let first = affected.first().map(|(name, _)| name.as_str()).unwrap_or_default();
-    let describe = |what: &str, unit: &str, bound: (&str, Option<f64>), advice: &str| {
-        let values = describe_values(affected, |value| format!("{}{unit}", round_value(value, bound.1)));
-        let (name, bound) = (bound.0, bound.1.map(|bound| bound.to_string()).unwrap_or_default());
+    let describe = |what: &str, unit: &str, name: &str, bound: Option<f64>, advice: &str| {
+        let values = describe_values(affected, |value| format!("{}{unit}", round_value(value, bound)));
+        let bound = bound.map(|bound| bound.to_string()).unwrap_or_default();
         format!(
             "{}: {what} is {values}; the {name} is {bound}{unit}. {advice}",
             describe_nodes(subject, affected)
         )
     };
+
     match subject.condition {
-        AlertCondition::Cpu => describe(
-            "CPU usage",
-            " %",
-            ("limit", limits.cpu_percent),
-            "Check what uses the CPU, or add nodes.",
-        ),
+        AlertCondition::Cpu => {
+            let advice = "Check what uses the CPU, or add nodes.";
+            describe("CPU usage", " %", "limit", limits.cpu_percent, advice)
+        }
         AlertCondition::Memory => {
             let advice = "Check what uses the memory, or raise `memory_mb` in `[alerts]`.";
-            describe("memory usage", " MB", ("limit", limits.memory_mb), advice)
+            describe("memory usage", " MB", "limit", limits.memory_mb, advice)
         }
         AlertCondition::Latency => {
             let advice = format!("Check the network: `evenkeel check-node {first}`.");
-            describe("latency", " ms", ("limit", limits.latency_ms), &advice)
+            describe("latency", " ms", "limit", limits.latency_ms, &advice)
         }
-        AlertCondition::Speed => describe(
-            "measured speed",
-            " Mbit/s",
-            ("minimum", limits.speed_mbps),
-            "Check the network connection.",
-        ),
+        AlertCondition::Speed => {
+            let advice = "Check the network connection.";
+            describe("measured speed", " Mbit/s", "minimum", limits.speed_mbps, advice)
+        }
         AlertCondition::HealthScore => {
             let advice = "To see latency and load, run `evenkeel nodes`.";
-            describe("health score", "", ("minimum", limits.health_score), advice)
+            describe("health score", "", "minimum", limits.health_score, advice)
         }
         _ => {
             let values = describe_values(affected, |value| {
@@ -191,7 +190,8 @@ fn describe_measurements(subject: &AlertSubject, affected: &[Affected], inputs: 
 
 /// Describes the end of an alert, in words that nobody takes for an active problem.
 pub(super) fn summarize_end(alert: &Alert) -> String {
-    let (subject, place) = (&alert.subject, describe_place(&alert.subject));
+    let subject = &alert.subject;
+    let place = describe_place(subject);
     let count = usize::try_from(alert.count).unwrap_or(usize::MAX).max(alert.of.len());
     let names = join_names(alert.of.iter().map(String::as_str), count);
     let is_one = count <= 1;
@@ -203,6 +203,7 @@ pub(super) fn summarize_end(alert: &Alert) -> String {
     // These values do not count while a node is down or drained.
     let below = |what: &str| format!("{what} of {nodes} is below the limit again, or no longer checked");
     let above = |what: &str| format!("{what} of {nodes} is above the minimum again, or no longer checked");
+
     match subject.condition {
         AlertCondition::NodeDown if is_one && !names.is_empty() => format!("{nodes} is up again, or no longer in use"),
         AlertCondition::NodeDown => format!("{nodes} are up again, or no longer in use"),
@@ -356,11 +357,13 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         queue_timeout: timeout,
         ..
     } = &*view.pool;
+
     let mut nodes = enabled_nodes(subject, inputs);
     let are_full = match (nodes.next(), nodes.next()) {
         (Some(only), None) => format!("its only node {} has reached `max_connections`", only.node.id),
         _ => "all of its nodes that may serve these requests have reached `max_connections`".to_owned(),
     };
+
     let explanations = [
         (over_capacity, explain_capacity(view, inputs)),
         (
@@ -387,6 +390,7 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
                 .to_owned(),
         ),
     ];
+
     let mut causes: Vec<(u64, String)> = explanations.into_iter().filter(|(count, _)| *count > 0).collect();
     causes.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     match &causes[..] {
@@ -411,6 +415,7 @@ fn explain_capacity(pool: &PoolView, inputs: &AlertInputs<'_>) -> String {
             format_count(capacity.0.get(), "request")
         ))
     });
+
     let limits: Vec<String> = limits.collect();
     let names = join_names(limits.iter().map(String::as_str), limits.len());
     let have = if limits.len() == 1 {
@@ -462,6 +467,7 @@ fn describe_certificates(affected: &[Affected], inputs: &AlertInputs<'_>) -> Str
             format!("peer {peer} ({})", ends.join("; "))
         }
     };
+
     format!(
         "Certificates have expired or expire soon: {}. Replace their files, or import new ones. No restart is needed.",
         join_names(affected.iter().map(describe_peer), affected.len())
