@@ -53,10 +53,9 @@ pub(super) struct AuthorityClient {
 
 impl AuthorityClient {
     pub(super) fn new(handle: &CertificateHandle, acme: &AcmeAuthority) -> Self {
-        let (acme, tls) = (Arc::new(acme.clone()), handle.tls.load());
         Self {
-            acme,
-            tls,
+            acme: Arc::new(acme.clone()),
+            tls: handle.tls.load(),
             names: NameResolver::from_system_files(),
             not_before_ms: Arc::default(),
             last_problem: Arc::default(),
@@ -73,7 +72,8 @@ impl AuthorityClient {
         let secrets = &handle.secrets;
         let creation = handle.account_lock.lock().await;
 
-        let (table, name) = (secrets.table(), store::account_name(&self.acme.directory));
+        let table = secrets.table();
+        let name = store::account_name(&self.acme.directory);
         let builder = Account::builder_with_http(Box::new(self.clone()));
         if let Some(credentials) = store::read::<AccountCredentials>(&table, &name) {
             drop(creation);
@@ -87,10 +87,16 @@ impl AuthorityClient {
             terms_of_service_agreed: true,
             only_return_existing: false,
         };
+
         // The key belongs to one authority, and another one may refuse it.
         let needs_binding = self.description().await?["externalAccountRequired"] == true;
-        let binding = store::read::<AccountBinding>(&table, store::BINDING).filter(|_| needs_binding);
+        let binding = if needs_binding {
+            store::read::<AccountBinding>(&table, store::BINDING)
+        } else {
+            None
+        };
         let binding = binding.map(|binding| ExternalAccountKey::new(binding.key_id, &binding.key));
+
         let (account, credentials) = builder
             .create(&new, self.acme.directory.to_string(), binding.as_ref())
             .await?;
@@ -126,19 +132,16 @@ impl AuthorityClient {
 
     /// Returns what the authority says about itself: `meta` of its directory.
     pub(super) async fn description(&self) -> Result<Value, Error> {
-        let response = self
-            .send(Request::get(&*self.acme.directory).body(Bytes::new())?)
-            .await
-            .map_err(Error::Other)?;
-        Ok(serde_json::from_slice::<Value>(response.body())?
-            .get("meta")
-            .cloned()
-            .unwrap_or_default())
+        let request = Request::get(&*self.acme.directory).body(Bytes::new())?;
+        let response = self.send(request).await.map_err(Error::Other)?;
+        let directory: Value = serde_json::from_slice(response.body())?;
+        Ok(directory.get("meta").cloned().unwrap_or_default())
     }
 
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
         let response = timeout(RESPONSE_TIMEOUT, self.try_send(request)).await;
         let response = response.map_err(|_| format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))??;
+
         let status = response.status();
         self.last_problem.store(None);
         if status.is_client_error() || status.is_server_error() {
@@ -148,6 +151,7 @@ impl AuthorityClient {
                 .and_then(|value| value.to_str().ok());
             let not_before_ms = retry_after.and_then(|text| parse_retry_after(text, sys::wall_now_ms()));
             self.not_before_ms.store(not_before_ms.unwrap_or_default(), Relaxed);
+
             // Errors of ACME are JSON. This one is from a proxy, or from another server.
             let Ok(problem) = serde_json::from_slice::<Problem>(response.body()) else {
                 return Err(format!("it responded with {status}").into());
@@ -161,14 +165,17 @@ impl AuthorityClient {
         if let Some(authority) = sys::simulation::simulated::<Arc<dyn SimulatedAuthority>>() {
             return authority.send(request).await;
         }
+
         let (mut head, body) = request.into_parts();
-        let authority = head.uri.authority().filter(|_| head.uri.scheme_str() == Some("https"));
-        let address: NodeAddress =
-            format!("https://{}", authority.ok_or("it names a URL without https://")?).parse()?;
-        head.headers
-            .insert(HOST, authority.map_or("", |authority| authority.as_str()).try_into()?);
+        let authority = match head.uri.authority() {
+            Some(authority) if head.uri.scheme_str() == Some("https") => authority,
+            _ => return Err("it names a URL without https://".into()),
+        };
+        let address: NodeAddress = format!("https://{authority}").parse()?;
+        head.headers.insert(HOST, authority.as_str().try_into()?);
         head.headers.insert(USER_AGENT, http_client::USER_AGENT.try_into()?);
         head.uri = head.uri.path_and_query().map_or("/", |path| path.as_str()).try_into()?;
+
         let transport = self.acme.tls.clone().map_or(Transport::Tls, Transport::Profile);
         let (config, name) = self
             .tls
@@ -176,6 +183,7 @@ impl AuthorityClient {
             .ok_or("it has no TLS")?;
         let stream = http_client::connect(&address.host, address.port, &self.names).await?;
         let stream = TlsConnector::from(config).connect(name, stream).await?;
+
         let response = http_client::send_request(Box::new(stream), Request::from_parts(head, Full::new(body))).await?;
         let (head, body) = response.into_parts();
         Ok(Response::from_parts(head, body.read_to_end(RESPONSE_BYTES_MAX).await?))
@@ -206,19 +214,12 @@ impl HttpClient for AuthorityClient {
 
 /// Parses a number of seconds or a date (RFC 9110 section 10.2.3) as milliseconds since 1970.
 fn parse_retry_after(text: &str, now_ms: u64) -> Option<u64> {
-    let after = text
-        .trim()
-        .parse::<u64>()
-        .ok()
-        .map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1_000)));
-    after.or_else(|| {
-        jiff::fmt::rfc2822::parse(text)
-            .ok()?
-            .timestamp()
-            .as_millisecond()
-            .try_into()
-            .ok()
-    })
+    if let Ok(seconds) = text.trim().parse::<u64>() {
+        return Some(now_ms.saturating_add(seconds.saturating_mul(1_000)));
+    }
+
+    let date = jiff::fmt::rfc2822::parse(text).ok()?;
+    date.timestamp().as_millisecond().try_into().ok()
 }
 
 #[cfg(test)]

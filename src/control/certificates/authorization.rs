@@ -130,11 +130,8 @@ impl<'a> Authorizer<'a> {
             };
 
             // Some authorities validate before they respond.
-            match challenge
-                .set_ready()
-                .await
-                .map_err(|error| challenge_error(kind, error))
-            {
+            let started = challenge.set_ready().await;
+            match started.map_err(|error| challenge_error(kind, error)) {
                 Ok(()) => {}
                 Err(error) if error.is_refusal() => self.record_failure(name, error),
                 Err(error) => return Err(error),
@@ -159,10 +156,8 @@ impl<'a> Authorizer<'a> {
                 }
 
                 if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
-                    self.record_failure(
-                        name.clone(),
-                        OrderError::Challenge(self.kind_for(state), problem.into()),
-                    );
+                    let error = OrderError::Challenge(self.kind_for(state), problem.into());
+                    self.record_failure(name.clone(), error);
                 } else if state.status == AuthorizationStatus::Pending && sys::now() < deadline {
                     sleep(SETTLE_PAUSE).await;
                 } else {

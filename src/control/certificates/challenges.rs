@@ -56,6 +56,7 @@ impl<'h> PublishedAnswers<'h> {
                 .await
                 .silent;
             sleep(INSTALLED_WITHIN).await;
+
             let state = self.handle.secrets.context().state.load();
             match silent.into_iter().find(|peer| state.members.contains(peer)) {
                 Some(peer) if sys::now() >= end => return Err(OrderError::SilentPeer(peer)),
@@ -93,22 +94,27 @@ impl<'h> PublishedAnswers<'h> {
     }
 
     async fn run_dns_command(&self, action: &str, challenge: &Challenge) -> Result<(), OrderError> {
-        let Some(name) = self.dns_command.filter(|_| challenge.kind == ChallengeKind::Dns) else {
+        let Some(name) = self.dns_command else { return Ok(()) };
+        if challenge.kind != ChallengeKind::Dns {
             return Ok(());
-        };
+        }
+
         let failed = |why: String| OrderError::DnsCommand(name.clone(), why);
         let command = self
             .handle
             .commands
             .get(name.as_str())
             .ok_or_else(|| failed("this peer has none".to_owned()))?;
-        let (record, value) = (format!("_acme-challenge.{}", challenge.host), challenge.dns_value());
+
+        let record = format!("_acme-challenge.{}", challenge.host);
+        let value = challenge.dns_value();
         let input = json!({ "action": action, "name": record, "value": value }).to_string();
         let variables = [
             ("EVENKEEL_ACTION", action),
             ("EVENKEEL_NAME", &record),
             ("EVENKEEL_VALUE", &value),
         ];
+
         let result = command
             .run_with(input.into(), &variables)
             .await

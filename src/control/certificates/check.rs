@@ -33,25 +33,31 @@ pub struct CheckFinding {
     pub message: String,
 }
 
-fn finding(ok: bool, message: String) -> CheckFinding {
-    CheckFinding { ok, message }
+fn passed(message: String) -> CheckFinding {
+    CheckFinding { ok: true, message }
+}
+
+fn failed(message: String) -> CheckFinding {
+    CheckFinding { ok: false, message }
 }
 
 /// Checks a name, which need not be in the catalog. The authority is only asked for its name in CAA records.
 pub async fn check_name(handle: &CertificateHandle, name: &SiteName) -> Vec<CheckFinding> {
-    let (state, resolver) = (handle.secrets.context().state.load(), NameResolver::from_system_files());
-    let (acme, certificates) = (state.applied.catalog.acme(), state.applied.catalog.certificates());
+    let state = handle.secrets.context().state.load();
+    let resolver = NameResolver::from_system_files();
+    let acme = state.applied.catalog.acme();
+    let certificates = state.applied.catalog.certificates();
     let uses_dns = name.is_wildcard()
         || certificates
             .iter()
-            .any(|of| of.names.contains(name) && of.uses_dns(name));
+            .any(|wanted| wanted.names.contains(name) && wanted.uses_dns(name));
+
     let reaching = async {
-        match acme.and_then(|acme| acme.dns_command.as_ref()).filter(|_| uses_dns) {
-            Some(command) => vec![finding(
-                true,
-                format!("Command {command} writes the TXT record; it was not run."),
-            )],
-            None => check_challenge(handle, name, uses_dns, &resolver).await,
+        match acme.and_then(|acme| acme.dns_command.as_ref()) {
+            Some(command) if uses_dns => vec![passed(format!(
+                "Command {command} writes the TXT record; it was not run."
+            ))],
+            _ => check_challenge(handle, name, uses_dns, &resolver).await,
         }
     };
     let (mut findings, authority) = tokio::join!(reaching, check_authority(handle, acme, name, &resolver));
@@ -76,13 +82,11 @@ async fn check_challenge(
         host: name.host().to_owned(),
         key_authorization: format!("{token}.check"),
     };
+
     // Checks at the same time rarely get the same entry, and the number of entries has a limit.
     let mut answers = PublishedAnswers::new(handle, None, &format!("check{}", &token[..1]));
     let findings = match answers.publish(vec![challenge.clone()]).await {
-        Err(error) => vec![finding(
-            false,
-            format!("The check cannot begin: {error}. {}", error.advice()),
-        )],
+        Err(error) => vec![failed(format!("The check cannot begin: {error}. {}", error.advice()))],
         Ok(()) if uses_dns => vec![check_txt_record(name, &challenge, resolver).await],
         Ok(()) => check_addresses(&challenge, &token, resolver).await,
     };
@@ -94,20 +98,18 @@ async fn check_txt_record(name: &SiteName, challenge: &Challenge, resolver: &Nam
     let record = name.challenge_name();
     let why = match resolver.txt_records(&record).await {
         Ok(texts) if texts.contains(&challenge.dns_value()) => {
-            return finding(true, format!("The peers answer DNS queries for {record}."));
+            return passed(format!("The peers answer DNS queries for {record}."));
         }
         Ok(_) => "another server answers".to_owned(),
         Err(error) => error,
     };
+
     let advice = "where any name of the peers may follow NS. Add [dns] to the settings of the peers, and open port \
         53 for UDP and TCP";
-    finding(
-        false,
-        format!(
-            "Queries for {record} do not reach the peers: {why}. Add the record `{}`, {advice}.",
-            name.delegation()
-        ),
-    )
+    failed(format!(
+        "Queries for {record} do not reach the peers: {why}. Add the record `{}`, {advice}.",
+        name.delegation()
+    ))
 }
 
 async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameResolver) -> Vec<CheckFinding> {
@@ -115,10 +117,9 @@ async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameReso
     let addresses = match resolver.resolve_uncached(&format!("{host}.")).await {
         Ok(resolved) => resolved.addresses,
         Err(error) => {
-            return vec![finding(
-                false,
-                format!("{error}. Add A or AAAA records with the addresses of your peers."),
-            )];
+            return vec![failed(format!(
+                "{error}. Add A or AAAA records with the addresses of your peers."
+            ))];
         }
     };
     let checks = addresses
@@ -129,22 +130,19 @@ async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameReso
     findings
 }
 
-async fn check_address(
-    address: IpAddr,
-    Challenge {
+async fn check_address(address: IpAddr, challenge: Challenge, token: String) -> CheckFinding {
+    let Challenge {
         host,
         key_authorization,
         ..
-    }: Challenge,
-    token: String,
-) -> CheckFinding {
+    } = challenge;
     let Ok(Ok(stream)) = timeout(REQUEST_TIMEOUT, TcpStream::connect(SocketAddr::new(address, 80))).await else {
         let advice = "Check that a peer runs there, with a listener on this port, and that no firewall blocks it";
-        return finding(
-            false,
-            format!("{host} leads to {address}, where port 80 is closed for this peer. {advice}."),
-        );
+        return failed(format!(
+            "{host} leads to {address}, where port 80 is closed for this peer. {advice}."
+        ));
     };
+
     let request = async {
         let request = Request::get(format!("{CHALLENGE_PATH}{token}"))
             .header(HOST, &host)
@@ -153,14 +151,12 @@ async fn check_address(
         Ok::<_, BoxError>(response.into_body().read_to_end(1_024).await? == key_authorization)
     };
     match timeout(REQUEST_TIMEOUT, request).await {
-        Ok(Ok(true)) => finding(
-            true,
-            format!("{host} leads to {address}, where a peer of this cluster answers."),
-        ),
-        _ => finding(
-            false,
-            format!("{host} leads to {address}, where another server answers. Correct its DNS record."),
-        ),
+        Ok(Ok(true)) => passed(format!(
+            "{host} leads to {address}, where a peer of this cluster answers."
+        )),
+        _ => failed(format!(
+            "{host} leads to {address}, where another server answers. Correct its DNS record."
+        )),
     }
 }
 
@@ -171,53 +167,38 @@ async fn check_authority(
     resolver: &NameResolver,
 ) -> CheckFinding {
     let Some(acme) = acme else {
-        return finding(
-            false,
-            "The catalog has no [acme]. Add it, which accepts the terms of the authority.".to_owned(),
-        );
+        return failed("The catalog has no [acme]. Add it, which accepts the terms of the authority.".to_owned());
     };
+
     let client = AuthorityClient::new(handle, acme);
     let (description, allowed) = tokio::join!(
         timeout(REQUEST_TIMEOUT, client.description()),
         allowed_authorities(name, resolver)
     );
-    let description = match description
-        .map_err(|_| "no response".to_owned())
-        .and_then(|of| of.map_err(|error| error.to_string()))
-    {
+    let description = match description {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err("no response".to_owned()),
+    };
+    let description = match description {
         Ok(description) => description,
         Err(error) => {
-            return finding(
-                false,
-                format!("The authority {} cannot be reached: {error}.", acme.directory),
-            );
+            return failed(format!("The authority {} cannot be reached: {error}.", acme.directory));
         }
     };
-    let own: Vec<&str> = description["caaIdentities"]
+
+    let identities: Vec<&str> = description["caaIdentities"]
         .as_array()
         .into_iter()
         .flatten()
         .filter_map(|id| id.as_str())
         .collect();
-    match (allowed, own.first()) {
-        (Err(error), _) => finding(
-            false,
-            format!("The CAA records of {} cannot be read: {error}.", name.host()),
-        ),
-        (Ok(Some((domain, allowed))), Some(id))
-            if !allowed
-                .iter()
-                .any(|allowed| own.iter().any(|id| id.eq_ignore_ascii_case(allowed))) =>
-        {
-            finding(
-                false,
-                format!("The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."),
-            )
-        }
-        (Ok(_), _) => finding(
-            true,
-            "The authority responds, and no CAA record is known to forbid it.".to_owned(),
-        ),
+    let is_authority = |allowed: &String| identities.iter().any(|id| id.eq_ignore_ascii_case(allowed));
+    match (allowed, identities.first()) {
+        (Err(error), _) => failed(format!("The CAA records of {} cannot be read: {error}.", name.host())),
+        (Ok(Some((domain, allowed))), Some(id)) if !allowed.iter().any(is_authority) => failed(format!(
+            "The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."
+        )),
+        (Ok(_), _) => passed("The authority responds, and no CAA record is known to forbid it.".to_owned()),
     }
 }
 
@@ -231,6 +212,7 @@ async fn allowed_authorities(
         if records.is_empty() {
             continue;
         }
+
         let tag = if name.is_wildcard() && records.iter().any(|(tag, _)| tag == "issuewild") {
             "issuewild"
         } else {
@@ -238,7 +220,7 @@ async fn allowed_authorities(
         };
         let values = records
             .iter()
-            .filter(|(of, _)| of == tag)
+            .filter(|(record_tag, _)| record_tag == tag)
             .filter_map(|(_, value)| value.split(';').next());
         let allowed: Vec<String> = values.map(|value| value.trim().to_owned()).collect();
         return Ok((!allowed.is_empty()).then(|| (domain.to_owned(), allowed)));

@@ -82,11 +82,8 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
 
     // An open account would let the thief order certificates for the names that it has proved.
     if let Some(credentials) = store::read::<AccountCredentials>(&secrets.table(), &account) {
-        match AuthorityClient::new(handle, &acme)
-            .deactivate(credentials)
-            .await
-            .map_err(OrderError::from)
-        {
+        let closed = AuthorityClient::new(handle, &acme).deactivate(credentials).await;
+        match closed.map_err(OrderError::from) {
             Ok(()) => {}
             Err(error) if error.is_refusal() => warnings.push(format!(
                 "The old account could not be closed: {error}. Unless it is closed already, tell the authority."

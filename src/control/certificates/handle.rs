@@ -80,19 +80,22 @@ impl CertificateHandle {
 
     /// Describes the certificates that are late or have expired.
     pub fn problems(&self, now_ms: u64) -> Vec<Problem> {
-        let no_room = (!self.secrets.table().has_room()).then(|| {
+        let mut problems = Vec::new();
+        for ordered in self.list() {
+            problems.extend(ordered.problems(now_ms));
+        }
+
+        if !self.secrets.table().has_room() {
             let message = "No certificates for new names are ordered, because the peers keep too many earlier ones.";
             let advice =
                 "Use earlier lists of names again, or wait: certificates are removed 30 days after they expire.";
-            Problem::new(ProblemCode::CertificateLate, message.to_owned(), advice.to_owned())
-        });
+            problems.push(Problem::new(
+                ProblemCode::CertificateLate,
+                message.to_owned(),
+                advice.to_owned(),
+            ));
+        }
 
-        let mut problems: Vec<Problem> = self
-            .list()
-            .iter()
-            .flat_map(|ordered| ordered.problems(now_ms))
-            .collect();
-        problems.extend(no_room);
         problems.extend(self.imports().problems(now_ms));
         problems.extend(self.expired_files(now_ms));
         problems
@@ -147,12 +150,10 @@ impl CertificateHandle {
     /// Shares the key for new accounts, and repeats the orders that have failed.
     pub async fn bind_account(&self, binding: &AccountBinding) -> Delivery {
         let delivery = store::write(&self.secrets, store::BINDING, binding, (SecretScope::Saved, u64::MAX)).await;
-        for mut certificate in self
-            .list()
-            .into_iter()
-            .filter(|certificate| certificate.failure().is_some())
-        {
-            self.hurry(&mut certificate).await;
+        for mut certificate in self.list() {
+            if certificate.failure().is_some() {
+                self.hurry(&mut certificate).await;
+            }
         }
         delivery
     }

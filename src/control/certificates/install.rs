@@ -2,7 +2,7 @@
 //! secrets.
 
 use std::cmp::Reverse;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use evenkeel_cluster::part::follow;
 use evenkeel_cluster::secrets::{Secret, SecretTable, Secrets};
@@ -25,13 +25,16 @@ impl Installer {
     /// Installs the current certificates and answers. Returns the ordered certificates in use, each with the name of
     /// its secret; `None` after a panic, which is logged.
     pub(super) async fn install(&self, secrets: &Secrets) -> Option<Vec<(String, Certificate)>> {
-        let (parsed, secrets) = (Arc::clone(&self.0), secrets.clone());
+        let parsed = Arc::clone(&self.0);
+        let secrets = secrets.clone();
         let installing = spawn_blocking(move || {
             // With the lock, an earlier call cannot replace the result of a later one.
-            let mut parsed = parsed.lock().unwrap_or_else(PoisonError::into_inner);
-            let (context, table) = (secrets.context(), secrets.table());
+            let mut parsed = sys::lock(&parsed);
+            let context = secrets.context();
+            let table = secrets.table();
             let catalog = Arc::clone(&context.state.load().applied.catalog);
             context.tls.set_challenges(answers(&table, &catalog));
+
             *parsed = parse_certificates(&table, std::mem::take(&mut parsed));
 
             let imports = Imports::read(&table, secrets.is_kept_here());
@@ -49,7 +52,8 @@ impl Installer {
 
 /// Installs certificates and answers whenever the secrets or the catalog change.
 pub(super) async fn keep_installing(CertificateHandle { secrets, installer, .. }: CertificateHandle) {
-    let (mut tables, mut states) = (secrets.subscribe(), secrets.context().state.subscribe());
+    let mut tables = secrets.subscribe();
+    let mut states = secrets.context().state.subscribe();
     let mut catalog = Arc::clone(&states.borrow().applied.catalog);
     loop {
         installer.install(&secrets).await;
@@ -70,7 +74,7 @@ fn answers(table: &SecretTable, catalog: &Catalog) -> ChallengeAnswers {
     let names = catalog
         .certificates()
         .iter()
-        .flat_map(|of| of.names.iter().filter(|name| of.uses_dns(name)));
+        .flat_map(|wanted| wanted.names.iter().filter(|name| wanted.uses_dns(name)));
     ChallengeAnswers::new(lists.flatten().collect(), names.map(SiteName::host))
 }
 

@@ -40,8 +40,10 @@ pub(super) fn find_file<'f>(
     if files.is_empty() || (current_end_ms.is_some() && store::current_status(table, wanted).failure.is_none()) {
         return None;
     }
+
     files.iter().find(|file| {
-        let (begin_ms, end_ms) = (file.validity().begin_ms(), file.validity().end_ms());
+        let begin_ms = file.validity().begin_ms();
+        let end_ms = file.validity().end_ms();
         let lifetime_ms = end_ms.saturating_sub(begin_ms);
         wanted.ordered_names().all(|name| file.lists_name(name.as_str()))
             && current_end_ms < Some(end_ms)
@@ -87,6 +89,7 @@ pub(super) async fn perform_step(
     if at_ms > sys::wall_now_ms() {
         return;
     }
+
     let current = table
         .get(&store::certificate_name(wanted))
         .and_then(|secret| parse_certificate(&secret.value).ok());
@@ -101,6 +104,7 @@ pub(super) async fn perform_step(
         id,
         slot,
     };
+
     match step {
         NextStep::Ask => task.ask_for_renewal_time().await,
         // An authority may refuse to replace a certificate, so only the first attempt names it.
@@ -128,7 +132,8 @@ impl CertificateTask<'_> {
         let mut status = store::current_status(&self.handle.secrets.table(), self.wanted);
         let now_ms = sys::wall_now_ms();
         if let Some(issued) = &mut status.issued {
-            issued.follow_suggestion(suggestion.filter(|_| issued.renew_ms > now_ms), now_ms, &mut Rng::new());
+            let suggestion = if issued.renew_ms > now_ms { suggestion } else { None };
+            issued.follow_suggestion(suggestion, now_ms, &mut Rng::new());
         }
         store::write_status(&self.handle.secrets, self.wanted, &status).await;
     }
@@ -138,17 +143,12 @@ impl CertificateTask<'_> {
         let (information, again) = account.renewal_info(self.id.as_ref()?).await.ok()?;
         let window = information.suggested_window;
         let [start, end] =
-            [window.start, window.end].map(|at| u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok());
+            [window.start, window.end].map(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
         Some((start?..end?, again.as_millis().try_into().ok()?))
     }
 
     async fn order(self) {
-        let Self {
-            handle: CertificateHandle { secrets, .. },
-            acme,
-            wanted,
-            ..
-        } = self;
+        let Self { acme, wanted, .. } = self;
         tracing::info!(
             certificate = wanted.name(),
             directory = &*acme.directory,
@@ -166,44 +166,57 @@ impl CertificateTask<'_> {
             .await
             .unwrap_or(Err(OrderError::TimedOut));
 
-        let (now_ms, rng) = (sys::wall_now_ms(), &mut Rng::new());
         match result {
-            Ok((pem, certificate)) => {
-                let period = now_ms..certificate.validity().end_ms();
-                let issued = Some(IssuedCertificate::new(
-                    Some(&acme.directory),
-                    certificate.issuer_name(),
-                    period,
-                    rng,
-                ));
-                store::write_certificate(secrets, wanted, &pem, &CertificateStatus { issued, failure: None }).await;
-                tracing::info!(certificate = wanted.name(), "The authority has issued a certificate");
-            }
-            Err(error) => {
-                let failure = OrderFailure {
-                    directory: acme.directory.to_string(),
-                    error: error.to_string(),
-                    advice: error.advice().to_owned(),
-                    retry_ms: if matches!(error, OrderError::Unusable(_)) {
-                        now_ms + AFTER_UNUSABLE_MS
-                    } else {
-                        0
-                    },
-                    not_before_ms: self.client.not_before_ms(),
-                    left_out: self.names_to_leave_out(&authorizer, &error),
-                    ..OrderFailure::default()
-                };
-                let advice = &failure.advice;
-                tracing::warn!(certificate = wanted.name(), %error, "The order of a certificate failed. {advice}");
-                let mut status = store::current_status(&secrets.table(), wanted);
-                // Another peer may have got the certificate meanwhile.
-                if status.issued.as_ref().map(|of| of.at_ms) == self.status.issued.as_ref().map(|of| of.at_ms) {
-                    status.fail(failure, now_ms, rng);
-                    store::write_status(secrets, wanted, &status).await;
-                }
-            }
+            Ok((pem, certificate)) => self.record_success(&pem, &certificate).await,
+            Err(error) => self.record_failure(error, &authorizer).await,
         }
         answers.withdraw().await;
+    }
+
+    async fn record_success(&self, pem: &str, certificate: &Certificate) {
+        let period = sys::wall_now_ms()..certificate.validity().end_ms();
+        let issuer = certificate.issuer_name();
+        let issued = IssuedCertificate::new(Some(&self.acme.directory), issuer, period, &mut Rng::new());
+        let status = CertificateStatus {
+            issued: Some(issued),
+            failure: None,
+        };
+
+        store::write_certificate(&self.handle.secrets, self.wanted, pem, &status).await;
+        tracing::info!(
+            certificate = self.wanted.name(),
+            "The authority has issued a certificate"
+        );
+    }
+
+    async fn record_failure(&self, error: OrderError, authorizer: &Authorizer<'_>) {
+        let secrets = &self.handle.secrets;
+        let now_ms = sys::wall_now_ms();
+        let mut rng = Rng::new();
+
+        let failure = OrderFailure {
+            directory: self.acme.directory.to_string(),
+            error: error.to_string(),
+            advice: error.advice().to_owned(),
+            retry_ms: if matches!(error, OrderError::Unusable(_)) {
+                now_ms + AFTER_UNUSABLE_MS
+            } else {
+                0
+            },
+            not_before_ms: self.client.not_before_ms(),
+            left_out: self.names_to_leave_out(authorizer, &error),
+            ..OrderFailure::default()
+        };
+        let advice = &failure.advice;
+        tracing::warn!(certificate = self.wanted.name(), %error, "The order of a certificate failed. {advice}");
+
+        let mut status = store::current_status(&secrets.table(), self.wanted);
+        // Another peer may have got the certificate meanwhile.
+        let issued_at_ms = |status: &CertificateStatus| status.issued.as_ref().map(|issued| issued.at_ms);
+        if issued_at_ms(&status) == issued_at_ms(&self.status) {
+            status.fail(failure, now_ms, &mut rng);
+            store::write_status(secrets, self.wanted, &status).await;
+        }
     }
 
     /// Returns the names that have made the order fail; none if that leaves no name to order.
@@ -239,17 +252,17 @@ impl CertificateTask<'_> {
         let key = Zeroizing::new(order.finalize().await?);
         let pem = Zeroizing::new(format!("{}\n{}", download(&mut order).await?, *key));
         let certificate = parse_certificate(&pem).map_err(OrderError::Unusable)?;
-        match self
-            .wanted
-            .ordered_names()
-            .find(|name| !certificate.lists_name(name.as_str()))
-        {
-            Some(name) => Err(OrderError::Unusable(format!("it lacks the name {name}"))),
-            None if certificate.validity().end_ms() <= sys::wall_now_ms() => Err(OrderError::Unusable(
-                "it has expired, or the clock of this peer is wrong".to_owned(),
-            )),
-            None => Ok((pem, certificate)),
+
+        for name in self.wanted.ordered_names() {
+            if !certificate.lists_name(name.as_str()) {
+                return Err(OrderError::Unusable(format!("it lacks the name {name}")));
+            }
         }
+        if certificate.validity().end_ms() <= sys::wall_now_ms() {
+            let reason = "it has expired, or the clock of this peer is wrong";
+            return Err(OrderError::Unusable(reason.to_owned()));
+        }
+        Ok((pem, certificate))
     }
 
     async fn new_order(&self, account: &Account) -> Result<Order, OrderError> {
@@ -263,18 +276,17 @@ impl CertificateTask<'_> {
             .issued
             .as_ref()
             .is_some_and(|issued| issued.directory.is_some());
-        if let Some(id) = self.id.clone().filter(|_| is_ordered) {
-            match account
-                .new_order(&NewOrder::new(&names).replaces(id))
-                .await
-                .map_err(OrderError::from)
-            {
+
+        if is_ordered && let Some(id) = self.id.clone() {
+            let replacement = account.new_order(&NewOrder::new(&names).replaces(id)).await;
+            match replacement.map_err(OrderError::from) {
                 Err(OrderError::Authority(Error::Unsupported(_))) => {}
                 // The certificate may be that of an earlier account, or may be replaced already.
                 Err(error) if error.is_refusal() => {}
                 result => return result,
             }
         }
+
         Ok(account.new_order(&NewOrder::new(&names)).await?)
     }
 }

@@ -131,16 +131,14 @@ impl OrderedCertificate {
         let name = affected.first()?.clone();
         let names = join_names(&affected, affected.len());
 
-        let (severity, message) = match is_served {
-            true => (
-                Severity::Warning,
-                format!("The certificate for {names} cannot be renewed: {error}."),
-            ),
-            false => (
-                Severity::Critical,
-                format!("There is no valid certificate for {names}: {error}."),
-            ),
+        let (severity, message) = if is_served {
+            let message = format!("The certificate for {names} cannot be renewed: {error}.");
+            (Severity::Warning, message)
+        } else {
+            let message = format!("There is no valid certificate for {names}: {error}.");
+            (Severity::Critical, message)
         };
+
         let advice = format!("{advice} To try again at once, run `evenkeel certificates renew '{name}'`.");
         Some(Problem {
             severity,

@@ -26,7 +26,8 @@ pub(super) struct Orders {
     handle: CertificateHandle,
     slots: Slots,
     /// The catalog and the secrets at the last look.
-    seen: (Arc<Catalog>, Arc<SecretTable>),
+    seen_catalog: Arc<Catalog>,
+    seen_secrets: Arc<SecretTable>,
     look_at: Instant,
 }
 
@@ -46,7 +47,8 @@ impl Part for Orders {
         Ok(Self {
             handle,
             slots: Slots::default(),
-            seen: Default::default(),
+            seen_catalog: Arc::default(),
+            seen_secrets: Arc::default(),
             look_at: sys::now(),
         })
     }
@@ -63,12 +65,15 @@ impl Part for Orders {
         }
 
         let acme = catalog.acme()?;
+
         let table = self.handle.secrets.table();
-        let is_changed = follow(&mut self.seen.0, &catalog) | follow(&mut self.seen.1, &table);
-        if !is_changed && step.now < self.look_at {
+        let has_new_catalog = follow(&mut self.seen_catalog, &catalog);
+        let has_new_secrets = follow(&mut self.seen_secrets, &table);
+        if !has_new_catalog && !has_new_secrets && step.now < self.look_at {
             return Some(self.look_at);
         }
         self.look_at = step.now + LOOK_INTERVAL;
+
         let Some(is_orderer) = self.is_orderer(step) else {
             return Some(self.look_at);
         };
@@ -85,12 +90,14 @@ impl Part for Orders {
 impl Orders {
     /// Returns whether this peer orders; `None` while it does not know enough of the cluster to do anything.
     fn is_orderer(&self, step: &Step<TaskDone>) -> Option<bool> {
-        let (secrets, state) = (&self.handle.secrets, &step.state);
+        let secrets = &self.handle.secrets;
+        let state = &step.state;
         let is_electing = step.now.saturating_duration_since(state.election.since) < ORDER_WITHOUT_LEADER_AFTER;
         // An authority may ask this peer at once, so its listeners have to be open.
         if secrets.context().readiness.check().is_err() || state.lags() || (state.leader().is_none() && is_electing) {
             return None;
         }
+
         let keepers = secrets.keepers()?;
         let leader = state.leader().or(leader_known_elsewhere(&state.peers));
         // A new leader may not be a member here yet.
@@ -148,6 +155,7 @@ impl Orders {
                 }
             }
         }
+
         due.sort_by_key(|(at_ms, _)| *at_ms);
 
         for (_, wanted) in due {

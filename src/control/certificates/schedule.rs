@@ -96,7 +96,7 @@ impl CertificateStatus {
     pub fn next_order(&self, directory: &str) -> (NextStep, u64) {
         match (self.failure_at(directory), &self.issued) {
             (Some(failure), _) => (NextStep::Retry, failure.retry_ms.max(failure.not_before_ms)),
-            (None, Some(issued)) if issued.directory.as_ref().is_none_or(|of| of == directory) => {
+            (None, Some(issued)) if issued.directory.as_ref().is_none_or(|source| source == directory) => {
                 (NextStep::Renew, issued.renew_ms)
             }
             (None, _) => (NextStep::Order, 0),
@@ -160,6 +160,7 @@ impl CertificateStatus {
         let wait_ms = RETRY_FIRST_MS
             .saturating_mul(RETRY_FACTOR.saturating_pow(count))
             .min(longest_ms);
+
         self.failure = Some(OrderFailure {
             count: count.saturating_add(1),
             since_ms,
@@ -181,6 +182,7 @@ impl CertificateStatus {
         if described.expires_ms == period.end {
             return self;
         }
+
         let is_outdated = described.expires_ms > period.end || described.at_ms > period.start;
         // All peers have to plan the same renewal.
         let rng = &mut Rng::from_seed(period.end);
@@ -191,6 +193,7 @@ impl CertificateStatus {
         } else {
             issued.renew_ms
         };
+
         // The request for renewal information is due, so that the peer that orders shares this status.
         let issued = Some(IssuedCertificate {
             renew_ms,
@@ -199,18 +202,17 @@ impl CertificateStatus {
         });
         Self {
             issued,
-            failure: self.failure.filter(|_| is_outdated),
+            failure: if is_outdated { self.failure } else { None },
         }
     }
 
     /// Ends the wait after a failure that lies in the future, because the clock that has planned it was wrong.
     pub(super) fn distrust_future_failure(&mut self, now_ms: u64) {
-        if let Some(failure) = self
-            .failure
-            .as_mut()
-            .filter(|failure| failure.at_ms > now_ms + CLOCK_ERROR_MAX_MS)
+        if let Some(failure) = &mut self.failure
+            && failure.at_ms > now_ms + CLOCK_ERROR_MAX_MS
         {
-            (failure.retry_ms, failure.not_before_ms) = (now_ms, 0);
+            failure.retry_ms = now_ms;
+            failure.not_before_ms = 0;
         }
     }
 
@@ -248,12 +250,15 @@ impl IssuedCertificate {
             .as_ref()
             .map_or(ASK_AGAIN_DEFAULT_MS, |(_, again_ms)| *again_ms);
         self.ask_ms = now_ms + again_ms.clamp(ASK_AGAIN_MS.start, ASK_AGAIN_MS.end);
-        if let Some((window, _)) =
-            suggestion.filter(|(window, _)| !window.is_empty() && !window.contains(&self.renew_ms))
+
+        if let Some((window, _)) = suggestion
+            && !window.is_empty()
+            && !window.contains(&self.renew_ms)
         {
             // A wrong window must neither cause a loop of orders, nor let the certificate expire.
             let margin_ms = self.expires_ms.saturating_sub(self.at_ms) / 10;
-            let (first_ms, last_ms) = (self.at_ms + margin_ms.min(HOUR_MS), self.expires_ms - margin_ms);
+            let first_ms = self.at_ms + margin_ms.min(HOUR_MS);
+            let last_ms = self.expires_ms - margin_ms;
             self.renew_ms = random_time(window, rng).min(last_ms).max(first_ms);
         }
     }

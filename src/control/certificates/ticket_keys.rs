@@ -21,15 +21,16 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
     for turn in [0, 1].into_iter().cycle() {
         let mut bytes = Zeroizing::new([0; 32]);
         if rand::fill(bytes.as_mut_slice()).is_err() {
-            return tracing::error!("The system returned no random data, so clients cannot resume TLS sessions");
+            tracing::error!("The system returned no random data, so clients cannot resume TLS sessions");
+            return;
         }
+
         let expires_ms = sys::wall_now_ms() + 2 * u64::try_from(TICKET_KEY_LIFETIME.as_millis()).unwrap_or_default();
-        let (name, own) = (
-            format!("{PREFIX}{turn}-{}", secrets.context().own.id),
-            STANDARD.encode(bytes.as_slice()),
-        );
-        let change = SecretChange::new(name, own, (SecretScope::Memory, expires_ms));
+        let name = format!("{PREFIX}{turn}-{}", secrets.context().own.id);
+        let encoded = STANDARD.encode(bytes.as_slice());
+        let change = SecretChange::new(name, encoded, (SecretScope::Memory, expires_ms));
         let own = change.value.clone();
+
         let installing = async {
             loop {
                 let table = Arc::clone(&tables.borrow_and_update());
@@ -37,14 +38,13 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
                 let others = table
                     .with_prefix(PREFIX)
                     .flat_map(|(_, secret)| secret.changes())
-                    .map(|of| &*of.value);
-                secrets.context().tls.tickets.set(
-                    [&own]
-                        .into_iter()
-                        .chain(others)
-                        .filter_map(|of| ticket_key(of))
-                        .collect(),
-                );
+                    .map(|secret| &*secret.value);
+                let texts = [&own].into_iter().chain(others);
+                secrets
+                    .context()
+                    .tls
+                    .tickets
+                    .set(texts.filter_map(|text| ticket_key(text)).collect());
                 next_change(&mut tables).await;
             }
         };
