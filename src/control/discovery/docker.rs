@@ -78,12 +78,15 @@ impl EngineState {
         published: &mut Arc<Option<Vec<LabeledContainer>>>,
     ) -> Vec<Result<&[LabeledContainer], String>> {
         let is_due = follow(published, &self.containers) || self.error.is_none();
-        let containers = self.containers.as_deref().filter(|_| is_due);
-        containers
-            .map(Ok)
-            .into_iter()
-            .chain(self.error.clone().map(Err))
-            .collect()
+
+        let mut results = Vec::new();
+        if is_due && let Some(containers) = self.containers.as_deref() {
+            results.push(Ok(containers));
+        }
+        if let Some(error) = &self.error {
+            results.push(Err(error.clone()));
+        }
+        results
     }
 }
 
@@ -101,6 +104,7 @@ impl DockerSource {
     pub(super) async fn run(self, source: Source, handle: DiscoveryHandle) {
         let (sender, mut states) = watch::channel(EngineState::default());
         let mut published = Arc::clone(&states.borrow().containers);
+
         let publish_changes = async {
             let mut chooser = AddressChooser::new(handle.listed_addresses(&source));
             loop {
@@ -108,12 +112,13 @@ impl DockerSource {
                     _ = states.changed() => {}
                     () = chooser.wait_for_change() => {}
                 }
+
                 let state = states.borrow_and_update().clone();
                 for result in state.results_since(&mut published) {
                     let listing = result.map(|containers| {
                         let instances = containers
                             .iter()
-                            .filter_map(|of| self.to_instance(of, &handle.own, &mut chooser));
+                            .filter_map(|container| self.to_instance(container, &handle.own, &mut chooser));
                         let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
                         chooser.forget_unused();
                         listing
@@ -122,6 +127,7 @@ impl DockerSource {
                 }
             }
         };
+
         let record = |result| sender.send_modify(|state| state.record(result));
         let watch_engine = watch_labeled(self.engine.clone(), &[HOST, POOL], record);
         tokio::select! {
@@ -137,23 +143,18 @@ impl DockerSource {
         own: &OwnPeer,
         chooser: &mut AddressChooser,
     ) -> Option<ListedInstance> {
-        if container
-            .labels
-            .get(COMPOSE_JOB)
-            .is_some_and(|text| text.eq_ignore_ascii_case("true"))
-        {
+        let job_label = container.labels.get(COMPOSE_JOB);
+        if job_label.is_some_and(|text| text.eq_ignore_ascii_case("true")) {
             return None;
         }
+
         // Containers of different engines may have the same name.
-        let id = to_name(&format!(
-            "{}-{}",
-            container.name,
-            container.id.get(..6).unwrap_or(&container.id)
-        ))
-        .ok()?;
+        let short_id = container.id.get(..6).unwrap_or(&container.id);
+        let id = to_name(&format!("{}-{short_id}", container.name)).ok()?;
+
         let place = self.read_labels(container, own, |addresses| chooser.choose(&container.id, addresses));
-        (container.is_running || place.as_ref().is_ok_and(|of| of.site.is_some()))
-            .then_some(ListedInstance { id, place })
+        let claims_hosts = place.as_ref().is_ok_and(|place| place.site.is_some());
+        (container.is_running || claims_hosts).then_some(ListedInstance { id, place })
     }
 
     /// Returns the place of a container. The function `choose` returns the one of its addresses that this peer uses.
@@ -167,22 +168,13 @@ impl DockerSource {
         let site = label(HOST).map(|hosts| self.read_site(hosts, container)).transpose()?;
         let pool = match (label(POOL), &site) {
             (None, Some(site)) => to_name(&site.hosts[0])?,
-            (name, _) => self
-                .pools
-                .iter()
-                .find(|pool| Some(pool.as_str()) == name)
-                .cloned()
-                .ok_or_else(|| {
-                    format!(
-                        "pool {:?} is not in `pools` of [[discover]]",
-                        shorten(name.unwrap_or_default())
-                    )
-                })?,
+            (name, _) => self.find_pool(name)?,
         };
         if let Some(site) = &site {
             site.to_catalog(&site.hosts[0], &pool)
                 .map_err(|error| format!("its label {HEALTH} is invalid: {error}"))?;
         }
+
         let weight = label(WEIGHT).map_or(Some(Weight::DEFAULT), |text| Weight::new(text.parse().ok()?));
         let weight = weight.ok_or_else(|| format!("its label {WEIGHT} is not a number from 1 to {}", Weight::MAX))?;
         let place = Place {
@@ -190,6 +182,7 @@ impl DockerSource {
             weight: weight.get(),
             ..Place::new(pool, None, own.region.clone())
         };
+
         if !container.is_running || container.is_healthy == Some(false) {
             return Ok(place);
         }
@@ -204,29 +197,41 @@ impl DockerSource {
         })
     }
 
+    fn find_pool(&self, name: Option<&str>) -> Result<PoolName, String> {
+        let pool = self.pools.iter().find(|pool| Some(pool.as_str()) == name);
+        pool.cloned().ok_or_else(|| {
+            let name = shorten(name.unwrap_or_default());
+            format!("pool {name:?} is not in `pools` of [[discover]]")
+        })
+    }
+
+    /// Parses a host in a label, and checks that containers may claim it.
+    fn read_host(&self, text: &str) -> Result<String, String> {
+        let host = match text.trim().parse::<HostPattern>() {
+            Ok(host) if !text.contains('*') => host.to_string(),
+            _ => return Err(format!("{:?} in its label {HOST} is no host name", shorten(text))),
+        };
+
+        let permits = |pattern: &HostPattern| matches_pattern(pattern.to_string().as_bytes(), host.as_bytes(), true);
+        if !self.hosts.iter().any(permits) {
+            return Err(format!("{host} is not in `hosts` of [[discover]]"));
+        }
+        Ok(host)
+    }
+
     fn read_site(&self, label: &str, container: &LabeledContainer) -> Result<Site, String> {
-        let read_host = |text: &str| {
-            let host = text.trim().parse::<HostPattern>().ok().filter(|_| !text.contains('*'));
-            let host = host.ok_or_else(|| format!("{:?} in its label {HOST} is no host name", shorten(text)))?;
-            let host = host.to_string();
-            let permits = |of: &HostPattern| matches_pattern(of.to_string().as_bytes(), host.as_bytes(), true);
-            if self.hosts.iter().any(permits) {
-                Ok(host)
-            } else {
-                Err(format!("{host} is not in `hosts` of [[discover]]"))
-            }
-        };
+        let hosts = label.splitn(NAMES_MAX, ',').map(|text| self.read_host(text));
+
         let label_of = |name: &str| container.labels.get(name).map(String::as_str);
-        let of_compose = || {
-            Some(format!(
-                "{}/{}",
-                label_of(COMPOSE_SERVICE[0])?,
-                label_of(COMPOSE_SERVICE[1])?
-            ))
+        let compose_service = || {
+            let project = label_of(COMPOSE_SERVICE[0])?;
+            let service = label_of(COMPOSE_SERVICE[1])?;
+            Some(format!("{project}/{service}"))
         };
-        let service = label_of(SERVICE).map(str::to_owned).or_else(of_compose);
+        let service = label_of(SERVICE).map(str::to_owned).or_else(compose_service);
+
         Ok(Site {
-            hosts: label.splitn(NAMES_MAX, ',').map(read_host).collect::<Result<_, _>>()?,
+            hosts: hosts.collect::<Result<_, _>>()?,
             service: to_name::<PoolName>(service.as_deref().unwrap_or(repository(&container.image)))?.to_string(),
             created_s: container.created_s,
             health_path: label_of(HEALTH).map(str::to_owned),
@@ -235,49 +240,60 @@ impl DockerSource {
 
     /// Returns the possible addresses of a container, the best first, and true if only this peer can reach it there.
     fn find_addresses(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<(Vec<SocketAddr>, bool), String> {
-        let exposed: BTreeSet<u16> = container.ports.iter().map(|port| port.inner).collect();
-        let port = match container.labels.get(PORT) {
-            Some(text) => text.trim().parse().ok().filter(|port| *port != 0),
-            // The only port of a shared network may be that of its owner.
-            None => exposed
-                .first()
-                .copied()
-                .filter(|_| exposed.len() == 1 && container.network_owner.is_none()),
-        };
+        let port = find_port(container);
         let port = port.ok_or_else(|| format!("its port is unknown; set the label {PORT} to a number"))?;
+
         let shared = self.address.or(own.address);
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         if container.has_host_network {
             let ip = if self.through_peer { self.address } else { shared };
             return Ok((vec![SocketAddr::new(ip.unwrap_or(loopback), port)], false));
         }
+
         let published = container
             .ports
             .iter()
-            .filter(|of| of.inner == port)
-            .filter_map(|of| of.published);
-        let mut published = published.filter_map(|at| match shared.unwrap_or(loopback) {
-            _ if !at.ip().is_unspecified() => Some(at),
-            ip => (ip.is_ipv4() == at.is_ipv4()).then_some(SocketAddr::new(ip, at.port())),
+            .filter(|mapping| mapping.inner == port)
+            .filter_map(|mapping| mapping.published);
+        let machine_ip = shared.unwrap_or(loopback);
+        let mut published = published.filter_map(|bound| {
+            if !bound.ip().is_unspecified() {
+                return Some(bound);
+            }
+            (machine_ip.is_ipv4() == bound.is_ipv4()).then_some(SocketAddr::new(machine_ip, bound.port()))
         });
+
         // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
         let for_all = published
             .clone()
-            .find(|at| shared.is_some() && !own.is_local(at.ip()) && !self.through_peer);
+            .find(|address| shared.is_some() && !own.is_local(address.ip()) && !self.through_peer);
         let inner = match container.labels.get(NETWORK) {
-            Some(name) => vec![
-                container
-                    .networks
-                    .get(name)
-                    .ok_or(format!("it is not on the network in {NETWORK}"))?,
-            ],
+            Some(name) => {
+                let ip = container.networks.get(name);
+                vec![ip.ok_or_else(|| format!("it is not on the network in {NETWORK}"))?]
+            }
             None => container.networks.values().collect(),
         };
+        if let Some(address) = for_all {
+            return Ok((vec![address], false));
+        }
+
         let for_own = inner
             .into_iter()
             .map(|ip| SocketAddr::new(*ip, port))
             .chain(published.next());
-        Ok(for_all.map_or_else(|| (for_own.collect(), own.address.is_some()), |at| (vec![at], false)))
+        Ok((for_own.collect(), own.address.is_some()))
+    }
+}
+
+/// Returns the port in the label of a container, or else the only one that it exposes.
+fn find_port(container: &LabeledContainer) -> Option<u16> {
+    let exposed: BTreeSet<u16> = container.ports.iter().map(|port| port.inner).collect();
+    match container.labels.get(PORT) {
+        Some(text) => text.trim().parse().ok().filter(|port| *port != 0),
+        // The only port of a shared network may be that of its owner.
+        None if exposed.len() == 1 && container.network_owner.is_none() => exposed.first().copied(),
+        None => None,
     }
 }
 

@@ -46,12 +46,14 @@ impl ExecSource {
         loop {
             let output = self.run_command(&commands).await;
             let listing = output.and_then(|output| self.read_output(&source, handle.private_region(), &output));
-            // An API that has lost its login may well respond with an empty list.
-            let is_credible = |listing: &Listing| listing.size() > 0 || !has_working_entries(listing, &handle);
-            let listing = listing.and_then(|listing| {
-                let error = "it has printed an empty list, although its last one has entries that may still work";
-                Some(listing).filter(is_credible).ok_or_else(|| error.to_owned())
-            });
+            let listing = match listing {
+                // An API that has lost its login may well respond with an empty list.
+                Ok(listing) if listing.size() == 0 && has_working_entries(&listing, &handle) => Err(
+                    "it has printed an empty list, although its last one has entries that may still work".to_owned(),
+                ),
+                result => result,
+            };
+
             handle.publish(&source, listing);
             sleep(self.interval).await;
         }
@@ -71,13 +73,16 @@ impl ExecSource {
     }
 
     fn read_output(&self, source: &Source, region: Option<&RegionName>, output: &[u8]) -> Result<Listing, String> {
-        let entries: Vec<Value> = serde_json::from_slice(output.strip_prefix(b"\xef\xbb\xbf").unwrap_or(output))
+        let without_bom = output.strip_prefix(b"\xef\xbb\xbf").unwrap_or(output);
+        let entries: Vec<Value> = serde_json::from_slice(without_bom)
             .map_err(|error| format!("its output is not a complete JSON array ({error})"))?;
+
         let listing = Listing::new(source.clone(), Vec::new(), sys::wall_now_ms());
         let listing = Listing {
             private_region: region.cloned(),
             ..listing
         };
+
         let Some(pool) = &self.pool else {
             read_parts(json!({ "server": entries }))?;
             return Ok(Listing {
@@ -85,6 +90,7 @@ impl ExecSource {
                 ..listing
             });
         };
+
         let nodes: Result<Vec<Value>, String> = entries
             .into_iter()
             .map(|entry| complete_node(pool, region, entry))
@@ -114,7 +120,8 @@ fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) ->
     } else {
         entry
     };
-    let (Some(keys), Some(address)) = (entry.as_object(), entry["address"].as_str()) else {
+
+    let Some((keys, address)) = entry.as_object().zip(entry["address"].as_str()) else {
         return Err("an entry of its output has no address".to_owned());
     };
     if keys.keys().any(|key| !NODE_KEYS.contains(&key.as_str())) {
@@ -123,6 +130,7 @@ fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) ->
             NODE_KEYS.join(", ")
         ));
     }
+
     let region = private.map(|own| entry["region"].as_str().unwrap_or(own.as_str()).to_owned());
     if entry["id"].is_null() {
         let region = region.as_ref().map(|region| format!("{region}-")).unwrap_or_default();
@@ -141,7 +149,7 @@ fn has_working_entries(new: &Listing, handle: &DiscoveryHandle) -> bool {
         .leases(sys::now())
         .iter()
         .map(|lease| lease.listing)
-        .filter(|of| of.rivalry() == new.rivalry())
+        .filter(|listing| listing.rivalry() == new.rivalry())
         .any(|listing| {
             !listing.servers.is_empty()
                 || listing

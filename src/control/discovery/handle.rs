@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use evenkeel_cluster::context::PeerContext;
@@ -79,15 +79,18 @@ impl DiscoveryHandle {
         (folder, mut saved): (&DataFolder, Reports),
     ) -> (Self, Vec<ChildSpec>) {
         let context = secrets.context();
-        let (own, now) = (context.own.id.clone(), sys::now());
+        let own = context.own.id.clone();
+        let now = sys::now();
+
         let exists = |source: &Source| {
-            matches!(source, Source::Registered(_)) || sources.iter().any(|of| of.source(&own) == *source)
+            matches!(source, Source::Registered(_)) || sources.iter().any(|settings| settings.source(&own) == *source)
         };
         saved.retain(|peer, _| *peer == own || address.is_some());
         saved
             .entry(own.clone())
             .or_default()
-            .retain(|of| exists(&of.source) && of.service().is_none());
+            .retain(|listing| exists(&listing.source) && listing.service().is_none());
+
         let mut table = LeaseTable::new(own.clone(), saved, now);
         table.set_ended(read_ended(&secrets.table()));
         context
@@ -109,16 +112,19 @@ impl DiscoveryHandle {
             failures: Arc::default(),
             wake: inbox.add_queue(1, |()| Event::Changed),
         };
+
         let mut children = vec![
             DISCOVERED.child("discovered-file", folder, handle.saved.subscribe()),
             ChildSpec::part::<DiscoveryPart>(context, handle.clone(), inbox),
         ];
-        children.extend(sources.iter().zip(1..).map(|(source, number)| {
+        for (source, number) in sources.iter().zip(1..) {
             let setup = (source.clone(), handle.clone(), commands.clone());
-            ChildSpec::task(&format!("discover-{number}"), setup, |(of, handle, commands)| {
-                of.run(handle, commands)
-            })
-        }));
+            let name = format!("discover-{number}");
+            children.push(ChildSpec::task(&name, setup, |(source, handle, commands)| {
+                source.run(handle, commands)
+            }));
+        }
+
         (handle, children)
     }
 
@@ -135,12 +141,16 @@ impl DiscoveryHandle {
         let mut instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));
         let view = self.context.view.load();
         for instance in instances.iter_mut().filter(|instance| instance.refusal.is_none()) {
-            let has_no_pool = instance.pool.as_ref().filter(|pool| view.pool(pool).is_none());
             let is_taken = view
                 .node(&instance.id)
-                .is_some_and(|(_, of)| of.node.origin == NodeOrigin::Catalog);
-            instance.refusal = (has_no_pool.map(|pool| format!("the catalog has no pool {pool}; add it")))
-                .or_else(|| is_taken.then(|| "a node of the catalog has the same id; rename one".to_owned()));
+                .is_some_and(|(_, node)| node.node.origin == NodeOrigin::Catalog);
+            if let Some(pool) = &instance.pool
+                && view.pool(pool).is_none()
+            {
+                instance.refusal = Some(format!("the catalog has no pool {pool}; add it"));
+            } else if is_taken {
+                instance.refusal = Some("a node of the catalog has the same id; rename one".to_owned());
+            }
         }
         instances
     }
@@ -156,12 +166,7 @@ impl DiscoveryHandle {
                 ..Problem::new(ProblemCode::DiscoveryFailing, message, advice)
             }
         };
-        self.failures
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .map(describe)
-            .collect()
+        sys::lock(&self.failures).iter().map(describe).collect()
     }
 
     /// Responds to a request of a peer.
@@ -175,9 +180,8 @@ impl DiscoveryHandle {
                 table.own_changes += 1;
                 true
             }
-            DiscoveryRequest::Deregister(id) => {
-                table.remove_if(|of| matches!(&of.source, Source::Registered(of) if *of == id))
-            }
+            DiscoveryRequest::Deregister(id) => table
+                .remove_if(|listing| matches!(&listing.source, Source::Registered(registered) if *registered == id)),
             DiscoveryRequest::Orphans(peer, listings) => {
                 // An earlier release passes on the services of programs too, as plain registrations.
                 let state = self.context.state.load();
@@ -192,11 +196,13 @@ impl DiscoveryHandle {
     /// Replaces the listing of a source. If the source has failed, its last listing stays.
     pub(super) fn publish(&self, source: &Source, listing: Result<Listing, String>) {
         let result = listing.and_then(|listing| self.put(listing).map_err(|error| error.to_string()));
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = sys::lock(&self.failures);
         match (failures.remove(source), result) {
             (None, Ok(())) => {}
             (Some(_), Ok(())) => tracing::info!(%source, "A source of nodes works again"),
-            (Some((_, since_ms)), Err(error)) => drop(failures.insert(source.clone(), (error, since_ms))),
+            (Some((_, since_ms)), Err(error)) => {
+                failures.insert(source.clone(), (error, since_ms));
+            }
             (None, Err(error)) => {
                 tracing::warn!(%source, error, "A source of nodes fails; its last list stays in use");
                 failures.insert(source.clone(), (error, sys::wall_now_ms()));
@@ -214,8 +220,8 @@ impl DiscoveryHandle {
         let instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));
         instances
             .into_iter()
-            .filter(|of| of.source == *source)
-            .filter_map(|of| of.address)
+            .filter(|instance| instance.source == *source)
+            .filter_map(|instance| instance.address)
             .collect()
     }
 
@@ -229,7 +235,7 @@ impl DiscoveryHandle {
     }
 
     pub(super) fn lock_table(&self) -> MutexGuard<'_, LeaseTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.table)
     }
 
     pub(super) fn change_table<T>(&self, change: impl FnOnce(&mut LeaseTable) -> T) -> T {

@@ -95,10 +95,10 @@ impl Listing {
 
     /// Returns the pool of a registration; `None`: the listing has another source.
     pub(super) fn registered_pool(&self) -> Option<&PoolName> {
-        let instance = self
-            .instances
-            .first()
-            .filter(|_| matches!(self.source, Source::Registered(_)))?;
+        let Source::Registered(_) = self.source else {
+            return None;
+        };
+        let instance = self.instances.first()?;
         instance.place.as_ref().ok().map(|place| &place.pool)
     }
 
@@ -158,16 +158,15 @@ pub(super) struct ProgramService {
 impl Place {
     /// Creates the place of an instance that all peers reach.
     pub(super) fn new(pool: PoolName, address: Option<NodeAddress>, region: Option<RegionName>) -> Self {
-        let (is_local, is_draining, through_peer) = (false, false, false);
         Self {
             pool,
             site: None,
             address,
             weight: 1,
             region,
-            is_local,
-            is_draining,
-            through_peer,
+            is_local: false,
+            is_draining: false,
+            through_peer: false,
             program: None,
         }
     }
@@ -191,7 +190,8 @@ impl Site {
     pub(super) fn to_catalog(&self, host: &str, pool: &PoolName) -> Result<Catalog, String> {
         let mut health = json!({ "type": "tcp", "interval": "1s" });
         if let Some(path) = &self.health_path {
-            (health["type"], health["path"]) = (json!("http"), json!(path));
+            health["type"] = json!("http");
+            health["path"] = json!(path);
         }
         let name = to_name::<PoolName>(&format!("docker.{host}"))?;
         let when = json!({ "host": host });
@@ -243,18 +243,15 @@ pub(super) fn to_name<T: FromStr<Err = IdError>>(text: &str) -> Result<T, String
             '-'
         }
     };
-    let name: String = text
+    let mut name: String = text
         .chars()
         .map(plain)
         .skip_while(|c| !c.is_ascii_alphanumeric())
         .collect();
-    let shortened = || {
-        format!(
-            "{}-{:08x}",
-            &name[..ID_BYTES_MAX - 9],
-            hash_bytes(text.as_bytes()) >> 32
-        )
-    };
-    let name = if name.len() > ID_BYTES_MAX { shortened() } else { name };
+
+    if name.len() > ID_BYTES_MAX {
+        let hash = hash_bytes(text.as_bytes()) >> 32;
+        name = format!("{}-{hash:08x}", &name[..ID_BYTES_MAX - 9]);
+    }
     name.parse().map_err(|error: IdError| error.to_string())
 }

@@ -85,19 +85,18 @@ pub(super) fn read_ended(table: &SecretTable) -> BTreeMap<Source, u64> {
 impl LeaseTable {
     /// Creates the table from the reports that an earlier process has saved. Their leases begin again.
     pub(super) fn new(own: PeerId, saved: Reports, now: Instant) -> Self {
-        let (peers, ended, expired, revived) = Default::default();
         let mut table = Self {
             own,
-            peers,
-            ended,
-            expired,
-            revived,
+            peers: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            expired: BTreeMap::new(),
+            revived: Vec::new(),
             changes: 0,
             own_changes: 0,
         };
-        saved
-            .into_iter()
-            .for_each(|(peer, listings)| table.set_report(peer, listings, now));
+        for (peer, listings) in saved {
+            table.set_report(peer, listings, now);
+        }
         table
     }
 
@@ -119,29 +118,27 @@ impl LeaseTable {
     /// Replaces all listings of a peer.
     fn set_report(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
         listings.retain(|listing| !is_ended(&self.ended, listing));
-        let before = self.peers.remove(&peer).map(|of| of.leases).unwrap_or_default();
+        let before = self.peers.remove(&peer).map(|entry| entry.leases).unwrap_or_default();
         let is_known = |new: &Listing| {
             before
                 .get(&new.source)
                 .is_some_and(|(old, _)| old.has_same_content(new))
         };
+
         if listings.len() != before.len() || !listings.iter().all(is_known) {
             self.count_change(peer == self.own);
         }
+
         let lease = |new: Listing| {
             let same = before
                 .get(&new.source)
                 .filter(|(old, _)| old.renewed_ms == new.renewed_ms);
-            (new.source.clone(), (new, same.map_or(now, |(_, renewed)| *renewed)))
+            let renewed = same.map_or(now, |(_, renewed)| *renewed);
+            (new.source.clone(), (new, renewed))
         };
         if !listings.is_empty() && (self.peers.len() < PEERS_MAX || peer == self.own) {
-            self.peers.insert(
-                peer,
-                PeerLeases {
-                    heard: now,
-                    leases: listings.into_iter().map(lease).collect(),
-                },
-            );
+            let leases = listings.into_iter().map(lease).collect();
+            self.peers.insert(peer, PeerLeases { heard: now, leases });
         }
     }
 
@@ -150,24 +147,28 @@ impl LeaseTable {
         let heard = self
             .peers
             .get(&peer)
-            .map_or(now.checked_sub(SILENCE_MAX), |of| Some(of.heard));
+            .map_or(now.checked_sub(SILENCE_MAX), |entry| Some(entry.heard));
         let Some(heard) = heard.filter(|heard| peer != self.own && now >= *heard + SILENCE_MAX) else {
             return;
         };
+
         let known = self.report_of(&peer);
         listings.retain(|listing| {
             self.peers
                 .get(&peer)
-                .is_none_or(|of| !of.leases.contains_key(&listing.source))
+                .is_none_or(|entry| !entry.leases.contains_key(&listing.source))
         });
         self.set_report(peer.clone(), [known, listings].concat(), now);
-        self.peers.entry(peer).and_modify(|of| of.heard = heard);
+        if let Some(entry) = self.peers.get_mut(&peer) {
+            entry.heard = heard;
+        }
     }
 
     /// Returns the registrations of each silent peer whose instances pass their checks.
     pub(super) fn orphans(&self, passes_checks: impl Fn(&NodeId) -> bool, now: Instant) -> Reports {
-        let works =
-            |of: &Listing| of.service().is_none() && matches!(&of.source, Source::Registered(id) if passes_checks(id));
+        let works = |listing: &Listing| {
+            listing.service().is_none() && matches!(&listing.source, Source::Registered(id) if passes_checks(id))
+        };
         let silent = self
             .peers
             .keys()
@@ -187,7 +188,7 @@ impl LeaseTable {
     pub(super) fn last_renewal_ms(&self, source: &Source) -> Option<u64> {
         self.peers
             .values()
-            .filter_map(|of| Some(of.leases.get(source)?.0.renewed_ms))
+            .filter_map(|entry| Some(entry.leases.get(source)?.0.renewed_ms))
             .max()
     }
 
@@ -197,6 +198,7 @@ impl LeaseTable {
             heard: now,
             leases: BTreeMap::new(),
         });
+
         let others = || {
             own.leases
                 .values()
@@ -204,11 +206,11 @@ impl LeaseTable {
                 .filter(|other| other.source != listing.source)
         };
         let of_same_group = others().filter(|other| other.registered_pool() == listing.registered_pool());
-        if of_same_group.map(Listing::size).sum::<usize>() + listing.size() > DISCOVERED_MAX
-            || others().count() >= NODES_MAX
-        {
+        let group_size = of_same_group.map(Listing::size).sum::<usize>() + listing.size();
+        if group_size > DISCOVERED_MAX || others().count() >= NODES_MAX {
             return Err(TableFullError);
         }
+
         let is_renewal = own
             .leases
             .get(&listing.source)
@@ -223,26 +225,34 @@ impl LeaseTable {
     /// Removes the listings of all peers that meet a condition. Returns true if there was one.
     pub(super) fn remove_if(&mut self, is_removed: impl Fn(&Listing) -> bool) -> bool {
         let mut removed = Vec::new();
-        for (peer, of) in &mut self.peers {
-            let before = of.leases.len();
-            of.leases.retain(|_, (listing, _)| !is_removed(listing));
-            removed.extend((of.leases.len() < before).then_some(*peer == self.own));
+        for (peer, entry) in &mut self.peers {
+            let before = entry.leases.len();
+            entry.leases.retain(|_, (listing, _)| !is_removed(listing));
+            if entry.leases.len() < before {
+                removed.push(*peer == self.own);
+            }
         }
-        removed.iter().for_each(|is_own| self.count_change(*is_own));
+
+        for &is_own in &removed {
+            self.count_change(is_own);
+        }
         !removed.is_empty()
     }
 
     /// Removes the services of silent peers that meet a condition.
     pub(super) fn remove_services(&mut self, is_gone: impl Fn(&PeerId, &NodeId) -> bool, now: Instant) {
-        for (peer, of) in self
-            .peers
-            .iter_mut()
-            .filter(|(peer, of)| **peer != self.own && now >= of.heard + SILENCE_MAX)
-        {
-            let before = of.leases.len();
-            of.leases
+        for (peer, entry) in &mut self.peers {
+            if *peer == self.own || now < entry.heard + SILENCE_MAX {
+                continue;
+            }
+
+            let before = entry.leases.len();
+            entry
+                .leases
                 .retain(|_, (listing, _)| !listing.service().is_some_and(|id| is_gone(peer, id)));
-            self.changes += u64::from(of.leases.len() < before);
+            if entry.leases.len() < before {
+                self.changes += 1;
+            }
         }
     }
 
@@ -251,31 +261,47 @@ impl LeaseTable {
         let mut changed = Vec::new();
         for (peer, PeerLeases { heard, leases }) in &mut self.peers {
             let is_own = *peer == self.own;
+            let is_silent = !is_own && now >= *heard + SILENCE_MAX;
+            if !is_own && !is_silent {
+                continue;
+            }
+
+            let silent_since = is_silent.then_some(*heard);
             leases.retain(|_, (listing, renewed)| {
-                let is_silent = !is_own && now >= *heard + SILENCE_MAX;
-                let has_ended = lease_end(listing, *renewed, is_silent.then_some(*heard)).is_some_and(|at| at <= now);
-                if !has_ended || !(is_own || is_silent) {
+                let has_ended = lease_end(listing, *renewed, silent_since).is_some_and(|end| end <= now);
+                if !has_ended {
                     return true;
                 }
+
                 let size = listing.size();
                 listing
                     .instances
                     .retain(|instance| is_silent && passes_checks(&instance.id));
                 listing.servers.clear();
-                changed.extend((listing.size() < size).then_some(is_own));
-                if let (Source::Registered(id), true) = (&listing.source, is_silent && listing.size() == 0) {
+                if listing.size() < size {
+                    changed.push(is_own);
+                }
+
+                if is_silent
+                    && listing.size() == 0
+                    && let Source::Registered(id) = &listing.source
+                {
                     self.expired.insert(id.clone(), listing.renewed_ms);
                 }
                 listing.size() > 0
             });
         }
+
         if self.expired.len() > DISCOVERED_MAX {
             let mut times: Vec<u64> = self.expired.values().copied().collect();
             let oldest_ms = *times.select_nth_unstable(self.expired.len() - DISCOVERED_MAX - 1).1;
             self.expired.retain(|_, renewed_ms| *renewed_ms > oldest_ms);
         }
-        self.peers.retain(|_, of| !of.leases.is_empty());
-        changed.into_iter().for_each(|is_own| self.count_change(is_own));
+
+        self.peers.retain(|_, entry| !entry.leases.is_empty());
+        for is_own in changed {
+            self.count_change(is_own);
+        }
     }
 
     /// Returns the newest listing of each source.
@@ -285,18 +311,10 @@ impl LeaseTable {
             let silent_since = Some(*heard).filter(|heard| *peer != self.own && now >= *heard + SILENCE_MAX);
             for (listing, renewed) in leases.values() {
                 let source = listing.rivalry();
-                if newest
-                    .get(&source)
-                    .is_none_or(|other| other.listing.renewed_ms < listing.renewed_ms)
-                {
-                    newest.insert(
-                        source,
-                        Lease {
-                            peer,
-                            listing,
-                            until: lease_end(listing, *renewed, silent_since),
-                        },
-                    );
+                let rival = newest.get(&source);
+                if rival.is_none_or(|rival| rival.listing.renewed_ms < listing.renewed_ms) {
+                    let until = lease_end(listing, *renewed, silent_since);
+                    newest.insert(source, Lease { peer, listing, until });
                 }
             }
         }
@@ -305,7 +323,7 @@ impl LeaseTable {
 
     /// Returns true if peers have different listings of one source, so that a renewal can change which one counts.
     pub(super) fn has_rivals(&self) -> bool {
-        let mut all = self.peers.values().flat_map(|of| &of.leases);
+        let mut all = self.peers.values().flat_map(|entry| &entry.leases);
         let mut seen: BTreeMap<_, &Listing> = BTreeMap::new();
         all.any(|(_, (new, _))| {
             seen.insert(new.rivalry(), new)
@@ -315,7 +333,9 @@ impl LeaseTable {
 
     /// Returns true if another peer has listings here, and has stopped reporting them.
     pub(super) fn is_silent(&self, peer: &PeerId, now: Instant) -> bool {
-        self.peers.get(peer).is_some_and(|of| now >= of.heard + SILENCE_MAX)
+        self.peers
+            .get(peer)
+            .is_some_and(|entry| now >= entry.heard + SILENCE_MAX)
     }
 
     /// Returns the listings of one peer.
@@ -323,7 +343,7 @@ impl LeaseTable {
         self.peers
             .get(peer)
             .iter()
-            .flat_map(|of| of.leases.values())
+            .flat_map(|entry| entry.leases.values())
             .map(|(listing, _)| listing.clone())
             .collect()
     }

@@ -44,33 +44,36 @@ type Owners<'a> = BTreeMap<&'a str, (&'a NodeId, &'a Place, &'a Site)>;
 /// Returns the parts of the catalog that the listings make.
 pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
     let mut owners = Owners::new();
-    let (mut discovered, mut speaks_http2) = (Discovered::default(), BTreeMap::new());
+    let mut discovered = Discovered::default();
+    let mut speaks_http2 = BTreeMap::new();
     for (status, place) in decide(own, leases, &mut owners) {
-        let Some(place) = place.filter(|_| status.refusal.is_none()) else {
+        let Some(place) = place else { continue };
+        if status.refusal.is_some() {
             continue;
-        };
-        discovered
-            .nodes
-            .extend(to_node(&status, place).map(|node| (place.pool.clone(), node)));
+        }
+
+        if let Some(node) = to_node(&status, place) {
+            discovered.nodes.push((place.pool.clone(), node));
+        }
         if let Some(program) = place.program {
             *speaks_http2.entry(&place.pool).or_insert(true) &= program.is_http2;
-            discovered
-                .own_services
-                .extend((status.peer == *own).then_some(status.id));
+            if status.peer == *own {
+                discovered.own_services.push(status.id);
+            }
         }
     }
-    for catalog in owners
-        .iter()
-        .filter_map(|(host, (_, place, site))| site.to_catalog(host, &place.pool).ok())
-    {
+
+    for (host, (_, place, site)) in &owners {
+        let Ok(catalog) = site.to_catalog(host, &place.pool) else {
+            continue;
+        };
         discovered.pools.extend_from_slice(catalog.pools());
         discovered.routes.extend_from_slice(catalog.routes());
     }
-    discovered.pools.extend(
-        speaks_http2
-            .into_iter()
-            .map(|(name, http2)| undeclared_pool(name.clone(), http2)),
-    );
+    for (name, http2) in speaks_http2 {
+        discovered.pools.push(undeclared_pool(name.clone(), http2));
+    }
+
     let with_servers = leases.iter().filter(|lease| !lease.listing.servers.is_empty());
     for catalog in with_servers.filter_map(|lease| read_parts(json!({ "server": lease.listing.servers })).ok()) {
         discovered.servers.extend_from_slice(catalog.servers());
@@ -101,11 +104,17 @@ fn decide<'a>(
         if place.is_ok_and(|place| place.address.is_none()) {
             continue;
         }
+
         let is_local = place.is_ok_and(|place| place.is_local && !place.through_peer);
-        let refusal = claimed.err().or_else(|| {
-            let advice = "publish its port, or set through_peer = true in [[discover]] there";
-            (is_local && lease.peer != own).then(|| format!("only peer {} can reach it; {advice}", lease.peer))
-        });
+        let refusal = match claimed {
+            Err(reason) => Some(reason),
+            Ok(()) if is_local && lease.peer != own => {
+                let advice = "publish its port, or set through_peer = true in [[discover]] there";
+                Some(format!("only peer {} can reach it; {advice}", lease.peer))
+            }
+            Ok(()) => None,
+        };
+
         let status = InstanceStatus {
             id: instance.id.clone(),
             pool: place.ok().map(|place| place.pool.clone()),
@@ -126,8 +135,9 @@ fn decide<'a>(
 fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lease<'a>, &'a ListedInstance)> {
     let mut all: Vec<_> = leases
         .iter()
-        .flat_map(|of| of.listing.instances.iter().map(move |one| (of, one)))
+        .flat_map(|lease| lease.listing.instances.iter().map(move |instance| (lease, instance)))
         .collect();
+
     all.sort_by_key(|(lease, instance)| {
         let place = instance.place.as_ref().ok();
         let is_unreachable = place.is_none_or(|place| place.is_local && !place.through_peer && lease.peer != own);
@@ -144,6 +154,7 @@ fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lea
             lease.until.is_some(),
         )
     });
+
     let mut seen = BTreeSet::new();
     all.retain(|(_, instance)| seen.insert(&instance.id));
     all
@@ -152,14 +163,17 @@ fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lea
 /// Gives a container its hosts, unless another service has one of them.
 fn claim_hosts<'a>(id: &'a NodeId, place: &'a Place, owners: &mut Owners<'a>) -> Result<(), String> {
     let Some(site) = &place.site else { return Ok(()) };
-    for (host, (owner, of_owner, first)) in site.hosts.iter().filter_map(|of| owners.get_key_value(of.as_str())) {
-        if (&first.service, &of_owner.pool) != (&site.service, &place.pool) {
+    for host in &site.hosts {
+        if let Some((owner, owner_place, owner_site)) = owners.get(host.as_str())
+            && (owner_site.service != site.service || owner_place.pool != place.pool)
+        {
             return Err(format!(
                 "{owner} was created earlier and has the host {host}; remove that container, or give both the same \
                  labels, including evenkeel.service"
             ));
         }
     }
+
     for host in &site.hosts {
         owners.entry(host).or_insert((id, place, site));
     }
@@ -171,6 +185,7 @@ fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &P
         begun: Revision::ZERO,
         timeout: None,
     };
+
     Some(Node {
         weight: Weight::new(place.weight)?,
         region: place.region.clone(),

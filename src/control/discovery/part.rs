@@ -11,7 +11,7 @@ use evenkeel_cluster::secrets::SecretTable;
 use evenkeel_core::model::{NodeId, PeerId, PeerState};
 
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
-use super::lease::{REPORT_INTERVAL, end_of, read_ended};
+use super::lease::{LeaseTable, REPORT_INTERVAL, end_of, read_ended};
 use super::merge::merge;
 
 /// Interval at which leases are checked.
@@ -30,8 +30,9 @@ pub(super) enum Event {
 /// The part for discovered instances.
 pub(super) struct DiscoveryPart {
     handle: DiscoveryHandle,
-    /// The number of changes of the table that the catalog has, and the time of the last merge.
-    merged: (Option<u64>, Instant),
+    /// The number of changes of the table that the catalog has.
+    merged_changes: Option<u64>,
+    merged_at: Instant,
     expires_at: Instant,
     /// The shared secrets whose ends of registrations the table has.
     secrets: Arc<SecretTable>,
@@ -59,7 +60,8 @@ impl Part for DiscoveryPart {
         let now = evenkeel_core::sys::now();
         Ok(Self {
             handle,
-            merged: (None, now),
+            merged_changes: None,
+            merged_at: now,
             expires_at: now,
             secrets: Arc::default(),
             asks_at: now,
@@ -73,55 +75,38 @@ impl Part for DiscoveryPart {
         {
             sent.is_in_flight = false;
             if !has_arrived {
-                sent.repeats_at = Some(sent.repeats_at.unwrap_or(step.now + REPORT_INTERVAL));
+                sent.repeats_at.get_or_insert(step.now + REPORT_INTERVAL);
             }
         }
     }
 
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
-        let (handle, now) = (self.handle.clone(), step.now);
+        let handle = self.handle.clone();
+        let now = step.now;
         let mut table = handle.lock_table();
-        if !table.revived.is_empty() {
-            let now_ms = evenkeel_core::sys::wall_now_ms();
-            let ends = table
-                .revived
-                .drain(..)
-                .map(|(id, renewed_ms)| end_of(&id, renewed_ms, now_ms))
-                .collect();
-            let secrets = handle.secrets.clone();
-            step.perform(async move { drop(secrets.share(ends).await) });
-        }
+
+        self.end_revived_registrations(&mut table, step);
         if follow(&mut self.secrets, &handle.secrets.table()) {
             table.set_ended(read_ended(&self.secrets));
         }
+
         let is_tick = self.expires_at <= now;
         if is_tick {
             table.remove_services(|peer, id| handle.has_service_died(peer, id), now);
             table.expire(|id| handle.passes_checks(id), now);
             self.expires_at = now + TICK;
         }
+
         if self.asks_at <= now {
             self.asks_at = now + REPORT_INTERVAL;
-            // After a restart without its sources or its data folder, a peer does not know that it has reported.
-            let state = Arc::clone(&step.state);
-            for peer in living_peers(&state.peers).filter(|peer| table.is_silent(peer, now)) {
-                let response = handle.context.call(peer, DiscoveryRequest::Repeat, REPORT_TIMEOUT);
-                step.perform(async { _ = response.await });
-            }
-            for (peer, listings) in table.orphans(|id| handle.passes_checks(id), now) {
-                if !listings.is_empty() && !state.members.contains(&peer) {
-                    let request = DiscoveryRequest::Orphans(peer, listings);
-                    let calls = handle
-                        .context
-                        .call_each(&request, living_peers(&state.peers), REPORT_TIMEOUT);
-                    step.perform(async { drop(calls.join_all().await) });
-                }
-            }
+            self.follow_up_silent_peers(&table, step);
         }
-        let has_changed = self.merged.0 != Some(table.changes);
-        let merges_at = self.merged.1 + MERGE_PAUSE;
-        if merges_at <= now && (has_changed || is_tick && table.has_rivals()) {
-            self.merged = (Some(table.changes), now);
+
+        let has_changed = self.merged_changes != Some(table.changes);
+        let merges_at = self.merged_at + MERGE_PAUSE;
+        if merges_at <= now && (has_changed || (is_tick && table.has_rivals())) {
+            self.merged_changes = Some(table.changes);
+            self.merged_at = now;
             let discovered = merge(&handle.own.peer, &table.leases(now));
             log_changes(&step.state.discovered, &discovered);
             handle
@@ -132,13 +117,17 @@ impl Part for DiscoveryPart {
                 handle.saved.send_replace(Arc::new(table.reports()));
             }
         }
-        let (is_merged, is_idle) = (self.merged.0 == Some(table.changes), table.is_empty());
+
+        let is_merged = self.merged_changes == Some(table.changes);
+        let is_idle = table.is_empty();
         let own_changes = table.own_changes;
         drop(table);
+
         // A peer that never had a listing sends nothing.
         if own_changes > 0 {
             self.send_reports(own_changes, step);
         }
+
         let is_repeating = self.sent.values().any(|sent| sent.repeats_at.is_some());
         if is_merged {
             (!is_idle || is_repeating).then_some(self.expires_at)
@@ -149,25 +138,61 @@ impl Part for DiscoveryPart {
 }
 
 impl DiscoveryPart {
+    /// Shares the ends of registrations that have expired here, and that their peers have reported again.
+    fn end_revived_registrations(&self, table: &mut LeaseTable, step: &mut Step<Event>) {
+        if table.revived.is_empty() {
+            return;
+        }
+
+        let now_ms = evenkeel_core::sys::wall_now_ms();
+        let revived = table.revived.drain(..);
+        let ends = revived
+            .map(|(id, renewed_ms)| end_of(&id, renewed_ms, now_ms))
+            .collect();
+        let secrets = self.handle.secrets.clone();
+        step.perform(async move { drop(secrets.share(ends).await) });
+    }
+
+    /// Asks silent peers that live for their reports, and passes on the working instances of dead ones.
+    fn follow_up_silent_peers(&self, table: &LeaseTable, step: &mut Step<Event>) {
+        let context = &self.handle.context;
+        let state = Arc::clone(&step.state);
+        let now = step.now;
+
+        // After a restart without its sources or its data folder, a peer does not know that it has reported.
+        for peer in living_peers(&state.peers).filter(|peer| table.is_silent(peer, now)) {
+            let response = context.call(peer, DiscoveryRequest::Repeat, REPORT_TIMEOUT);
+            step.perform(async { _ = response.await });
+        }
+
+        for (peer, listings) in table.orphans(|id| self.handle.passes_checks(id), now) {
+            if !listings.is_empty() && !state.members.contains(&peer) {
+                let request = DiscoveryRequest::Orphans(peer, listings);
+                let calls = context.call_each(&request, living_peers(&state.peers), REPORT_TIMEOUT);
+                step.perform(async { drop(calls.join_all().await) });
+            }
+        }
+    }
+
     /// Sends the listings of this peer to the others, at an interval and when they have changed.
     fn send_reports(&mut self, changes: u64, step: &mut Step<Event>) {
-        let (rows, now) = (Arc::clone(&step.state.peers), step.now);
+        let rows = Arc::clone(&step.state.peers);
+        let now = step.now;
         let living = || {
             rows.iter()
                 .filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect))
         };
         self.sent
             .retain(|peer, sent| sent.is_in_flight || living().any(|row| row.id == *peer));
+
         for row in living() {
             let version = (row.incarnation, changes);
             let is_due = |sent: &SentListings| sent.version != version || sent.repeats_at.is_some_and(|at| at <= now);
-            if self
-                .sent
-                .get(&row.id)
-                .is_some_and(|sent| sent.is_in_flight || !is_due(sent))
-            {
+            let last = self.sent.get(&row.id);
+            if last.is_some_and(|sent| sent.is_in_flight || !is_due(sent)) {
                 continue;
             }
+
             let listings = self.handle.lock_table().report_of(&self.handle.own.peer);
             let repeats_at = (!listings.is_empty()).then_some(now + REPORT_INTERVAL);
             self.sent.insert(
@@ -178,6 +203,7 @@ impl DiscoveryPart {
                     is_in_flight: true,
                 },
             );
+
             let response = self
                 .handle
                 .context
@@ -189,13 +215,16 @@ impl DiscoveryPart {
 }
 
 fn log_changes(before: &Discovered, after: &Discovered) {
-    let ids = |of: &Discovered| {
-        of.nodes
+    let ids = |discovered: &Discovered| {
+        discovered
+            .nodes
             .iter()
             .map(|(_, node)| node.id.clone())
             .collect::<BTreeSet<NodeId>>()
     };
-    let (old, new) = (ids(before), ids(after));
+    let old = ids(before);
+    let new = ids(after);
+
     for (pool, node) in after.nodes.iter().filter(|(_, node)| !old.contains(&node.id)) {
         tracing::info!(node = %node.id, %pool, address = %node.address, "Discovered a node");
     }

@@ -62,7 +62,9 @@ impl AddressChooser {
 
     /// Forgets the containers for which no address was chosen since the last call.
     pub(super) fn forget_unused(&mut self) {
-        self.last.values().for_each(|(_, search)| search.abort());
+        for (_, search) in self.last.values() {
+            search.abort();
+        }
         self.last = std::mem::take(&mut self.next);
     }
 
@@ -86,8 +88,11 @@ async fn search(candidates: Candidates) -> (Candidates, SocketAddr) {
         let mut best = None;
         // The best comes last, so that it also wins if the app starts meanwhile.
         for &address in candidates.1.iter().rev() {
-            best = responds(address).await.then_some(address).or(best);
+            if responds(address).await {
+                best = Some(address);
+            }
         }
+
         // For a peer in a container, the number of a published port may lead to its own listener or API.
         if let Some(best) = best
             && (best == candidates.1[0]

@@ -57,12 +57,14 @@ impl DiscoveryHandle {
             is_draining,
         } = registration;
         let id = self.registered_id(&pool, address)?;
+
         let place = Place {
             weight: weight.get(),
             is_local: self.own.is_local(address.ip()),
             is_draining,
             ..Place::new(pool, Some(address.into()), region.or_else(|| self.own.region.clone()))
         };
+
         let instances = vec![ListedInstance {
             id: id.clone(),
             place: Ok(place),
@@ -84,6 +86,7 @@ impl DiscoveryHandle {
     ) -> Result<(NodeId, bool, Delivery), RegistrationError> {
         let id = self.registered_id(pool, address)?;
         let end = end_of(&id, self.next_time_ms(&id), sys::wall_now_ms());
+
         // The responses say whether there was a lease, and peers of earlier releases know only this request.
         let request = DiscoveryRequest::Deregister(id.clone());
         let own = self.handle_request(self.own.peer.clone(), request.clone());
@@ -101,7 +104,7 @@ impl DiscoveryHandle {
             .secrets
             .table()
             .get(&format!("{DEREGISTERED_PREFIX}{id}"))
-            .and_then(|of| of.value.parse().ok());
+            .and_then(|end| end.value.parse().ok());
         let seen_ms = self
             .lock_table()
             .last_renewal_ms(&Source::Registered(id.clone()))
@@ -114,12 +117,14 @@ impl DiscoveryHandle {
         let state = self.context.state.load();
         let view = self.context.view.load();
         let is_local = view.node(id).is_some_and(|(_, node)| node.node.is_local());
+
         // A peer that has just started may call the node before gossip counts it as alive.
         let links = self.context.link.iter().flat_map(|link| link.known().peers);
         let mut linked = links.filter(|link| link.state == LinkState::Up);
         if !is_local && linked.any(|link| !state.peers.iter().any(|row| row.id == link.id && is_current(row))) {
             return None;
         }
+
         // A peer that shuts down still has requests. One of an earlier release has only declared pools.
         let is_declared = view
             .node(id)
@@ -128,6 +133,7 @@ impl DiscoveryHandle {
         let counts = |peer: &_| {
             *peer == self.own.peer || (!is_local && state.peers.iter().any(|row| row.id == *peer && may_call(row)))
         };
+
         let drains = self
             .context
             .drain_left(id)
@@ -145,13 +151,15 @@ impl DiscoveryHandle {
         } else {
             ip.to_string()
         };
-        let machine = self
+        let region = self
             .private_region()
             .map(|region| format!("{region}-"))
-            .unwrap_or_default()
-            + &machine;
-        let id = to_name(&format!("{pool}-{machine}-{}", address.port())).ok();
-        id.filter(|_| is_of_machine(ip)).ok_or(RegistrationError::Address(ip))
+            .unwrap_or_default();
+
+        match to_name(&format!("{pool}-{region}{machine}-{}", address.port())) {
+            Ok(id) if is_of_machine(ip) => Ok(id),
+            _ => Err(RegistrationError::Address(ip)),
+        }
     }
 }
 

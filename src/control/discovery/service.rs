@@ -31,25 +31,27 @@ pub struct OwnService {
 impl DiscoveryHandle {
     /// Returns the id of the node for a service of this peer.
     pub fn service_id(&self, OwnService { pool, address, .. }: &OwnService) -> Result<NodeId, RegistrationError> {
-        let id = to_name(&format!("{pool}-{}-{}", self.own.peer, address.port())).ok();
-        id.filter(|_| is_of_machine(address.ip()))
-            .ok_or(RegistrationError::Address(address.ip()))
+        match to_name(&format!("{pool}-{}-{}", self.own.peer, address.port())) {
+            Ok(id) if is_of_machine(address.ip()) => Ok(id),
+            _ => Err(RegistrationError::Address(address.ip())),
+        }
     }
 
     /// Begins or renews the lease of a service.
-    pub fn renew_service(&self, id: &NodeId, of: &OwnService) -> Result<(), RegistrationError> {
+    pub fn renew_service(&self, id: &NodeId, service: &OwnService) -> Result<(), RegistrationError> {
         let region = &self.context.own.region;
         let is_private = self.context.state.load().applied.catalog.is_private(region);
         let place = Place {
-            is_local: self.own.is_local(of.address.ip()),
-            is_draining: of.is_draining || !of.is_ready,
+            is_local: self.own.is_local(service.address.ip()),
+            is_draining: service.is_draining || !service.is_ready,
             program: Some(ProgramService {
-                is_http2: of.is_http2,
-                is_unready: !of.is_draining && !of.is_ready,
+                is_http2: service.is_http2,
+                is_unready: !service.is_draining && !service.is_ready,
                 is_private,
             }),
-            ..Place::new(of.pool.clone(), Some(of.address.into()), Some(region.clone()))
+            ..Place::new(service.pool.clone(), Some(service.address.into()), Some(region.clone()))
         };
+
         let instances = vec![ListedInstance {
             id: id.clone(),
             place: Ok(place),
