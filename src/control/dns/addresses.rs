@@ -54,6 +54,7 @@ impl AddressTable {
                 regions: BTreeMap::new(),
             };
         }
+
         let region = self.regions.entry(target.region.clone()).or_default();
         let weight = target.weight.max(f64::MIN_POSITIVE);
         region.weight += weight;
@@ -106,11 +107,13 @@ impl RegionAddresses {
             self.addresses.partition_point(|(_, end)| *end <= point)
         });
         // An address with a very low weight may never be drawn.
-        for at in at_random.chain(0..self.addresses.len()) {
+        for index in at_random.chain(0..self.addresses.len()) {
             if drawn.len() == count {
                 break;
             }
-            if let Some((address, _)) = self.addresses.get(at).filter(|(address, _)| !drawn.contains(address)) {
+            if let Some((address, _)) = self.addresses.get(index)
+                && !drawn.contains(address)
+            {
                 drawn.push(*address);
             }
         }

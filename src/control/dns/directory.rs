@@ -98,12 +98,14 @@ impl Directory {
                 *ttl = settings.ttl.min(*ttl);
             }
         }
+
         let dead = dead_or_silent_regions(&peers);
         let listed_name = |settings| ListedName::new(settings, &view, &peers, &dead);
         let listed = names
             .iter()
             .map(|settings| (settings.name.to_wire(), listed_name(settings)));
         let names: HashMap<Vec<u8>, ListedName> = listed.collect();
+
         Self {
             rate_limit: settings.rate_limit,
             parents,
@@ -163,6 +165,7 @@ impl Directory {
                 return FoundName::Parent(*ttl);
             }
         }
+
         let above = name_and_parents(&end).skip(usize::from(is_whole));
         let mut above = above.filter(|parent| self.lengths.contains(&parent.len()));
         above
@@ -204,7 +207,8 @@ impl Directory {
             loads: &self.loads,
             lost: &self.lost,
         };
-        let order = region_order(name.strategy, client, table, (regions, &self.distances), rng);
+
+        let order = region_order(name.strategy, client, table, regions, &self.distances, rng);
         let chosen = choose_region(order, table, conditions, rng, note);
         ChosenAddresses {
             addresses: chosen
@@ -225,6 +229,7 @@ impl Directory {
             AddressFamily::V4 => addresses.iter().any(IpAddr::is_ipv4),
             AddressFamily::V6 => !addresses.is_empty(),
         };
+
         // For each node or peer with an address there: whether its rank is worse because the region is dead.
         let are_lost: Vec<bool> = match &name.settings.pool {
             None => {
@@ -247,6 +252,7 @@ impl Directory {
                 nodes.map(|node| self.rank_node(node, region).1.is_some()).collect()
             }
         };
+
         if are_lost.is_empty() {
             RegionOutcome::NoAddress
         } else if are_lost.contains(&true) {
@@ -260,8 +266,10 @@ impl Directory {
 /// Returns the address of a node that answers can have. A check succeeds if one address responds, and that one becomes
 /// the first. The others may be dead.
 fn first_address(node: &NodeView) -> Option<IpAddr> {
-    let address = node.addresses.first().filter(|_| !node.node.has_placeholder_address());
-    address.map(|address| address.ip().to_canonical())
+    if node.node.has_placeholder_address() {
+        return None;
+    }
+    node.addresses.first().map(|address| address.ip().to_canonical())
 }
 
 /// Returns the priority of a node in answers, and the reason if its region makes it worse. `dead`: the regions whose
@@ -283,28 +291,28 @@ impl ListedName {
             v4: AddressTable::default(),
             v6: AddressTable::default(),
         };
+
         let Some(pool) = &settings.pool else {
             for peer in peers {
-                let (rank, latency) = (peer.status.rank(), peer.round_trip);
-                name.add_if_best_rank(
-                    &WeightedTarget {
-                        region: &peer.region,
-                        rank,
-                        weight: 1.0,
-                        latency,
-                    },
-                    &peer.addresses,
-                );
+                let target = WeightedTarget {
+                    region: &peer.region,
+                    rank: peer.status.rank(),
+                    weight: 1.0,
+                    latency: peer.round_trip,
+                };
+                name.add_if_best_rank(&target, &peer.addresses);
             }
             name.drop_dead_ipv4_if_ipv6_lives();
             return name;
         };
+
         let Some(pool) = view.pool(pool) else { return name };
         name.strategy = pool.pool.region_strategy;
-        let last = match pool.pool.panic {
+        let worst_rank = match pool.pool.panic {
             PanicMode::Open => NodeRank::LastResort,
             PanicMode::Closed => NodeRank::OutOfReach,
         };
+
         for node in pool.instances.iter() {
             let region = node.node.region.as_ref().unwrap_or(view.regions().own());
             let (rank, _) = rank_node(node, region, dead);
@@ -314,10 +322,11 @@ impl ListedName {
                 weight: node.effective_weight,
                 latency: node.latency,
             };
-            if target.rank <= last {
+            if target.rank <= worst_rank {
                 name.add_if_best_rank(&target, first_address(node).as_slice());
             }
         }
+
         name.drop_dead_ipv4_if_ipv6_lives();
         name
     }

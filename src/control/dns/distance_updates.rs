@@ -25,37 +25,42 @@ pub fn region_distances_child(
     speed: SpeedHandle,
 ) -> (watch::Receiver<Arc<RegionDistances>>, Option<ChildSpec>) {
     let (distances, distances_seen) = watch::channel(Arc::new(RegionDistances::default()));
-    let child = context.link.as_ref().map(|_| {
-        ChildSpec::task(
-            "region-distances",
-            (context.clone(), speed, distances),
-            |(context, speed, distances)| async move {
-                sleep(START_DELAY).await;
-                loop {
-                    let peers = select_peers(&context.own, &context.state.load().peers);
-                    let mut known = Arc::clone(&distances.borrow());
-                    for peer in &peers {
-                        let Some(results) = speed.results_of(peer).await else {
-                            continue;
-                        };
-                        let mut updated = RegionDistances::clone(&known);
-                        // Most results may be those of nodes. Freeing thousands of them here would delay the timers of
-                        // this thread.
-                        let reading = spawn_blocking(move || {
-                            updated.update(&results);
-                            updated
-                        });
-                        if let Ok(updated) = reading.await {
-                            known = Arc::new(updated);
-                        }
-                    }
-                    distances.send_replace(known);
-                    sleep(READ_INTERVAL).await;
-                }
-            },
-        )
+    if context.link.is_none() {
+        return (distances_seen, None);
+    }
+
+    let setup = (context.clone(), speed, distances);
+    let child = ChildSpec::task("region-distances", setup, |(context, speed, distances)| {
+        keep_updating(context, speed, distances)
     });
-    (distances_seen, child)
+    (distances_seen, Some(child))
+}
+
+async fn keep_updating(context: PeerContext, speed: SpeedHandle, distances: watch::Sender<Arc<RegionDistances>>) {
+    sleep(START_DELAY).await;
+    loop {
+        let peers = select_peers(&context.own, &context.state.load().peers);
+        let mut known = Arc::clone(&distances.borrow());
+        for peer in &peers {
+            let Some(results) = speed.results_of(peer).await else {
+                continue;
+            };
+
+            let mut updated = RegionDistances::clone(&known);
+            // Most results may be those of nodes. Freeing thousands of them here would delay the timers of
+            // this thread.
+            let reading = spawn_blocking(move || {
+                updated.update(&results);
+                updated
+            });
+            if let Ok(updated) = reading.await {
+                known = Arc::new(updated);
+            }
+        }
+
+        distances.send_replace(known);
+        sleep(READ_INTERVAL).await;
+    }
 }
 
 /// Returns the first living peer of each region. Every peer selects the same ones, and so gets the same results.

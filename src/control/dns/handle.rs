@@ -64,6 +64,7 @@ impl DnsHandle {
         let FoundName::Listed(listed) = directory.find(&name.to_wire()) else {
             return None;
         };
+
         let client_region = directory.client_region(client, |client| self.geo.locate(client));
         let mut regions: Vec<(RegionName, RegionOutcome)> = Vec::new();
         let chosen = directory.choose_addresses(listed, family, client_region, rng, |name, outcome| {
@@ -75,6 +76,7 @@ impl DnsHandle {
             };
             regions.push((name.clone(), outcome));
         });
+
         Some(DnsExplanation {
             settings: listed.settings.clone(),
             client_region: client_region.clone(),

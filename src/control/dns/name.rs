@@ -53,11 +53,11 @@ impl DnsName {
 ///
 /// A name of 255 bytes can have 127 labels. Without them, it costs no more to look up than a short one.
 pub(super) fn remove_first_labels(name: &[u8], length_max: usize) -> &[u8] {
-    let mut at = 0;
-    while at + length_max < name.len() {
-        at += 1 + usize::from(name[at]);
+    let mut start = 0;
+    while start + length_max < name.len() {
+        start += 1 + usize::from(name[start]);
     }
-    name.get(at..).unwrap_or_default()
+    name.get(start..).unwrap_or_default()
 }
 
 /// Returns a name in the form of messages, and all names above it, up to the root.
@@ -81,12 +81,14 @@ impl FromStr for DnsName {
                 && !label.ends_with('-')
                 && label.bytes().all(is_plain)
         };
+
         if !text.is_ascii() {
             return Err(DnsNameError::NotAscii);
         }
         if text.contains('*') {
             return Err(DnsNameError::Wildcard);
         }
+
         // The last label of a name is not a number. Otherwise an IP address would be a name.
         let is_address = text
             .rsplit('.')

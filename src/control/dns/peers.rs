@@ -131,6 +131,7 @@ pub(super) fn collect_dns_candidates(
             round_trip: links.iter().find(|link| link.id == row.id).and_then(|link| link.rtt),
         })
     });
+
     let mut all: Vec<DnsCandidate> = others.collect();
     all.push(own);
     all

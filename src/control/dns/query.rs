@@ -154,6 +154,7 @@ impl<'m> RawQuery<'m> {
         if header[4..6] != [0, 1] {
             return Err(QueryError::Malformed);
         }
+
         let question_end = find_question_end(message).ok_or(QueryError::Malformed)?;
         let query = Self { message, question_end };
         if TRANSFERS.contains(&query.type_and_class()[0]) {
@@ -191,10 +192,13 @@ impl<'m> RawQuery<'m> {
         if count > ADDITIONALS_MAX {
             return None;
         }
-        let (mut edns, mut rest) = (None, &self.message[self.question_end..]);
+
+        let mut edns = None;
+        let mut rest = &self.message[self.question_end..];
         for _ in 0..count {
             let is_root = *rest.first()? == 0;
-            let (head, data) = rest.get(name_length(rest, true)?..)?.split_first_chunk::<10>()?;
+            let after_name = rest.get(name_length(rest, true)?..)?;
+            let (head, data) = after_name.split_first_chunk::<10>()?;
             let &[
                 type_high,
                 type_low,
@@ -209,6 +213,7 @@ impl<'m> RawQuery<'m> {
             ] = head;
             let (options, after) = data.split_at_checked(u16::from_be_bytes([length_high, length_low]).into())?;
             rest = after;
+
             if u16::from_be_bytes([type_high, type_low]) != OPT {
                 continue;
             }
@@ -301,7 +306,8 @@ pub(super) fn write_empty_response(
 /// Adds an EDNS record with these options to a response. `code`: the part of the response code that has no room in the
 /// header.
 pub(super) fn write_edns_record(code: u8, dnssec_ok: bool, options: &[u8], out: &mut Vec<u8>) {
-    let [[type_high, type_low], [size_high, size_low]] = [OPT, UDP_PAYLOAD_BYTES].map(u16::to_be_bytes);
+    let [type_high, type_low] = OPT.to_be_bytes();
+    let [size_high, size_low] = UDP_PAYLOAD_BYTES.to_be_bytes();
     let flags = if dnssec_ok { DNSSEC_OK } else { 0 };
     out.extend_from_slice(&[0, type_high, type_low, size_high, size_low, code, 0, flags, 0]);
     out.extend_from_slice(&u16::try_from(options.len()).unwrap_or_default().to_be_bytes());
@@ -319,12 +325,12 @@ fn find_question_end(message: &[u8]) -> Option<usize> {
 /// Returns the length of the name with which `bytes` begin. A name ends with a zero, or with a pointer to an earlier
 /// name if `allows_pointer` is true.
 fn name_length(bytes: &[u8], allows_pointer: bool) -> Option<usize> {
-    let mut at = 0;
-    while at < bytes.len() && at < WIRE_NAME_BYTES_MAX {
-        match usize::from(bytes[at]) {
-            0 => return Some(at + 1),
-            length @ 1..=LABEL_BYTES_MAX => at += 1 + length,
-            POINTER_MIN.. if allows_pointer => return Some(at + 2),
+    let mut position = 0;
+    while position < bytes.len() && position < WIRE_NAME_BYTES_MAX {
+        match usize::from(bytes[position]) {
+            0 => return Some(position + 1),
+            length @ 1..=LABEL_BYTES_MAX => position += 1 + length,
+            POINTER_MIN.. if allows_pointer => return Some(position + 2),
             _ => return None,
         }
     }
@@ -340,7 +346,8 @@ fn find_client_subnet(mut options: &[u8]) -> Option<Option<QuerySubnet>> {
             break;
         }
         let (head, rest) = options.split_at_checked(4)?;
-        let [code, length] = [[head[0], head[1]], [head[2], head[3]]].map(u16::from_be_bytes);
+        let code = u16::from_be_bytes([head[0], head[1]]);
+        let length = u16::from_be_bytes([head[2], head[3]]);
         let (data, rest) = rest.split_at_checked(length.into())?;
         if code == CLIENT_SUBNET {
             subnet = Some(read_subnet(data)?);
@@ -359,6 +366,7 @@ fn read_subnet(option: &[u8]) -> Option<QuerySubnet> {
     if option[0] != 0 || scope != 0 || !is_truncated {
         return None;
     }
+
     let mut octets = [0; 16];
     octets.get_mut(..address.len())?.copy_from_slice(address);
     let address = match family {

@@ -58,7 +58,8 @@ pub(super) fn region_order<'r>(
     strategy: RegionStrategy,
     client: &'r RegionName,
     table: &'r AddressTable,
-    (regions, distances): (&'r Regions, &'r RegionDistances),
+    regions: &'r Regions,
+    distances: &'r RegionDistances,
     rng: &mut Rng,
 ) -> Vec<&'r RegionName> {
     let by_weight = |weight: &dyn Fn(&RegionName, &RegionAddresses) -> f64| -> Vec<(&'r RegionName, f64)> {
@@ -67,6 +68,7 @@ pub(super) fn region_order<'r>(
             .map(|(name, addresses)| (name, weight(name, addresses)))
             .collect()
     };
+
     match strategy {
         RegionStrategy::Nearest => {
             let preferred = regions.get(client).map(|region| &region.prefer[..]).unwrap_or_default();
@@ -121,6 +123,7 @@ pub(super) fn choose_region<'r>(
     let mut waiting: Vec<&RegionName> = order;
     waiting.reverse();
     let mut considered: Vec<&RegionName> = Vec::with_capacity(waiting.len());
+
     while let Some(name) = waiting.pop() {
         if considered.contains(&name) {
             continue;
@@ -130,6 +133,7 @@ pub(super) fn choose_region<'r>(
             note(name, RegionOutcome::NoAddress);
             continue;
         };
+
         let shift = conditions.regions.shifts().iter().find(|shift| shift.region == *name);
         let shift = shift.filter(|shift| rng.fraction() >= shift.stays.part());
         let is_full = conditions.loads.get(name).is_some_and(|load| {
@@ -140,6 +144,7 @@ pub(super) fn choose_region<'r>(
             }
         });
         is_guest = true;
+
         let outcome = if conditions.lost.contains(name) {
             RegionOutcome::Lost
         } else if let Some(shift) = shift {
@@ -151,15 +156,16 @@ pub(super) fn choose_region<'r>(
             note(name, RegionOutcome::Chosen);
             return Some(addresses);
         };
+
         note(name, outcome);
         if best.is_none_or(|(reason, ..)| outcome < reason) {
             best = Some((outcome, name, addresses));
         }
     }
-    best.map(|(_, name, addresses)| {
-        note(name, RegionOutcome::Chosen);
-        addresses
-    })
+
+    let (_, name, addresses) = best?;
+    note(name, RegionOutcome::Chosen);
+    Some(addresses)
 }
 
 #[cfg(test)]
@@ -216,8 +222,9 @@ mod tests {
         let (table, client, mut rng) = (table(names), region("eu"), Rng::from_seed(1));
         let mut counts = BTreeMap::new();
         for _ in 0..1_000 {
-            let places = (view.regions(), &RegionDistances::default());
-            let order = region_order(RegionStrategy::Nearest, &client, &table, places, &mut rng);
+            let regions = view.regions();
+            let distances = RegionDistances::default();
+            let order = region_order(RegionStrategy::Nearest, &client, &table, regions, &distances, &mut rng);
             let mut chosen = None;
             choose_region(order, &table, conditions, &mut rng, |name, outcome| {
                 if outcome == RegionOutcome::Chosen {
@@ -300,8 +307,9 @@ mod tests {
         let view = view(&[], vec![weighted("eu", 3.0), weighted("us", 1.0)], Vec::new(), |_| ());
         let (mut table, client, mut rng) = (table(&["eu", "us"]), region("us"), Rng::from_seed(1));
         let mut share = |table: &AddressTable, strategy| {
-            let places = (view.regions(), &RegionDistances::default());
-            let first = |rng: &mut Rng| region_order(strategy, &client, table, places, rng)[0].to_string();
+            let regions = view.regions();
+            let distances = RegionDistances::default();
+            let first = |rng: &mut Rng| region_order(strategy, &client, table, regions, &distances, rng)[0].to_string();
             (0..1_000).filter(|_| first(&mut rng) == "eu").count()
         };
         assert_eq!(share(&table, RegionStrategy::Nearest), 0);

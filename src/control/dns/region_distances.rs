@@ -17,7 +17,9 @@ impl RegionDistances {
     /// region may just be failing.
     pub fn update(&mut self, results: &[SpeedTestResult]) {
         for result in results.iter().filter(|result| result.way == SpeedTestPath::Link) {
-            if let Some(round_trip) = result.latency_ms.filter(|_| result.region != result.peer_region) {
+            if let Some(round_trip) = result.latency_ms
+                && result.region != result.peer_region
+            {
                 let to_region = self.0.entry(result.region.clone()).or_default();
                 to_region.insert(result.peer_region.clone(), round_trip);
             }

@@ -72,6 +72,7 @@ impl Responder {
             let is_answered = self.counters.increment_rate_limited().is_multiple_of(2);
             return is_answered && checked.is_ok_and(|query| query.write_truncated_response(out));
         }
+
         let query = match checked.and_then(|query| query.decode()) {
             Ok(query) => query,
             Err(error) => {
@@ -79,6 +80,7 @@ impl Responder {
                 return write_error_response(bytes, error, out);
             }
         };
+
         let answer = self.find_answer(&directory, &query, from, transport, rng);
         self.counters.count(match &answer {
             DnsAnswer::Addresses(..) | DnsAnswer::Texts(..) | DnsAnswer::Authority(..) => QueryResult::Answered,
@@ -108,6 +110,7 @@ impl Responder {
         if let Some(texts) = self.tls.challenges().for_dns(query.name()) {
             return challenge_answer(query, texts);
         }
+
         let zone = |name: &ListedName| DnsZone {
             name_length: name.settings.name.wire_length(),
             ttl: name.settings.ttl,
@@ -123,10 +126,11 @@ impl Responder {
             FoundName::Below(name) => return DnsAnswer::UnknownName(zone(name)),
             FoundName::Unlisted => return DnsAnswer::Refused,
         };
+
         if query.record_type == SOA {
             return DnsAnswer::Authority(zone(name));
         }
-        match self.choose_addresses(directory, name, query, (from, transport), rng) {
+        match self.choose_addresses(directory, name, query, from, transport, rng) {
             Some((addresses, client_bits)) if !addresses.is_empty() => {
                 DnsAnswer::Addresses(addresses, name.settings.ttl, client_bits)
             }
@@ -142,16 +146,25 @@ impl Responder {
         directory: &Directory,
         name: &ListedName,
         query: &DnsQuery<'_>,
-        (from, transport): (IpAddr, DnsTransport),
+        from: IpAddr,
+        transport: DnsTransport,
         rng: &mut Rng,
     ) -> Option<(Vec<IpAddr>, u8)> {
         let mut family = requested_family(query.record_type)?;
         let subnet = query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
         let address = subnet.and_then(|subnet| subnet.address);
         let is_listed = address.is_some_and(|address| directory.lists_address(address));
-        let ignored = subnet.and_then(QuerySubnet::private_prefix).filter(|_| !is_listed);
-        let client = address.filter(|_| ignored.is_none()).unwrap_or(from);
+        let ignored_prefix = if is_listed {
+            None
+        } else {
+            subnet.and_then(QuerySubnet::private_prefix)
+        };
+        let client = match address {
+            Some(address) if ignored_prefix.is_none() => address,
+            _ => from,
+        };
         let region = directory.client_region(client, |client| self.geo.locate(client));
+
         let mut chosen = directory.choose_addresses(name, family, region, rng, |_, _| ());
         if chosen.addresses.is_empty() && query.record_type == ANY {
             family = AddressFamily::V6;
@@ -160,10 +173,10 @@ impl Responder {
             chosen.depends_on_client |= may_differ;
         }
         chosen.addresses.truncate(addresses_max(query, family, transport));
-        let client_bits = ignored
-            .or(subnet.map(QuerySubnet::prefix))
-            .filter(|_| chosen.depends_on_client);
-        Some((chosen.addresses, client_bits.unwrap_or_default()))
+
+        let prefix = ignored_prefix.or(subnet.map(QuerySubnet::prefix)).unwrap_or_default();
+        let client_bits = if chosen.depends_on_client { prefix } else { 0 };
+        Some((chosen.addresses, client_bits))
     }
 }
 

@@ -87,6 +87,7 @@ pub(super) fn addresses_max(query: &DnsQuery<'_>, family: AddressFamily, transpo
     if transport == DnsTransport::Tcp {
         return usize::MAX;
     }
+
     let accepted = query
         .edns
         .as_ref()
@@ -111,6 +112,7 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
         _ => (IS_AUTHORITATIVE, NO_ERROR),
     };
     write_empty_response(query.message, Some(query.question_end), flags, code, out);
+
     let mut scope = 0;
     // The numbers of answers and of authorities.
     let (answers, authorities) = match answer {
@@ -141,8 +143,10 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
         }
         DnsAnswer::Refused | DnsAnswer::BadVersion => (0, 0),
     };
+
     out[6..8].copy_from_slice(&u16::try_from(answers).unwrap_or(u16::MAX).to_be_bytes());
     out[9] = authorities;
+
     if let Some(edns) = &query.edns {
         let code = if matches!(answer, DnsAnswer::BadVersion) {
             BAD_VERSION_HIGH

@@ -107,9 +107,9 @@ pub(super) fn view(
 ) -> Arc<View> {
     let mut pool = Pool::new("web".parse().unwrap());
     pool.checks = Check::default().into();
-    for (id, of, address, state) in nodes {
+    for (id, region_name, address, state) in nodes {
         let mut node = Node::new(id.parse().unwrap(), address.parse().unwrap());
-        node.region = Some(region(of));
+        node.region = Some(region(region_name));
         if *state == 'x' {
             node.admin = AdminState::Draining {
                 begun: evenkeel_core::model::Revision::ZERO,
@@ -119,6 +119,7 @@ pub(super) fn view(
         pool.nodes.push(node);
     }
     change(&mut pool);
+
     let mut catalog = Catalog::of(CatalogParts {
         pools: vec![pool],
         regions,
@@ -131,6 +132,7 @@ pub(super) fn view(
         region: region("ap"),
     };
     let view = first_view(&catalog, Arc::new(Members::alone(own)), sys::now());
+
     let mut changes = ViewChanges::default();
     for (id, _, address, state) in nodes {
         let vote = Some(if *state == 'D' { Health::Down } else { Health::Up });
@@ -143,6 +145,7 @@ pub(super) fn view(
         changes.add(&view, Event::Observed { node, observation });
     }
     let view = view.after(changes, sys::now());
+
     let mut changes = ViewChanges::default();
     for (id, _, address, _) in nodes.iter().filter(|(.., state)| *state == 'h') {
         let node = NodeKey::of(&id.parse().unwrap(), &address.parse().unwrap());

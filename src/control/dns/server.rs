@@ -97,6 +97,7 @@ impl DnsServer {
                 let _ = failed.send(error);
             })
         });
+
         let error = match started {
             Ok(_) => failure.await.ok().flatten(),
             Err(error) => Some(error),
@@ -119,6 +120,7 @@ impl DnsServer {
         };
         // Nodes and peers may have changed since the server was created.
         update();
+
         let responder = Responder::new(
             Arc::clone(&self.directory),
             self.geo.clone(),
@@ -127,7 +129,9 @@ impl DnsServer {
             RandomState::new(),
             sys::now(),
         );
-        let (responder, places) = (Arc::new(responder), Arc::new(Semaphore::new(DNS_CONNECTIONS_MAX)));
+        let responder = Arc::new(responder);
+        let places = Arc::new(Semaphore::new(DNS_CONNECTIONS_MAX));
+
         let mut tasks = JoinSet::new();
         for bound in &self.sockets.0 {
             let (udp, tcp) = match (bound.udp.try_clone(), bound.tcp.try_clone()) {
@@ -137,6 +141,7 @@ impl DnsServer {
             tasks.spawn(serve_udp(udp, Arc::clone(&responder)));
             tasks.spawn(serve_tcp(tcp, Arc::clone(&responder), Arc::clone(&places)));
         }
+
         let mut ticks = interval(UPDATE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -159,7 +164,9 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
         Ok(opened) => opened,
         Err(error) => return error,
     };
-    let (mut rng, mut response) = (Rng::new(), Vec::new());
+
+    let mut rng = Rng::new();
+    let mut response = Vec::new();
     let mut buffers = vec![vec![0; BUFFER_BYTES]; BUFFERS];
     let mut messages = [RecvMeta::default(); BUFFERS];
     loop {
@@ -173,6 +180,7 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
                 continue;
             }
         };
+
         let now = sys::now();
         for (received, buffer) in messages.iter().zip(&buffers).take(count) {
             for bytes in buffer[..received.len].chunks(received.stride.max(1)) {
@@ -184,6 +192,7 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
                 if !responder.respond(message, now, &mut rng, &mut response) {
                     continue;
                 }
+
                 let transmit = Transmit {
                     destination: received.addr,
                     ecn: None,
@@ -204,10 +213,12 @@ async fn serve_tcp(listener: std::net::TcpListener, responder: Arc<Responder>, p
         Ok(listener) => listener,
         Err(error) => return error,
     };
+
     loop {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else {
             return pending().await;
         };
+
         match listener.accept().await {
             Ok((stream, from)) => {
                 let Some(permit) = responder.limits.admit_connection(from.ip()) else {
@@ -231,7 +242,11 @@ async fn serve_tcp(listener: std::net::TcpListener, responder: Arc<Responder>, p
 /// Answers the queries of a TCP connection, each of which follows its length (RFC 1035 section 4.2.2).
 async fn serve_connection(mut stream: TcpStream, from: SocketAddr, responder: &Responder) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (mut rng, mut query, mut response, mut framed) = (Rng::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut rng = Rng::new();
+    let mut query = Vec::new();
+    let mut response = Vec::new();
+    let mut framed = Vec::new();
+
     loop {
         timeout(TCP_TIMEOUT, async {
             let length = usize::from(stream.read_u16().await?);
@@ -242,6 +257,7 @@ async fn serve_connection(mut stream: TcpStream, from: SocketAddr, responder: &R
             stream.read_exact(&mut query).await
         })
         .await??;
+
         let message = ReceivedQuery {
             bytes: &query,
             from: from.ip().to_canonical(),
@@ -250,6 +266,7 @@ async fn serve_connection(mut stream: TcpStream, from: SocketAddr, responder: &R
         if !responder.respond(message, sys::now(), &mut rng, &mut response) {
             return Ok(());
         }
+
         framed.clear();
         framed.extend(u16::try_from(response.len()).map_err(io::Error::other)?.to_be_bytes());
         framed.extend_from_slice(&response);

@@ -91,6 +91,7 @@ fn take_inherited(
     let address = tcp.as_ref().map_or(Ok(address), TcpListener::local_addr)?;
     let udp = inherited.take_udp(PURPOSE, address).pop();
     let address = udp.as_ref().map_or(Ok(address), UdpSocket::local_addr)?;
+
     let (tcp, udp) = match (tcp, udp) {
         (None, None) => return Ok(None),
         (Some(tcp), Some(udp)) => (tcp, udp),

@@ -56,6 +56,7 @@ impl DnsSources {
             },
             round_trip: Some(Duration::ZERO),
         };
+
         let Some(link) = &self.context.link else {
             return vec![own];
         };
@@ -100,7 +101,9 @@ impl DirectoryUpdater {
         if is_same {
             return None;
         }
-        (self.settings, self.built_at) = (Arc::clone(&settings), now);
+
+        self.settings = Arc::clone(&settings);
+        self.built_at = now;
         let distances = Arc::clone(&self.sources.distances.borrow());
         Some(Directory::new(&settings, view, peers, now).with_distances(distances))
     }
