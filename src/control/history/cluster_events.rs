@@ -70,6 +70,7 @@ impl ClusterEventDetector {
             self.first_term.get_or_insert(term);
         }
         let first_term = self.first_term.unwrap_or_default();
+
         let (leader, id) = match &status.leadership {
             Leadership::Nobody => {
                 if self.leader.is_none() || now.saturating_duration_since(status.since) < LEADERLESS_AFTER {
@@ -83,10 +84,11 @@ impl ClusterEventDetector {
         if leader == self.leader {
             return None;
         }
-        let was_there = self.leader.is_none()
+
+        let was_elected_before_start = self.leader.is_none()
             && matches!(&status.leadership, Leadership::Other { term, .. } if term.get() <= first_term);
         self.leader.clone_from(&leader);
-        if was_there {
+        if was_elected_before_start {
             return None;
         }
         Some(self.new_event(id, now_ms, EventKind::LeaderChanged { leader, term }))
@@ -96,7 +98,9 @@ impl ClusterEventDetector {
     pub(super) fn on_peer_list(&mut self, rows: &[PeerRow], now_ms: u64) -> Vec<Event> {
         let mut events = Vec::new();
         for row in rows.iter().filter(|row| row.state != PeerState::Refused) {
-            let (id, region, incarnation) = (&row.id, row.region.as_ref(), row.incarnation);
+            let id = &row.id;
+            let region = row.region.as_ref();
+            let incarnation = row.incarnation;
             let lives = row.state != PeerState::Dead;
             let before = self
                 .peers
@@ -110,6 +114,7 @@ impl ClusterEventDetector {
                 (None, false) if self.peers.contains_key(id) && !row.leaving => continue,
                 _ => {}
             }
+
             let before = before.unwrap_or(ObservedPeer {
                 incarnation,
                 lives,
@@ -128,15 +133,15 @@ impl ClusterEventDetector {
                 let event_id = self.next_event_id("back", now_ms);
                 events.push(self.new_event(event_id, now_ms, EventKind::PeerBack(peer_event())));
             }
-            self.peers.insert(
-                id.clone(),
-                ObservedPeer {
-                    incarnation,
-                    lives,
-                    has_stopped: row.leaving,
-                },
-            );
+
+            let observed = ObservedPeer {
+                incarnation,
+                lives,
+                has_stopped: row.leaving,
+            };
+            self.peers.insert(id.clone(), observed);
         }
+
         // Removes peers that gossip has forgotten.
         self.peers.retain(|id, _| rows.iter().any(|row| row.id == *id));
         events
@@ -147,6 +152,7 @@ impl ClusterEventDetector {
         let CatalogSource::Committed { body, .. } = &applied.source else {
             return Vec::new();
         };
+
         let new = body.history.iter().filter(|record| record.revision > self.revision);
         let events = new.map(|record| {
             let happened = EventKind::CatalogChanged {
@@ -155,16 +161,14 @@ impl ClusterEventDetector {
                 via: record.via.clone(),
                 what: record.what.clone(),
             };
-            self.new_event(
-                format!("catalog-{}-{}", record.revision, record.etag),
-                record.at_ms,
-                happened,
-            )
+            let id = format!("catalog-{}-{}", record.revision, record.etag);
+            self.new_event(id, record.at_ms, happened)
         });
         let events: Vec<Event> = events.collect();
-        self.revision = self
-            .revision
-            .max(body.history.last().map_or(0, |record| record.revision));
+
+        if let Some(last) = body.history.last() {
+            self.revision = self.revision.max(last.revision);
+        }
         events
     }
 

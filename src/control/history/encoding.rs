@@ -121,6 +121,7 @@ impl<'r> SampleColumns<'r> {
             interval_s: samples.first().map_or(0, |sample| sample.interval_s),
             ..Self::default()
         };
+
         for sample in samples {
             columns
                 .pool
@@ -152,31 +153,36 @@ impl<'r> SampleColumns<'r> {
         names: NodeNameMode,
         is_wanted: impl Fn(&str, &PoolName, &RegionName) -> bool,
     ) -> Result<Vec<NodeSample>, RecordError> {
-        let short = || RecordError::new(&"a column is too short");
-        let (pools, regions): (Vec<PoolName>, Vec<RegionName>) =
-            (parse_names(&self.pools)?, parse_names(&self.regions)?);
+        let too_short = || RecordError::new(&"a column is too short");
+        let pools: Vec<PoolName> = parse_names(&self.pools)?;
+        let regions: Vec<RegionName> = parse_names(&self.regions)?;
+
         let mut first: Option<NodeId> = None;
         let mut samples = Vec::new();
-        for (at, node) in self.nodes.iter().enumerate() {
+        for (row, node) in self.nodes.iter().enumerate() {
             let pool = self
                 .pool
-                .get(at)
+                .get(row)
                 .and_then(|place| pools.get(usize::from(*place)))
-                .ok_or_else(short)?;
-            let region = self.region.get(at).and_then(|place| regions.get(usize::from(*place)));
-            let region = region.ok_or_else(short)?;
+                .ok_or_else(too_short)?;
+            let region = self.region.get(row).and_then(|place| regions.get(usize::from(*place)));
+            let region = region.ok_or_else(too_short)?;
             if !is_wanted(node, pool, region) {
                 continue;
             }
-            let count = |column: &[u64]| column.get(at).copied().ok_or_else(short);
-            let number = |column: &[Option<u32>]| column.get(at).copied().ok_or_else(short);
+
+            let count = |column: &[u64]| column.get(row).copied().ok_or_else(too_short);
+            let number = |column: &[Option<u32>]| column.get(row).copied().ok_or_else(too_short);
             let fraction = |column| Ok::<_, RecordError>(number(column)?.map(|number| f64::from(number) / 100.0));
-            let node = match first.as_ref().filter(|_| names == NodeNameMode::First) {
-                Some(first) => first.clone(),
-                None => first
-                    .insert(node.parse().map_err(|error| RecordError::new(&error))?)
-                    .clone(),
+            let node = match &first {
+                Some(first) if names == NodeNameMode::First => first.clone(),
+                _ => {
+                    let id: NodeId = node.parse().map_err(|error| RecordError::new(&error))?;
+                    first = Some(id.clone());
+                    id
+                }
             };
+
             samples.push(NodeSample {
                 node,
                 pool: pool.clone(),
@@ -209,12 +215,12 @@ fn parse_names<T: FromStr<Err = IdError>>(names: &[&str]) -> Result<Vec<T>, Reco
 
 /// Returns the index of a name in a list, and appends the name if it is missing.
 fn find_or_add_name<'n>(names: &mut Vec<&'n str>, name: &'n str) -> u16 {
-    let at = names.iter().position(|existing| *existing == name).unwrap_or_else(|| {
+    let index = names.iter().position(|existing| *existing == name).unwrap_or_else(|| {
         names.push(name);
         names.len() - 1
     });
     // A record has at most `ROWS_MAX` rows, so the index fits.
-    u16::try_from(at).unwrap_or(u16::MAX)
+    u16::try_from(index).unwrap_or(u16::MAX)
 }
 
 #[expect(

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_core::model::bounds::{HISTORY_QUESTIONS_MAX, SAMPLES_WAITING_MAX};
@@ -133,14 +133,13 @@ impl History {
         let Some(disk) = &self.disk else {
             return std::future::pending().await;
         };
+
         let alive = Arc::new(());
         let (ended, has_ended) = oneshot::channel::<()>();
-        let (own, events, shared, is_alive) = (
-            self.own.clone(),
-            self.events.clone(),
-            Arc::clone(disk),
-            Arc::downgrade(&alive),
-        );
+        let own = self.own.clone();
+        let events = self.events.clone();
+        let shared = Arc::clone(disk);
+        let is_alive = Arc::downgrade(&alive);
         let guard = WriterGuard::new(disk);
         sys::spawn_thread("history", move || {
             let _guards = (guard, ended);
@@ -153,6 +152,7 @@ impl History {
             );
             shared.run_writer(writer, || is_alive.strong_count() > 0);
         })?;
+
         let _ = has_ended.await;
         drop(alive);
         if disk.is_ending.load(SeqCst) {
@@ -189,22 +189,24 @@ impl History {
         };
         let interval_ms = u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX).max(1);
         let mut sampler = Sampler::new(interval_ms);
+
         loop {
             // All peers sample at the same moments, so that their intervals match.
             let pass_ms = u64::try_from(view.load().pass_interval().as_millis()).unwrap_or(u64::MAX);
             let until_next = |step_ms: u64| step_ms - sys::wall_now_ms() % step_ms;
             sleep(Duration::from_millis(until_next(pass_ms).min(until_next(interval_ms)))).await;
+
             let view = view.load();
             let sampled = spawn_blocking(move || {
                 let samples = sampler.collect_finished_samples(&view, sys::wall_now_ms());
                 (sampler, samples)
             });
-            let samples;
-            (sampler, samples) = match sampled.await {
-                Ok(sampled) => sampled,
+            let Ok((returned_sampler, samples)) = sampled.await else {
                 // The task panicked. Returning makes the supervisor start it again.
-                Err(_) => return,
+                return;
             };
+            sampler = returned_sampler;
+
             if !samples.is_empty() {
                 self.keep_samples(samples);
             }
@@ -228,11 +230,12 @@ impl History {
     /// Answers a query with the records of this peer; `None` if it cannot.
     pub async fn answer(&self, query: HistoryQuery) -> Option<HistoryResponse> {
         let Some(disk) = &self.disk else {
-            return (query.what == HistoryKind::Events)
-                .then(|| events_response(&self.merge_recent_events(&query, HistoryPage::default())));
+            return self.answer_from_memory(&query);
         };
+
         let turn = Arc::clone(&disk.questions).acquire_owned().await.ok()?;
-        let (store, store_query) = (Arc::clone(&disk.store), query.clone());
+        let store = Arc::clone(&disk.store);
+        let store_query = query.clone();
         let read = spawn_blocking(move || {
             // The permit is held until the read ends, even if the caller stops waiting for it.
             let _turn = turn;
@@ -247,6 +250,7 @@ impl History {
                 HistoryKind::SpeedTests => reader::read_speed_tests(&store, &store_query).map(StoredPage::SpeedTests),
             }
         });
+
         match read.await.ok()? {
             Ok(StoredPage::Events(page)) => Some(events_response(&self.merge_recent_events(&query, page))),
             Ok(StoredPage::Samples(page)) => Some(HistoryResponse::Samples(page)),
@@ -255,10 +259,18 @@ impl History {
             Err(error) => {
                 tracing::debug!(%error, "Cannot read the history");
                 // The events in memory are the most recent ones.
-                (query.what == HistoryKind::Events)
-                    .then(|| events_response(&self.merge_recent_events(&query, HistoryPage::default())))
+                self.answer_from_memory(&query)
             }
         }
+    }
+
+    /// Answers a query without the disk; `None`: it asks for other records than events.
+    fn answer_from_memory(&self, query: &HistoryQuery) -> Option<HistoryResponse> {
+        if query.what != HistoryKind::Events {
+            return None;
+        }
+        let page = self.merge_recent_events(query, HistoryPage::default());
+        Some(events_response(&page))
     }
 
     /// Merges events from disk with those in memory, of which the latest may not be on disk yet.
@@ -275,13 +287,14 @@ impl History {
         let memory = self.events.all().into_iter().filter(is_requested);
         let mut all: Vec<Event> = page.items.into_iter().chain(memory).collect();
         all.sort_by_cached_key(TimelineItem::position);
-        let mut behind = PageBuilder::new(query);
+
+        let mut builder = PageBuilder::new(query);
         for event in all {
-            if behind.push(event).is_break() {
+            if builder.push(event).is_break() {
                 break;
             }
         }
-        let page = behind.into_page();
+        let page = builder.into_page();
         HistoryPage {
             next: page.next.clone().or(end),
             ..page
@@ -324,8 +337,9 @@ impl DiskHistory {
 
     fn run_writer(&self, mut writer: HistoryWriter, is_wanted: impl Fn() -> bool) {
         // Waits until an earlier thread has ended.
-        let inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
+        let inbox = sys::lock(&self.inbox);
         self.has_ended.send_replace(false);
+
         while is_wanted() && !self.is_ending.load(SeqCst) {
             if let Ok(record) = inbox.recv_timeout(WRITE_EVERY) {
                 store_message(&mut writer, &record);
@@ -335,7 +349,10 @@ impl DiskHistory {
             writer.tick(now, sys::wall_now_ms());
             self.counts.set_write_began(None);
         }
-        inbox.try_iter().for_each(|record| store_message(&mut writer, &record));
+
+        for record in inbox.try_iter() {
+            store_message(&mut writer, &record);
+        }
         writer.close(sys::wall_now_ms());
         self.has_ended.send_replace(true);
     }

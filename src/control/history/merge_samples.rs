@@ -67,34 +67,26 @@ impl SampleMerger {
         sum.errors = sum.errors.saturating_add(sample.errors);
         sum.bytes = sum.bytes.saturating_add(sample.bytes);
         self.length_s = self.length_s.saturating_add(sample.interval_s);
+
         let weight = if self.along == MergeDimension::Time {
             f64::from(sample.interval_s)
         } else {
             1.0
         };
+        let means = [sum.connections_mean, sample.connections_mean].into_iter().flatten();
         match self.along {
             MergeDimension::Time => self.means.connections.add(sample.connections_mean, weight),
             // The peer with the largest value has the most recent reports of the others.
-            MergeDimension::Peers => {
-                let most = [sum.connections_mean, sample.connections_mean]
-                    .into_iter()
-                    .flatten()
-                    .reduce(f64::max);
-                sum.connections_mean = most;
-            }
-            MergeDimension::Nodes => {
-                let all = [sum.connections_mean, sample.connections_mean]
-                    .into_iter()
-                    .flatten()
-                    .reduce(|a, b| a + b);
-                sum.connections_mean = all;
-            }
+            MergeDimension::Peers => sum.connections_mean = means.reduce(f64::max),
+            MergeDimension::Nodes => sum.connections_mean = means.reduce(|total, mean| total + mean),
         }
-        let most = [sum.connections_max, sample.connections_max].into_iter().flatten();
+
+        let maxima = [sum.connections_max, sample.connections_max].into_iter().flatten();
         sum.connections_max = match self.along {
-            MergeDimension::Time | MergeDimension::Peers => most.max(),
-            MergeDimension::Nodes => most.reduce(u32::saturating_add),
+            MergeDimension::Time | MergeDimension::Peers => maxima.max(),
+            MergeDimension::Nodes => maxima.reduce(u32::saturating_add),
         };
+
         self.means.latency.add(sample.latency_ms, weight);
         #[expect(clippy::cast_precision_loss, reason = "it is a weight")]
         self.means
@@ -104,6 +96,7 @@ impl SampleMerger {
         self.means.cpu.add(sample.cpu_percent, weight);
         self.means.memory.add(sample.memory_mb, weight);
         self.means.up.add(sample.up_percent, weight);
+
         if self.along != MergeDimension::Nodes && sample.at_ms >= sum.at_ms {
             // A node that has moved belongs to its latest pool and region.
             sum.pool.clone_from(&sample.pool);

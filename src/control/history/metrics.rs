@@ -1,8 +1,8 @@
 //! Metrics of a peer's history, for `/metrics`.
 
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::sys;
@@ -40,7 +40,7 @@ pub struct HistoryCounters {
 impl HistoryCounters {
     /// Returns the state of the history.
     pub fn state(&self) -> State {
-        let write_began = *self.write_began.lock().unwrap_or_else(PoisonError::into_inner);
+        let write_began = *sys::lock(&self.write_began);
         if write_began.is_some_and(|began| sys::now().saturating_duration_since(began) >= WRITE_TIME_MAX) {
             return State::Failing;
         }
@@ -57,7 +57,7 @@ impl HistoryCounters {
 
     /// Sets the start of the current write, or `None` at its end.
     pub(super) fn set_write_began(&self, began: Option<Instant>) {
-        *self.write_began.lock().unwrap_or_else(PoisonError::into_inner) = began;
+        *sys::lock(&self.write_began) = began;
     }
 }
 

@@ -18,7 +18,8 @@ use super::store::{HistoryStore, key, read_key};
 /// Reads events. The result also has matching events before the begin of the page, because the caller merges events of
 /// several peers and needs them for that.
 pub(super) fn read_events(store: &HistoryStore, query: &HistoryQuery) -> Result<HistoryPage<Event>, DbError> {
-    let (from, until) = (key(query.from_ms, &[]), key(query.until_ms, &[]));
+    let from = key(query.from_ms, &[]);
+    let until = key(query.until_ms, &[]);
     let mut page = PageBuilder::new(query);
     store.scan(
         RecordSeries::Events,
@@ -44,18 +45,16 @@ pub(super) fn read_speed_tests(
     let is_requested = |test: &SpeedTestResult| {
         query.only.matches_speed_test(test) && after.is_none_or(|after| test.position() > *after)
     };
-    store.scan(
-        RecordSeries::SpeedTests,
-        &key(from_ms, &[]),
-        &key(query.until_ms, &[]),
-        &mut |_, value| {
-            match encoding::decode_json(value) {
-                Ok(test) if is_requested(&test) => page.push(test),
-                // Unknown results of a later version are skipped.
-                Ok(_) | Err(_) => ControlFlow::Continue(()),
-            }
-        },
-    )?;
+
+    let from = key(from_ms, &[]);
+    let until = key(query.until_ms, &[]);
+    store.scan(RecordSeries::SpeedTests, &from, &until, &mut |_, value| {
+        match encoding::decode_json(value) {
+            Ok(test) if is_requested(&test) => page.push(test),
+            // Unknown results of a later version are skipped.
+            Ok(_) | Err(_) => ControlFlow::Continue(()),
+        }
+    })?;
     Ok(page.into_page())
 }
 
@@ -104,7 +103,12 @@ impl<T: TimelineItem> PageBuilder<T> {
         self.behind.sort_by_cached_key(TimelineItem::position);
         self.more |= self.behind.len() > self.limit;
         self.behind.truncate(self.limit);
-        let next = self.behind.last().filter(|_| self.more).map(TimelineItem::position);
+        let next = if self.more {
+            self.behind.last().map(TimelineItem::position)
+        } else {
+            None
+        };
+
         self.before.append(&mut self.behind);
         HistoryPage {
             items: self.before,
@@ -123,27 +127,23 @@ pub(super) fn read_samples(
     if resolution == Resolution::Whole {
         return read_range_totals(store, query, now_ms);
     }
+
     let mut page = HistoryPage::default();
     let after = query.after.as_ref();
     let from_ms = after.map_or(query.from_ms, |after| after.at_ms.max(query.from_ms));
-    scan_samples(
-        store,
-        query,
-        resolution.sample_interval(query.range_ms()),
-        NodeNameMode::Each,
-        from_ms,
-        &mut |sample| {
-            if after.is_some_and(|after| sample.position() <= *after) {
-                return ControlFlow::Continue(());
-            }
-            if page.items.len() == query.limit() {
-                page.next = page.items.last().map(TimelineItem::position);
-                return ControlFlow::Break(());
-            }
-            page.items.push(sample);
-            ControlFlow::Continue(())
-        },
-    )?;
+    let interval = resolution.sample_interval(query.range_ms());
+
+    scan_samples(store, query, interval, NodeNameMode::Each, from_ms, &mut |sample| {
+        if after.is_some_and(|after| sample.position() <= *after) {
+            return ControlFlow::Continue(());
+        }
+        if page.items.len() == query.limit() {
+            page.next = page.items.last().map(TimelineItem::position);
+            return ControlFlow::Break(());
+        }
+        page.items.push(sample);
+        ControlFlow::Continue(())
+    })?;
     Ok(page)
 }
 
@@ -156,18 +156,18 @@ fn read_range_totals(
     let after: Option<NodeId> = query.after.as_ref().and_then(|after| after.name.parse().ok());
     let usual = Resolution::Whole.sample_interval(query.range_ms());
     let interval = store.keep.stored_interval(usual, now_ms.saturating_sub(query.from_ms));
+
     // Longer intervals than usual may cover much more than the range, so the totals have the time that they cover.
-    let (from_ms, until_ms) = match interval.interval_ms().filter(|_| interval != usual) {
-        Some(interval_ms) => (
-            query.from_ms / interval_ms * interval_ms,
-            query
-                .until_ms
-                .checked_next_multiple_of(interval_ms)
-                .unwrap_or(query.until_ms),
-        ),
-        None => (query.from_ms, query.until_ms),
-    };
+    let mut from_ms = query.from_ms;
+    let mut until_ms = query.until_ms;
+    if interval != usual
+        && let Some(interval_ms) = interval.interval_ms()
+    {
+        from_ms = from_ms / interval_ms * interval_ms;
+        until_ms = until_ms.checked_next_multiple_of(interval_ms).unwrap_or(until_ms);
+    }
     let interval_s = u32::try_from(until_ms.saturating_sub(from_ms) / 1_000).unwrap_or(u32::MAX);
+
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
     let mut more = false;
     scan_samples(store, query, interval, NodeNameMode::Each, from_ms, &mut |sample| {
@@ -178,6 +178,7 @@ fn read_range_totals(
             gathered.add(&sample);
             return ControlFlow::Continue(());
         }
+
         let gathered = SampleMerger::new(MergeDimension::Time, &sample, from_ms, interval_s);
         nodes.insert(sample.node, gathered);
         if nodes.len() > query.limit() {
@@ -187,8 +188,13 @@ fn read_range_totals(
         }
         ControlFlow::Continue(())
     })?;
+
     let items: Vec<NodeSample> = nodes.into_values().map(SampleMerger::into_sample).collect();
-    let next = items.last().filter(|_| more).map(TimelineItem::position);
+    let next = if more {
+        items.last().map(TimelineItem::position)
+    } else {
+        None
+    };
     Ok(HistoryPage { items, next })
 }
 
@@ -201,10 +207,9 @@ pub(super) fn read_region_samples(
     let mut page = HistoryPage::default();
     let after = query.after.as_ref();
     let from_ms = after.map_or(query.from_ms, |after| after.at_ms.max(query.from_ms));
-    let mut at_ms = 0;
-    let mut together: BTreeMap<RegionName, (usize, SampleMerger)> = BTreeMap::new();
-    let mut turn = |together: &mut BTreeMap<RegionName, (usize, SampleMerger)>| {
-        for (nodes, gathered) in std::mem::take(together).into_values() {
+
+    let mut move_to_page = |regions: &mut BTreeMap<RegionName, (usize, SampleMerger)>| {
+        for (nodes, gathered) in std::mem::take(regions).into_values() {
             let region_sample = RegionSample {
                 nodes,
                 sample: gathered.into_sample(),
@@ -220,32 +225,32 @@ pub(super) fn read_region_samples(
         }
         ControlFlow::Continue(())
     };
-    scan_samples(
-        store,
-        query,
-        resolution.sample_interval(query.range_ms()),
-        NodeNameMode::First,
-        from_ms,
-        &mut |sample| {
-            if sample.at_ms != at_ms {
-                at_ms = sample.at_ms;
-                turn(&mut together)?;
+
+    // The samples of one time are merged by region, and move to the page when the next time begins.
+    let mut at_ms = 0;
+    let mut regions: BTreeMap<RegionName, (usize, SampleMerger)> = BTreeMap::new();
+    let interval = resolution.sample_interval(query.range_ms());
+    scan_samples(store, query, interval, NodeNameMode::First, from_ms, &mut |sample| {
+        if sample.at_ms != at_ms {
+            at_ms = sample.at_ms;
+            move_to_page(&mut regions)?;
+        }
+
+        match regions.get_mut(&sample.region) {
+            Some((nodes, gathered)) => {
+                *nodes += 1;
+                gathered.add(&sample);
             }
-            match together.get_mut(&sample.region) {
-                Some((nodes, gathered)) => {
-                    *nodes += 1;
-                    gathered.add(&sample);
-                }
-                None => {
-                    let gathered = SampleMerger::new(MergeDimension::Nodes, &sample, sample.at_ms, sample.interval_s);
-                    together.insert(sample.region, (1, gathered));
-                }
+            None => {
+                let gathered = SampleMerger::new(MergeDimension::Nodes, &sample, sample.at_ms, sample.interval_s);
+                regions.insert(sample.region, (1, gathered));
             }
-            ControlFlow::Continue(())
-        },
-    )?;
+        }
+        ControlFlow::Continue(())
+    })?;
+
     // After a break, the page is full and there is nothing left to add.
-    let _ = turn(&mut together);
+    let _ = move_to_page(&mut regions);
     Ok(page)
 }
 
@@ -264,6 +269,7 @@ fn scan_samples(
     let Some(interval_ms) = grain.interval_ms() else {
         return scan_stored_samples(store, &query.only, grain, names, from_ms..query.until_ms, take);
     };
+
     // The first interval may begin before the requested time.
     let mut begin = from_ms / interval_ms * interval_ms;
     let mut is_over = false;
@@ -273,6 +279,7 @@ fn scan_samples(
         is_over = next.is_break();
         next
     })?;
+
     if is_over {
         Ok(())
     } else {
@@ -288,42 +295,46 @@ pub(super) fn compute_samples(
     range: Range<u64>,
     take: SampleVisitor<'_>,
 ) -> Result<(), DbError> {
-    let (Some(interval_ms), Some(finer)) = (interval.interval_ms(), interval.finer_interval()) else {
+    let Some((interval_ms, finer)) = interval.interval_ms().zip(interval.finer_interval()) else {
         return Ok(());
     };
     let interval_s = u32::try_from(interval_ms / 1_000).unwrap_or(u32::MAX);
+
     let mut begin = range.start;
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
     // The time of the last sample, and the seconds of the interval that samples cover so far.
-    let (mut last_at_ms, mut covered_s) = (None, 0_u32);
+    let mut last_at_ms = None;
+    let mut covered_s = 0_u32;
     let mut is_over = false;
+
     let mut gather = |sample: NodeSample| {
-        let of = sample.at_ms / interval_ms * interval_ms;
-        if of != begin {
-            begin = of;
+        let interval_begin = sample.at_ms / interval_ms * interval_ms;
+        if interval_begin != begin {
+            begin = interval_begin;
             for gathered in std::mem::take(&mut nodes).into_values() {
-                take(gathered.into_interval_sample(covered_s))
-                    .is_break()
-                    .then(|| is_over = true);
-                if is_over {
+                if take(gathered.into_interval_sample(covered_s)).is_break() {
+                    is_over = true;
                     return ControlFlow::Break(());
                 }
             }
             covered_s = 0;
         }
+
         // The samples of all nodes of one time follow each other, and have the same length.
         if last_at_ms.replace(sample.at_ms) != Some(sample.at_ms) {
             covered_s = covered_s.saturating_add(sample.interval_s);
         }
+
         match nodes.get_mut(&sample.node) {
             Some(gathered) => gathered.add(&sample),
             None => {
-                let gathered = SampleMerger::new(MergeDimension::Time, &sample, of, interval_s);
+                let gathered = SampleMerger::new(MergeDimension::Time, &sample, interval_begin, interval_s);
                 nodes.insert(sample.node, gathered);
             }
         }
         ControlFlow::Continue(())
     };
+
     if range.start < range.end {
         let query = HistoryQuery {
             only: only.clone(),
@@ -331,7 +342,11 @@ pub(super) fn compute_samples(
         };
         scan_samples(store, &query, finer, NodeNameMode::Each, query.from_ms, &mut gather)?;
     }
-    for gathered in nodes.into_values().take_while(|_| !is_over) {
+    if is_over {
+        return Ok(());
+    }
+
+    for gathered in nodes.into_values() {
         if take(gathered.into_interval_sample(covered_s)).is_break() {
             break;
         }
@@ -348,33 +363,34 @@ fn scan_stored_samples(
     range: Range<u64>,
     take: SampleVisitor<'_>,
 ) -> Result<(), DbError> {
+    let from = key(range.start, &[]);
+    let until = key(range.end, &[]);
     // The time and the last node of the previous record.
-    let mut before: (u64, Vec<u8>) = (0, Vec::new());
-    store.scan(
-        RecordSeries::Samples(grain),
-        &key(range.start, &[]),
-        &key(range.end, &[]),
-        &mut |key, value| {
-            let Some((at_ms, last)) = read_key(key) else {
-                return ControlFlow::Continue(());
-            };
-            let is_elsewhere = only.node.as_ref().is_some_and(|node| {
-                let node = node.as_str().as_bytes();
-                node > last || (before.0 == at_ms && node <= &before.1[..])
-            });
-            before = (at_ms, last.to_vec());
-            if is_elsewhere {
-                return ControlFlow::Continue(());
-            }
-            let samples = encoding::decode_samples(at_ms, value, names, |node, pool, region| {
-                only.matches_node(node, pool, region)
-            });
-            for sample in samples.unwrap_or_default() {
-                take(sample)?;
-            }
-            ControlFlow::Continue(())
-        },
-    )
+    let mut previous_at_ms = 0;
+    let mut previous_last: Vec<u8> = Vec::new();
+
+    store.scan(RecordSeries::Samples(grain), &from, &until, &mut |key, value| {
+        let Some((at_ms, last)) = read_key(key) else {
+            return ControlFlow::Continue(());
+        };
+        let is_elsewhere = only.node.as_ref().is_some_and(|node| {
+            let node = node.as_str().as_bytes();
+            node > last || (previous_at_ms == at_ms && node <= previous_last.as_slice())
+        });
+        previous_at_ms = at_ms;
+        previous_last = last.to_vec();
+        if is_elsewhere {
+            return ControlFlow::Continue(());
+        }
+
+        let samples = encoding::decode_samples(at_ms, value, names, |node, pool, region| {
+            only.matches_node(node, pool, region)
+        });
+        for sample in samples.unwrap_or_default() {
+            take(sample)?;
+        }
+        ControlFlow::Continue(())
+    })
 }
 
 #[cfg(test)]

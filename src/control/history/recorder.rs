@@ -1,6 +1,6 @@
 //! The children that fill the history of a peer: with samples, and with what the peer observes about its cluster.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_cluster::context::PeerContext;
@@ -58,7 +58,8 @@ impl ClusterEventRecorder {
     async fn record_changes(self) {
         let mut states = self.context.state.subscribe();
         loop {
-            let (state, now_ms) = (Arc::clone(&states.borrow_and_update()), sys::wall_now_ms());
+            let state = Arc::clone(&states.borrow_and_update());
+            let now_ms = sys::wall_now_ms();
             self.record(|notices| notices.on_election_status(&state.election, sys::now(), now_ms));
             self.record(|notices| notices.on_peer_list(&state.peers, now_ms));
             self.record(|notices| notices.on_catalog(&state.applied));
@@ -67,7 +68,7 @@ impl ClusterEventRecorder {
     }
 
     fn record<N: IntoIterator<Item = Event>>(&self, notice: impl FnOnce(&mut ClusterEventDetector) -> N) {
-        let events = notice(&mut self.notices.lock().unwrap_or_else(PoisonError::into_inner));
+        let events = notice(&mut sys::lock(&self.notices));
         // The part that caused the event has already logged it.
         for event in events {
             self.context.events.keep(event);

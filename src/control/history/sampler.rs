@@ -66,13 +66,17 @@ impl Sampler {
                 self.read_node(&pool.pool, node);
             }
         }
+
         // If the clock was set back a little, the interval goes on. Otherwise the previous interval would get a second
         // sample, which replaces the first one on disk.
         if begin_ms == self.begin_ms || begin_ms + self.interval_ms == self.begin_ms {
             return Vec::new();
         }
+
         // The increase since the last reading belongs to the previous interval.
-        self.nodes.values_mut().for_each(SampledNode::add_traffic);
+        for sampled in self.nodes.values_mut() {
+            sampled.add_traffic();
+        }
         let is_first = self.begin_ms == 0;
         // After a delay, a sample covers more than one interval.
         let length_ms = begin_ms.saturating_sub(self.begin_ms).max(self.interval_ms);
@@ -81,16 +85,23 @@ impl Sampler {
         } else {
             self.build_samples(view, length_ms)
         };
-        (self.begin_ms, self.readings) = (begin_ms, 0);
-        self.nodes
-            .retain(|_, sampled| std::mem::take(&mut sampled.values).connections_max.is_some());
+
+        self.begin_ms = begin_ms;
+        self.readings = 0;
+        self.nodes.retain(|_, sampled| {
+            let was_read = sampled.values.connections_max.is_some();
+            sampled.values = IntervalValues::default();
+            was_read
+        });
         samples
     }
 
     fn read_node(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
         if let Some(sampled) = self.nodes.get_mut(&node.node.id) {
-            return sampled.read(pool, node);
+            sampled.read(pool, node);
+            return;
         }
+
         let mut sampled = SampledNode {
             node: Arc::clone(node),
             pool: Arc::clone(pool),
@@ -108,9 +119,14 @@ impl Sampler {
             .nodes
             .values()
             .filter(|sampled| sampled.values.connections_max.is_some());
+
         let samples = sampled.map(|SampledNode { node, pool, values, .. }| {
             // This is a moving average, which does not change without requests.
-            let response = node.live.response_time().filter(|_| values.traffic.tries > 0);
+            let response = if values.traffic.tries > 0 {
+                node.live.response_time()
+            } else {
+                None
+            };
             NodeSample {
                 node: node.node.id.clone(),
                 pool: pool.name.clone(),
@@ -132,6 +148,7 @@ impl Sampler {
                 up_percent: values.up.get(),
             }
         });
+
         let mut samples: Vec<NodeSample> = samples.collect();
         samples.sort_unstable_by(|a, b| a.node.cmp(&b.node));
         samples
@@ -152,6 +169,7 @@ impl SampledNode {
         if !Arc::ptr_eq(&self.pool, pool) {
             self.pool = Arc::clone(pool);
         }
+
         let values = &mut self.values;
         let connections = node.live.in_flight_everywhere();
         values.connections += f64::from(connections);
@@ -161,11 +179,11 @@ impl SampledNode {
             .add(node.latency.map(|latency| latency.as_secs_f64() * 1_000.0), 1.0);
         values.cpu.add(node.usage.cpu_percent, 1.0);
         values.memory.add(node.usage.memory_mb, 1.0);
+
         let is_up = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
-        values.up.add(
-            (node.state.verdict != Verdict::Unknown).then_some(if is_up { 100.0 } else { 0.0 }),
-            1.0,
-        );
+        let is_known = node.state.verdict != Verdict::Unknown;
+        let up_percent = if is_up { 100.0 } else { 0.0 };
+        values.up.add(is_known.then_some(up_percent), 1.0);
         // A node that is down gets no requests. Its score means nothing, and would improve the one of its region.
         values.score.add(is_up.then(|| node.health_score()), 1.0);
     }

@@ -46,30 +46,34 @@ pub fn merge_events(
     let (all, end) = collect_complete_items(pages);
     let mut merged: Vec<TimelineEvent> = Vec::new();
     let mut by_id: HashMap<String, usize> = HashMap::new();
-    let mut found_out: HashMap<(&'static str, String), Vec<usize>> = HashMap::new();
+    let mut by_subject: HashMap<(&'static str, String), Vec<usize>> = HashMap::new();
+
     for event in all {
         let subject = event
             .happened
             .deduplication_key()
-            .map(|(kind, of)| (kind, of.to_owned()));
-        let of_id = by_id.get(&event.id).copied();
-        let same = of_id.or_else(|| {
-            let near = found_out.get(subject.as_ref()?)?.iter().rev();
-            let mut near = near.take_while(|at| event.at_ms - merged[**at].event.at_ms <= NEAR_MS);
-            near.find(|at| !merged[**at].by.contains(&event.peer)).copied()
+            .map(|(kind, name)| (kind, name.to_owned()));
+        let with_same_id = by_id.get(&event.id).copied();
+        let same = with_same_id.or_else(|| {
+            let near = by_subject.get(subject.as_ref()?)?.iter().rev();
+            let mut near = near.take_while(|index| event.at_ms - merged[**index].event.at_ms <= NEAR_MS);
+            near.find(|index| !merged[**index].by.contains(&event.peer)).copied()
         });
-        if let Some(at) = same {
-            if event.id != merged[at].event.id {
-                merged[at].also.push(event.position());
+
+        if let Some(index) = same {
+            let known = &mut merged[index];
+            if event.id != known.event.id {
+                known.also.push(event.position());
             }
-            if !merged[at].by.contains(&event.peer) {
-                merged[at].by.push(event.peer);
+            if !known.by.contains(&event.peer) {
+                known.by.push(event.peer);
             }
             continue;
         }
+
         by_id.insert(event.id.clone(), merged.len());
         if let Some(subject) = subject {
-            found_out.entry(subject).or_default().push(merged.len());
+            by_subject.entry(subject).or_default().push(merged.len());
         }
         merged.push(TimelineEvent {
             by: vec![event.peer.clone()],
@@ -77,6 +81,7 @@ pub fn merge_events(
             event,
         });
     }
+
     merged.retain(|merged| after.is_none_or(|after| merged.position() > *after));
     // Reports about the last events may follow on the next page, so these events wait for it, unless there are no
     // others.
@@ -103,6 +108,7 @@ pub fn widen_totals_query(query: &HistoryQuery, pages: &[HistoryPage<NodeSample>
     if query.what != HistoryKind::Samples(Resolution::Whole) {
         return None;
     }
+
     let totals = pages.iter().filter_map(|page| page.items.first());
     let ranges: BTreeSet<(u64, u64)> = totals
         .map(|total| {
@@ -112,7 +118,9 @@ pub fn widen_totals_query(query: &HistoryQuery, pages: &[HistoryPage<NodeSample>
             )
         })
         .collect();
-    let (from_ms, until_ms) = ranges.iter().copied().reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
+
+    let from_ms = ranges.iter().map(|(begin_ms, _)| *begin_ms).min()?;
+    let until_ms = ranges.iter().map(|(_, end_ms)| *end_ms).max()?;
     (ranges.len() > 1).then(|| HistoryQuery {
         from_ms,
         until_ms,
@@ -139,7 +147,9 @@ pub fn merge_region_samples(pages: Vec<HistoryPage<RegionSample>>, limit: usize)
 fn merge_peer_samples<'s>(mut samples: impl Iterator<Item = &'s NodeSample>) -> Option<NodeSample> {
     let first = samples.next()?;
     let mut gathered = SampleMerger::new(MergeDimension::Peers, first, first.at_ms, first.interval_s);
-    samples.for_each(|sample| gathered.add(sample));
+    for sample in samples {
+        gathered.add(sample);
+    }
     Some(gathered.into_sample())
 }
 

@@ -11,9 +11,10 @@ use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use evenkeel_core::model::bounds::HISTORY_DAMAGED_MAX;
+use evenkeel_core::sys;
 
 use super::db::{Db, DbError, RecordVisitor};
 use super::series::{RecordSeries, Retention};
@@ -91,15 +92,12 @@ impl HistoryStore {
 
     /// Returns descriptions of the records that were lost since the last call.
     pub(super) fn take_losses(&self) -> Vec<String> {
-        std::mem::take(&mut *self.lost.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *sys::lock(&self.lost))
     }
 
     fn record_loss(&self, description: String) {
         tracing::debug!(what = description, "Part of the history is lost");
-        self.lost
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(description);
+        sys::lock(&self.lost).push(description);
     }
 
     /// Writes records to their windows. When this returns `Ok`, they survive the end of the process.
@@ -110,11 +108,12 @@ impl HistoryStore {
             let key = record.key();
             db.put(&key, &record.value)
                 .inspect_err(|error| self.on_db_error(id, &db, error))?;
-            let last = &mut written.entry(id).or_insert_with(|| (db, Vec::new())).1;
+            let (_, last) = written.entry(id).or_insert_with(|| (db, Vec::new()));
             if key > *last {
                 *last = key;
             }
         }
+
         for (id, (db, last)) in written {
             db.flush().inspect_err(|error| self.on_db_error(id, &db, error))?;
             if let Some(window) = self.lock().by_id.get_mut(&id) {
@@ -149,8 +148,11 @@ impl HistoryStore {
         until: &[u8],
         take: RecordVisitor<'_>,
     ) -> Result<(), DbError> {
-        let at = |key| read_key(key).map_or(0, |(at_ms, _)| at_ms);
-        let ids = self.lock_listed()?.windows_in_range(series, at(from), at(until));
+        let time_of = |key| read_key(key).map_or(0, |(at_ms, _)| at_ms);
+        let ids = self
+            .lock_listed()?
+            .windows_in_range(series, time_of(from), time_of(until));
+
         let mut is_over = false;
         let mut refused = None;
         for id in ids {
@@ -163,6 +165,7 @@ impl HistoryStore {
                     continue;
                 }
             };
+
             let mut watched = |key: &[u8], value: &[u8]| {
                 let next = take(key, value);
                 is_over = next.is_break();
@@ -180,6 +183,7 @@ impl HistoryStore {
                 return Ok(());
             }
         }
+
         refused.map_or(Ok(()), Err)
     }
 
@@ -193,6 +197,7 @@ impl HistoryStore {
                 Err(DbError::Damaged(_)) => continue,
                 Err(error) => return Err(error),
             };
+
             let mut last = None;
             let scanned = db.scan_backwards(&mut |key, _| {
                 if key >= &before[..] {
@@ -221,6 +226,7 @@ impl HistoryStore {
                 .filter_map(|(id, window)| Some((*id, Arc::clone(window.db.as_ref()?), window.unsynced.clone()?)));
             unsynced.collect()
         };
+
         for (id, db, last) in unsynced {
             db.sync().inspect_err(|error| self.on_db_error(id, &db, error))?;
             self.write_last_key(id, &last);
@@ -238,6 +244,7 @@ impl HistoryStore {
     pub(super) fn tidy(&self, now_ms: u64) -> Result<HistorySize, DbError> {
         let mut windows = self.lock_listed()?;
         let disk_space = self.disk_space();
+
         windows.turn += 1;
         let turn = windows.turn;
         for (id, window) in &mut windows.by_id {
@@ -248,18 +255,20 @@ impl HistoryStore {
                 close_if_idle(window);
             }
         }
+
         let bytes_max = disk_space.as_ref().map_or(self.keep.bytes_max, |disk_space| {
             self.keep.bytes_max.min(disk_space.disk_bytes / 2)
         });
         // Leaves room for the records that are written until the next call.
         let bytes_max = bytes_max.saturating_sub(2 * self.keep.window_bytes_max());
-        let is_short =
+        let is_disk_short =
             disk_space.as_ref().is_ok_and(|disk_space| !disk_space.is_enough()) && windows.bytes() > bytes_max / 4;
+
         let too_old = windows.first_expired_window(now_ms, &self.keep, |id, window| self.last_record_ms(id, window));
         if let Some(id) = too_old {
             self.remove_window(&mut windows, id);
         }
-        while windows.bytes() > bytes_max || (is_short && too_old.is_none()) {
+        while windows.bytes() > bytes_max || (is_disk_short && too_old.is_none()) {
             if windows.damaged_bytes > 0 {
                 self.prune_damaged_windows(&mut windows, 0);
             } else if let Some(id) = windows.find_window_to_remove() {
@@ -267,10 +276,11 @@ impl HistoryStore {
             } else {
                 break;
             }
-            if is_short {
+            if is_disk_short {
                 break;
             }
         }
+
         let size = HistorySize { bytes: windows.bytes() };
         drop(windows);
         match disk_space {
@@ -289,11 +299,13 @@ impl HistoryStore {
         if let Err(error) = self.sync() {
             tracing::debug!(%error, "Cannot sync the history to disk; its latest part may be lost");
         }
-        self.lock().by_id.values_mut().for_each(close_if_idle);
+        for window in self.lock().by_id.values_mut() {
+            close_if_idle(window);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, WindowIndex> {
-        self.windows.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.windows)
     }
 
     /// Returns the windows, after listing the folder once.
@@ -337,6 +349,7 @@ impl HistoryStore {
         if let Some(db) = &window.db {
             return Ok(Arc::clone(db));
         }
+
         windows.close_least_recently_used();
         let path = self.window_path(id);
         match Db::open(&path) {
@@ -359,19 +372,17 @@ impl HistoryStore {
 
     fn remove_window(&self, windows: &mut WindowIndex, id: WindowId) {
         windows.by_id.remove(&id);
-        let (path, removed) = (
-            self.window_path(id),
-            self.folder.join(format!("{REMOVED}{}", folder_name(id))),
-        );
+        let path = self.window_path(id);
+        let removed = self.folder.join(format!("{REMOVED}{}", folder_name(id)));
         // The folder is renamed first, because a partly deleted one would look damaged.
         let _ = fs::rename(&path, &removed).and_then(|()| fs::remove_dir_all(removed));
     }
 
     fn disk_space(&self) -> io::Result<DiskSpace> {
-        let of = rustix::fs::statvfs(&self.folder)?;
+        let disk = rustix::fs::statvfs(&self.folder)?;
         Ok(DiskSpace {
-            free_bytes: of.f_bavail * of.f_frsize,
-            disk_bytes: of.f_blocks * of.f_frsize,
+            free_bytes: disk.f_bavail * disk.f_frsize,
+            disk_bytes: disk.f_blocks * disk.f_frsize,
         })
     }
 }

@@ -45,6 +45,7 @@ impl HistoryStore {
             }
             self.move_window_aside(&mut windows, id);
         }
+
         let saved = self.copy_readable_records(id, db);
         let mut windows = self.lock();
         let path = self.window_path(id);
@@ -65,13 +66,14 @@ impl HistoryStore {
                 0
             }
         };
+
         let saved = format_count(saved, "record");
         self.record_loss(format!("{}: {why}; recovered {saved}", describe_window(id)));
     }
 
     fn copy_readable_records(&self, id: WindowId, db: &Db) -> Result<(Db, u64), DbError> {
         let new = Db::open(&self.window_path(id))?;
-        let (mut saved, mut last) = (0, None);
+        let mut saved = 0;
         let mut failed = None;
         let mut take = |key: &[u8], value: &[u8]| match new.put(key, value) {
             Ok(()) => {
@@ -83,6 +85,8 @@ impl HistoryStore {
                 ControlFlow::Break(())
             }
         };
+
+        let mut last = None;
         let forward = db.scan(&[], &[0xff; 9], &mut |key, value| {
             last = Some(key.to_vec());
             take(key, value)
@@ -96,6 +100,7 @@ impl HistoryStore {
                 }
             });
         }
+
         match failed {
             Some(error) => Err(error),
             None => new.sync().map(|()| (new, saved)),
@@ -103,10 +108,8 @@ impl HistoryStore {
     }
 
     pub(super) fn move_window_aside(&self, windows: &mut WindowIndex, id: WindowId) {
-        let (from, to) = (
-            self.window_path(id),
-            self.folder.join(format!("{DAMAGED}{}", folder_name(id))),
-        );
+        let from = self.window_path(id);
+        let to = self.folder.join(format!("{DAMAGED}{}", folder_name(id)));
         let _ = fs::remove_dir_all(&to);
         if fs::rename(from, to).is_ok() {
             windows.by_id.remove(&id);
@@ -160,10 +163,10 @@ impl HistoryStore {
         });
         if scanned.is_ok() && last_key < Some(last) {
             let last_key = last_key.unwrap_or_default();
-            let since = read_key(&last_key).map_or_else(
-                || "all records".to_owned(),
-                |(at, _)| format!("the records after {}", format_time(at)),
-            );
+            let since = match read_key(&last_key) {
+                Some((at_ms, _)) => format!("the records after {}", format_time(at_ms)),
+                None => "all records".to_owned(),
+            };
             self.record_loss(format!("{}: {since} are missing", describe_window(id)));
             self.write_last_key(id, &last_key);
         }

@@ -62,12 +62,12 @@ impl WindowIndex {
     /// Returns the windows that may have records of this time range.
     pub(super) fn windows_in_range(&self, series: RecordSeries, from_ms: u64, until_ms: u64) -> Vec<WindowId> {
         let begins: Vec<WindowId> = self.of_series(series).map(|(id, _)| *id).collect();
-        let end = |at: usize| {
+        let end = |index: usize| {
             begins
-                .get(at + 1)
+                .get(index + 1)
                 .map_or(u64::MAX, |next| next.1.saturating_add(OVERLAP_MS))
         };
-        let covers = |(at, id): &(usize, &WindowId)| id.1 < until_ms && end(*at) > from_ms;
+        let covers = |(index, id): &(usize, &WindowId)| id.1 < until_ms && end(*index) > from_ms;
         begins.iter().enumerate().filter(covers).map(|(_, id)| *id).collect()
     }
 
@@ -95,10 +95,11 @@ impl WindowIndex {
     /// Returns the oldest window of the largest series. The last window of a series is never returned, because it is in
     /// use.
     pub(super) fn find_window_to_remove(&self) -> Option<WindowId> {
-        let of = RecordSeries::ALL
+        let removable = RecordSeries::ALL
             .into_iter()
             .filter(|series| self.of_series(*series).count() > 1);
-        let largest = of.max_by_key(|series| self.of_series(*series).map(|(_, window)| window.bytes).sum::<u64>())?;
+        let largest =
+            removable.max_by_key(|series| self.of_series(*series).map(|(_, window)| window.bytes).sum::<u64>())?;
         self.of_series(largest).next().map(|(id, _)| *id)
     }
 
@@ -113,7 +114,9 @@ impl WindowIndex {
         open.sort_unstable();
         let more = (open.len() + 1).saturating_sub(HISTORY_OPEN_MAX);
         for (_, id) in open.into_iter().take(more) {
-            self.by_id.get_mut(&id).into_iter().for_each(close_if_idle);
+            if let Some(window) = self.by_id.get_mut(&id) {
+                close_if_idle(window);
+            }
         }
     }
 }
@@ -144,8 +147,8 @@ pub(super) fn describe_window((series, begin_ms): WindowId) -> String {
 }
 
 pub(super) fn format_time(at_ms: u64) -> String {
-    let at = i64::try_from(at_ms)
+    let time = i64::try_from(at_ms)
         .ok()
         .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    at.map_or_else(|| "an unknown time".to_owned(), |at| at.to_string())
+    time.map_or_else(|| "an unknown time".to_owned(), |time| time.to_string())
 }

@@ -125,19 +125,8 @@ impl HistoryWriter {
         if self.failing.as_ref().is_some_and(|failing| now < failing.again_at) {
             return;
         }
-        let done = self.tidy_if_due(now, now_ms).and_then(|()| {
-            self.enqueue_events(now_ms);
-            self.write_pending()?;
-            for grain in [SampleInterval::FiveMinutes, SampleInterval::Hour] {
-                for _ in 0..MADE_AT_ONCE {
-                    if !self.compute_next_coarser_samples(grain, now_ms)? {
-                        break;
-                    }
-                }
-                self.write_pending()?;
-            }
-            Ok(())
-        });
+
+        let done = self.do_due_work(now, now_ms);
         for lost in self.store.take_losses() {
             self.counts.damaged.fetch_add(1, Relaxed);
             self.push_event(now_ms, EventKind::HistoryDamaged { lost });
@@ -146,6 +135,22 @@ impl HistoryWriter {
             Ok(()) => self.on_write_success(now_ms),
             Err(error) => self.on_write_failure(&error, now, now_ms),
         }
+    }
+
+    fn do_due_work(&mut self, now: Instant, now_ms: u64) -> Result<(), DbError> {
+        self.tidy_if_due(now, now_ms)?;
+        self.enqueue_events(now_ms);
+        self.write_pending()?;
+
+        for interval in [SampleInterval::FiveMinutes, SampleInterval::Hour] {
+            for _ in 0..MADE_AT_ONCE {
+                if !self.compute_next_coarser_samples(interval, now_ms)? {
+                    break;
+                }
+            }
+            self.write_pending()?;
+        }
+        Ok(())
     }
 
     /// Writes the remaining records and closes the files. This is the last call.
@@ -214,35 +219,38 @@ impl HistoryWriter {
 
     /// Computes the samples of the next completed interval of this length. Returns false if there is none.
     fn compute_next_coarser_samples(&mut self, interval: SampleInterval, now_ms: u64) -> Result<bool, DbError> {
-        let (Some(interval_ms), Some(finer)) = (interval.interval_ms(), interval.finer_interval()) else {
+        let Some((interval_ms, finer)) = interval.interval_ms().zip(interval.finer_interval()) else {
             return Ok(false);
         };
+
         let slot = usize::from(interval == SampleInterval::Hour);
-        let is_made = match finer.interval_ms() {
+        let complete_until = match finer.interval_ms() {
             // The finer samples from which these are computed have to exist first.
             Some(_) => self.made_until[0].unwrap_or_default(),
             None => now_ms.saturating_sub(self.late_ms),
         };
-        let end = is_made / interval_ms * interval_ms;
+        let end = complete_until / interval_ms * interval_ms;
         let begin = match self.made_until[slot].filter(|until| *until <= end) {
             Some(until) => until,
             // Not read from disk yet, or the clock was ahead and has been set back, so that the last interval is in the
             // future.
             None => {
                 let last = self.store.last_key(RecordSeries::Samples(interval), end)?;
-                let made = last.and_then(|key| Some(read_key(&key)?.0 + interval_ms));
-                made.unwrap_or_default()
+                let stored_until = last.and_then(|key| Some(read_key(&key)?.0 + interval_ms));
+                stored_until.unwrap_or_default()
             }
         };
         if begin >= end {
             self.made_until[slot] = Some(begin);
             return Ok(false);
         }
+
         // There may be a long gap without samples, because the peer was down.
         let Some(first) = self.first_sample_ms(finer, begin, end)? else {
             self.made_until[slot] = Some(end);
             return Ok(false);
         };
+
         let begin = first / interval_ms * interval_ms;
         let mut samples = Vec::new();
         reader::compute_samples(
@@ -255,6 +263,7 @@ impl HistoryWriter {
                 ControlFlow::Continue(())
             },
         )?;
+
         self.store_samples(interval, &samples);
         self.made_until[slot] = Some(begin + interval_ms);
         Ok(true)
@@ -276,13 +285,15 @@ impl HistoryWriter {
 
     fn on_write_success(&mut self, now_ms: u64) {
         self.counts.set_state(State::Fine);
-        if let Some(WriteFailure {
-            dropped,
-            is_reported: true,
-            ..
-        }) = self.failing.take()
+        if let Some(failure) = self.failing.take()
+            && failure.is_reported
         {
-            self.push_event(now_ms, EventKind::HistoryBack { dropped });
+            self.push_event(
+                now_ms,
+                EventKind::HistoryBack {
+                    dropped: failure.dropped,
+                },
+            );
         }
     }
 
@@ -297,9 +308,11 @@ impl HistoryWriter {
             });
             return;
         };
+
         failing.pause = (failing.pause * 2).min(PAUSE_MAX);
         failing.again_at = now + failing.pause;
-        if !std::mem::replace(&mut failing.is_reported, true) {
+        if !failing.is_reported {
+            failing.is_reported = true;
             self.counts.set_state(State::Failing);
             self.push_event(now_ms, EventKind::HistoryFailing { why: error.to_string() });
         }
