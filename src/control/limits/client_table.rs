@@ -125,9 +125,14 @@ impl ClientTable {
         };
         let passed_ms = u64::try_from(now.saturating_duration_since(then).as_millis()).unwrap_or_default();
         let jump_ms = clock_difference(then_ms + passed_ms, now_ms);
-        for (ban, replaced_ms) in self.bans.values_mut().take_while(|_| jump_ms != 0) {
+        if jump_ms == 0 {
+            return;
+        }
+
+        for (ban, replaced_ms) in self.bans.values_mut() {
             ban.value.until_ms = ban.value.until_ms.saturating_add_signed(jump_ms);
-            (*replaced_ms, self.has_changed) = (replaced_ms.saturating_add_signed(jump_ms), true);
+            *replaced_ms = replaced_ms.saturating_add_signed(jump_ms);
+            self.has_changed = true;
         }
     }
 
@@ -141,7 +146,7 @@ impl ClientTable {
                 || self
                     .bans
                     .get(&ban.client)
-                    .is_none_or(|(of, _)| of.value.rank() < ban.rank())
+                    .is_none_or(|(known, _)| known.value.rank() < ban.rank())
         };
         bans.iter()
             .filter(|ban| ban.is_removed && is_new(ban))
@@ -154,14 +159,19 @@ impl ClientTable {
         self.own_changes += u64::from(is_own);
         let change = if is_own { self.own_changes } else { 0 };
         match update {
-            ClientUpdate::Bans(bans) => bans.into_iter().for_each(|ban| self.add_ban(ban, change)),
+            ClientUpdate::Bans(bans) => {
+                for ban in bans {
+                    self.add_ban(ban, change);
+                }
+            }
             ClientUpdate::List(list) => self.add_list(list, change),
         }
+
         if self.bans.len() > BANS_MAX {
             let mut ends: Vec<(u64, Cidr)> = self
                 .bans
                 .iter()
-                .map(|(client, (of, _))| (of.value.until_ms, *client))
+                .map(|(client, (ban, _))| (ban.value.until_ms, *client))
                 .collect();
             ends.sort_unstable();
             for (_, client) in &ends[..ends.len() - BANS_MAX] {
@@ -185,6 +195,7 @@ impl ClientTable {
             }
             longest_ms = longest_ms.max(*replaced_ms);
         }
+
         self.bans.insert(ban.client, (ban.into_entry(change), longest_ms));
         self.has_changed = true;
     }
@@ -194,27 +205,27 @@ impl ClientTable {
             .lists
             .get(&list.name)
             .map(|(known, _)| (known.value.read_ms, known.hash));
-        if let Some((known_ms, _)) = known.filter(|_| change > 0) {
+        if change > 0
+            && let Some((known_ms, _)) = known
+        {
             list.read_ms = list.read_ms.max(known_ms + 1);
         }
+
         // Each peer keeps its own first copy until one with a time arrives.
         let hash = if list.read_ms == 0 { 0 } else { hash(&list) };
         if known < Some((list.read_ms, hash)) {
             let ranges = Arc::new(list.ranges.iter().copied().collect());
-            self.lists.insert(
-                list.name.clone(),
-                (
-                    Entry {
-                        value: list,
-                        change,
-                        group: 0,
-                        hash,
-                    },
-                    ranges,
-                ),
-            );
+            let name = list.name.clone();
+            let entry = Entry {
+                value: list,
+                change,
+                group: 0,
+                hash,
+            };
+            self.lists.insert(name, (entry, ranges));
             self.has_changed = true;
         }
+
         // Lists whose sources were removed stay until others need their place.
         if self.lists.len() > 2 * LISTS_MAX {
             let oldest = self
@@ -222,7 +233,9 @@ impl ClientTable {
                 .iter()
                 .map(|(name, (list, _))| (list.value.read_ms, name.clone()))
                 .min();
-            oldest.iter().for_each(|(_, name)| drop(self.lists.remove(name)));
+            if let Some((_, name)) = oldest {
+                self.lists.remove(&name);
+            }
         }
     }
 
@@ -272,12 +285,13 @@ impl ClientTable {
     }
 
     fn group_hashes(&self) -> Vec<u64> {
-        let (mut groups, lists) = (vec![0; GROUPS], self.lists.values().map(|(of, _)| (of.group, of.hash)));
-        self.bans
-            .values()
-            .map(|(of, _)| (of.group, of.hash))
-            .chain(lists)
-            .for_each(|(at, hash)| groups[at] ^= hash);
+        let mut groups = vec![0; GROUPS];
+        for (ban, _) in self.bans.values() {
+            groups[ban.group] ^= ban.hash;
+        }
+        for (list, _) in self.lists.values() {
+            groups[list.group] ^= list.hash;
+        }
         groups
     }
 

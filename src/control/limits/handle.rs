@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::RandomState;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::PeerContext;
@@ -109,10 +109,6 @@ pub struct LimitsHandle {
     wake: mpsc::Sender<()>,
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns the monotonic clock with the seconds that the machine was suspended, which are no jump of the wall clock.
 fn now_with_suspends() -> Instant {
     sys::now() + Duration::from_secs(sys::suspended_time().as_secs())
@@ -122,13 +118,18 @@ impl LimitsHandle {
     pub(super) fn with_wake(
         context: &PeerContext,
         protected: ProtectedRanges,
-        (folder, SavedClients { updates, saved_ms }): (&DataFolder, SavedClients),
+        folder: &DataFolder,
+        SavedClients { updates, saved_ms }: SavedClients,
         wake: mpsc::Sender<()>,
     ) -> Self {
-        let (mut table, saved) = (ClientTable::default(), watch::Sender::default());
-        updates.into_iter().for_each(|update| table.add(update, false));
+        let saved = watch::Sender::default();
+        let mut table = ClientTable::default();
+        for update in updates {
+            table.add(update, false);
+        }
         // A clock that is behind the file is not set yet. That is a jump, which the setting will undo.
         table.follow_clock(now_with_suspends(), saved_ms.max(sys::wall_now_ms()));
+
         Self {
             limiter: Arc::new(Limiter::new(RandomState::new(), sys::now())),
             context: context.clone(),
@@ -144,7 +145,7 @@ impl LimitsHandle {
 
     /// Locks the table of clients, whose times are those of the wall clock as it is now.
     pub(super) fn lock_table(&self) -> MutexGuard<'_, ClientTable> {
-        let mut table = lock(&self.table);
+        let mut table = sys::lock(&self.table);
         table.follow_clock(now_with_suspends(), sys::wall_now_ms());
         table
     }
@@ -152,7 +153,7 @@ impl LimitsHandle {
     /// Responds to the encoded message of a peer; `None`: it cannot be read.
     pub fn handle_request(&self, from: PeerId, request: &[u8]) -> Option<Option<TableSummary>> {
         match read_record::<LimitsRequest, QUERY_LIST_BYTES_MAX>(request).ok()? {
-            LimitsRequest::Use(report) => lock(&self.ledger).receive(&self.limiter, from, report, sys::now()),
+            LimitsRequest::Use(report) => sys::lock(&self.ledger).receive(&self.limiter, from, report, sys::now()),
             LimitsRequest::Clients(update) => self.add(update, false),
             LimitsRequest::Compare(digest) => {
                 return Some(Some(self.lock_table().summarize(digest, sys::wall_now_ms())));
@@ -185,10 +186,12 @@ impl LimitsHandle {
     /// Ends the ban of a client at all peers, and returns it.
     pub fn remove_ban(&self, client: Cidr) -> Result<Ban, BanError> {
         let table = self.lock_table();
-        let wider = || table.bans().find(|ban| ban.client.contains(client.address()));
-        let error = || wider().map_or(BanError::NotBanned, |ban| BanError::Within(ban.client));
-        let ban = table.ban(client.normalized()).cloned().ok_or_else(error)?;
+        let Some(ban) = table.ban(client.normalized()).cloned() else {
+            let wider = table.bans().find(|ban| ban.client.contains(client.address()));
+            return Err(wider.map_or(BanError::NotBanned, |ban| BanError::Within(ban.client)));
+        };
         drop(table);
+
         let removal = Ban {
             since_ms: sys::wall_now_ms(),
             is_removed: true,
@@ -200,15 +203,14 @@ impl LimitsHandle {
 
     /// Describes the lists that this peer cannot read.
     pub fn problems(&self) -> Vec<Problem> {
-        lock(&self.failures).values().cloned().collect()
+        sys::lock(&self.failures).values().cloned().collect()
     }
 
     pub(super) fn add(&self, update: ClientUpdate, is_own: bool) {
         let mut table = self.lock_table();
-        table
-            .find_lifted(&update, is_own)
-            .into_iter()
-            .for_each(|client| self.forget_requests(client));
+        for client in table.find_lifted(&update, is_own) {
+            self.forget_requests(client);
+        }
         table.add(update, is_own);
         drop(table);
         // If the queue is full, the part wakes anyway.
@@ -229,7 +231,9 @@ impl LimitsHandle {
 
     /// Returns the addresses that are never banned.
     pub(super) fn protected_ranges(&self) -> ClientRanges {
-        let (view, state) = (self.context.view.load(), self.context.state.load());
+        let view = self.context.view.load();
+        let state = self.context.state.load();
+
         let nodes = view
             .pools()
             .flat_map(|pool| pool.instances.iter())
@@ -242,6 +246,7 @@ impl LimitsHandle {
             .map(SocketAddr::ip)
             .chain(peers)
             .chain([Ipv6Addr::LOCALHOST.into()]);
+
         let loopback = Cidr::new(IpAddr::from([127, 0, 0, 0]), 8);
         addresses
             .map(Cidr::from)

@@ -30,6 +30,7 @@ pub(super) fn parse_list(bytes: &[u8]) -> Result<ListEntries, String> {
     for (line, number) in text.lines().zip(1..) {
         add_line(line.trim(), &mut entries).ok_or_else(|| format!("line {number} is no address, range or domain"))?;
     }
+
     let (ranges, domains) = &entries;
     if ranges.len() + domains.len() > LIST_ENTRIES_MAX {
         Err(format!("it has more than {LIST_ENTRIES_MAX} entries"))
@@ -50,6 +51,7 @@ fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
         }
         return Some(());
     }
+
     let content = if line.starts_with('!') {
         ""
     } else {
@@ -59,6 +61,7 @@ fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
         .split([' ', '\t', ','])
         .filter(|word| !word.is_empty())
         .collect();
+
     let is_range = |word: &str| word.parse::<Cidr>().is_ok();
     match words[..] {
         [] | ["Start", "End", ..] | ["[Adblock]" | "[Adblock", ..] => {}
@@ -69,7 +72,10 @@ fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
         // DShield has the first address, the last one, and the length of the prefix.
         [first, last, bits, ..] if is_range(last) => {
             let range = Cidr::new(first.parse().ok()?, bits.parse().ok()?)?;
-            ranges.push(range.contains(last.parse().ok()?).then_some(range)?);
+            if !range.contains(last.parse().ok()?) {
+                return None;
+            }
+            ranges.push(range);
         }
         // Further columns are notes. Another address among them would be lost.
         [first, ref notes @ ..] if is_range(first) && !notes.iter().copied().any(is_range) => {

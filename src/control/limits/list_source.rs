@@ -13,7 +13,7 @@ use evenkeel_core::tls::NodeTlsCell;
 use tokio::time::{sleep, timeout};
 
 use super::client_table::{ClientList, ClientUpdate};
-use super::handle::{LimitsHandle, lock};
+use super::handle::LimitsHandle;
 use super::list_format::{ListEntries, find_private, parse_list};
 use crate::problems::{Problem, ProblemCode};
 
@@ -62,7 +62,10 @@ impl ListSource {
                 "it needs either `file` or `url`",
                 "write file = \"/etc/evenkeel/banned.txt\"",
             );
-        } else if let Some(Err(error)) = self.file.as_ref().filter(|_| s.is_checking()).map(|_| self.read_file()) {
+        } else if self.file.is_some()
+            && s.is_checking()
+            && let Err(error) = self.read_file()
+        {
             s.warn("file", format!("this peer cannot read the list: {error}"));
         }
     }
@@ -73,16 +76,16 @@ impl ListSource {
         loop {
             let has_copy = handle.lock_table().list(&self.name).is_some();
             if has_copy && !reads_for_all(&secrets) {
-                lock(&handle.failures).remove(&self.name);
+                sys::lock(&handle.failures).remove(&self.name);
                 reads_at = sys::now();
             } else if reads_at <= sys::now() {
                 let result = self.read_entries(&tls).await;
-                reads_at = sys::now()
-                    + if result.is_ok() {
-                        self.interval
-                    } else {
-                        self.interval.min(RETRY_MAX)
-                    };
+                let pause = if result.is_ok() {
+                    self.interval
+                } else {
+                    self.interval.min(RETRY_MAX)
+                };
+                reads_at = sys::now() + pause;
                 self.publish(&handle, result, reads_for_all(&secrets));
             }
             sleep(TICK).await;
@@ -97,13 +100,16 @@ impl ListSource {
             )
             .await;
             let body = body.map_err(|_| "the download did not finish within 30 s".to_owned())??;
-            // A broken service may respond with nothing. Only a file can make a list empty.
-            let has_entries = |entries: ListEntries| {
-                Some(entries)
-                    .filter(|of| *of != ListEntries::default())
-                    .ok_or("it is empty".to_owned())
-            };
-            spawn_blocking(move || parse_list(&body).and_then(has_entries)).await
+
+            spawn_blocking(move || {
+                let entries = parse_list(&body)?;
+                // A broken service may respond with nothing. Only a file can make a list empty.
+                if entries == ListEntries::default() {
+                    return Err("it is empty".to_owned());
+                }
+                Ok(entries)
+            })
+            .await
         } else {
             let source = self.clone();
             spawn_blocking(move || source.read_file()).await
@@ -113,15 +119,17 @@ impl ListSource {
 
     /// Reads the file of the list. Blocks.
     fn read_file(&self) -> Result<ListEntries, String> {
-        let (path, mut bytes) = (self.file.clone().unwrap_or_default(), Vec::new());
+        let path = self.file.clone().unwrap_or_default();
+        let mut bytes = Vec::new();
         read_bounded(&path, BYTES_MAX, &mut bytes, "").map_err(|error| error.why)?;
         parse_list(&bytes)
     }
 
     /// Replaces the list if it has changed. If it could not be read, the last one stays.
     fn publish(&self, handle: &LimitsHandle, result: Result<ListEntries, String>, is_for_all: bool) {
-        let (name, read_ms) = (self.name.clone(), sys::wall_now_ms());
-        let failing_since = lock(&handle.failures)
+        let name = self.name.clone();
+        let read_ms = sys::wall_now_ms();
+        let failing_since = sys::lock(&handle.failures)
             .remove(&name)
             .and_then(|problem| problem.since_ms);
         let is_known = |(ranges, domains): &ListEntries| {
@@ -130,6 +138,7 @@ impl ListSource {
                 .list(&name)
                 .is_some_and(|list| list.read_ms > 0 && *list.ranges == **ranges && *list.domains == *domains)
         };
+
         match result {
             Ok(entries) if is_known(&entries) => {}
             Ok((ranges, domains)) => {
@@ -139,22 +148,22 @@ impl ListSource {
                         "A list covers private addresses. If it blocks clients, exempt your own networks with \
                          `not.client` in its route.");
                 }
+
                 // The copy of another peer only serves until the one for all arrives.
                 let read_ms = if is_for_all { read_ms } else { 0 };
-                handle.add(
-                    ClientUpdate::List(ClientList {
-                        name,
-                        read_ms,
-                        ranges: ranges.into(),
-                        domains: domains.into(),
-                    }),
-                    is_for_all,
-                );
+                let list = ClientList {
+                    name,
+                    read_ms,
+                    ranges: ranges.into(),
+                    domains: domains.into(),
+                };
+                handle.add(ClientUpdate::List(list), is_for_all);
             }
             Err(error) => {
                 if failing_since.is_none() {
                     tracing::warn!(list = %name, error, "Cannot read a list of clients; its last version stays in use");
                 }
+
                 let message = format!("Peer {} cannot read list {name}: {error}.", handle.context.own.id);
                 let advice = "Its last version stays in use, and without one it is empty. Check its [[list]].";
                 let problem = Problem::new(ProblemCode::ListFailing, message, advice);
@@ -163,7 +172,7 @@ impl ListSource {
                     since_ms: failing_since.or(Some(read_ms)),
                     ..problem
                 };
-                lock(&handle.failures).insert(name, problem);
+                sys::lock(&handle.failures).insert(name, problem);
             }
         }
     }
@@ -172,7 +181,8 @@ impl ListSource {
 /// Returns true if this peer is the leader, or else the first one with listeners while there is no leader. A witness
 /// may have no lists, so it does not count as one.
 fn reads_for_all(secrets: &Secrets) -> bool {
-    let (state, own) = (secrets.context().state.load(), &secrets.context().own.id);
+    let state = secrets.context().state.load();
+    let own = &secrets.context().own.id;
     let keepers = secrets.keepers().unwrap_or_default();
     let is_witness = |leader: &PeerId| state.members.contains(leader) && !keepers.contains(leader);
     let lacks_leader = state.election.is_leaderless(own, sys::now()) || state.leader().is_some_and(is_witness);

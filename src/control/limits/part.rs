@@ -17,7 +17,7 @@ use evenkeel_core::tls::NodeTlsCell;
 use evenkeel_core::view;
 
 use super::client_table::ClientUpdate;
-use super::handle::{LimitsHandle, LimitsRequest, ProtectedRanges, SavedClients, lock, new_ban};
+use super::handle::{LimitsHandle, LimitsRequest, ProtectedRanges, SavedClients, new_ban};
 use super::ledger::REPORT_INTERVAL;
 use super::list_source::ListSource;
 
@@ -38,22 +38,26 @@ impl LimitsHandle {
         secrets: &Secrets,
         protected: ProtectedRanges,
         (lists, tls): (&[ListSource], &NodeTlsCell),
-        saved: (&DataFolder, SavedClients),
+        (folder, saved): (&DataFolder, SavedClients),
     ) -> (Self, Vec<ChildSpec>) {
-        let (context, inbox) = (secrets.context(), Inbox::default());
-        let handle = Self::with_wake(context, protected, saved, inbox.add_queue(1, |()| Event::Changed));
+        let context = secrets.context();
+        let inbox = Inbox::default();
+        let wake = inbox.add_queue(1, |()| Event::Changed);
+        let handle = Self::with_wake(context, protected, folder, saved, wake);
         // This is the first event of the view, so it applies before the peer accepts traffic.
         handle.publish(false);
+
         let mut children = vec![
             Arc::clone(&handle.writer).child("clients-file"),
             ChildSpec::part::<LimitsPart>(context, handle.clone(), inbox),
         ];
-        children.extend(lists.iter().map(|list| {
+        for list in lists {
             let setup = (list.clone(), handle.clone(), secrets.clone(), tls.clone());
-            ChildSpec::task(&format!("list-{}", list.name), setup, |(list, handle, of, tls)| {
-                list.run(handle, of, tls)
-            })
-        }));
+            let name = format!("list-{}", list.name);
+            children.push(ChildSpec::task(&name, setup, |(list, handle, secrets, tls)| {
+                list.run(handle, secrets, tls)
+            }));
+        }
         (handle, children)
     }
 
@@ -64,15 +68,15 @@ impl LimitsHandle {
         if table.has_changed {
             self.saved.send_replace(Arc::new(table.updates_after(None)));
         }
+
         if table.has_changed || (has_bans && is_review) {
             let lists = table.to_lists(&self.protected_ranges());
             let is_known = !table.has_changed && *self.context.view.load().client_lists() == lists;
-            table.has_changed = !is_known
-                && self
-                    .context
-                    .view_events
-                    .try_send(view::Event::ClientLists(Arc::new(lists)))
-                    .is_err();
+            if !is_known {
+                let event = view::Event::ClientLists(Arc::new(lists));
+                // If the queue is full, the next call tries again.
+                table.has_changed = self.context.view_events.try_send(event).is_err();
+            }
         }
     }
 
@@ -83,12 +87,18 @@ impl LimitsHandle {
         if offenses.is_empty() {
             return;
         }
+
         let protected = self.protected_ranges();
         offenses.retain(|offense| !protected.overlaps(offense.client));
         if let Some(Offense { client, ban, route }) = offenses.first() {
-            let (others, seconds) = (offenses.len() - 1, ban.as_secs());
+            let others = offenses.len() - 1;
+            let seconds = ban.as_secs();
             tracing::info!(%client, %route, seconds, others, "Banned a client that has exceeded a limit");
-            let ban = |of: Offense| new_ban(of.client, of.ban, format!("exceeded a limit of route {}", of.route));
+
+            let ban = |offense: Offense| {
+                let reason = format!("exceeded a limit of route {}", offense.route);
+                new_ban(offense.client, offense.ban, reason)
+            };
             self.add(ClientUpdate::Bans(offenses.into_iter().map(ban).collect()), true);
         }
     }
@@ -96,20 +106,23 @@ impl LimitsHandle {
     /// Sends a peer the changes after the one with this number; `None`: it has got none yet. With `compares`, also
     /// sends whatever else it lacks. Returns the last change that has arrived.
     async fn send_updates(&self, peer: &PeerId, after: Option<u64>, compares: bool) -> Option<u64> {
-        let (link, digest) = (
-            self.context.link.as_ref()?,
-            compares.then(|| self.lock_table().digest()),
-        );
+        let link = self.context.link.as_ref()?;
+        let digest = compares.then(|| self.lock_table().digest());
         let summary = match link.call(peer, &LimitsRequest::Compare(digest), UPDATE_TIMEOUT).await {
             // An earlier release does not know the request.
             Err(CallError::Link(PeerRequestError::NotTaken)) => None,
             response => response.ok()?,
         };
+
         let (change, updates) = {
             let table = self.lock_table();
-            let lacking = summary.map(|of| table.updates_for(&of, after.unwrap_or(u64::MAX), sys::wall_now_ms()));
-            (table.own_changes, lacking.unwrap_or_else(|| table.updates_after(after)))
+            let updates = match summary {
+                Some(summary) => table.updates_for(&summary, after.unwrap_or(u64::MAX), sys::wall_now_ms()),
+                None => table.updates_after(after),
+            };
+            (table.own_changes, updates)
         };
+
         for update in updates {
             link.call(peer, &LimitsRequest::Clients(update), UPDATE_TIMEOUT)
                 .await
@@ -180,7 +193,8 @@ impl Part for LimitsPart {
     type Event = Event;
 
     async fn start(context: PeerContext, handle: LimitsHandle) -> Result<Self, String> {
-        let (catalog, now) = (Arc::clone(&context.state.load().applied.catalog), sys::now());
+        let catalog = Arc::clone(&context.state.load().applied.catalog);
+        let now = sys::now();
         let needs = CatalogNeeds::of(&catalog);
         Ok(Self {
             handle,
@@ -200,7 +214,9 @@ impl Part for LimitsPart {
             let before = std::mem::replace(&mut self.needs, CatalogNeeds::of(&self.catalog));
             if before.places && !self.needs.places {
                 for pool in self.handle.context.view.load().pools() {
-                    pool.instances.iter().for_each(|node| _ = node.live.set_places(0));
+                    for node in pool.instances.iter() {
+                        _ = node.live.set_places(0);
+                    }
                     pool.live.wake_all();
                 }
             }
@@ -224,6 +240,7 @@ impl Part for LimitsPart {
             self.ticks_at = step.now + REPORT_INTERVAL;
             self.report(step);
         }
+
         if is_tick || self.handle.lock_table().has_changed {
             let is_review = self.reviews_at <= step.now;
             if is_review {
@@ -231,11 +248,13 @@ impl Part for LimitsPart {
             }
             self.handle.publish(is_review);
         }
+
         let sends_at = self.send_updates(step);
         let CatalogNeeds { counts, places, bans } = self.needs;
         let has_ticks =
             counts || self.handle.limiter.has_users() || places || bans || self.handle.lock_table().has_work();
-        has_ticks.then_some(self.ticks_at).into_iter().chain(sends_at).min()
+        let ticks_at = has_ticks.then_some(self.ticks_at);
+        [ticks_at, sends_at].into_iter().flatten().min()
     }
 }
 
@@ -252,7 +271,8 @@ impl LimitsPart {
         if !(self.needs.counts || self.needs.places || limiter.has_users()) {
             return;
         }
-        let mut ledger = lock(&self.handle.ledger);
+
+        let mut ledger = sys::lock(&self.handle.ledger);
         if self.needs.places {
             ledger.divide_places(&context.own.id, &context.view.load());
         }
@@ -266,7 +286,10 @@ impl LimitsPart {
     /// Sends the changes of this peer to the others. Compares the table with a peer that has just started or returned,
     /// and with each at an interval. Returns the time at which the next of these is due.
     fn send_updates(&mut self, step: &mut Step<Event>) -> Option<Instant> {
-        let (state, table, now) = (Arc::clone(&step.state), self.handle.lock_table(), step.now);
+        let state = Arc::clone(&step.state);
+        let table = self.handle.lock_table();
+        let now = step.now;
+
         let living = || {
             state
                 .peers
@@ -276,17 +299,21 @@ impl LimitsPart {
         self.sent.retain(|peer, sent| {
             sent.sends_at.is_none() || living().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
         });
+        if table.is_empty() {
+            return None;
+        }
+
         let mut deadlines = Vec::new();
-        for row in living().filter(|_| !table.is_empty()) {
-            let (incarnation, pause) = (row.incarnation, Duration::ZERO);
+        for row in living() {
             let new = SentUpdates {
-                incarnation,
+                incarnation: row.incarnation,
                 change: None,
                 sends_at: Some(now),
-                pause,
+                pause: Duration::ZERO,
                 compares_at: now,
             };
             let sent = self.sent.entry(row.id.clone()).or_insert(new);
+
             let Some(sends_at) = sent.sends_at else { continue };
             let due_at = if sent.change == Some(table.own_changes) {
                 sends_at.max(sent.compares_at)
@@ -297,12 +324,16 @@ impl LimitsPart {
                 deadlines.push(due_at);
                 continue;
             }
-            let (after, compares) = (sent.change, sent.change.is_none() || sent.compares_at <= now);
+
+            let after = sent.change;
+            let compares = after.is_none() || sent.compares_at <= now;
             sent.sends_at = None;
             if compares {
                 sent.compares_at = now + compare_interval(&state);
             }
-            let (handle, peer) = (self.handle.clone(), row.id.clone());
+
+            let handle = self.handle.clone();
+            let peer = row.id.clone();
             step.spawn(async move { Event::Sent(peer.clone(), handle.send_updates(&peer, after, compares).await) });
         }
         deadlines.into_iter().min()

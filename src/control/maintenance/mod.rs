@@ -40,7 +40,8 @@ impl MaintenanceHandle {
 
     /// Returns the periods that have not ended.
     pub fn active(&self) -> Vec<Maintenance> {
-        let (table, now_ms) = (self.0.table(), sys::wall_now_ms());
+        let table = self.0.table();
+        let now_ms = sys::wall_now_ms();
         let periods = table
             .with_prefix(PREFIX)
             .filter_map(|(_, entry)| serde_json::from_str(&entry.value).ok());
@@ -56,13 +57,9 @@ impl MaintenanceHandle {
         if is_full && table.get(&entry_name(&period.host)).is_none() {
             return Err(TooManyHostsError);
         }
-        Ok(self
-            .write(
-                &period.host,
-                serde_json::to_string(period).unwrap_or_default(),
-                period.until_ms,
-            )
-            .await)
+
+        let value = serde_json::to_string(period).unwrap_or_default();
+        Ok(self.write(&period.host, value, period.until_ms).await)
     }
 
     /// Ends the maintenance of a host at all peers.
@@ -72,14 +69,8 @@ impl MaintenanceHandle {
 
     /// Returns a notice for each active period.
     pub fn problems(&self) -> Vec<Problem> {
-        let describe = |Maintenance {
-                            host,
-                            since_ms,
-                            until_ms,
-                            allow,
-                            by,
-                            ..
-                        }| {
+        let describe = |period: Maintenance| {
+            let Maintenance { host, allow, by, .. } = period;
             let except = if allow.is_empty() {
                 String::new()
             } else {
@@ -88,10 +79,11 @@ impl MaintenanceHandle {
             let message = format!("{host} is in maintenance, started by {by}: all clients get 503{except}.");
             let advice = format!("To end it now, run `evenkeel maintenance {host} --end`.");
             let problem = Problem::new(ProblemCode::Maintenance, message, advice);
+
             Problem {
                 name: host,
-                since_ms: Some(since_ms),
-                until_ms: Some(until_ms),
+                since_ms: Some(period.since_ms),
+                until_ms: Some(period.until_ms),
                 ..problem
             }
         };
@@ -101,16 +93,11 @@ impl MaintenanceHandle {
     async fn write(&self, host: &str, value: String, until_ms: u64) -> Delivery {
         let name = entry_name(host);
         // A peer that has missed this change must not bring a longer period back.
-        let expires_ms = self
-            .0
-            .table()
-            .get(&name)
-            .map_or(0, |known| known.expires_ms)
-            .max(until_ms);
-        let delivery = self
-            .0
-            .share(vec![SecretChange::new(name, value, (SecretScope::Public, expires_ms))])
-            .await;
+        let known_expires_ms = self.0.table().get(&name).map_or(0, |known| known.expires_ms);
+        let expires_ms = known_expires_ms.max(until_ms);
+
+        let change = SecretChange::new(name, value, (SecretScope::Public, expires_ms));
+        let delivery = self.0.share(vec![change]).await;
         self.publish();
         delivery
     }

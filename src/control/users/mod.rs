@@ -39,8 +39,10 @@ impl UsersHandle {
     pub fn new(secrets: Secrets, logins: Arc<Logins>) -> (Self, ChildSpec) {
         let handle = Self { logins, secrets };
         handle.publish();
+
         let child = ChildSpec::task("users", handle.clone(), |handle| async move {
-            let (mut tables, mut before) = (handle.secrets.subscribe(), handle.secrets.table());
+            let mut tables = handle.secrets.subscribe();
+            let mut before = handle.secrets.table();
             loop {
                 handle.publish();
                 let table = handle.secrets.table();
@@ -81,9 +83,11 @@ impl UsersHandle {
     /// Adds users, or replaces their passwords. A password that this peer has already is a change too, because other
     /// peers may have another one. Its sessions go on.
     pub async fn set(&self, kind: UserKind, users: &[UserLine]) -> Result<Delivery, UsersError> {
-        let (table, forever) = (self.table()?, (SecretScope::Saved, u64::MAX));
+        let table = self.table()?;
+        let forever = (SecretScope::Saved, u64::MAX);
         let change = |user: &UserLine| SecretChange::new(secret_name(kind, &user.name), user.to_string(), forever);
         let changes: Vec<SecretChange> = users.iter().map(change).collect();
+
         let new = changes
             .iter()
             .filter(|change| table.get(&change.name).is_none())
@@ -91,6 +95,7 @@ impl UsersHandle {
         if new > 0 && table.with_prefix(USER_PREFIX).count() + new > USERS_MAX {
             return Err(UsersError::TooMany);
         }
+
         Ok(self.secrets.share(changes).await)
     }
 
@@ -117,24 +122,23 @@ impl UsersHandle {
                 .filter(|loser| loser.value != winner.value)
                 .filter(is_new)
             {
-                let (Ok(user), Some(won), Some(lost)) =
-                    (loser.value.parse::<UserLine>(), &winner.origin, &loser.origin)
-                else {
+                let Ok(user) = loser.value.parse::<UserLine>() else {
                     continue;
                 };
-                let (user, is_removed) = (user.name, winner.expires_ms != u64::MAX);
+                let Some(won) = &winner.origin else { continue };
+                let Some(lost) = &loser.origin else { continue };
+
                 let happened = EventKind::UserChangeLost {
-                    user,
+                    user: user.name,
                     loser: lost.peer.clone(),
                     winner: won.peer.clone(),
-                    is_removed,
+                    is_removed: winner.expires_ms != u64::MAX,
                 };
                 tracing::warn!("{happened}");
-                let (id, peer) = (format!("{name}-{}-{}", lost.peer, lost.at_ms), context.own.id.clone());
                 context.events.keep(Event {
-                    id,
+                    id: format!("{name}-{}-{}", lost.peer, lost.at_ms),
                     at_ms: sys::wall_now_ms(),
-                    peer,
+                    peer: context.own.id.clone(),
                     happened,
                 });
             }
@@ -142,19 +146,21 @@ impl UsersHandle {
     }
 
     fn table(&self) -> Result<Arc<SecretTable>, UsersError> {
-        self.secrets
-            .is_kept_here()
-            .then(|| self.secrets.table())
-            .ok_or(UsersError::NotKeptHere)
+        if !self.secrets.is_kept_here() {
+            return Err(UsersError::NotKeptHere);
+        }
+        Ok(self.secrets.table())
     }
 
     fn publish(&self) {
-        let (table, mut users) = (self.secrets.table(), UserTable::default());
+        let table = self.secrets.table();
+        let mut users = UserTable::default();
         for kind in [UserKind::Site, UserKind::Proxy] {
-            read_users(&table, kind)
-                .into_iter()
-                .for_each(|(user, _)| users.insert(kind, user));
+            for (user, _) in read_users(&table, kind) {
+                users.insert(kind, user);
+            }
         }
+
         self.logins.set_users(users);
         // Failed logins are reported to other peers while there are users.
         self.secrets.context().state.wake_parts();

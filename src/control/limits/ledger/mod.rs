@@ -55,7 +55,9 @@ pub(super) struct UseLedger {
 impl UseLedger {
     /// Counts the requests in the report of another peer, and keeps it.
     pub(super) fn receive(&mut self, limiter: &Limiter, from: PeerId, report: UseReport, now: Instant) {
-        report.rates.iter().for_each(|counts| limiter.charge(counts, now));
+        for counts in &report.rates {
+            limiter.charge(counts, now);
+        }
         if self.others.len() < PEERS_MAX || self.others.contains_key(&from) {
             self.others.insert(from, PeerUse { heard_at: now, report });
         }
@@ -65,12 +67,14 @@ impl UseLedger {
     /// tell them nothing.
     pub(super) fn report(&mut self, limiter: &Limiter, recent: RecentUse, now: Instant) -> Option<UseReport> {
         self.others.retain(|_, peer| now < peer.heard_at + PLACES_KEPT_FOR);
+
         let mut elsewhere: HashMap<SharedKey, u32> = HashMap::new();
         let heard = self.others.values().filter(|peer| now < peer.heard_at + COUNTED_FOR);
         for &(key, count) in heard.flat_map(|peer| &peer.report.in_flight) {
             let sum = elsewhere.entry(key).or_default();
             *sum = sum.saturating_add(count);
         }
+
         let keys = self
             .crowded
             .iter()
@@ -84,16 +88,19 @@ impl UseLedger {
             .collect();
         self.crowded = in_flight.iter().map(|(key, _)| *key).collect();
         limiter.set_in_flight_elsewhere(elsewhere);
+
         let report = UseReport {
             rates: recent.rates,
             in_flight,
             places: self.places.clone(),
         };
-        self.reports_left = if report == UseReport::default() {
-            self.reports_left.checked_sub(1)?
+        if report != UseReport::default() {
+            self.reports_left = EMPTY_REPORTS;
+        } else if self.reports_left > 0 {
+            self.reports_left -= 1;
         } else {
-            EMPTY_REPORTS
-        };
+            return None;
+        }
         Some(report)
     }
 
@@ -117,11 +124,13 @@ impl UseLedger {
         let Some(total) = node.node.max_connections_total else {
             return 0;
         };
+
         // Without a queue, a full node is the only sign of further demand.
         let waiting = u32::try_from(pool.live.queue.len())
             .unwrap_or(u32::MAX)
             .max(node.is_full().into());
         let here = before.with_load(node.live.slots_in_use(), waiting);
+
         let of_peer = |peer: &PeerUse| peer.report.places.get(&node.key).copied();
         let mut uses: Vec<PlaceUse> = self
             .others
@@ -130,6 +139,7 @@ impl UseLedger {
             .collect();
         let position = self.others.keys().take_while(|peer| *peer < own).count();
         uses.insert(position, here);
+
         let here = divide(total.get(), &uses, position);
         self.places.insert(node.key, here);
         here.granted
@@ -165,14 +175,16 @@ impl PlaceUse {
 /// list `uses` in the same order, so that their roundings add up.
 fn divide(total: u32, uses: &[PlaceUse], own: usize) -> PlaceUse {
     let spare = u64::from(total).saturating_sub(uses.len() as u64);
-    let weight = |uses: &[PlaceUse]| uses.iter().map(|of| u128::from(of.demand) + 1).sum::<u128>();
-    let all = weight(uses);
-    let of_first = |count: usize| (u128::from(spare) * weight(&uses[..count]) + all / 2) / all;
-    let share = u32::try_from(1 + of_first(own + 1) - of_first(own)).unwrap_or(total);
-    let others = uses.iter().enumerate().filter(|(at, _)| *at != own);
-    let free = others.fold(total, |free, (_, of)| {
-        free.saturating_sub(of.in_use.max(of.claimed).max(1))
+    let weight = |uses: &[PlaceUse]| uses.iter().map(|peer| u128::from(peer.demand) + 1).sum::<u128>();
+    let total_weight = weight(uses);
+    let spare_of_first = |count: usize| (u128::from(spare) * weight(&uses[..count]) + total_weight / 2) / total_weight;
+    let share = u32::try_from(1 + spare_of_first(own + 1) - spare_of_first(own)).unwrap_or(total);
+
+    let others = uses.iter().enumerate().filter(|(index, _)| *index != own);
+    let free = others.fold(total, |free, (_, peer)| {
+        free.saturating_sub(peer.in_use.max(peer.claimed).max(1))
     });
+
     let here = uses[own];
     let claimed = share.min(free.max(here.granted)).max(1);
     PlaceUse {
