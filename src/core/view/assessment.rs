@@ -42,9 +42,13 @@ impl NodeAssessment {
             usable_since,
             silent_since,
         } = self;
-        (node.state.verdict, node.latency) = (verdict, latency);
-        (node.usage, node.replication) = (usage, replication);
-        (node.usable_since, node.silent_since) = (usable_since, silent_since);
+
+        node.state.verdict = verdict;
+        node.latency = latency;
+        node.usage = usage;
+        node.replication = replication;
+        node.usable_since = usable_since;
+        node.silent_since = silent_since;
         node.was_judged |= verdict != Verdict::Unknown;
     }
 }
@@ -88,22 +92,25 @@ impl<'p> NodeAssessor<'p> {
         now: Instant,
     ) -> Option<Instant> {
         let mut expires_at: Option<Instant> = None;
-        for (at, node) in nodes.iter_mut().enumerate() {
+        for (index, node) in nodes.iter_mut().enumerate() {
+            let has_changed = previous.is_none_or(|previous| !Arc::ptr_eq(&previous[index], node));
             // A node without votes depends on the local status, which changes without an event.
-            if previous.is_none_or(|previous| !Arc::ptr_eq(&previous[at], node)) || node.silent_since.is_some() {
+            if has_changed || node.silent_since.is_some() {
                 let assessment = self.assess_node(node, now);
                 if assessment != NodeAssessment::from_node(node) {
                     assessment.apply_to(Arc::make_mut(node));
                 }
             }
+
             let cut_at = node.drain_deadline();
             let hold_ends_at = node.silent_since.map(|since| since + HOLD);
             expires_at = [hold_ends_at, cut_at]
                 .into_iter()
                 .flatten()
-                .filter(|&at| now < at)
+                .filter(|&deadline| now < deadline)
                 .chain(expires_at)
                 .min();
+
             let drain_is_over = cut_at.is_some_and(|cut_at| cut_at <= now);
             if node.drain_is_over != drain_is_over {
                 Arc::make_mut(node).drain_is_over = drain_is_over;
@@ -112,7 +119,8 @@ impl<'p> NodeAssessor<'p> {
         expires_at
     }
 
-    fn assess_node(&mut self, node: &NodeView, now: Instant) -> NodeAssessment {
+    /// Returns the observers whose reports on this node count.
+    fn observers_of(&self, node: &NodeView) -> ObserverSet {
         let near = self.near.observers_of(&node.node, self.pool.observe);
         // Only this peer can check a local node, so its vote always counts.
         let near = if node.node.is_local() {
@@ -120,8 +128,25 @@ impl<'p> NodeAssessor<'p> {
         } else {
             self.counting.intersection(near)
         };
-        let counting = node.deciding_observers(near, self.counting);
+        node.deciding_observers(near, self.counting)
+    }
+
+    /// Returns what this peer knows of the node's health without any check.
+    fn local_health(&self, node: &NodeView) -> Option<Health> {
+        if node.node.is_carried {
+            None
+        } else if node.live.is_suspect() {
+            Some(Health::Down)
+        } else {
+            // A node without checks needs no result before it counts as up.
+            (!self.pool.checks.are_periodic()).then_some(Health::Up)
+        }
+    }
+
+    fn assess_node(&mut self, node: &NodeView, now: Instant) -> NodeAssessment {
+        let counting = self.observers_of(node);
         let counted = || node.reports_from(counting).map(|(_, report)| report);
+
         self.votes.clear();
         self.votes.extend(counted().filter_map(|report| {
             Some(HealthVote {
@@ -129,49 +154,49 @@ impl<'p> NodeAssessor<'p> {
                 reached_before: report.reached_before,
             })
         }));
+
         self.times.clear();
         self.times.extend(counted().filter_map(|report| report.latency));
-        let mut figure = |of: fn(NodeHealthReport) -> Option<f64>| {
+        let mut latency = node.latency_through.or_else(|| median(&mut self.times, Ord::cmp));
+
+        let mut median_of = |figure: fn(NodeHealthReport) -> Option<f64>| {
             self.figures.clear();
-            self.figures.extend(counted().filter_map(of));
+            self.figures.extend(counted().filter_map(figure));
             median(&mut self.figures, f64::total_cmp)
         };
-        let usage = ResourceUsage {
-            cpu_percent: figure(|report| report.usage.cpu_percent),
-            memory_mb: figure(|report| report.usage.memory_mb),
+        let mut usage = ResourceUsage {
+            cpu_percent: median_of(|report| report.usage.cpu_percent),
+            memory_mb: median_of(|report| report.usage.memory_mb),
         };
+
         self.roles.clear();
         self.roles.extend(counted().filter_map(|report| report.replication));
-        let silent_since = if self.votes.is_empty() {
-            node.silent_since.or(Some(now))
-        } else {
-            None
-        };
+        let mut replication = combine_replication(&mut self.roles);
+        if self.pool.checks.postgres().is_some() {
+            // The role of a server is kept while it is down, so that a server of an earlier timeline does not replace
+            // it.
+            replication = replication.or(node.replication);
+        }
+
+        let mut silent_since = None;
+        if self.votes.is_empty() {
+            silent_since = node.silent_since.or(Some(now));
+            // Without any votes, the last values remain.
+            latency = latency.or(node.latency);
+            usage = node.usage;
+        }
+
         let last_verdict = silent_since.map(|since| LastVerdict {
             verdict: node.state.verdict,
             silent: now.saturating_duration_since(since),
         });
-        let local = if node.node.is_carried {
-            None
-        } else if node.live.is_suspect() {
-            Some(Health::Down)
-        } else {
-            // A node without checks needs no result before it counts as up.
-            (!self.pool.checks.are_periodic()).then_some(Health::Up)
-        };
-        let verdict = combine_votes(&self.votes, last_verdict, local);
+        let verdict = combine_votes(&self.votes, last_verdict, self.local_health(node));
         let usable = matches!(verdict, Verdict::Up | Verdict::Degraded);
         NodeAssessment {
             verdict,
-            // Without any votes, the last values remain.
-            latency: (node.latency_through)
-                .or_else(|| median(&mut self.times, Ord::cmp))
-                .or(node.latency.filter(|_| silent_since.is_some())),
-            usage: if silent_since.is_some() { node.usage } else { usage },
-            // The role of a server is kept while it is down, so that a server of an earlier timeline does not replace
-            // it.
-            replication: combine_replication(&mut self.roles)
-                .or(node.replication.filter(|_| self.pool.checks.postgres().is_some())),
+            latency,
+            usage,
+            replication,
             usable_since: usable.then(|| node.usable_since.unwrap_or(now)),
             silent_since,
         }
@@ -191,6 +216,7 @@ fn median<T: Copy>(all: &mut [T], order: impl FnMut(&T, &T) -> Ordering) -> Opti
 fn combine_replication(states: &mut Vec<ReplicationState>) -> Option<ReplicationState> {
     let timeline = states.iter().map(|state| state.timeline).max()?;
     states.retain(|state| state.timeline == timeline);
+
     let primaries = states.iter().filter(|state| state.is_primary()).count();
     if primaries * 2 > states.len() {
         return Some(ReplicationState {
@@ -198,6 +224,7 @@ fn combine_replication(states: &mut Vec<ReplicationState>) -> Option<Replication
             timeline,
         });
     }
+
     let mut lags: Vec<u32> = states
         .iter()
         .filter_map(|state| match state.role {

@@ -103,11 +103,10 @@ impl<'v> PoolDraft<'v> {
     /// Counts how often the votes of the `fresh` observers on the nodes of this pool contradict each other. Recounts
     /// only nodes that changed.
     fn tally_contradictions(&self, fresh: ObserverSet) -> Arc<VoteTally> {
-        match (
-            self.previous_if_unchanged()
-                .filter(|previous| previous.observers.fresh == fresh),
-            &self.nodes,
-        ) {
+        let previous = self
+            .previous_if_unchanged()
+            .filter(|previous| previous.observers.fresh == fresh);
+        match (previous, &self.nodes) {
             (Some(previous), Cow::Borrowed(_)) => Arc::clone(&previous.tally),
             (Some(previous), Cow::Owned(nodes)) => {
                 let mut tally = VoteTally::clone(&previous.tally);
@@ -140,32 +139,34 @@ impl<'v> ViewDraft<'v> {
         if self.has_moved_nodes {
             self.update_index();
         }
+
         let Self {
             previous,
             mut next,
             pools,
             ..
         } = self;
+
         // Which votes count is decided over all pools before any node is judged.
         let alive = next.observers.alive(&next.members);
         let mut by_interval = HashMap::new();
         let mut stale_at: Option<Instant> = None;
         let mut whole = VoteTally::default();
-        let tallies: Vec<(ObserverSet, Arc<VoteTally>)> = (pools.iter())
-            .map(|draft| {
-                let interval = draft.pool.checks.first().interval;
-                let fresh = || {
-                    next.observers
-                        .fresh_with_expiry(alive, next.members.is_alone(), interval, now)
-                };
-                let (fresh, until) = *by_interval.entry(interval).or_insert_with(fresh);
-                stale_at = [stale_at, until].into_iter().flatten().min();
-                let tally = draft.tally_contradictions(fresh);
-                whole.add(&tally);
-                (fresh, tally)
-            })
-            .collect();
+        let mut tallies = Vec::with_capacity(pools.len());
+        for draft in &pools {
+            let interval = draft.pool.checks.first().interval;
+            let (fresh, until) = *by_interval.entry(interval).or_insert_with(|| {
+                next.observers
+                    .fresh_with_expiry(alive, next.members.is_alone(), interval, now)
+            });
+            stale_at = [stale_at, until].into_iter().flatten().min();
+
+            let tally = draft.tally_contradictions(fresh);
+            whole.add(&tally);
+            tallies.push((fresh, tally));
+        }
         let doubtful: ObserverSet = whole.doubtful().into_iter().collect();
+
         let near = NearbyObservers::new(&next.observers, &next.members);
         let same_members = next.members == previous.members;
         let same_regions = Arc::ptr_eq(&next.regions, &previous.regions);
@@ -175,28 +176,35 @@ impl<'v> ViewDraft<'v> {
                 fresh,
                 counting: fresh.difference(doubtful),
             };
+
             let same = draft
                 .previous_if_unchanged()
                 .filter(|pool| same_members && pool.observers == observers && pool.due.is_none_or(|due| now < due));
-            if let (Some(pool), Cow::Borrowed(_), true) = (same, &draft.nodes, same_regions) {
+            let same_nodes = matches!(draft.nodes, Cow::Borrowed(_));
+            if same_nodes
+                && same_regions
+                && let Some(pool) = same
+            {
                 return Arc::clone(pool);
             }
+
             let PoolDraft {
                 pool, previous, nodes, ..
             } = draft;
             let live = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.live));
             let judged = same.map(|same| same.instances.with_nodes());
             let previous = previous.map(|previous| &**previous);
-            let seen = AssessmentContext {
+            let context = AssessmentContext {
                 observers,
                 regions: &next.regions,
                 tally,
                 near: &near,
                 judged,
             };
-            Arc::new(build_pool(pool, live, previous, nodes.into_owned(), seen, now))
+            Arc::new(build_pool(pool, live, previous, nodes.into_owned(), context, now))
         });
         next.pools = pools.collect();
+
         let due = next.pools.iter().filter_map(|pool| pool.due).chain(stale_at).min();
         View { doubtful, due, ..next }
     }
@@ -205,12 +213,12 @@ impl<'v> ViewDraft<'v> {
     fn update_index(&mut self) {
         let mut index = ViewIndex::default();
         let mut moves = PositionMap::default();
-        for (at, draft) in self.pools.iter().enumerate() {
-            index.pools.insert(draft.pool.name.clone(), at);
-            for (number, node) in draft.nodes.iter().enumerate() {
+        for (pool_index, draft) in self.pools.iter().enumerate() {
+            index.pools.insert(draft.pool.name.clone(), pool_index);
+            for (node_index, node) in draft.nodes.iter().enumerate() {
                 let place = NodePosition {
-                    pool: at,
-                    node: number,
+                    pool: pool_index,
+                    node: node_index,
                     is_address: false,
                 };
                 for key in node.keys() {
@@ -218,16 +226,17 @@ impl<'v> ViewDraft<'v> {
                         is_address: key != node.key,
                         ..place
                     };
-                    if let Some(&was) = self.previous.index.keys.get(&key) {
-                        moves.insert(was, place);
+                    if let Some(&previous_place) = self.previous.index.keys.get(&key) {
+                        moves.insert(previous_place, place);
                     }
                     index.keys.insert(key, place);
                 }
-                if number < draft.pool.nodes.len() {
+                if node_index < draft.pool.nodes.len() {
                     index.nodes.insert(node.node.id.clone(), place);
                 }
             }
         }
+
         self.next.index = Arc::new(index);
         self.next.observers = self.next.observers.with_positions(&moves);
     }
@@ -285,96 +294,132 @@ fn build_pool(
     live: Arc<PoolActivity>,
     previous: Option<&PoolView>,
     mut nodes: Vec<Arc<NodeView>>,
-    AssessmentContext {
+    context: AssessmentContext<'_>,
+    now: Instant,
+) -> PoolView {
+    let AssessmentContext {
         observers,
         regions,
         tally,
         near,
         judged,
-    }: AssessmentContext<'_>,
-    now: Instant,
-) -> PoolView {
+    } = context;
+
     let leaves_at = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now).then(|| now + LEAVING_STEP);
-    nodes
-        .iter()
-        .for_each(|node| node.live.set_exempts_relays(!node.node.limits_relays()));
+    for node in &nodes {
+        node.live.set_exempts_relays(!node.node.limits_relays());
+    }
+
     let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
     let ramps_at = update_weights(&pool, &mut nodes, now).then(|| now + RAMP_STEP);
     update_nodes_from_instances(&mut nodes, pool.nodes.len());
     let due = [expires_at, ramps_at, leaves_at].into_iter().flatten().min();
-    let roles = ReplicationRoles::from_nodes(
-        &pool,
-        &nodes,
-        previous.and_then(|previous| previous.roles.as_deref()),
-        now,
-    )
-    .map(Arc::new);
+
+    let previous_roles = previous.and_then(|previous| previous.roles.as_deref());
+    let roles = ReplicationRoles::from_nodes(&pool, &nodes, previous_roles, now).map(Arc::new);
     let instances = Instances::new(nodes, pool.nodes.len());
     let nodes = instances.with_nodes()[..pool.nodes.len()].to_vec();
-    let shifted = |node: &NodeView| {
-        let region = node.node.region.as_ref().unwrap_or(regions.own());
-        regions.shifts().iter().any(|shift| shift.region == *region)
+
+    let rules = TierRules {
+        rank: &node_rank,
+        may: &|_| true,
     };
-    let is_shifted = nodes.iter().any(|node| shifted(node)) && !nodes.iter().all(|node| shifted(node));
-    let (all, unshifted) = (|_: &NodeView| true, |node: &NodeView| !shifted(node));
-    let tiers = |turns: TierRules<'_>, previous: Option<&PoolView>| {
-        Tiers::new(
-            &pool,
-            &instances,
-            regions,
-            near,
-            turns,
-            previous.map(|previous| &previous.tiers),
-        )
-    };
-    let beside = |tiers: Tiers, roles: Option<&Arc<ReplicationRoles>>| PoolView {
-        pool: Arc::clone(&pool),
-        live: Arc::clone(&live),
-        nodes: nodes.clone(),
-        instances: instances.clone(),
-        tiers,
-        away: None,
-        due: None,
-        observers,
-        tally: Arc::clone(&tally),
-        roles: roles.map(Arc::clone),
-        readers: None,
-    };
-    let away = |rank: &dyn Fn(&NodeView) -> NodeRank, roles, previous: Option<&PoolView>| {
-        let previous = previous.and_then(|previous| previous.away.as_deref());
-        is_shifted.then(|| Arc::new(beside(tiers(TierRules { rank, may: &unshifted }, previous), roles)))
-    };
-    let readers = roles.as_ref().map(|roles| {
-        let previous = previous.and_then(|previous| previous.readers.as_deref());
-        let rank = |node: &NodeView| roles.rank_for_reads(node);
-        let readers = beside(tiers(TierRules { rank: &rank, may: &all }, previous), Some(roles));
-        Arc::new(PoolView {
-            away: away(&rank, Some(roles), previous),
-            ..readers
-        })
-    });
-    let (away, tiers) = (
-        away(&node_rank, None, previous),
-        tiers(
-            TierRules {
-                rank: &node_rank,
-                may: &all,
-            },
-            previous,
-        ),
-    );
-    PoolView {
+    let previous_tiers = previous.map(|previous| &previous.tiers);
+    let tiers = Tiers::new(&pool, &instances, regions, near, rules, previous_tiers);
+    let base = PoolView {
         pool,
         live,
         nodes,
         instances,
         tiers,
-        away,
+        away: None,
         due,
         observers,
         tally,
         roles,
-        readers,
+        readers: None,
+    };
+
+    let variants = PoolVariants {
+        base: &base,
+        regions,
+        near,
+    };
+    let readers = variants.for_readers(previous);
+    let away = variants.without_shifted_regions(&node_rank, None, previous);
+    PoolView { away, readers, ..base }
+}
+
+/// Builds the variants of a pool, which have the same nodes in other tiers.
+struct PoolVariants<'p> {
+    base: &'p PoolView,
+    regions: &'p Regions,
+    near: &'p NearbyObservers,
+}
+
+impl PoolVariants<'_> {
+    /// Builds the variant for clients that only read; `None` if the nodes have no roles.
+    fn for_readers(&self, previous: Option<&PoolView>) -> Option<Arc<PoolView>> {
+        let roles = self.base.roles.as_ref()?;
+        let previous = previous.and_then(|previous| previous.readers.as_deref());
+        let rank = |node: &NodeView| roles.rank_for_reads(node);
+        let rules = TierRules {
+            rank: &rank,
+            may: &|_| true,
+        };
+
+        let mut readers = self.with_rules(rules, Some(roles), previous);
+        readers.away = self.without_shifted_regions(&rank, Some(roles), previous);
+        Some(Arc::new(readers))
+    }
+
+    /// Builds the variant for shifted requests; `None` unless some nodes are in shifted regions and some are not.
+    fn without_shifted_regions(
+        &self,
+        rank: &dyn Fn(&NodeView) -> NodeRank,
+        roles: Option<&Arc<ReplicationRoles>>,
+        previous: Option<&PoolView>,
+    ) -> Option<Arc<PoolView>> {
+        let is_unshifted = |node: &NodeView| {
+            let region = node.node.region.as_ref().unwrap_or(self.regions.own());
+            self.regions.shifts().iter().all(|shift| shift.region != *region)
+        };
+        let unshifted_count = self.base.nodes.iter().filter(|node| is_unshifted(node)).count();
+        if unshifted_count == 0 || unshifted_count == self.base.nodes.len() {
+            return None;
+        }
+
+        let previous = previous.and_then(|previous| previous.away.as_deref());
+        let rules = TierRules {
+            rank,
+            may: &is_unshifted,
+        };
+        Some(Arc::new(self.with_rules(rules, roles, previous)))
+    }
+
+    fn with_rules(
+        &self,
+        rules: TierRules<'_>,
+        roles: Option<&Arc<ReplicationRoles>>,
+        previous: Option<&PoolView>,
+    ) -> PoolView {
+        let Self { base, regions, near } = *self;
+        let previous_tiers = previous.map(|previous| &previous.tiers);
+        let tiers = Tiers::new(&base.pool, &base.instances, regions, near, rules, previous_tiers);
+
+        PoolView {
+            pool: Arc::clone(&base.pool),
+            live: Arc::clone(&base.live),
+            nodes: base.nodes.clone(),
+            instances: base.instances.clone(),
+            tiers,
+            away: None,
+            due: None,
+            observers: base.observers,
+            tally: Arc::clone(&base.tally),
+            roles: roles.map(Arc::clone),
+            readers: None,
+        }
     }
 }
 
@@ -382,22 +427,26 @@ fn build_pool(
 /// to rise again soon.
 fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> bool {
     let ramp = |node: &NodeView| {
-        let age = node.usable_since.map(|since| now.saturating_duration_since(since));
-        age.filter(|_| node.is_usable())
-            .map(|age| weight::slow_start_factor(age, pool.slow_start))
+        let age = now.saturating_duration_since(node.usable_since?);
+        node.is_usable()
+            .then(|| weight::slow_start_factor(age, pool.slow_start))
     };
+
     // Backup nodes never share traffic with the others, so their slow start is calculated separately.
-    let mut top = |backup: bool| {
+    let mut highest_ramp = |backup: bool| {
         let siblings = instances_in(nodes).filter(|node| node.node.backup == backup);
         siblings.filter_map(|node| ramp(node)).fold(0.0, f64::max)
     };
-    let tops = [top(false), top(true)];
+    let regular_top = highest_ramp(false);
+    let backup_top = highest_ramp(true);
+
     let mut is_ramping = false;
     for node in instances_in(nodes) {
         let degraded = node.state.verdict == Verdict::Degraded;
-        let top = tops[usize::from(node.node.backup)];
+        let top = if node.node.backup { backup_top } else { regular_top };
         let (own, top) = ramp(node).map_or((1.0, 1.0), |own| (own, top));
         is_ramping |= own < top;
+
         let weight = weight::effective_weight(node.node.weight, own, top, degraded) * node.share;
         if (weight - node.effective_weight).abs() > f64::EPSILON {
             Arc::make_mut(node).effective_weight = weight;

@@ -53,7 +53,9 @@ impl ViewCell {
     /// Workers use [`ViewCell::cache`], which does not add them up.
     pub fn load(&self) -> Arc<View> {
         let view = self.view.load_full();
-        view.pools().for_each(|pool| pool.instances.collect_counts());
+        for pool in view.pools() {
+            pool.instances.collect_counts();
+        }
         view
     }
 
@@ -99,18 +101,19 @@ impl ViewCell {
     /// view may call this.
     pub fn store(&self, view: Arc<View>) -> bool {
         let before = self.load();
-        let is_another =
+        let has_catalog_changed =
             !view.has_same_catalog_and_instances_as(&before) || view.deadlines_moved != before.deadlines_moved;
-        let have_other_roles = view.has_different_roles(&before);
+        let have_roles_changed = view.has_different_roles(&before);
+
         self.view.store(view);
         self.changes.send_replace(());
-        if is_another {
+        if has_catalog_changed {
             self.catalogs.send_replace(());
         }
-        if have_other_roles {
+        if have_roles_changed {
             self.roles.send_replace(());
         }
-        is_another || have_other_roles
+        has_catalog_changed || have_roles_changed
     }
 }
 

@@ -13,50 +13,65 @@ use crate::telemetry::events::EventLog;
 
 /// Reports the changes of a new view: wakes queued requests, writes the log and records events.
 pub(super) fn log_changes_and_wake_queues(old: &View, new: &View, events: &EventLog) {
-    let (were, are) = (old.doubtful(), new.doubtful());
-    for peer in are.iter().filter(|peer| !were.contains(peer)) {
+    let doubtful_before = old.doubtful();
+    let doubtful_now = new.doubtful();
+    for peer in doubtful_now.iter().filter(|peer| !doubtful_before.contains(peer)) {
         tracing::warn!(%peer, "Ignoring the health check results of a peer, because they differ from those of all \
             other peers for most nodes. Check its network.");
     }
-    for peer in were.iter().filter(|peer| !are.contains(peer)) {
+    for peer in doubtful_before.iter().filter(|peer| !doubtful_now.contains(peer)) {
         tracing::info!(%peer, "Using the health check results of the peer again");
     }
+
     if !new.has_same_catalog_and_instances_as(old) {
         log_catalog_change_and_wake_queues(old, new);
         log_instance_changes(old, new);
     }
-    let view = new;
-    for (old, new) in common_pools(old, new).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
-        for (before, after) in common_nodes(old, new) {
-            let (was, is) = (before.state.verdict, after.state.verdict);
-            if was == is || after.has_left() {
+
+    for (old_pool, pool) in common_pools(old, new).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
+        for (before, after) in common_nodes(old_pool, pool) {
+            if before.state.verdict == after.state.verdict || after.has_left() {
                 continue;
             }
-            let (id, pool, why) = (&after.node.id, &new.pool.name, view.verdict_reason(new, after));
-            // Only a node whose host name stands for several instances has a state for each address.
-            let address = after.instance_address().map(tracing::field::display);
-            if is == Verdict::Down {
-                tracing::warn!(node = %id, address, %pool, was = was.name(), why, "node is down");
-            } else {
-                tracing::info!(node = %id, address, %pool, was = was.name(), why, "node is {}", is.name());
-            }
-            // A peer that has just started finds most nodes up, which is worth no event.
-            if address.is_none() && (before.was_judged || is != Verdict::Up) {
-                events.keep(verdict_event(view, new, after, was));
-            }
+            log_verdict_change(new, pool, before, after, events);
             if before.usable_since.is_none() && after.usable_since.is_some() {
                 after.live.forget_response_time();
             }
         }
-        if !new.picks_like(old) {
-            new.live.wake_all();
+
+        if !pool.picks_like(old_pool) {
+            pool.live.wake_all();
         }
+    }
+}
+
+fn log_verdict_change(view: &View, pool_view: &PoolView, before: &NodeView, after: &NodeView, events: &EventLog) {
+    let id = &after.node.id;
+    let pool = &pool_view.pool.name;
+    let was = before.state.verdict;
+    let verdict = after.state.verdict;
+    let why = view.verdict_reason(pool_view, after);
+    // Only a node whose host name stands for several instances has a state for each address.
+    let address = after.instance_address().map(tracing::field::display);
+
+    if verdict == Verdict::Down {
+        tracing::warn!(node = %id, address, %pool, was = was.name(), why, "node is down");
+    } else {
+        tracing::info!(node = %id, address, %pool, was = was.name(), why, "node is {}", verdict.name());
+    }
+
+    // A peer that has just started finds most nodes up, which is worth no event.
+    if address.is_none() && (before.was_judged || verdict != Verdict::Up) {
+        events.keep(verdict_event(view, pool_view, after, was));
     }
 }
 
 /// Creates the event for a changed verdict, with the votes of all peers.
 fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) -> Event {
-    let (id, own, at_ms) = (&node.node.id, &view.members().own().id, sys::wall_now_ms());
+    let id = &node.node.id;
+    let own = &view.members().own().id;
+    let at_ms = sys::wall_now_ms();
+
     let votes = view.opinions(id).into_iter().flatten().filter_map(|opinion| {
         let counts = opinion.counts();
         Some(PeerVote {
@@ -65,6 +80,7 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
             counts,
         })
     });
+
     let judged = VerdictChange {
         node: id.clone(),
         pool: pool.pool.name.clone(),
@@ -74,6 +90,7 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
         found: node.observation.last_result.clone(),
         votes: votes.take(VOTES_TOLD_MAX).collect(),
     };
+
     let id = format!("{own}-{id}-{}-{at_ms}", judged.verdict.name());
     Event {
         id,
@@ -88,24 +105,24 @@ fn log_catalog_change_and_wake_queues(old: &View, new: &View) {
     for gone in old.pools().filter(|old| new.pool(&old.pool.name).is_none()) {
         gone.live.wake_all();
     }
-    let nodes = |view: &View| view.pools().map(|pool| pool.nodes.len()).sum::<usize>();
+    if new.has_same_catalog_as(old) {
+        // Only the instances behind host names have changed.
+        return;
+    }
+
     let keys = |view: &View| {
         view.pools()
             .flat_map(|pool| &pool.nodes)
             .map(|node| node.key)
             .collect::<HashSet<_>>()
     };
-    if new.has_same_catalog_as(old) {
-        // Only the instances behind host names have changed.
-        return;
-    }
-    let (were, are) = (keys(old), keys(new));
-    let (added, removed) = (are.difference(&were).count(), were.difference(&are).count());
+    let old_keys = keys(old);
+    let new_keys = keys(new);
     tracing::info!(
         pools = new.pools().count(),
-        nodes = nodes(new),
-        added,
-        removed,
+        nodes = new.pools().map(|pool| pool.nodes.len()).sum::<usize>(),
+        added = new_keys.difference(&old_keys).count(),
+        removed = old_keys.difference(&new_keys).count(),
         "Pools and nodes updated from the catalog"
     );
 }
@@ -139,19 +156,22 @@ fn common_nodes<'v>(
     old: &'v PoolView,
     new: &'v PoolView,
 ) -> impl Iterator<Item = (&'v Arc<NodeView>, &'v Arc<NodeView>)> {
+    let old = old.instances.with_nodes();
+    let new = new.instances.with_nodes();
+
     // Only a new catalog or another DNS response changes the places of nodes. In that case they are found by key.
-    let (old, new) = (old.instances.with_nodes(), new.instances.with_nodes());
     let moved = old.len() != new.len() || old.iter().zip(new).any(|(a, b)| a.key != b.key);
     let by_key: HashMap<NodeKey, &Arc<NodeView>> = if moved {
         old.iter().map(|node| (node.key, node)).collect()
     } else {
         HashMap::new()
     };
-    new.iter().enumerate().filter_map(move |(at, after)| {
+
+    new.iter().enumerate().filter_map(move |(position, after)| {
         let before = if moved {
             by_key.get(&after.key).copied()
         } else {
-            old.get(at)
+            old.get(position)
         };
         Some((before?, after))
     })

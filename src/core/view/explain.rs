@@ -42,6 +42,7 @@ impl View {
         if supports(node.observation.vote) {
             return node.observation.last_result.clone();
         }
+
         let reports = node
             .reports_from(pool.observers.counting)
             .filter(|(_, report)| supports(report.vote));
@@ -59,11 +60,11 @@ impl View {
     /// is used up, and the permit is released again. If nodes or regions take turns, the result is only one of the
     /// possible nodes.
     pub fn rehearse(&self, request: &PickRequest<'_>, rng: &mut Rng) -> Result<NodeId, UnavailableError> {
-        let apart = Self {
+        let rehearsal = Self {
             regions: Arc::new(self.regions.with_separate_counters()),
             ..self.clone()
         };
-        apart
+        rehearsal
             .pick_node(request, &AttemptedNodes::default(), rng)
             .map(|picked| picked.node().node.id.clone())
     }
@@ -76,14 +77,15 @@ impl View {
         is_suitable: impl FnOnce(&NodeView) -> bool,
         rng: &mut Rng,
     ) -> Result<(NodeId, Result<NodeId, UnavailableError>), UnavailableError> {
-        let apart = Self {
+        let rehearsal = Self {
             regions: Arc::new(self.regions.with_separate_counters()),
             ..self.clone()
         };
-        let first = apart.pick_node(request, &AttemptedNodes::default(), rng)?;
+        let first = rehearsal.pick_node(request, &AttemptedNodes::default(), rng)?;
+
         let mut attempted = AttemptedNodes::default();
         attempted.add(&first);
-        let next = apart.pick_node(request, &attempted, rng).and_then(|next| {
+        let next = rehearsal.pick_node(request, &attempted, rng).and_then(|next| {
             if is_suitable(next.node()) {
                 Ok(next.node().node.id.clone())
             } else {
@@ -95,13 +97,14 @@ impl View {
 
     /// Returns every node of a pool with its rank in picks for the clients of a listener with this role.
     pub fn rank_nodes<'v>(&'v self, pool: &'v PoolView, role: Option<ListenerRole>) -> Vec<RankedNode<'v>> {
-        let chance = |node: &'v Arc<NodeView>| {
-            let (rank, role) = pool.rank_and_reason_for_role(node, role);
+        let ranked = |node: &'v Arc<NodeView>| {
+            let (rank, role_reason) = pool.rank_and_reason_for_role(node, role);
             let mut against = self.rank_reasons(node);
-            against.extend(role.map(|reason| RankReason {
-                reason,
-                by: self.peers_confirming_role(node),
-            }));
+            if let Some(reason) = role_reason {
+                let by = self.peers_confirming_role(node);
+                against.push(RankReason { reason, by });
+            }
+
             RankedNode {
                 region: node.node.region.as_ref().unwrap_or(self.regions().own()),
                 rank,
@@ -109,13 +112,13 @@ impl View {
                 node,
             }
         };
-        pool.nodes.iter().map(chance).collect()
+        pool.nodes.iter().map(ranked).collect()
     }
 
     /// Returns everything in a pool to which clients can connect, with its rank for new clients: each node, or each
     /// instance behind its host name.
     pub fn rank_instances<'v>(&'v self, pool: &'v PoolView) -> Vec<RankedNode<'v>> {
-        let chance = |node: &'v Arc<NodeView>| {
+        let ranked = |node: &'v Arc<NodeView>| {
             let region = node.node.region.as_ref().unwrap_or(self.regions().own());
             RankedNode {
                 region,
@@ -124,7 +127,7 @@ impl View {
                 node,
             }
         };
-        pool.instances.current().map(chance).collect()
+        pool.instances.current().map(ranked).collect()
     }
 
     /// Returns the peers whose reports agree with the role that a PostgreSQL server currently counts as having.
@@ -142,21 +145,25 @@ impl View {
     /// Returns the regions in the order in which they are searched for a node; empty if regions make no difference.
     /// Leaves out regions that `round_robin` and `weighted` choose, because those cannot be predicted.
     pub fn region_order<'v>(&'v self, request: &PickRequest<'v>) -> Vec<&'v RegionName> {
-        let pool = self
-            .pool(request.pool)
-            .filter(|_| request.role != Some(ListenerRole::Writer));
-        let pool = pool.map(|pool| pool.for_role(request.role));
+        if request.role == Some(ListenerRole::Writer) {
+            return Vec::new();
+        }
+        let pool = self.pool(request.pool).map(|pool| pool.for_role(request.role));
         let Some(pool) = pool.filter(|pool| pool.has_regions_for(request)) else {
             return Vec::new();
         };
-        let chosen = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let strict = request.regions.is_some_and(|choice| choice.strict);
-        let then = pool
-            .region_order(self.regions(), request)
-            .into_iter()
-            .filter(|_| !strict);
-        let mut order: Vec<&RegionName> = Vec::new();
-        for name in chosen.iter().chain(then) {
+
+        let mut candidates: Vec<&RegionName> = Vec::new();
+        if let Some(choice) = request.regions {
+            candidates.extend(choice.prefer.iter());
+        }
+        let is_strict = request.regions.is_some_and(|choice| choice.strict);
+        if !is_strict {
+            candidates.extend(pool.region_order(self.regions(), request));
+        }
+
+        let mut order = Vec::new();
+        for name in candidates {
             if !order.contains(&name) {
                 order.push(name);
             }
@@ -168,6 +175,7 @@ impl View {
         let mut against = Vec::new();
         let mut add = |reason, by| against.push(RankReason { reason, by });
         let own = || vec![self.members().own().id.clone()];
+
         match node.state.admin {
             AdminState::Enabled => {}
             AdminState::Draining { .. } => add("draining", Vec::new()),
@@ -177,6 +185,7 @@ impl View {
         if self.regions().shifts().iter().any(|shift| shift.region == *region) {
             add("region_shifted", Vec::new());
         }
+
         if node.addresses.is_empty() {
             let reason = match node.node.address.literal() {
                 None => "name_leads_nowhere",
@@ -185,6 +194,7 @@ impl View {
             };
             add(reason, own());
         }
+
         let voters = |vote: Health| {
             let opinions = self.opinions_on(node.key).unwrap_or_default();
             let counted = opinions
@@ -201,6 +211,7 @@ impl View {
             Verdict::Down => add("down", voters(Health::Down)),
             Verdict::Unknown => add("unknown", Vec::new()),
         }
+
         if node.is_usable() && node.is_out_of_reach() {
             add("out_of_reach", own());
         }
@@ -215,6 +226,7 @@ impl View {
         if node.live.is_excluded() {
             add("requests_failed", own());
         }
+
         let Some((pool, _)) = self.node_by_key(node.key) else {
             return against;
         };

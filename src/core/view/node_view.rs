@@ -162,10 +162,9 @@ impl NodeView {
 
     /// Returns the revision that began the current drain, if that drain has a deadline that has not passed.
     pub fn timed_drain_revision(&self) -> Option<Revision> {
-        let drain = self
-            .drain
-            .filter(|_| !self.drain_is_over && self.drain_deadline().is_some())?;
-        Some(drain.revision)
+        let drain = self.drain?;
+        let has_deadline_ahead = !self.drain_is_over && self.drain_deadline().is_some();
+        has_deadline_ahead.then_some(drain.revision)
     }
 
     /// Returns the fraction of the node's weight that outlier detection leaves it.
@@ -217,6 +216,7 @@ impl NodeView {
         if self.node.address.host.socket_path().is_some() || self.node.is_local() || is_in_each_region {
             return;
         }
+
         let can_contradict = |report: &NodeHealthReport| report.vote != Some(Health::Down) || report.reached_before;
         let reports = self.reports_from(fresh).filter(|(_, report)| can_contradict(report));
         votes.extend(reports.filter_map(|(slot, report)| Some((slot, report.vote?))));
@@ -294,16 +294,15 @@ impl DrainStart {
         let AdminState::Draining { begun: revision, .. } = admin else {
             return None;
         };
-        let begins = || Self {
+
+        if previous.is_some_and(|previous| previous.revision == revision) {
+            return previous;
+        }
+        Some(Self {
             since: now,
             revision,
             cut_before: live.counts.drains_cut.load(Relaxed),
-        };
-        Some(
-            previous
-                .filter(|previous| previous.revision == revision)
-                .unwrap_or_else(begins),
-        )
+        })
     }
 
     /// Returns this drain with an earlier start, if another peer has known of the same drain for longer.

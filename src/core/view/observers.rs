@@ -55,6 +55,7 @@ impl ObservedNode {
         if self.is_local || self.observe == ObserverPolicy::Everywhere {
             return self.peers_in_scope(members).collect();
         }
+
         let region = self.region.as_ref().unwrap_or(&members.own().region);
         let mut near: Vec<&Member> = self
             .peers_in_scope(members)

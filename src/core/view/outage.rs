@@ -30,25 +30,26 @@ impl View {
                 | (Some(Sticky::Key(_)), AdminState::Draining { timeout: Some(_), .. }) => node.keeps_sessions(),
                 _ => false,
             });
+
         // The responses of a peer that cannot connect to a node, and of one that has no node for the request.
         let statuses: &[u16] = if tries_nodes { &[502, 504] } else { &[503] };
         let leads_here = |forward: &Forward| match &forward.to {
             ForwardTarget::Pool(name) => *name == pool.pool.name,
             ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|other| other.node.id == *node),
         };
-        let fallbacks = self
-            .routes()
-            .entries()
-            .iter()
-            .filter_map(|entry| match &entry.route.then.end {
-                Some(FinalAction::Forward(forward)) if leads_here(forward) => forward.fallback.as_ref(),
-                _ => None,
-            });
-        let fallbacks = fallbacks.filter(|fallback| statuses.iter().any(|status| fallback.is_for(*status)));
-        let serving = fallbacks
-            .filter_map(|fallback| self.pool(&fallback.pool))
-            .filter(|pool| has_usable_node(pool));
-        let fallbacks = serving.map(|pool| pool.pool.name.clone()).collect();
+        let mut fallbacks = BTreeSet::new();
+        for entry in self.routes().entries() {
+            if let Some(FinalAction::Forward(forward)) = &entry.route.then.end
+                && leads_here(forward)
+                && let Some(fallback) = &forward.fallback
+                && statuses.iter().any(|status| fallback.is_for(*status))
+                && let Some(fallback_pool) = self.pool(&fallback.pool)
+                && has_usable_node(fallback_pool)
+            {
+                fallbacks.insert(fallback_pool.pool.name.clone());
+            }
+        }
+
         OutageHandling {
             tries_nodes,
             keeps_sessions,
@@ -66,6 +67,7 @@ impl fmt::Display for OutageHandling {
         if self.keeps_sessions {
             f.write_str("Draining nodes still serve their sessions. ")?;
         }
+
         let fallbacks = self
             .fallbacks
             .iter()

@@ -58,7 +58,8 @@ impl RegionDemand {
 
     /// Returns the load of the region relative to its capacity.
     pub(super) fn load(&self) -> RegionLoad {
-        let (demand, capacity) = (self.total_demand(), self.capacity);
+        let demand = self.total_demand();
+        let capacity = self.capacity;
         let accepts_guests = demand < GUESTS_UP_TO * capacity;
         RegionLoad {
             excess: self.excess_fraction(),
@@ -104,19 +105,19 @@ pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_
             |demand: &RegionDemand| demand.excess_fraction() * demand.by_peer.get(peer).copied().unwrap_or_default();
         regions.iter().map(foreseen).sum::<f64>().max(measured)
     };
-    let of_all: f64 = guest_rates.iter().enumerate().map(expected_guests).sum();
-    let of_own = guest_rates.iter().enumerate().next().map_or(0.0, expected_guests);
-    let part_of_guests = ((of_own + LEAST_PER_SECOND) / (of_all + least_of_all)).min(1.0);
-    let share = |demand: &RegionDemand| {
-        let (total, local) = (
-            demand.total_demand(),
-            demand.by_peer.first().copied().unwrap_or_default(),
-        );
+    let all_guests: f64 = guest_rates.iter().enumerate().map(expected_guests).sum();
+    let own_guests = guest_rates.iter().enumerate().next().map_or(0.0, expected_guests);
+    let part_of_guests = ((own_guests + LEAST_PER_SECOND) / (all_guests + least_of_all)).min(1.0);
+
+    let quota = |demand: &RegionDemand| {
+        let total = demand.total_demand();
+        let local = demand.by_peer.first().copied().unwrap_or_default();
         let own = if total > demand.capacity {
             demand.capacity * ((local + LEAST_PER_SECOND) / (total + least_of_all)).min(1.0)
         } else {
             f64::INFINITY
         };
+
         let room = (GUESTS_UP_TO * demand.capacity - total.min(demand.capacity)).max(0.0);
         RegionQuota {
             own,
@@ -127,7 +128,7 @@ pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_
             },
         }
     };
-    regions.iter().map(share).collect()
+    regions.iter().map(quota).collect()
 }
 
 /// Counts requests and measures their rate. Workers count, and the view's writer measures.
@@ -231,9 +232,9 @@ impl RegionCounters {
 
     /// Sets the limits for requests to this region that apply from `now` on.
     pub(super) fn set_quota(&self, quota: RegionQuota, now: Instant) {
-        let at = now.saturating_duration_since(self.began);
-        self.own.set_rate(quota.own, at);
-        self.guests.set_rate(quota.guests, at);
+        let elapsed = now.saturating_duration_since(self.began);
+        self.own.set_rate(quota.own, elapsed);
+        self.guests.set_rate(quota.guests, elapsed);
     }
 }
 
@@ -271,10 +272,10 @@ impl Allowance {
     }
 
     fn copy(&self) -> Self {
-        let of = |number: &AtomicU64| AtomicU64::new(number.load(Relaxed));
+        let copy = |number: &AtomicU64| AtomicU64::new(number.load(Relaxed));
         Self {
-            interval_ns: of(&self.interval_ns),
-            due_ns: of(&self.due_ns),
+            interval_ns: copy(&self.interval_ns),
+            due_ns: copy(&self.due_ns),
         }
     }
 
@@ -286,15 +287,19 @@ impl Allowance {
         reason = "not negative, and the cast saturates"
     )]
     fn set_rate(&self, per_second: f64, elapsed: Duration) {
-        let interval_ns = match per_second {
-            any if any.is_infinite() => 0,
-            none if none < RATE_LEAST => u64::MAX,
-            some => (1e9 / some).max(1.0) as u64,
+        let interval_ns = if per_second.is_infinite() {
+            0
+        } else if per_second < RATE_LEAST {
+            u64::MAX
+        } else {
+            (1e9 / per_second).max(1.0) as u64
         };
+
         let before_ns = self.interval_ns.swap(interval_ns, Relaxed);
         if before_ns == interval_ns || matches!(interval_ns, 0 | u64::MAX) {
             return;
         }
+
         let now_ns = nanoseconds(elapsed);
         let moved = |due_ns: u64| {
             let ahead_ns = due_ns.checked_sub(now_ns)?;
@@ -305,6 +310,7 @@ impl Allowance {
             // A smaller burst can leave a debt, but a debt from a higher rate must not block requests for long.
             Some(now_ns + ahead_ns.min(max_burst_ns(interval_ns) + nanoseconds(BURST_MAX)))
         };
+
         // If the next request is not due in the future, there is nothing to convert.
         let _ = self.due_ns.fetch_update(Relaxed, Relaxed, moved);
     }
@@ -315,7 +321,9 @@ impl Allowance {
         if matches!(interval_ns, 0 | u64::MAX) {
             return interval_ns == 0;
         }
-        let (now_ns, burst_ns) = (nanoseconds(elapsed), max_burst_ns(interval_ns));
+
+        let now_ns = nanoseconds(elapsed);
+        let burst_ns = max_burst_ns(interval_ns);
         let next = |due_ns: u64| {
             let due_ns = due_ns.max(now_ns).checked_add(interval_ns)?;
             (due_ns - now_ns <= burst_ns).then_some(due_ns)
@@ -329,15 +337,13 @@ impl Allowance {
         if matches!(interval_ns, 0 | u64::MAX) {
             return;
         }
-        let (now_ns, burst_ns) = (nanoseconds(elapsed), max_burst_ns(interval_ns));
+
+        let now_ns = nanoseconds(elapsed);
+        let burst_ns = max_burst_ns(interval_ns);
         let next = |due_ns: u64| {
-            Some(
-                due_ns
-                    .max(now_ns)
-                    .saturating_add(interval_ns)
-                    .min(now_ns + burst_ns)
-                    .max(due_ns),
-            )
+            let charged_ns = due_ns.max(now_ns).saturating_add(interval_ns);
+            let capped_ns = charged_ns.min(now_ns + burst_ns);
+            Some(capped_ns.max(due_ns))
         };
         let _ = self.due_ns.fetch_update(Relaxed, Relaxed, next);
     }

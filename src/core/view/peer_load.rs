@@ -24,9 +24,9 @@ impl View {
             .iter()
             .map(|pool| vec![0.0; pool.instances.with_nodes().len()])
             .collect();
-        let mut some = false;
+        let mut has_reports = false;
         for (load, share) in self.peer_loads(alive, now) {
-            some = true;
+            has_reports = true;
             // The load of a node includes that at its address.
             for &(place, count) in load.in_flight.iter().filter(|(place, _)| !place.is_address) {
                 if let Some(sum) = sums.get_mut(place.pool).and_then(|pool| pool.get_mut(place.node)) {
@@ -34,6 +34,7 @@ impl View {
                 }
             }
         }
+
         for (pool, sums) in self.pools.iter().zip(sums) {
             for (node, sum) in pool.instances.with_nodes().iter().zip(&sums) {
                 node.live.set_in_flight_at_other_peers(rounded(*sum));
@@ -42,7 +43,7 @@ impl View {
             pool.live
                 .set_in_flight_at_other_peers(rounded(sums[..pool.nodes.len()].iter().sum()));
         }
-        some
+        has_reports
     }
 
     /// Returns the number of requests and connections at a node, at the peer that has the most there. If the host name
@@ -52,6 +53,7 @@ impl View {
         let Some((pool, _)) = self.node_by_key(node.key) else {
             return node.live.in_flight();
         };
+
         let alive = self.observers.alive(&self.members);
         let highest = |instance: &NodeView| {
             // The reports of other peers do not tell relays from requests.
@@ -63,6 +65,7 @@ impl View {
             let at_others = others.filter_map(|slot| Some(self.observers.in_flight(slot, place?)));
             at_others.fold(instance.live.in_flight(), u32::max)
         };
+
         pool.instances.of(node).map(highest).max().unwrap_or_default()
     }
 
@@ -80,10 +83,9 @@ impl View {
 
     /// Measures the demand for each region at this peer. `elapsed`: time since the last measurement.
     pub(super) fn measure_demand(&self, elapsed: Duration) {
-        self.regions
-            .counters()
-            .values()
-            .for_each(|live| live.update_demand(elapsed));
+        for counters in self.regions.counters().values() {
+            counters.update_demand(elapsed);
+        }
         self.regions.guest_meter().update_rate(elapsed);
     }
 
@@ -113,13 +115,10 @@ impl View {
             .chain(reported.iter().map(|demand| demand.guests))
             .collect();
         let peers = self.members.iter().count();
-        for (live, share) in self
-            .regions
-            .counters()
-            .values()
-            .zip(region_quotas(&demands, &guests, peers))
-        {
-            live.set_quota(share, now);
+
+        let quotas = region_quotas(&demands, &guests, peers);
+        for (counters, quota) in self.regions.counters().values().zip(quotas) {
+            counters.set_quota(quota, now);
         }
     }
 
@@ -154,32 +153,28 @@ impl View {
                 .iter()
                 .map(|demand| demand.by_region.get(name).copied().unwrap_or_default());
             let by_peer = once(live.local_demand()).chain(elsewhere).collect();
-            (
-                name,
-                RegionDemand {
-                    capacity: self.current_capacity(name),
-                    by_peer,
-                },
-            )
+            let capacity = self.current_capacity(name);
+            (name, RegionDemand { capacity, by_peer })
         })
     }
 
     /// Returns the requests per second that a region can serve with its usable nodes.
     fn current_capacity(&self, name: &RegionName) -> f64 {
-        let nodes = self.pools.iter().flat_map(|pool| pool.instances.current());
-        let nodes = nodes.filter(|node| !node.node.backup);
-        let nodes = nodes.filter(|node| node.node.region.as_ref().unwrap_or(self.regions.own()) == name);
-        let (all, usable) = nodes.fold((0.0, 0.0), |(all, usable), node| {
+        let mut all = 0.0;
+        let mut usable = 0.0;
+        for node in self.pools.iter().flat_map(|pool| pool.instances.current()) {
+            let region = node.node.region.as_ref().unwrap_or(self.regions.own());
+            if node.node.backup || region != name {
+                continue;
+            }
+
             let weight = f64::from(node.node.weight.get());
-            (
-                all + weight,
-                if node.is_usable() && !node.is_out_of_reach() {
-                    usable + weight
-                } else {
-                    usable
-                },
-            )
-        });
+            all += weight;
+            if node.is_usable() && !node.is_out_of_reach() {
+                usable += weight;
+            }
+        }
+
         let part = if all > 0.0 { usable / all } else { 0.0 };
         let whole = self.regions.get(name).and_then(|region| region.capacity);
         match whole {

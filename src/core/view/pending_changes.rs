@@ -68,7 +68,8 @@ impl ViewChanges {
             Event::Resolved { node, mut addresses } if view.index.keys.contains_key(&node) => {
                 addresses.truncate(ADDRESSES_PER_NODE_MAX);
                 let change = self.nodes.entry(node).or_default();
-                (change.addresses, change.instances) = (Some(addresses), Vec::new());
+                change.addresses = Some(addresses);
+                change.instances = Vec::new();
             }
             Event::Instances { node, mut instances } if view.index.keys.contains_key(&node) => {
                 instances.truncate(ADDRESSES_PER_NODE_MAX);
@@ -78,7 +79,10 @@ impl ViewChanges {
             }
             Event::DrainKnown { node, begun, since } if view.index.keys.contains_key(&node) => {
                 let drain = &mut self.nodes.entry(node).or_default().drain;
-                if drain.is_none_or(|(of, at)| begun > of || (begun == of && since < at)) {
+                let replaces_known = drain.is_none_or(|(known_begun, known_since)| {
+                    begun > known_begun || (begun == known_begun && since < known_since)
+                });
+                if replaces_known {
                     *drain = Some((begun, since));
                 }
             }
@@ -94,10 +98,12 @@ impl ViewChanges {
             | Event::DrainKnown { .. }
             | Event::LatencyThrough { .. }
             | Event::Share { .. } => self.dropped += 1,
+
             Event::OwnSwept { at } => self.own_swept = self.own_swept.max(Some(at)),
             Event::Members(members) => self.members = Some(members),
             Event::Distances(distances) => self.distances = Some(distances),
             Event::ClientLists(lists) => self.client_lists = Some(lists),
+
             Event::Heard { page, nodes, .. } if usize::from(page) >= HEARD_PAGES_MAX => {
                 self.dropped += nodes.len().max(1) as u64;
             }
@@ -217,6 +223,7 @@ impl View {
                 let Some(slot) = self.observers.find(observer) else {
                     return true;
                 };
+
                 let is_new = |(key, report): &(NodeKey, NodeHealthReport)| {
                     let Some(node) = find_node(key) else { return false };
                     let reports = node.stored_reports(node.key != *key);

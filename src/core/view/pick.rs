@@ -14,7 +14,7 @@ use super::peer_reports::NodePosition;
 use super::region_strategy::RegionChooser;
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
-use super::tiers::{Tier, Tiers, id_hash};
+use super::tiers::{RegionTiers, Tier, Tiers, id_hash};
 use crate::balance::{NodeActivity, PickError, hash};
 use crate::model::{
     AdminState, ListenerRole, NodeId, NodeKey, PanicMode, PoolName, RegionChoice, RegionName, RegionStrategy, Strategy,
@@ -212,14 +212,16 @@ impl PickedNode {
         if request.node.is_some() {
             return None;
         }
+
         let strict = request.regions.filter(|choice| choice.strict);
-        let may_get_copy = |node: &NodeView| {
-            let region = node.node.region.as_ref();
-            node.live.is_hanging()
-                && node.is_usable()
-                && (region == self.node().node.region.as_ref()
-                    || strict.is_none_or(|choice| region.is_some_and(|region| choice.prefer.contains(region))))
+        let is_allowed_region = |region: Option<&RegionName>| {
+            let Some(choice) = strict else { return true };
+            region == self.node().node.region.as_ref() || region.is_some_and(|region| choice.prefer.contains(region))
         };
+        let may_get_copy = |node: &NodeView| {
+            node.live.is_hanging() && node.is_usable() && is_allowed_region(node.node.region.as_ref())
+        };
+
         let mut instances = self.pool.instances.with_positions();
         let (index, node) = instances.find(|(_, node)| may_get_copy(node) && node.live.claim_probe(now))?;
         let has_place = self
@@ -293,20 +295,26 @@ impl View {
         if request.role == Some(ListenerRole::Writer) {
             return self.pick_primary(whole, request, attempted);
         }
+
         let pool = whole.for_role(request.role);
-        let of_pool = |place: &NodePosition| self.pools.get(place.pool).is_some_and(|of| Arc::ptr_eq(of, whole));
+        let is_in_pool = |place: &NodePosition| {
+            self.pools
+                .get(place.pool)
+                .is_some_and(|its_pool| Arc::ptr_eq(its_pool, whole))
+        };
         if let Some(PreferredNode { id, strict }) = request.node {
-            let place = self.index.nodes.get(id).filter(|place| of_pool(place));
-            let picked = place.map_or(Err(UnavailableError::NoNode), |place| {
-                pool.pick_specific_node(place.node, strict, attempted, rng)
-            });
+            let picked = match self.index.nodes.get(id) {
+                Some(place) if is_in_pool(place) => pool.pick_specific_node(place.node, strict, attempted, rng),
+                _ => Err(UnavailableError::NoNode),
+            };
+            if let Ok(picked) = &picked {
+                PoolView::charge_region(picked.node(), &self.regions, request, attempted);
+            }
             if strict || picked.is_ok() {
-                if let Ok(picked) = &picked {
-                    PoolView::charge_region(picked.node(), &self.regions, request, attempted);
-                }
                 return picked;
             }
         }
+
         let picked = match self.pick_session_node(pool, request, attempted) {
             Some(settled) => settled,
             None => pool.pick_by_region(&self.regions, request, attempted, rng),
@@ -332,37 +340,47 @@ impl PoolView {
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
         if let Some(order) = self.instances.least_loaded_first(index, rng) {
-            let mut pick = |strict| {
-                let mut error = UnavailableError::NoNode;
-                for &at in &order {
-                    match self.pick_specific_node(at, strict, attempted, rng) {
-                        Ok(picked) => return Ok(picked),
-                        Err(UnavailableError::Full) => error = UnavailableError::Full,
-                        Err(_) => {}
-                    }
-                }
-                Err(error)
-            };
             // One that is up is better than one that is only tried.
-            return match pick(false) {
-                Err(UnavailableError::NoNode) if strict => pick(true),
+            return match self.pick_first_instance(&order, false, attempted, rng) {
+                Err(UnavailableError::NoNode) if strict => self.pick_first_instance(&order, true, attempted, rng),
                 picked => picked,
             };
         }
+
         let node = &self.instances[index];
         let is_well = node.is_usable() && !node.is_out_of_reach() && !node.live.is_avoided();
         // A failed connection triggers a check and is no verdict: a request that requires this node has no better one.
         let is_known_down = !node.is_usable() || node.is_out_of_reach();
-        let is_tried = strict && (self.pool.panic == PanicMode::Open || !is_known_down);
-        if !self.may_serve(node) || !(is_well || is_tried) || attempted.contains(node.instance_hash()) {
+        let is_tried_anyway = strict && (self.pool.panic == PanicMode::Open || !is_known_down);
+        if !self.may_serve(node) || !(is_well || is_tried_anyway) || attempted.contains(node.instance_hash()) {
             return Err(UnavailableError::NoNode);
         }
+
         let has_place = self.live.try_take_slot(&node.live, node.node.max_connections.get());
         if has_place {
             Ok(PickedNode::new(self, index))
         } else {
             Err(UnavailableError::Full)
         }
+    }
+
+    /// Acquires a connection permit at the first of the instances at these positions that can take the request.
+    fn pick_first_instance(
+        self: &Arc<Self>,
+        positions: &[usize],
+        strict: bool,
+        attempted: &AttemptedNodes,
+        rng: &mut Rng,
+    ) -> Result<PickedNode, UnavailableError> {
+        let mut error = UnavailableError::NoNode;
+        for &position in positions {
+            match self.pick_specific_node(position, strict, attempted, rng) {
+                Ok(picked) => return Ok(picked),
+                Err(UnavailableError::Full) => error = UnavailableError::Full,
+                Err(_) => {}
+            }
+        }
+        Err(error)
     }
 
     /// Returns whether a region is chosen before a node: the pool has nodes in several regions, and its region strategy
@@ -392,28 +410,39 @@ impl PoolView {
         if !regions.counters().is_empty() && self.pool.region_strategy != RegionStrategy::Any {
             return self.pick_within_capacity(regions, request, attempted, rng);
         }
-        let strict = request.regions.filter(|choice| choice.strict);
-        let Some(by_region) = self.tiers.regions.as_ref().filter(|_| self.has_regions_for(request)) else {
-            // All nodes are in one region, or regions make no difference.
-            let is_outside = |choice: &RegionChoice| {
-                !self
-                    .tiers
-                    .only_region
-                    .as_ref()
-                    .is_some_and(|only| choice.prefer.contains(only))
-            };
-            return if strict.is_some_and(is_outside) {
-                Err(UnavailableError::NoNode)
-            } else {
-                self.pick_node(&request.ask, attempted, rng)
-            };
-        };
+
+        if let Some(by_region) = &self.tiers.regions
+            && self.has_regions_for(request)
+        {
+            return self.pick_among_regions(by_region, regions, request, attempted, rng);
+        }
+
+        // All nodes are in one region, or regions make no difference.
+        let only_region = self.tiers.only_region.as_ref();
+        if let Some(choice) = request.regions
+            && choice.strict
+            && !only_region.is_some_and(|only| choice.prefer.contains(only))
+        {
+            return Err(UnavailableError::NoNode);
+        }
+        self.pick_node(&request.ask, attempted, rng)
+    }
+
+    /// Tries the regions that the request names, then those of the region strategy, and then all.
+    fn pick_among_regions(
+        self: &Arc<Self>,
+        by_region: &RegionTiers,
+        regions: &Regions,
+        request: &PickRequest<'_>,
+        attempted: &AttemptedNodes,
+        rng: &mut Rng,
+    ) -> Result<PickedNode, UnavailableError> {
         let hash = self.strategy_hash(&request.ask);
-        let may = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
+        let is_allowed = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
         let mut is_full = false;
-        let mut take_in = |name: &RegionName, rng: &mut Rng| {
+        let mut pick_in = |name: &RegionName, rng: &mut Rng| {
             let tier = by_region.tiers.get(name)?;
-            match self.pick_in_tier(tier, hash, rng, may)? {
+            match self.pick_in_tier(tier, hash, rng, is_allowed)? {
                 Ok(picked) => Some(picked),
                 Err(_) => {
                     is_full = true;
@@ -421,9 +450,10 @@ impl PoolView {
                 }
             }
         };
+
         if let Some(choice) = request.regions {
             for name in &choice.prefer {
-                if let Some(picked) = take_in(name, rng) {
+                if let Some(picked) = pick_in(name, rng) {
                     return Ok(picked);
                 }
             }
@@ -435,22 +465,25 @@ impl PoolView {
                 };
             }
         }
+
         let chosen = match self.pool.region_strategy {
             RegionStrategy::Nearest | RegionStrategy::Any => None,
             RegionStrategy::RoundRobin | RegionStrategy::LeastLatency | RegionStrategy::Weighted => {
                 by_region.choose(rng)
             }
         };
-        if let Some(picked) = chosen.and_then(|name| take_in(name, rng)) {
+        if let Some(picked) = chosen.and_then(|name| pick_in(name, rng)) {
             return Ok(picked);
         }
+
         if self.pool.region_strategy == RegionStrategy::Nearest {
             for name in by_region.nearest_first(regions, request.client_region) {
-                if let Some(picked) = take_in(name, rng) {
+                if let Some(picked) = pick_in(name, rng) {
                     return Ok(picked);
                 }
             }
         }
+
         self.pick_node(&request.ask, attempted, rng)
     }
 
@@ -461,7 +494,7 @@ impl PoolView {
         };
         match (self.pool.region_strategy, &by_region.chooser) {
             (RegionStrategy::Nearest, _) => by_region.nearest_first(regions, request.client_region).collect(),
-            (_, RegionChooser::One(at)) => by_region.names.get(*at).into_iter().collect(),
+            (_, RegionChooser::One(index)) => by_region.names.get(*index).into_iter().collect(),
             _ => Vec::new(),
         }
     }
@@ -478,15 +511,17 @@ impl PoolView {
         let Some(by_region) = &self.tiers.regions else {
             return Err(UnavailableError::NoNode);
         };
-        let is_there = |key: u64| {
+
+        let is_in_regions = |key: u64| {
             by_region
                 .of_node
                 .get(&key)
                 .is_some_and(|name| choice.prefer.contains(name))
         };
         let unsuspected =
-            |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key) && is_there(key);
-        let untried = |key: u64, _: &NodeActivity| !attempted.contains(key) && is_there(key);
+            |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key) && is_in_regions(key);
+        let untried = |key: u64, _: &NodeActivity| !attempted.contains(key) && is_in_regions(key);
+
         let Tiers {
             usable,
             backup,
@@ -497,11 +532,13 @@ impl PoolView {
         if let Some(settled) = self.pick_in_tier(backup, hash, rng, unsuspected) {
             return settled;
         }
-        let last: &[_] = match self.pool.panic {
+
+        let last_resorts: &[_] = match self.pool.panic {
             PanicMode::Open => &[usable, backup, out_of_reach, rest],
             PanicMode::Closed => &[usable, backup],
         };
-        last.iter()
+        last_resorts
+            .iter()
             .find_map(|tier| self.pick_in_tier(tier, hash, rng, untried))
             .unwrap_or(Err(UnavailableError::NoNode))
     }
@@ -535,6 +572,7 @@ impl PoolView {
         let hash = self.strategy_hash(ask);
         let untried = |key: u64, _: &NodeActivity| !attempted.contains(key);
         let unsuspected = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
+
         let Tiers {
             usable,
             backup,
@@ -547,13 +585,14 @@ impl PoolView {
                 return settled;
             }
         }
+
         // A failed connection triggers a check and is no verdict: until the check has failed, such a node is better
         // than none.
-        let last: &[_] = match self.pool.panic {
+        let last_resorts: &[_] = match self.pool.panic {
             PanicMode::Open => &[usable, backup, out_of_reach, rest],
             PanicMode::Closed => &[usable, backup],
         };
-        for tier in last {
+        for tier in last_resorts {
             if let Some(settled) = self.pick_in_tier(tier, hash, rng, untried) {
                 return settled;
             }
@@ -567,9 +606,9 @@ impl PoolView {
         tier: &Tier,
         hash: u64,
         rng: &mut Rng,
-        may: impl Fn(u64, &NodeActivity) -> bool,
+        is_allowed: impl Fn(u64, &NodeActivity) -> bool,
     ) -> Option<Result<PickedNode, UnavailableError>> {
-        match tier.picker.pick(&self.live, hash, rng, may) {
+        match tier.picker.pick(&self.live, hash, rng, is_allowed) {
             Ok(candidate) => {
                 let mut picked = PickedNode::new(self, tier.positions[candidate] as usize);
                 picked.strategy = Some(tier.picker.strategy());

@@ -65,7 +65,9 @@ impl RebalanceRun {
 impl Drop for RebalanceRun {
     /// Ends the rebalance, also if the request for it was canceled.
     fn drop(&mut self) {
-        self.closing.iter().for_each(|(live, _)| _ = live.cancel_closing());
+        for (live, _) in &self.closing {
+            live.cancel_closing();
+        }
     }
 }
 
@@ -74,35 +76,30 @@ impl ViewCell {
     /// connections, because an HTTP exchange ends by itself.
     pub fn rebalance(&self, scope: &RebalanceScope) -> RebalanceRun {
         let view = self.load();
-        let is_meant = |node: &&Arc<NodeView>| {
+        let takes_part = |node: &&Arc<NodeView>| {
             node.is_usable() && !node.node.backup && *view.region_of(&node.node) == scope.region
         };
+
         let mut closing = Vec::new();
-        for pool in view
-            .pools()
-            .filter(|pool| scope.includes(&pool.pool) && scope.skip_reason(&pool.pool).is_none())
-        {
-            let nodes: Vec<_> = pool.instances.iter().filter(is_meant).collect();
+        for pool in view.pools() {
+            if !scope.includes(&pool.pool) || scope.skip_reason(&pool.pool).is_some() {
+                continue;
+            }
+
+            let nodes: Vec<_> = pool.instances.iter().filter(takes_part).collect();
             let loads: Vec<_> = nodes
                 .iter()
                 .map(|node| (node.effective_weight, node.live.load_everywhere()))
                 .collect();
-            let here = |(node, beyond): (&&Arc<NodeView>, u32)| {
-                (
-                    Arc::clone(node),
-                    own_share_of_excess(beyond, node.live.slots_in_use(), node.live.load_everywhere()),
-                )
-            };
-            for (node, count) in nodes
-                .iter()
-                .zip(excess_connections(&loads))
-                .map(here)
-                .filter(|(_, count)| *count > 0)
-            {
-                node.live.mark_connections_to_close(count);
-                closing.push((Arc::clone(&node.live), count));
+            for (node, excess) in nodes.iter().zip(excess_connections(&loads)) {
+                let count = own_share_of_excess(excess, node.live.slots_in_use(), node.live.load_everywhere());
+                if count > 0 {
+                    node.live.mark_connections_to_close(count);
+                    closing.push((Arc::clone(&node.live), count));
+                }
             }
         }
+
         RebalanceRun {
             closing,
             _relay_checks: self.request_relay_checks(),

@@ -38,6 +38,7 @@ impl RegionChooser {
         if names.is_empty() {
             return Self::Nobody;
         }
+
         match strategy {
             RegionStrategy::Nearest | RegionStrategy::Any => Self::Nobody,
             RegionStrategy::RoundRobin => Self::Turns(names.len()),
@@ -52,7 +53,7 @@ impl RegionChooser {
             RegionStrategy::LeastLatency => {
                 // A region without a measurement may be far away, so it comes last.
                 let latency = |name: &RegionName| stats(name).latency.unwrap_or(Duration::MAX);
-                let nearest = (0..names.len()).min_by_key(|&at| latency(&names[at]));
+                let nearest = (0..names.len()).min_by_key(|&index| latency(&names[index]));
                 nearest.map_or(Self::Nobody, Self::One)
             }
         }
@@ -75,7 +76,7 @@ impl RegionChooser {
                 let drawn = rng.fraction() * sums.last()?;
                 Some(sums.partition_point(|&sum| sum <= drawn).min(sums.len() - 1))
             }
-            Self::One(at) => Some(*at),
+            Self::One(index) => Some(*index),
             Self::Nobody => None,
         }
     }

@@ -36,34 +36,32 @@ impl Regions {
         let by_name = written
             .iter()
             .enumerate()
-            .map(|(at, region)| (region.name.clone(), at))
+            .map(|(index, region)| (region.name.clone(), index))
             .collect();
+
         // If two regions name the same country or continent, the first one counts.
-        let (mut by_country, mut by_continent) = (HashMap::new(), HashMap::new());
-        for (at, region) in written.iter().enumerate() {
-            region
-                .countries
-                .iter()
-                .for_each(|country| _ = by_country.entry(*country).or_insert(at));
-            region
-                .continents
-                .iter()
-                .for_each(|continent| _ = by_continent.entry(*continent).or_insert(at));
+        let mut by_country = HashMap::new();
+        let mut by_continent = HashMap::new();
+        for (index, region) in written.iter().enumerate() {
+            for country in &region.countries {
+                by_country.entry(*country).or_insert(index);
+            }
+            for continent in &region.continents {
+                by_continent.entry(*continent).or_insert(index);
+            }
         }
-        let clients = ClientRanges::from_regions(written);
-        let (live, guests, distances) = Default::default();
-        let (written, shifts) = (written.to_vec(), shifts.to_vec());
+
         Self {
             own,
-            clients,
+            clients: ClientRanges::from_regions(written),
             by_name,
             by_country,
             by_continent,
-            written,
-            shifts,
-            live,
-            guests,
-            distances,
+            written: written.to_vec(),
+            shifts: shifts.to_vec(),
+            live: BTreeMap::new(),
+            guests: Arc::default(),
+            distances: Distances::new(),
         }
     }
 
@@ -141,14 +139,14 @@ impl Regions {
 
     /// Returns the region in whose configured address ranges this client is.
     pub fn region_by_address_range(&self, client: IpAddr) -> Option<&RegionName> {
-        self.clients.find_region(client).map(|at| &self.written[at].name)
+        self.clients.find_region(client).map(|index| &self.written[index].name)
     }
 
     /// Returns the region to which clients in this country or continent belong.
     pub fn region_by_location(&self, place: GeoLocation) -> Option<&RegionName> {
         let by_country = place.country.and_then(|country| self.by_country.get(&country));
         let by_continent = || place.continent.and_then(|continent| self.by_continent.get(&continent));
-        by_country.or_else(by_continent).map(|&at| &self.written[at].name)
+        by_country.or_else(by_continent).map(|&index| &self.written[index].name)
     }
 
     /// Returns the region of an address, from the configured address ranges, or from its country or continent. `locate`
@@ -171,7 +169,7 @@ impl Regions {
 
     /// Returns the configuration of the region with this name.
     pub fn get(&self, name: &RegionName) -> Option<&Region> {
-        self.by_name.get(name).map(|&at| &self.written[at])
+        self.by_name.get(name).map(|&index| &self.written[index])
     }
 
     /// Returns the weight of a region relative to the others.
@@ -198,6 +196,7 @@ impl Regions {
                 .filter(|list| !list.is_empty())
         };
         let preferred = prefers(client).or_else(|| prefers(&self.own)).unwrap_or_default();
+
         // The regions that the client's region prefers are nearer to the client than the peer's region.
         let has_preference = prefers(client).is_some();
         let (before, behind) = if has_preference {

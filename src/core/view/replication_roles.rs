@@ -41,23 +41,26 @@ impl ReplicationRoles {
                 .iter()
                 .enumerate()
                 .filter(|(_, node)| node.state.admin != AdminState::Disabled);
-            enabled.filter_map(|(at, node)| Some((at, node, node.replication?)))
+            enabled.filter_map(|(position, node)| Some((position, node, node.replication?)))
         };
         let newest = with_roles()
             .map(|(_, _, replication)| replication.timeline)
             .max()
             .unwrap_or_default();
+
         let primaries = || with_roles().filter(|(_, node, replication)| replication.is_primary() && is_healthy(node));
         // An instance to which its host name no longer leads is not checked any more, so its last role may be outdated.
         let current = primaries().filter(|(_, node, _)| !node.has_left());
         let of_newest = current.filter(|(_, _, replication)| replication.timeline == newest);
-        let rivals: Vec<usize> = of_newest.map(|(at, ..)| at).collect();
+        let rivals: Vec<usize> = of_newest.map(|(position, ..)| position).collect();
+
         // An operator resolves a conflict of primaries by draining all but one.
         let settled: Vec<usize> = rivals
             .iter()
             .copied()
-            .filter(|at| nodes[*at].state.admin == AdminState::Enabled)
+            .filter(|position| nodes[*position].state.admin == AdminState::Enabled)
             .collect();
+
         let mut roles = Self {
             newest,
             primaries: if settled.len() == 1 { settled } else { rivals },
@@ -66,34 +69,45 @@ impl ReplicationRoles {
             lag_max: check.lag_max,
             behind: BTreeMap::new(),
         };
-        if roles
+
+        let has_primary = roles
             .primary_position()
-            .is_none_or(|at| !nodes[at].is_enabled_with_address())
-        {
+            .is_some_and(|position| nodes[position].is_enabled_with_address());
+        if !has_primary {
             let had_one = |previous: &&Self| previous.headless_since.is_some() || !previous.primaries.is_empty();
             roles.headless_since = previous
                 .filter(had_one)
                 .map(|previous| previous.headless_since.unwrap_or(now));
         }
+
         if pool.cut_lagging_after.is_some() {
-            let is_behind = |node: &&Arc<NodeView>| {
-                is_healthy(node)
-                    && node.replication.is_some_and(|replication| !replication.is_primary())
-                    && !roles.is_within_lag(node)
-            };
-            // Connections are closed only if a better server is available.
-            let is_better =
-                |node: &Arc<NodeView>| matches!(roles.rank_for_reads(node), NodeRank::Usable | NodeRank::Backup);
-            let since = |key| {
-                previous
-                    .and_then(|previous| previous.behind.get(key))
-                    .copied()
-                    .unwrap_or(now)
-            };
-            let behind = nodes.iter().filter(is_behind).filter(|_| nodes.iter().any(is_better));
-            roles.behind = behind.map(|node| (node.key, since(&node.key))).collect();
+            roles.behind = roles.lagging_replicas(nodes, previous, now);
         }
         Some(roles)
+    }
+
+    /// Returns the replicas whose connections are closed because of their lag, with the time since which they lag.
+    fn lagging_replicas(
+        &self,
+        nodes: &[Arc<NodeView>],
+        previous: Option<&Self>,
+        now: Instant,
+    ) -> BTreeMap<NodeKey, Instant> {
+        // Connections are closed only if a better server is available.
+        let is_better = |node: &Arc<NodeView>| matches!(self.rank_for_reads(node), NodeRank::Usable | NodeRank::Backup);
+        if !nodes.iter().any(is_better) {
+            return BTreeMap::new();
+        }
+
+        let mut lagging = BTreeMap::new();
+        for node in nodes {
+            let is_replica = node.replication.is_some_and(|replication| !replication.is_primary());
+            if is_healthy(node) && is_replica && !self.is_within_lag(node) {
+                let since = previous.and_then(|previous| previous.behind.get(&node.key));
+                lagging.insert(node.key, since.copied().unwrap_or(now));
+            }
+        }
+        lagging
     }
 
     /// Returns the position of the primary in the pool; `None` if there is no primary, or if several servers claim to

@@ -41,9 +41,17 @@ impl SessionTables {
         if let Some(previous) = previous.filter(|previous| previous.residents == residents) {
             return Arc::clone(previous);
         }
-        let names: BTreeSet<&RegionName> = residents.iter().filter_map(|of| of.region.as_ref()).collect();
+
+        let names: BTreeSet<&RegionName> = residents
+            .iter()
+            .filter_map(|resident| resident.region.as_ref())
+            .collect();
         let in_region = |name: &RegionName| {
-            SessionTable::from_candidates(residents.iter().filter(|of| of.region.as_ref() == Some(name)))
+            SessionTable::from_candidates(
+                residents
+                    .iter()
+                    .filter(|resident| resident.region.as_ref() == Some(name)),
+            )
         };
         let by_region = names.into_iter().map(|name| (name.clone(), in_region(name))).collect();
         Arc::new(Self {
@@ -74,36 +82,33 @@ pub(super) struct SessionTable {
 impl SessionTable {
     fn from_candidates<'r>(residents: impl Iterator<Item = &'r HashCandidate>) -> Self {
         let residents: Vec<&HashCandidate> = residents.collect();
-        let keys: Vec<u64> = residents.iter().map(|of| of.key).collect();
-        let weights: Vec<f64> = residents.iter().map(|of| f64::from(of.weight)).collect();
+        let keys: Vec<u64> = residents.iter().map(|resident| resident.key).collect();
+        let weights: Vec<f64> = residents.iter().map(|resident| f64::from(resident.weight)).collect();
         Self {
             table: MaglevTable::new(&keys, &weights),
-            positions: residents.iter().map(|of| of.at).collect(),
+            positions: residents.iter().map(|resident| resident.at).collect(),
         }
     }
 
     /// Returns the position of the first node in this hash's order for which the function `may` returns true. The order
     /// does not depend on which nodes are excluded.
     pub(super) fn find_node(&self, hash: u64, may: impl Fn(usize) -> bool) -> Option<usize> {
-        let positions = self
-            .table
-            .candidates_for(hash)
-            .take(WALK_MAX)
-            .map(|candidate| self.positions[candidate] as usize);
         let mut last = usize::MAX;
-        let in_slots = positions.into_iter().find(|&at| {
-            let is_new = at != last;
-            last = at;
-            is_new && may(at)
-        });
-        in_slots.or_else(|| {
-            let count = self.positions.len();
-            let start = usize::try_from(hash >> 32).unwrap_or(0) % count.max(1);
-            let numbers = start..start + count.min(NODES_TRIED_MAX);
-            numbers
-                .map(|number| self.positions[number % count] as usize)
-                .find(|&at| may(at))
-        })
+        for candidate in self.table.candidates_for(hash).take(WALK_MAX) {
+            let position = self.positions[candidate] as usize;
+            if position != last && may(position) {
+                return Some(position);
+            }
+            last = position;
+        }
+
+        // The slots may miss the few usable nodes, so try the nodes themselves.
+        let count = self.positions.len();
+        let start = usize::try_from(hash >> 32).unwrap_or(0) % count.max(1);
+        let numbers = start..start + count.min(NODES_TRIED_MAX);
+        numbers
+            .map(|number| self.positions[number % count] as usize)
+            .find(|&position| may(position))
     }
 }
 

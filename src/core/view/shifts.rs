@@ -27,6 +27,7 @@ impl View {
         let Some(shift) = self.shift_of_request(picked.node(), request, rng) else {
             return picked;
         };
+
         // The request was already counted for its first choice. As a retry it is not counted again.
         let mut around = attempted.clone();
         around.add(&picked);
@@ -82,16 +83,15 @@ impl View {
             regions: choice.as_ref().or(request.regions),
             ..*request
         };
-        let at_home = match request.ask.stick {
-            // A session by hash gets the same node each time while the shift lasts.
-            Affinity::Key(hash) => {
+
+        // A session by hash gets the same node each time while the shift lasts.
+        if let Affinity::Key(hash) = request.ask.stick
+            && let Some(settled) =
                 unshifted.pick_by_session_hash(hash, &self.regions, &request, attempted, Some(&shift.region))
-            }
-            Affinity::Free | Affinity::Node(_) => None,
-        };
-        at_home
-            .unwrap_or_else(|| unshifted.pick_by_region(&self.regions, &request, attempted, rng))
-            .ok()
+        {
+            return settled.ok();
+        }
+        unshifted.pick_by_region(&self.regions, &request, attempted, rng).ok()
     }
 
     /// Returns whether all traffic is shifted away from the region of a node, so that its sessions move to other
@@ -125,7 +125,11 @@ fn stays_in_region(stays: RetainedShare, stick: Affinity, rng: &mut Rng) -> bool
 /// Returns the configured target region of the shift, unless the route names regions itself. The shifted region, which
 /// has no nodes to pick from, stays the first choice: so the request is a guest in the target region.
 fn shift_target(shift: &Shift, request: &PickRequest<'_>) -> Option<RegionChoice> {
-    let to = shift.to.clone().filter(|_| request.regions.is_none())?;
+    if request.regions.is_some() {
+        return None;
+    }
+
+    let to = shift.to.clone()?;
     Some(RegionChoice {
         prefer: vec![shift.region.clone(), to],
         strict: false,

@@ -92,6 +92,7 @@ impl View {
                 || !self.members.iter().any(|member| node.node.is_reached_by(member))
                 || (!node.addresses.is_empty() && (is_asked || !is_checked))
         };
+
         self.pools.iter().all(|pool| {
             let is_checked = pool.pool.checks.are_periodic();
             pool.nodes.iter().all(|node| is_known(node, is_checked))
@@ -138,7 +139,8 @@ impl View {
         let place = *self.index.keys.get(&key)?;
         let (pool, node) = self.node_by_key(key)?;
         let near = NearbyObservers::new(&self.observers, &self.members).observers_of(&node.node, pool.pool.observe);
-        let of = |slot: usize, report: NodeHealthReport, in_flight: u32| {
+
+        let opinion = |slot: usize, report: NodeHealthReport, in_flight: u32| {
             let peer = self.observers.get(slot).map(|observer| &observer.id);
             Some(PeerObservation {
                 peer: peer.filter(|id| self.members.contains(id))?.clone(),
@@ -149,21 +151,20 @@ impl View {
                 in_flight,
             })
         };
+
         let has_votes = node.has_votes_on_address(pool.observers.counting.intersection(near));
-        let other_reports = node.reports.iter().map(|stored| {
+        let others = node.reports.iter().filter_map(|stored| {
             let at_address = node.address_reports.iter().find(|other| other.slot == stored.slot);
             let mut report = at_address.unwrap_or(stored).report;
             if has_votes && at_address.is_none() {
                 // The peer does not know the address of the node.
                 report.vote = None;
             }
-            (stored.slot, report, self.observers.in_flight(stored.slot, place))
+            opinion(stored.slot, report, self.observers.in_flight(stored.slot, place))
         });
-        let own = (OWN, node.own_report(), node.live.in_flight());
-        let all = std::iter::once(own).chain(other_reports);
-        let mut opinions: Vec<PeerObservation> = all
-            .filter_map(|(slot, report, in_flight)| of(slot, report, in_flight))
-            .collect();
+
+        let own = opinion(OWN, node.own_report(), node.live.in_flight());
+        let mut opinions: Vec<PeerObservation> = own.into_iter().chain(others).collect();
         opinions.sort_unstable_by(|a, b| a.peer.cmp(&b.peer));
         Some(opinions)
     }

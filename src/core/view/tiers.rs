@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
 
 use super::instances::Instances;
 use super::node_view::NodeView;
@@ -81,7 +82,11 @@ impl RegionTiers {
     /// Returns the region that would be chosen if all nodes were usable and, if that region has no usable node, its
     /// replacement.
     pub(super) fn choose_region_and_substitute(&self, rng: &mut Rng) -> [Option<&RegionName>; 2] {
-        let Some(intended) = self.intended.choose(&self.turns, rng).and_then(|at| self.all.get(at)) else {
+        let Some(intended) = self
+            .intended
+            .choose(&self.turns, rng)
+            .and_then(|index| self.all.get(index))
+        else {
             return [None; 2];
         };
         let is_usable = self.tiers.get(intended).is_some_and(|tier| !tier.positions.is_empty());
@@ -90,7 +95,7 @@ impl RegionTiers {
         } else {
             self.chooser.choose_substitute(rng)
         };
-        [Some(intended), instead.and_then(|at| self.names.get(at))]
+        [Some(intended), instead.and_then(|index| self.names.get(index))]
     }
 
     /// Returns the region that the region strategy chooses for the next request.
@@ -133,22 +138,28 @@ impl Tiers {
             near,
             rules,
         };
+
         let first = nodes.iter().next().map(|node| builder.region_of(node));
         let are_together = nodes.iter().all(|node| Some(builder.region_of(node)) == first);
-        let only_region = first.filter(|_| are_together).cloned();
+        let only_region = if are_together { first.cloned() } else { None };
+
         let has_hashed_sessions =
             matches!(pool.sticky_by(), Some(Sticky::Key(_))) || !pool.sticky_fallback().is_empty();
+        let previous_homes = previous.and_then(|tiers| tiers.homes.as_ref());
+        let homes = has_hashed_sessions.then(|| builder.build_session_tables(!are_together, previous_homes));
+
+        let previous_regions = previous.and_then(|tiers| tiers.regions.as_ref());
+        let region_tiers = (!are_together).then(|| builder.build_region_tiers(previous_regions));
+
         let strategy = only_region
             .as_ref()
             .map_or(pool.strategy, |region| pool.strategy_in(region));
-        let tier = |turn: NodeRank, previous: Option<&Arc<Tier>>| {
-            builder.build_tier(strategy, &|node| (rules.rank)(node) == turn, previous)
+        let tier = |rank: NodeRank, previous: Option<&Arc<Tier>>| {
+            builder.build_tier(strategy, &|node| (rules.rank)(node) == rank, previous)
         };
         Self {
-            homes: has_hashed_sessions
-                .then(|| builder.build_session_tables(!are_together, previous.and_then(|tiers| tiers.homes.as_ref()))),
-            regions: (!are_together)
-                .then(|| builder.build_region_tiers(previous.and_then(|tiers| tiers.regions.as_ref()))),
+            homes,
+            regions: region_tiers,
             usable: tier(NodeRank::Usable, previous.map(|tiers| &tiers.usable)),
             backup: tier(NodeRank::Backup, previous.map(|tiers| &tiers.backup)),
             out_of_reach: tier(NodeRank::OutOfReach, previous.map(|tiers| &tiers.out_of_reach)),
@@ -201,20 +212,22 @@ impl TierBuilder<'_> {
                 .with_positions()
                 .filter(|(_, node)| belongs(node) && (self.rules.may)(node))
         };
-        let positions: Vec<u32> = members().map(|(at, _)| u32::try_from(at).unwrap_or(u32::MAX)).collect();
+        let positions: Vec<u32> = members()
+            .map(|(position, _)| u32::try_from(position).unwrap_or(u32::MAX))
+            .collect();
         let candidates: Vec<PickCandidate> = members().map(|(_, node)| new_candidate(node)).collect();
-        let same = previous.filter(|previous| {
-            previous.positions == positions && previous.picker.is_prepared_for(strategy, exact, &candidates)
-        });
-        if let Some(same) = same {
-            return Arc::clone(same);
+
+        if let Some(previous) = previous
+            && previous.positions == positions
+            && previous.picker.is_prepared_for(strategy, exact, &candidates)
+        {
+            return Arc::clone(previous);
         }
-        let picker = Picker::new(strategy, exact, candidates);
-        let picker = if let Some(previous) = previous {
-            picker.with_turns_of(&previous.picker)
-        } else {
-            picker
-        };
+
+        let mut picker = Picker::new(strategy, exact, candidates);
+        if let Some(previous) = previous {
+            picker = picker.with_turns_of(&previous.picker);
+        }
         Arc::new(Tier { picker, positions })
     }
 
@@ -224,13 +237,15 @@ impl TierBuilder<'_> {
             pool,
             nodes,
             regions,
-            near,
             rules,
+            ..
         } = self;
+
         let of_node: HashMap<u64, RegionName> = nodes
             .iter()
             .map(|node| (node.instance_hash(), self.region_of(node).clone()))
             .collect();
+
         let names: BTreeSet<&RegionName> = of_node.values().collect();
         let in_region = |name: &RegionName| {
             let belongs = |node: &NodeView| (rules.rank)(node) == NodeRank::Usable && self.region_of(node) == name;
@@ -238,20 +253,14 @@ impl TierBuilder<'_> {
             self.build_tier(pool.strategy_in(name), &belongs, previous)
         };
         let tiers: HashMap<RegionName, Arc<Tier>> = names.iter().map(|&name| (name.clone(), in_region(name))).collect();
+
         let usable: Vec<RegionName> = names
             .iter()
             .filter(|&&name| !tiers[name].positions.is_empty())
             .map(|&name| name.clone())
             .collect();
-        let latency = |name: &RegionName| {
-            let nodes = tiers[name].positions.iter().map(|&at| &nodes[at as usize]);
-            let of_peers = |node: &NodeView| node.latency.filter(|_| !near.is_measured_elsewhere(name));
-            // The distance of the node from here, and the path through it.
-            let measured_here =
-                |node: &NodeView| Some(node.observation.latency? + node.latency_through.unwrap_or_default());
-            let latencies = nodes.filter_map(|node| measured_here(node).or_else(|| of_peers(node)));
-            median(latencies.collect())
-        };
+
+        let latency = |name: &RegionName| self.region_latency(name, &tiers[name]);
         let stats = |name: &RegionName| RegionStats {
             weight: regions.weight(name),
             latency: latency(name),
@@ -260,14 +269,16 @@ impl TierBuilder<'_> {
         let nearer = nearer_regions(&usable, |name| {
             regions.distances.get(name).copied().or_else(|| latency(name))
         });
+
         let residents = nodes
             .iter()
             .filter(|node| !node.node.backup)
             .map(|node| self.region_of(node));
         let all: Vec<RegionName> = residents.collect::<BTreeSet<_>>().into_iter().cloned().collect();
         let intended = self.chooser_if_all_usable(&all, &usable, &chooser, previous.map(Arc::as_ref));
+
         let turns = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.turns));
-        let made = RegionTiers {
+        let built = RegionTiers {
             tiers,
             names: usable,
             nearer,
@@ -277,9 +288,22 @@ impl TierBuilder<'_> {
             of_node,
             turns,
         };
-        previous
-            .filter(|previous| made.is_same_as(previous))
-            .map_or_else(|| Arc::new(made), Arc::clone)
+        match previous {
+            Some(previous) if built.is_same_as(previous) => Arc::clone(previous),
+            _ => Arc::new(built),
+        }
+    }
+
+    /// Returns the median latency from this peer to the nodes in the tier of a region.
+    fn region_latency(&self, name: &RegionName, tier: &Tier) -> Option<Duration> {
+        let nodes = tier.positions.iter().map(|&position| &self.nodes[position as usize]);
+        let latencies = nodes.filter_map(|node| match node.observation.latency {
+            // The distance of the node from here, and the path through it.
+            Some(distance) => Some(distance + node.latency_through.unwrap_or_default()),
+            None if self.near.is_measured_elsewhere(name) => None,
+            None => node.latency,
+        });
+        median(latencies.collect())
     }
 
     /// Returns how the region strategy would choose among `all` regions if the nodes of all were usable. `usable`: the
@@ -294,17 +318,18 @@ impl TierBuilder<'_> {
         match self.pool.region_strategy {
             // The latency of a region cannot be measured while it is down, so the previously nearest region is kept.
             RegionStrategy::LeastLatency => {
-                let was = previous.and_then(|previous| match previous.intended {
-                    RegionChooser::One(at) => previous.all.get(at),
+                let previous_nearest = previous.and_then(|previous| match previous.intended {
+                    RegionChooser::One(index) => previous.all.get(index),
                     _ => None,
                 });
-                let measured = if let RegionChooser::One(at) = chooser {
-                    usable.get(*at)
+                let measured = if let RegionChooser::One(index) = chooser {
+                    usable.get(*index)
                 } else {
                     None
                 };
-                let nearest = was
-                    .filter(|was| !usable.contains(was) && all.contains(was))
+
+                let nearest = previous_nearest
+                    .filter(|name| !usable.contains(name) && all.contains(name))
                     .or(measured);
                 let position = nearest.and_then(|nearest| all.iter().position(|name| name == nearest));
                 position.map_or(RegionChooser::Nobody, RegionChooser::One)
@@ -327,6 +352,7 @@ impl TierBuilder<'_> {
         };
         let is_resident =
             |node: &NodeView| stays(node) && !node.node.backup && !node.has_left() && (self.rules.may)(node);
+
         let residents = self.nodes.with_positions().filter(|(_, node)| is_resident(node));
         let residents = residents.map(|(at, node)| HashCandidate {
             at: u32::try_from(at).unwrap_or(u32::MAX),
@@ -340,18 +366,23 @@ impl TierBuilder<'_> {
 
 /// Returns the priority of a node, without regard to PostgreSQL roles.
 pub(super) fn node_rank(node: &NodeView) -> NodeRank {
-    match (
-        node.is_enabled_with_address(),
-        node.is_usable(),
-        node.is_out_of_reach(),
-        node.node.backup,
-    ) {
-        (false, ..) => NodeRank::Excluded,
-        (true, false, ..) if is_new(node) => NodeRank::Excluded,
-        (true, false, ..) => NodeRank::LastResort,
-        (true, true, true, _) => NodeRank::OutOfReach,
-        (true, true, false, true) => NodeRank::Backup,
-        (true, true, false, false) => NodeRank::Usable,
+    if !node.is_enabled_with_address() {
+        return NodeRank::Excluded;
+    }
+    if !node.is_usable() {
+        return if is_new(node) {
+            NodeRank::Excluded
+        } else {
+            NodeRank::LastResort
+        };
+    }
+
+    if node.is_out_of_reach() {
+        NodeRank::OutOfReach
+    } else if node.node.backup {
+        NodeRank::Backup
+    } else {
+        NodeRank::Usable
     }
 }
 

@@ -3,11 +3,12 @@
 //! decrease when a pool is removed either.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::{NodeView, View};
 use crate::model::{NodeId, PoolName, RegionName};
 use crate::report::{Counters, Traffic};
+use crate::sys;
 
 /// Traffic by pool and by the region of the nodes.
 pub type TrafficSums = BTreeMap<(PoolName, RegionName), Traffic>;
@@ -39,30 +40,32 @@ impl TrafficCounter {
 
     /// Adds the traffic since the last call to the totals.
     fn update_totals(&self, view: &View) -> MutexGuard<'_, TrafficCounts> {
-        let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = sys::lock(&self.0);
         let TrafficCounts { nodes, sums, regions } = &mut *counted;
-        let mut count = 0;
-        for (pool, node) in view
-            .pools()
-            .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
-        {
-            count += 1;
-            let now = node.traffic();
-            // Most of many nodes are idle.
-            if nodes.get(&node.node.id) == Some(&now) {
-                continue;
+
+        let mut node_count = 0;
+        for pool in view.pools() {
+            for node in &pool.nodes {
+                node_count += 1;
+                let current = node.traffic();
+                // Most of many nodes are idle.
+                if nodes.get(&node.node.id) == Some(&current) {
+                    continue;
+                }
+
+                let last_counts = nodes.insert(node.node.id.clone(), current).unwrap_or_default();
+                let region = view.region_of(&node.node);
+                sums.entry((pool.pool.name.clone(), region.clone()))
+                    .or_default()
+                    .add_increase(&last_counts, &current);
+                regions
+                    .entry(region.clone())
+                    .or_default()
+                    .add_increase(&last_counts, &current);
             }
-            let last_counts = nodes.insert(node.node.id.clone(), now).unwrap_or_default();
-            let region = view.region_of(&node.node);
-            sums.entry((pool.pool.name.clone(), region.clone()))
-                .or_default()
-                .add_increase(&last_counts, &now);
-            regions
-                .entry(region.clone())
-                .or_default()
-                .add_increase(&last_counts, &now);
         }
-        if nodes.len() > count {
+
+        if nodes.len() > node_count {
             nodes.retain(|id, _| view.node(id).is_some());
         }
         sums.retain(|(pool, _), _| view.pool(pool).is_some());

@@ -39,12 +39,16 @@ pub struct LastVerdict {
 pub fn combine_votes(votes: &[HealthVote], last: Option<LastVerdict>, local: Option<Health>) -> Verdict {
     let reached = votes.iter().any(|vote| vote.reached_before);
     let counts = |vote: &&HealthVote| vote.health != Health::Down || vote.reached_before || !reached;
-    let (mut all, mut up, mut degraded) = (0, 0, 0);
+
+    let mut all = 0;
+    let mut up = 0;
+    let mut degraded = 0;
     for vote in votes.iter().filter(counts) {
         all += 1;
         up += usize::from(vote.health == Health::Up);
         degraded += usize::from(vote.health == Health::Degraded);
     }
+
     if all > 0 {
         let median = (all - 1) / 2;
         return if median < up {
@@ -55,6 +59,7 @@ pub fn combine_votes(votes: &[HealthVote], last: Option<LastVerdict>, local: Opt
             Verdict::Down
         };
     }
+
     match last {
         Some(last) if last.silent < HOLD => last.verdict,
         _ => local.map_or(Verdict::Unknown, Verdict::from),

@@ -68,13 +68,13 @@ impl ViewWriter {
 
     /// Adds an event to the next view.
     pub fn add(&mut self, event: Event, now: Instant) {
-        let at = if self.view.affects_picks(&event) {
+        let due = if self.view.affects_picks(&event) {
             now
         } else {
             now + self.detail_delay
         };
         self.changes.add(&self.view, event);
-        self.publish_at = Some(self.publish_at.map_or(at, |planned| planned.min(at)));
+        self.publish_at = Some(self.publish_at.map_or(due, |planned| planned.min(due)));
     }
 
     /// Returns the time at which [`ViewWriter::advance`] has work to do.
@@ -88,12 +88,14 @@ impl ViewWriter {
     /// Publishes the next view and updates its counters, if that is due. Returns true if the view has another catalog
     /// or other roles of database servers now.
     pub fn advance(&mut self, now: Instant) -> bool {
-        let is_notable = self.next_view_at().is_some_and(|at| at <= now) && self.publish_next_view(now);
-        if self.load_at.is_some_and(|at| at <= now) {
+        let is_notable = self.next_view_at().is_some_and(|due| due <= now) && self.publish_next_view(now);
+
+        if self.load_at.is_some_and(|due| due <= now) {
             let fades = self.cell.load().update_peer_load(now);
             self.load_at = fades.then_some(now + LOAD_STEP);
         }
-        if self.demand_at.is_some_and(|at| at <= now) {
+
+        if self.demand_at.is_some_and(|due| due <= now) {
             let view = self.cell.load();
             view.measure_demand(now.saturating_duration_since(self.measured));
             self.measured = now;
@@ -108,14 +110,16 @@ impl ViewWriter {
             .into_iter()
             .flatten()
             .min()
-            .map(|at| at.max(self.not_before))
+            .map(|due| due.max(self.not_before))
     }
 
     fn publish_next_view(&mut self, now: Instant) -> bool {
-        let (old, changes) = (self.cell.load(), std::mem::take(&mut self.changes));
+        let old = self.cell.load();
+        let changes = std::mem::take(&mut self.changes);
         self.publish_at = None;
         let new = Arc::new(old.with_changes(changes, now));
         let is_notable = self.cell.store(Arc::clone(&new));
+
         if new.limits_regions() {
             // Without delay, because all nodes of a region may have failed.
             new.update_region_quotas(now);
@@ -125,6 +129,7 @@ impl ViewWriter {
             self.load_at = Some(now);
         }
         log_changes_and_wake_queues(&old, &new, &self.events);
+
         let built_in = sys::now().saturating_duration_since(now);
         self.not_before = now + PACE_MIN.max(built_in * BUILD_SHARE);
         self.detail_delay = (built_in * DETAIL_SHARE).clamp(DETAIL_DELAY_MIN, DETAIL_DELAY_MAX);

@@ -25,12 +25,14 @@ impl<'v> ViewDraft<'v> {
         if previous.is_of(catalog) {
             return;
         }
+
         self.pools = catalog
             .pools()
             .iter()
             .map(|pool| self.pool_with_previous_state(pool, now))
             .collect();
         self.has_moved_nodes = true;
+
         let next = &mut self.next;
         if next.routes.written != catalog.routes() {
             let table = next.routes.table.with_routes(catalog.routes());
@@ -39,12 +41,13 @@ impl<'v> ViewDraft<'v> {
                 table,
             });
         }
+
         let own = &next.members.own().region;
-        if !next
+        let are_regions_current = next
             .regions
             .matches_configuration(own, catalog.regions(), catalog.shifts())
-            || !next.regions.has_counters_for(catalog.pools())
-        {
+            && next.regions.has_counters_for(catalog.pools());
+        if !are_regions_current {
             let regions = Regions::new(own.clone(), catalog.regions(), catalog.shifts());
             next.regions = Arc::new(regions.with_counters(catalog.pools(), &next.regions, now));
         }
@@ -52,10 +55,16 @@ impl<'v> ViewDraft<'v> {
 
     /// Creates the pool for the new catalog, with the previous state of its nodes.
     fn pool_with_previous_state(&self, pool: &Pool, now: Instant) -> PoolDraft<'v> {
-        let previous_pool = self.previous.index.pools.get(&pool.name).map(|&at| &self.pools[at]);
+        let previous_pool = self
+            .previous
+            .index
+            .pools
+            .get(&pool.name)
+            .map(|&position| &self.pools[position]);
         if let Some(same) = previous_pool.filter(|previous| *previous.pool == *pool) {
             return same.clone();
         }
+
         let mut nodes: Vec<_> = pool
             .nodes
             .iter()
@@ -65,6 +74,7 @@ impl<'v> ViewDraft<'v> {
         if let Some(previous_pool) = previous_pool {
             reset_turns_for_new_round_robin(&previous_pool.pool, pool, &nodes, &self.next.members);
         }
+
         let previous = previous_pool.and_then(|draft| draft.previous);
         PoolDraft {
             pool: Arc::new(pool.clone()),
@@ -76,7 +86,7 @@ impl<'v> ViewDraft<'v> {
 
     /// Creates the node for the new catalog, with its previous state if it is the same node.
     fn node_with_previous_state(&self, pool: &Pool, node: &Node, now: Instant) -> Arc<NodeView> {
-        let previous_node = self.previous.index.nodes.get(&node.id).map(|&was| self.node(was));
+        let previous_node = self.previous.index.nodes.get(&node.id).map(|&place| self.node(place));
         let Some(before) = previous_node.filter(|before| before.node.is_at_same_place(node)) else {
             let new = NodeView {
                 is_from_start: self.previous.pools.is_empty(),
@@ -88,6 +98,7 @@ impl<'v> ViewDraft<'v> {
                 .set_address_stale(previous_node.is_some_and(|before| before.live.is_address_stale()));
             return Arc::new(new);
         };
+
         let needs_confirmed_id = pool.checks.identify_nodes();
         if before.node == *node && before.needs_confirmed_id == needs_confirmed_id {
             return Arc::clone(before);
@@ -112,6 +123,7 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
     // Each peer has one place until the peers have divided the others.
     live.set_places(node.max_connections_total.is_some().into());
     live.set_lacks_path(node.is_carried);
+
     NodeView {
         node: node.clone(),
         key: NodeKey::of(&node.id, &node.address),

@@ -41,37 +41,51 @@ impl ViewDraft<'_> {
         if instances.is_empty() && !node.is_group() {
             return;
         }
-        let (pool, nodes) = (&draft.pool, draft.nodes.to_mut());
-        let is_of_node = |at: &usize| nodes[*at].instance_state().is_some_and(|state| state.of == place.node);
-        let mut others: Vec<usize> = (pool.nodes.len()..nodes.len()).filter(is_of_node).collect();
+
+        let pool = &draft.pool;
+        let nodes = draft.nodes.to_mut();
+        let is_of_node = |position: &usize| {
+            nodes[*position]
+                .instance_state()
+                .is_some_and(|state| state.of == place.node)
+        };
+        let mut unmatched: Vec<usize> = (pool.nodes.len()..nodes.len()).filter(is_of_node).collect();
         if instances.is_empty() {
-            merge_instance_into_node(nodes, place.node, &others, addresses);
+            merge_instance_into_node(nodes, place.node, &unmatched, addresses);
         }
+
         let mut is_taken_over = false;
         for instance in instances {
             let key = instance.key(&node.node.id, &node.node.address);
-            if let Some(found) = others.iter().position(|at| nodes[*at].key == key) {
-                let known = Arc::make_mut(&mut nodes[others.swap_remove(found)]);
+            if let Some(found) = unmatched.iter().position(|position| nodes[*position].key == key) {
+                let known = Arc::make_mut(&mut nodes[unmatched.swap_remove(found)]);
                 known.addresses.clone_from(&instance.addresses);
                 if let Expansion::Instance(state) = &mut known.expansion {
-                    (state.rank, state.left_at) = (instance.rank, None);
+                    state.rank = instance.rank;
+                    state.left_at = None;
                 }
             } else if self.previous.index.keys.get(&key).is_none_or(|known| known.is_address) {
-                let is_same = !is_taken_over
-                    && !node.is_group()
-                    && node.addresses.iter().any(|at| instance.addresses.contains(at));
-                is_taken_over |= is_same;
-                nodes.push(Arc::new(new_instance(&node, place.node, instance, is_same, pool, now)));
+                let shares_address = node
+                    .addresses
+                    .iter()
+                    .any(|address| instance.addresses.contains(address));
+                let was_single = !is_taken_over && !node.is_group() && shares_address;
+                is_taken_over |= was_single;
+
+                let added = new_instance(&node, place.node, instance, was_single, pool, now);
+                nodes.push(Arc::new(added));
                 draft.has_other_nodes = true;
                 self.has_moved_nodes = true;
             }
         }
-        others
-            .into_iter()
-            .for_each(|at| mark_as_former_instance(&mut nodes[at], now));
+
+        for position in unmatched {
+            mark_as_former_instance(&mut nodes[position], now);
+        }
         if is_taken_over {
             replace_node_counters(nodes, place.node, Arc::default());
         }
+
         let expansion = if instances.is_empty() {
             Expansion::Single
         } else {
@@ -83,24 +97,34 @@ impl ViewDraft<'_> {
     /// Adds the instances of nodes that a pool of the new catalog has kept. `nodes`: the nodes of that pool.
     pub(in crate::view) fn add_previous_instances(&self, pool: &Pool, nodes: &mut Vec<Arc<NodeView>>) {
         let instances = self.pools.iter().flat_map(|draft| {
-            let of_draft = draft.nodes[draft.pool.nodes.len()..].iter();
-            of_draft.filter_map(|instance| Some((&draft.nodes[instance.instance_state()?.of].node, instance)))
+            let behind_names = &draft.nodes[draft.pool.nodes.len()..];
+            behind_names.iter().filter_map(|instance| {
+                let node_position = instance.instance_state()?.of;
+                Some((&draft.nodes[node_position].node, instance))
+            })
         });
         let mut instances = instances.peekable();
         if instances.peek().is_none() {
             return;
         }
-        let positions: HashMap<_, _> = pool.nodes.iter().enumerate().map(|(at, node)| (&node.id, at)).collect();
+
+        let positions: HashMap<_, _> = pool
+            .nodes
+            .iter()
+            .enumerate()
+            .map(|(position, node)| (&node.id, position))
+            .collect();
         for (node, instance) in instances {
-            let Some(&at) = positions
-                .get(&node.id)
-                .filter(|at| pool.nodes[**at].address == node.address)
-            else {
+            let Some(&position) = positions.get(&node.id) else {
                 continue;
             };
+            if pool.nodes[position].address != node.address {
+                continue;
+            }
+
             let mut instance = NodeView::clone(instance);
             if let Expansion::Instance(state) = &mut instance.expansion {
-                state.of = at;
+                state.of = position;
             }
             nodes.push(Arc::new(instance));
         }
@@ -111,19 +135,23 @@ impl ViewDraft<'_> {
         for draft in &mut self.pools {
             let configured = draft.pool.nodes.len();
             let is_over = |node: &&Arc<NodeView>| {
-                let left_at = node.instance_state().and_then(|state| state.left_at);
-                let is_merged = node.instance_state().is_some_and(|state| state.is_merged);
-                is_merged || left_at.is_some_and(|at| at + LEAVING_MIN <= now) && node.live.in_flight() == 0
+                let Some(state) = node.instance_state() else {
+                    return false;
+                };
+                let has_waited = state.left_at.is_some_and(|left_at| left_at + LEAVING_MIN <= now);
+                state.is_merged || (has_waited && node.live.in_flight() == 0)
             };
             let over: Vec<_> = draft.nodes[configured..].iter().filter(is_over).cloned().collect();
             if over.is_empty() {
                 continue;
             }
+
             for instance in &over {
                 if let Some(state) = instance.instance_state() {
                     state.collected.collect_from(&instance.live);
                 }
             }
+
             draft
                 .nodes
                 .to_mut()
@@ -142,32 +170,46 @@ fn merge_instance_into_node(
     instances: &[usize],
     addresses: &[SocketAddr],
 ) {
-    let is_it = |at: &&usize| nodes[**at].addresses.iter().any(|address| addresses.contains(address));
-    let Some(&single) = instances.iter().find(is_it) else {
+    let has_address = |position: &&usize| {
+        nodes[**position]
+            .addresses
+            .iter()
+            .any(|address| addresses.contains(address))
+    };
+    let Some(&single) = instances.iter().find(has_address) else {
         return;
     };
+
     let live = Arc::clone(&nodes[single].live);
     if let Expansion::Instance(state) = &mut Arc::make_mut(&mut nodes[single]).expansion {
         state.collected.add_other_totals_to(&live);
         state.is_merged = true;
     }
-    let (key, reports) = (nodes[single].key, nodes[single].reports.clone());
+
+    let key = nodes[single].key;
+    let reports = nodes[single].reports.clone();
     let node = Arc::make_mut(&mut nodes[node_position]);
-    (node.address_key, node.address_reports) = (Some(key), reports);
+    node.address_key = Some(key);
+    node.address_reports = reports;
     replace_node_counters(nodes, node_position, live);
 }
 
 /// Replaces the counters of the node at `node_position`, to which those of its instances are added.
 fn replace_node_counters(nodes: &mut [Arc<NodeView>], node_position: usize, live: Arc<NodeActivity>) {
-    let states = nodes
-        .iter()
-        .filter_map(|node| Some((node, node.instance_state().filter(|state| state.of == node_position)?)));
-    for (instance, state) in states.filter(|(_, state)| !state.is_merged) {
+    for instance in &*nodes {
+        let Some(state) = instance.instance_state() else {
+            continue;
+        };
+        if state.of != node_position || state.is_merged {
+            continue;
+        }
+
         state.collected.switch_to_counters(&live);
         if Arc::ptr_eq(&instance.live, &nodes[node_position].live) {
             state.collected.collect_from(&instance.live);
         }
     }
+
     live.set_address_stale(nodes[node_position].live.is_address_stale());
     Arc::make_mut(&mut nodes[node_position]).live = live;
 }
@@ -192,6 +234,7 @@ fn new_instance(
         has_earlier_sessions: was_single,
         is_merged: false,
     };
+
     let base = if was_single {
         NodeView {
             reports: node.address_reports.clone(),
@@ -203,6 +246,7 @@ fn new_instance(
             ..new
         }
     };
+
     NodeView {
         node: settings,
         key: instance.key(&node.node.id, &node.node.address),
@@ -236,18 +280,19 @@ pub(in crate::view) fn update_instances_from_nodes(
     let (nodes, instances) = nodes.split_at_mut(configured);
     let mut is_any_leaving = false;
     for instance in instances {
-        let Some(InstanceState { of, rank, .. }) = instance.instance_state().cloned() else {
+        let Some(&InstanceState { of: position, rank, .. }) = instance.instance_state() else {
             continue;
         };
-        let node = &nodes[of];
+        let node = &nodes[position];
         if node.node.admin == AdminState::Disabled {
             // The health checks do not resolve its name any more.
             mark_as_former_instance(instance, now);
             if node.is_group() {
-                Arc::make_mut(&mut nodes[of]).expansion = Expansion::Single;
+                Arc::make_mut(&mut nodes[position]).expansion = Expansion::Single;
             }
         }
-        let node = &nodes[of];
+
+        let node = &nodes[position];
         let found = Instance {
             addresses: instance.addresses.clone(),
             rank,
@@ -256,15 +301,18 @@ pub(in crate::view) fn update_instances_from_nodes(
             address: instance.node.address.clone(),
             ..found.settings(&node.node)
         };
-        let (admin, run) = (node.state.admin, node.state.run);
-        if instance.node != settings
-            || (instance.state.admin, instance.state.run) != (admin, run)
-            || instance.drain != node.drain
-        {
+        let is_current = instance.node == settings
+            && instance.state.admin == node.state.admin
+            && instance.state.run == node.state.run
+            && instance.drain == node.drain;
+        if !is_current {
             let instance = Arc::make_mut(instance);
-            (instance.node, instance.drain) = (settings, node.drain);
-            (instance.state.admin, instance.state.run) = (admin, run);
+            instance.node = settings;
+            instance.drain = node.drain;
+            instance.state.admin = node.state.admin;
+            instance.state.run = node.state.run;
         }
+
         is_any_leaving |= instance.has_left();
     }
     is_any_leaving
@@ -296,25 +344,29 @@ pub(in crate::view) fn update_nodes_from_instances(nodes: &mut [Arc<NodeView>], 
         group.weight += instance.effective_weight;
         group.usable_since = [group.usable_since, instance.usable_since].into_iter().flatten().min();
     }
-    for (at, group) in groups {
+
+    for (position, group) in groups {
         let verdict = match group {
             GroupSummary {
                 usable: 0, impaired: 0, ..
-            } => nodes[at].state.verdict,
+            } => nodes[position].state.verdict,
             GroupSummary { usable: 0, .. } => Verdict::Down,
             GroupSummary { impaired: 0, .. } => Verdict::Up,
             GroupSummary { .. } => Verdict::Degraded,
         };
-        let node = &nodes[at];
+
+        let node = &nodes[position];
         let is_same = node.state.verdict == verdict
             && node.usable_since == group.usable_since
             && (node.effective_weight - group.weight).abs() <= f64::EPSILON
             && node.replication.is_none();
         if !is_same {
-            let node = Arc::make_mut(&mut nodes[at]);
-            (node.state.verdict, node.usable_since) = (verdict, group.usable_since);
+            let node = Arc::make_mut(&mut nodes[position]);
+            node.state.verdict = verdict;
+            node.usable_since = group.usable_since;
+            node.effective_weight = group.weight;
             // Roles belong to the instances.
-            (node.effective_weight, node.replication) = (group.weight, None);
+            node.replication = None;
             node.was_judged |= verdict != Verdict::Unknown;
         }
     }

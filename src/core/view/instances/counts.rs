@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::fence;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::Instances;
 use crate::balance::{NodeActivity, NodeCounts};
+use crate::sys;
 
 /// The counters of an instance that those of its node contain already.
 #[derive(Debug)]
@@ -34,11 +35,13 @@ impl CollectedCounts {
     pub(super) fn collect_from(&self, instance: &NodeActivity) {
         let mut collected = self.lock();
         let node = Arc::clone(&collected.node);
+
         let in_flight = instance.slots_in_use();
         // A connection that a drain closes is counted before its slot is released. Read in this order, it is not
         // missing in both.
         fence(Acquire);
         let totals = instance.counts.totals().map(|total| total.load(Relaxed));
+
         for ((sum, now), before) in node.counts.totals().into_iter().zip(totals).zip(collected.totals) {
             // A strategy may reset its counter.
             let new = now.checked_sub(before).unwrap_or(now);
@@ -49,6 +52,7 @@ impl CollectedCounts {
         if in_flight != collected.in_flight {
             node.add_in_flight_without_slot(in_flight.wrapping_sub(collected.in_flight));
         }
+
         *collected = InstanceCounts {
             node,
             in_flight,
@@ -78,7 +82,7 @@ impl CollectedCounts {
     }
 
     fn lock(&self) -> MutexGuard<'_, InstanceCounts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.0)
     }
 }
 
@@ -89,17 +93,20 @@ impl Instances {
         if self.behind_names().is_empty() {
             return;
         }
+
         for instance in self.behind_names() {
             if let Some(state) = instance.instance_state() {
                 state.collected.collect_from(&instance.live);
             }
         }
+
         for node in self.with_nodes.iter().filter(|node| node.is_group()) {
             let in_service = || self.behind(node);
             let is_avoided = in_service().next().is_some() && in_service().all(|instance| instance.live.is_avoided());
             node.live.set_excluded(is_avoided);
             // It may be from the time when the node was a single instance. Checks clear it only at the instances.
             node.live.clear_suspicion();
+
             let times: Vec<_> = in_service()
                 .filter_map(|instance| instance.live.response_time())
                 .collect();

@@ -57,10 +57,8 @@ impl Instances {
 
     /// Iterates over the current instances of a node, which may be the node itself.
     pub fn of<'v>(&'v self, node: &'v NodeView) -> impl Iterator<Item = &'v NodeView> {
-        Some(node)
-            .filter(|node| !node.is_group())
-            .into_iter()
-            .chain(self.behind(node))
+        let itself = (!node.is_group()).then_some(node);
+        itself.into_iter().chain(self.behind(node))
     }
 
     /// Iterates over the current instances behind the host name of a node; empty if it is its own instance.
@@ -89,21 +87,35 @@ impl Instances {
     /// outlier detection has reduced is last, except in its share of the picks: if it fails requests fast, it has the
     /// fewest most of the time.
     pub(super) fn least_loaded_first(&self, node_position: usize, rng: &mut Rng) -> Option<Vec<usize>> {
-        self.with_nodes.get(node_position).filter(|node| node.is_group())?;
-        let mut order: Vec<(bool, f64, f64, usize)> = (self.positions_behind(node_position))
-            .map(|at| {
-                let instance = &self[at];
-                let is_last = instance.share < 1.0 && rng.fraction() >= instance.share;
-                (
-                    is_last,
-                    f64::from(instance.live.load_everywhere()) / instance.effective_weight,
-                    rng.fraction(),
-                    at,
-                )
-            })
-            .collect();
-        order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)).then(a.2.total_cmp(&b.2)));
-        Some(order.into_iter().map(|(.., at)| at).collect())
+        struct Candidate {
+            is_last: bool,
+            load: f64,
+            tie_breaker: f64,
+            position: usize,
+        }
+
+        if !self.with_nodes.get(node_position)?.is_group() {
+            return None;
+        }
+
+        let mut order = Vec::new();
+        for position in self.positions_behind(node_position) {
+            let instance = &self[position];
+            order.push(Candidate {
+                is_last: instance.share < 1.0 && rng.fraction() >= instance.share,
+                load: f64::from(instance.live.load_everywhere()) / instance.effective_weight,
+                tie_breaker: rng.fraction(),
+                position,
+            });
+        }
+
+        order.sort_unstable_by(|a, b| {
+            a.is_last
+                .cmp(&b.is_last)
+                .then(a.load.total_cmp(&b.load))
+                .then(a.tie_breaker.total_cmp(&b.tie_breaker))
+        });
+        Some(order.into_iter().map(|candidate| candidate.position).collect())
     }
 
     fn behind_names(&self) -> &[Arc<NodeView>] {
@@ -111,8 +123,8 @@ impl Instances {
     }
 
     fn positions_behind(&self, node_position: usize) -> impl Iterator<Item = usize> {
-        let is_of_node = move |at: &usize| {
-            self[*at]
+        let is_of_node = move |position: &usize| {
+            self[*position]
                 .instance_state()
                 .is_some_and(|state| state.of == node_position)
         };

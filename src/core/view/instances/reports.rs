@@ -97,6 +97,7 @@ impl NodeView {
             rank: None,
         };
         let key = is_one.then(|| instance().key(&self.node.id, &self.node.address));
+
         let before = std::mem::replace(&mut self.address_key, key);
         if before != key {
             self.address_reports.clear();
@@ -117,6 +118,7 @@ impl PoolView {
             let is_up = matches!(stored.report.vote, Some(Health::Up | Health::Degraded));
             is_up && self.observers.counting.contains(stored.slot) && is_elsewhere(stored.slot)
         };
+
         let has_name = node.node.fixed_address().is_none();
         let is_down = node.state.verdict == Verdict::Down;
         if is_down && has_name && node.reports.iter().any(is_reached) {

@@ -38,14 +38,14 @@ impl Instances {
         if !self.with_nodes.get(position)?.is_group() {
             return Some(position);
         }
-        let is_heir = |at: &usize| {
-            self[*at]
+        let is_heir = |position: &usize| {
+            self[*position]
                 .instance_state()
                 .is_some_and(|state| state.has_earlier_sessions)
         };
         self.positions_behind(position)
             .filter(is_heir)
-            .find(|at| !self[*at].has_left())
+            .find(|position| !self[*position].has_left())
     }
 }
 
@@ -54,13 +54,17 @@ impl View {
     pub fn node_of_cookie(&self, pool: &PoolName, id: &NodeId) -> Option<&Arc<NodeView>> {
         let pool = self.pool(pool)?;
         if let Some(place) = self.index.nodes.get(id) {
-            pool.nodes.get(place.node).filter(|node| node.node.id == *id)?;
-            return Some(&pool.instances[pool.instances.with_sessions_of(place.node)?]);
+            if pool.nodes.get(place.node)?.node.id != *id {
+                return None;
+            }
+            let position = pool.instances.with_sessions_of(place.node)?;
+            return Some(&pool.instances[position]);
         }
+
         let key = NodeKey::decode_from_id(id)?;
         let current = self
             .node_by_key(key)
-            .filter(|(of, node)| Arc::ptr_eq(of, pool) && !node.has_left());
+            .filter(|(its_pool, node)| Arc::ptr_eq(its_pool, pool) && !node.has_left());
         // The host name may stand for this instance alone by now.
         current
             .map(|(_, node)| node)
@@ -69,7 +73,11 @@ impl View {
 
     /// Returns whether a session stays with this instance, even if a single request may have to go to another one.
     pub fn keeps_session_at(&self, pool: &PoolName, session_node: NodeKey) -> bool {
-        let node = self.node_by_key(session_node).filter(|(of, _)| of.pool.name == *pool);
-        node.is_some_and(|(of, node)| !node.is_group() && node.keeps_sessions() && !self.is_fully_shifted(of, node))
+        let node = self
+            .node_by_key(session_node)
+            .filter(|(its_pool, _)| its_pool.pool.name == *pool);
+        node.is_some_and(|(its_pool, node)| {
+            !node.is_group() && node.keeps_sessions() && !self.is_fully_shifted(its_pool, node)
+        })
     }
 }

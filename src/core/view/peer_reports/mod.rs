@@ -114,7 +114,9 @@ impl NearbyObservers {
         if members.iter().any(|member| member.region != own) {
             for member in members.iter() {
                 let slots = by_region.entry(member.region.clone()).or_default();
-                *slots = observers.find(&member.id).map_or(*slots, |slot| slots.with(slot));
+                if let Some(slot) = observers.find(&member.id) {
+                    *slots = slots.with(slot);
+                }
             }
         }
 
@@ -320,7 +322,7 @@ impl Observers {
     /// Replaces the requests in flight that a peer has reported.
     pub(super) fn set_load(&mut self, slot: usize, load: PeerLoad) {
         self.update(slot, |observer| {
-            observer.load = (!load.in_flight.is_empty()).then(|| Arc::new(load))
+            observer.load = (!load.in_flight.is_empty()).then(|| Arc::new(load));
         });
     }
 
@@ -332,29 +334,7 @@ impl Observers {
 
     /// Returns the observers with the positions of their nodes updated to a new catalog.
     pub(super) fn with_positions(&self, moves: &PositionMap) -> Self {
-        let moved = |observer: &Observer| {
-            let page = |(page, places): (&u16, &Arc<[NodePosition]>)| {
-                let places = moves.apply(places.iter().map(|place| (*place, ())));
-                (!places.is_empty()).then(|| (*page, places.into_iter().map(|(place, ())| place).collect()))
-            };
-            let load = observer.load.as_ref().and_then(|load| {
-                let in_flight = moves.apply(load.in_flight.iter().copied());
-                (!in_flight.is_empty()).then(|| {
-                    Arc::new(PeerLoad {
-                        reported_at: load.reported_at,
-                        in_flight,
-                    })
-                })
-            });
-            let pages = observer.pages.iter().filter_map(page).collect();
-            Arc::new(Observer {
-                id: observer.id.clone(),
-                swept: observer.swept,
-                pages,
-                load,
-                demand: observer.demand.clone(),
-            })
-        };
+        let moved = |observer: &Observer| Arc::new(observer.with_positions(moves));
         Self(self.0.iter().map(|observer| observer.as_deref().map(moved)).collect())
     }
 
@@ -379,18 +359,20 @@ impl Observers {
         if is_alone {
             return (ObserverSet::default().with(OWN), None);
         }
+
         let window = FRESH_MIN.max(interval.saturating_mul(FRESH_INTERVALS));
-        let until = |slot: usize| self.get(slot).and_then(|observer| observer.swept?.checked_add(window));
-        let fresh = || {
-            alive
-                .iter()
-                .filter_map(|slot| Some((slot, until(slot)?)))
-                .filter(|(_, until)| now < *until)
-        };
-        (
-            fresh().map(|(slot, _)| slot).collect(),
-            fresh().map(|(_, until)| until).min(),
-        )
+        let mut fresh = ObserverSet::default();
+        let mut first_expiry: Option<Instant> = None;
+        for slot in alive.iter() {
+            let expiry = self.get(slot).and_then(|observer| observer.swept?.checked_add(window));
+            if let Some(expiry) = expiry
+                && now < expiry
+            {
+                fresh = fresh.with(slot);
+                first_expiry = Some(first_expiry.map_or(expiry, |first| first.min(expiry)));
+            }
+        }
+        (fresh, first_expiry)
     }
 
     /// Returns the number of requests that the peer has in flight at a node, by its last report.
@@ -415,6 +397,28 @@ impl Observer {
             pages: BTreeMap::new(),
             load: None,
             demand: None,
+        }
+    }
+
+    fn with_positions(&self, moves: &PositionMap) -> Self {
+        let mut pages: BTreeMap<u16, Arc<[NodePosition]>> = BTreeMap::new();
+        for (&page, places) in &self.pages {
+            let moved = moves.apply(places.iter().map(|place| (*place, ())));
+            if !moved.is_empty() {
+                pages.insert(page, moved.into_iter().map(|(place, ())| place).collect());
+            }
+        }
+
+        let load = self.load.as_ref().map(|load| PeerLoad {
+            reported_at: load.reported_at,
+            in_flight: moves.apply(load.in_flight.iter().copied()),
+        });
+        Self {
+            id: self.id.clone(),
+            swept: self.swept,
+            pages,
+            load: load.filter(|load| !load.in_flight.is_empty()).map(Arc::new),
+            demand: self.demand.clone(),
         }
     }
 }

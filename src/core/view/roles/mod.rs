@@ -122,9 +122,10 @@ impl PoolView {
 
     /// Returns whether a node of this pool may get any requests, given its role.
     pub(super) fn may_serve(&self, node: &NodeView) -> bool {
-        match self.roles.as_ref().filter(|_| self.readers.is_none()) {
-            Some(roles) => roles.rank_for_reads(node) != NodeRank::Excluded,
-            None => node.is_enabled_with_address(),
+        // Of the pools with roles, only the one for readers has no `readers`.
+        match &self.roles {
+            Some(roles) if self.readers.is_none() => roles.rank_for_reads(node) != NodeRank::Excluded,
+            _ => node.is_enabled_with_address(),
         }
     }
 
@@ -158,30 +159,33 @@ impl View {
         request: &PickRequest<'_>,
         attempted: &AttemptedNodes,
     ) -> Result<PickedNode, UnavailableError> {
-        let at = pool
+        let position = pool
             .roles
             .as_ref()
             .and_then(|roles| roles.primary_position())
             .ok_or(UnavailableError::NoPrimary)?;
-        let node = &pool.instances[at];
+        let node = &pool.instances[position];
+
         let region = node.node.region.as_ref().unwrap_or(self.regions.own());
-        let is_elsewhere = request
+        let needs_other_node = request
             .node
-            .is_some_and(|preferred| preferred.strict && *preferred.id != node.node.id)
-            || request
-                .regions
-                .is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
-        if is_elsewhere {
+            .is_some_and(|preferred| preferred.strict && *preferred.id != node.node.id);
+        let needs_other_region = request
+            .regions
+            .is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
+        if needs_other_node || needs_other_region {
             return Err(UnavailableError::NoNode);
         }
+
         if !node.is_enabled_with_address() || node.live.is_suspect() {
             return Err(UnavailableError::NoPrimary);
         }
         if !pool.live.try_take_slot(&node.live, node.node.max_connections.get()) {
             return Err(UnavailableError::Full);
         }
+
         PoolView::charge_region(node, &self.regions, request, attempted);
-        Ok(PickedNode::new(pool, at))
+        Ok(PickedNode::new(pool, position))
     }
 }
 

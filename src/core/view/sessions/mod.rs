@@ -22,12 +22,14 @@ impl View {
             Affinity::Free => None,
             Affinity::Node(key) => {
                 let place = self.index.keys.get(&key)?;
-                self.pools.get(place.pool).filter(|of| of.pool.name == pool.pool.name)?;
+                if self.pools.get(place.pool)?.pool.name != pool.pool.name {
+                    return None;
+                }
                 pool.instances.with_sessions_of(place.node)
             }
             Affinity::Key(hash) => pool
                 .find_node_by_session_hash(hash, &self.regions, request, attempted, &[])
-                .map(|home| home.at),
+                .map(|home| home.position),
         }
     }
 
@@ -42,12 +44,9 @@ impl View {
         if let Affinity::Key(hash) = request.ask.stick {
             return pool.pick_by_session_hash(hash, &self.regions, request, attempted, None);
         }
-        let settled = pool.pick_session_node_at(
-            self.find_session_node(pool, request, attempted)?,
-            request.regions,
-            &self.regions,
-            attempted,
-        )?;
+
+        let position = self.find_session_node(pool, request, attempted)?;
+        let settled = pool.pick_session_node_at(position, request.regions, &self.regions, attempted)?;
         if let Ok(picked) = &settled {
             PoolView::charge_region(picked.node(), &self.regions, request, attempted);
         }
@@ -80,10 +79,10 @@ impl View {
 /// Node that a session by hash belongs to.
 struct SessionNode<'v> {
     /// Position of the node in its pool.
-    at: usize,
+    position: usize,
     /// Region of the node that the session would belong to if every node were usable; `None` if regions make no
     /// difference.
-    first: Option<&'v RegionName>,
+    regular_region: Option<&'v RegionName>,
 }
 
 impl PoolView {
@@ -97,21 +96,21 @@ impl PoolView {
         regions: &Regions,
         attempted: &AttemptedNodes,
     ) -> Affinity {
-        let is_usable = |(at, node): &(usize, &Arc<NodeView>)| {
-            self.find_usable_session_node(*at, choice, regions, attempted).is_some()
+        let is_usable = |(position, node): &(usize, &Arc<NodeView>)| {
+            self.find_usable_session_node(*position, choice, regions, attempted)
+                .is_some()
                 && node.keeps_sessions_by_hash()
                 && node.is_usable()
                 && !node.is_full()
         };
+
         let rank = |node: &&Arc<NodeView>| {
             let region = node.node.region.as_ref().unwrap_or(regions.own());
             let preference = choice.and_then(|choice| choice.prefer.iter().rev().position(|name| name == region));
-            (
-                preference,
-                !node.node.backup,
-                hash_bytes(&[session, node.instance_hash()].map(u64::to_be_bytes).concat()),
-            )
+            let hash = hash_bytes(&[session, node.instance_hash()].map(u64::to_be_bytes).concat());
+            (preference, !node.node.backup, hash)
         };
+
         let usable = self.instances.with_positions().filter(is_usable).map(|(_, node)| node);
         usable
             .max_by_key(rank)
@@ -132,37 +131,41 @@ impl PoolView {
         shifted_from: Option<&RegionName>,
     ) -> Option<Result<PickedNode, UnavailableError>> {
         let is_counted = !regions.counters().is_empty() && self.pool.region_strategy != RegionStrategy::Any;
-        let mut over: Vec<&RegionName> = Vec::new();
-        let mut first = None;
-        while let Some(home) = self.find_node_by_session_hash(hash, regions, request, attempted, &over) {
-            let Some(settled) = self.pick_session_node_at(home.at, request.regions, regions, attempted) else {
+        let mut regions_at_capacity: Vec<&RegionName> = Vec::new();
+        let mut regular_region = None;
+
+        while let Some(home) = self.find_node_by_session_hash(hash, regions, request, attempted, &regions_at_capacity) {
+            let Some(settled) = self.pick_session_node_at(home.position, request.regions, regions, attempted) else {
                 break;
             };
             let picked = match settled {
                 Ok(picked) if is_counted => picked,
                 settled => return Some(settled),
             };
-            let region = self.instances[home.at].node.region.as_ref().unwrap_or(regions.own());
-            first = shifted_from.or(home.first);
-            if first.is_none_or(|first| first == region) {
+
+            let node = &self.instances[home.position];
+            let region = node.node.region.as_ref().unwrap_or(regions.own());
+            regular_region = shifted_from.or(home.regular_region);
+            if regular_region.is_none_or(|regular_region| regular_region == region) {
                 Self::charge_region(picked.node(), regions, request, attempted);
                 return Some(Ok(picked));
             }
-            if regions
-                .counters()
-                .get(region)
-                .is_none_or(|live| live.try_admit(true, request.ask.now))
-            {
-                Self::count_guest_request(first, regions, !attempted.is_empty());
+
+            let counters = regions.counters().get(region);
+            let accepts_guest = counters.is_none_or(|counters| counters.try_admit(true, request.ask.now));
+            if accepts_guest {
+                Self::count_guest_request(regular_region, regions, !attempted.is_empty());
                 return Some(Ok(picked));
             }
             picked.release_unused();
-            over.push(region);
+            regions_at_capacity.push(region);
         }
-        (!over.is_empty()).then(|| {
-            Self::count_guest_request(first, regions, !attempted.is_empty());
-            Err(UnavailableError::OverCapacity)
-        })
+
+        if regions_at_capacity.is_empty() {
+            return None;
+        }
+        Self::count_guest_request(regular_region, regions, !attempted.is_empty());
+        Some(Err(UnavailableError::OverCapacity))
     }
 
     /// Acquires a connection permit at the node of a session. Returns `None` if the node cannot be used now. If it is
@@ -217,36 +220,43 @@ impl PoolView {
         regions_at_capacity: &[&RegionName],
     ) -> Option<SessionNode<'v>> {
         let homes = self.tiers.homes.as_ref()?;
-        let region = |at: usize| self.instances[at].node.region.as_ref().unwrap_or(regions.own());
-        let may = |at: usize| {
-            let node = &self.instances[at];
+        let region = |position: usize| self.instances[position].node.region.as_ref().unwrap_or(regions.own());
+        let is_allowed = |position: usize| {
+            let node = &self.instances[position];
             node.keeps_sessions_by_hash()
                 && self.may_hold_session(node)
                 && !node.live.must_move_sessions()
                 && !attempted.contains(node.instance_hash())
-                && !regions_at_capacity.contains(&region(at))
-        };
-        let anywhere = |first| {
-            homes
-                .global_table()
-                .find_node(hash, may)
-                .map(|at| SessionNode { at, first })
+                && !regions_at_capacity.contains(&region(position))
         };
         if !self.has_regions_for(request) {
-            return anywhere(None);
+            let position = homes.global_table().find_node(hash, is_allowed)?;
+            return Some(SessionNode {
+                position,
+                regular_region: None,
+            });
         }
+
         let chosen = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let nearest = self.pool.region_strategy == RegionStrategy::Nearest;
-        let client = request.client_region.filter(|_| nearest);
-        let order = || {
-            chosen
-                .iter()
-                .chain(client.into_iter().flat_map(|client| regions.session_order(client)))
+        let client = match self.pool.region_strategy {
+            RegionStrategy::Nearest => request.client_region,
+            _ => None,
         };
-        let first = order().find(|name| homes.region_table(name).is_some());
-        let first = first.or_else(|| homes.global_table().find_node(hash, |_| true).map(region));
-        let near = order().find_map(|name| homes.region_table(name)?.find_node(hash, may));
-        near.map(|at| SessionNode { at, first }).or_else(|| anywhere(first))
+        let order = || {
+            let near_client = client.into_iter().flat_map(|client| regions.session_order(client));
+            chosen.iter().chain(near_client)
+        };
+
+        let regular_region = order()
+            .find(|name| homes.region_table(name).is_some())
+            .or_else(|| homes.global_table().find_node(hash, |_| true).map(region));
+        let position = order()
+            .find_map(|name| homes.region_table(name)?.find_node(hash, is_allowed))
+            .or_else(|| homes.global_table().find_node(hash, is_allowed))?;
+        Some(SessionNode {
+            position,
+            regular_region,
+        })
     }
 }
 

@@ -40,17 +40,12 @@ impl View {
         if !self.limits_regions() {
             return self.pick_node(request, attempted, rng);
         }
-        self.pick_node(
-            &PickRequest {
-                ask: PickContext {
-                    now: clock(),
-                    ..request.ask
-                },
-                ..*request
-            },
-            attempted,
-            rng,
-        )
+
+        let ask = PickContext {
+            now: clock(),
+            ..request.ask
+        };
+        self.pick_node(&PickRequest { ask, ..*request }, attempted, rng)
     }
 }
 
@@ -71,6 +66,7 @@ impl PoolView {
             Some(by_region) => self.pick_in_region_order(by_region, regions, request, attempted, rng),
             None => self.pick_in_only_region(regions, request, attempted, rng),
         };
+
         // Counts the request once, when the pick is final, and not each time that it leaves the queue to try again.
         if !matches!(picked, Err(UnavailableError::Full)) {
             if was_guest {
@@ -103,27 +99,59 @@ impl PoolView {
         {
             return none;
         }
-        let admits = |picked: &PickedNode| {
+
+        let is_admitted = |picked: &PickedNode| {
             // Capacity does not apply to backup nodes and other replacements: without usable nodes it would be zero.
-            node_rank(picked.node()) != NodeRank::Usable
-                || regions
-                    .counters()
-                    .get(home)
-                    .is_none_or(|live| live.try_admit(false, request.ask.now))
-        };
-        let picked = self.pick_node(&request.ask, attempted, rng);
-        let picked = picked.and_then(|picked| {
-            if admits(&picked) {
-                return Ok(picked);
+            if node_rank(picked.node()) != NodeRank::Usable {
+                return true;
             }
-            picked.release_unused();
-            Err(UnavailableError::OverCapacity)
-        });
+            let counters = regions.counters().get(home);
+            counters.is_none_or(|counters| counters.try_admit(false, request.ask.now))
+        };
+        let picked = match self.pick_node(&request.ask, attempted, rng) {
+            Ok(picked) if !is_admitted(&picked) => {
+                picked.release_unused();
+                Err(UnavailableError::OverCapacity)
+            }
+            result => result,
+        };
+
         RegionPick {
             home: Some(home),
             was_guest: false,
             picked,
         }
+    }
+
+    /// Returns the regions that a request tries: those that it names and, unless it is restricted to them, those of the
+    /// region strategy and then all others.
+    fn regions_to_try<'a>(
+        &self,
+        by_region: &'a RegionTiers,
+        regions: &'a Regions,
+        request: &PickRequest<'a>,
+        rng: &mut Rng,
+    ) -> impl Iterator<Item = &'a RegionName> + use<'a> {
+        let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
+        let may_leave = request.regions.is_none_or(|choice| !choice.strict);
+
+        let is_nearest = self.pool.region_strategy == RegionStrategy::Nearest;
+        let near = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
+        // A region without a usable node is chosen all the same: the region that replaces it gets the request as a
+        // guest.
+        let chosen = if is_nearest {
+            [None; 2]
+        } else {
+            by_region.choose_region_and_substitute(rng)
+        };
+
+        let other_regions = near
+            .into_iter()
+            .flatten()
+            .chain(chosen.into_iter().flatten())
+            .chain(&by_region.names);
+        let allowed_others = may_leave.then_some(other_regions);
+        preferred.iter().chain(allowed_others.into_iter().flatten())
     }
 
     fn pick_in_region_order<'a>(
@@ -134,41 +162,26 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> RegionPick<'a> {
-        let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let strict = request.regions.filter(|choice| choice.strict);
-        let is_nearest = self.pool.region_strategy == RegionStrategy::Nearest;
-        let near = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
-        // A region without a usable node is chosen all the same: the region that replaces it gets the request as a
-        // guest.
-        let chosen = if is_nearest {
-            [None; 2]
-        } else {
-            by_region.choose_region_and_substitute(rng)
-        };
-        let other_regions = near
-            .into_iter()
-            .flatten()
-            .chain(chosen.into_iter().flatten())
-            .chain(&by_region.names);
-        let names = preferred.iter().chain(other_regions.filter(|_| strict.is_none()));
-
         let hash = self.strategy_hash(&request.ask);
-        let may = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
-        let (mut home, mut was_guest, mut is_full, mut is_over) = (None, false, false, false);
-        for name in names {
+        let is_allowed = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
+
+        let mut home = None;
+        let mut was_guest = false;
+        let mut is_full = false;
+        let mut is_over_capacity = false;
+        for name in self.regions_to_try(by_region, regions, request, rng) {
             let Some(tier) = by_region.tiers.get(name) else {
                 continue;
             };
-            let is_guest = *home.get_or_insert(name) != name;
-            match self.pick_in_tier(tier, hash, rng, may) {
+            let first_region = *home.get_or_insert(name);
+            let is_guest = name != first_region;
+
+            match self.pick_in_tier(tier, hash, rng, is_allowed) {
                 None => {}
                 Some(Ok(picked)) => {
                     was_guest |= is_guest;
-                    if regions
-                        .counters()
-                        .get(name)
-                        .is_none_or(|live| live.try_admit(is_guest, request.ask.now))
-                    {
+                    let counters = regions.counters().get(name);
+                    if counters.is_none_or(|counters| counters.try_admit(is_guest, request.ask.now)) {
                         return RegionPick {
                             home,
                             was_guest,
@@ -176,16 +189,20 @@ impl PoolView {
                         };
                     }
                     picked.release_unused();
-                    is_over = true;
+                    is_over_capacity = true;
                 }
                 Some(Err(_)) => is_full = true,
             }
         }
-        let picked = match (is_full, is_over, strict) {
-            (true, ..) => Err(UnavailableError::Full),
-            (false, true, _) => Err(UnavailableError::OverCapacity),
-            (false, false, Some(choice)) => self.pick_fallback_in_regions(choice, hash, attempted, rng),
-            (false, false, None) => self.pick_node(&request.ask, attempted, rng),
+
+        let picked = if is_full {
+            Err(UnavailableError::Full)
+        } else if is_over_capacity {
+            Err(UnavailableError::OverCapacity)
+        } else if let Some(choice) = request.regions.filter(|choice| choice.strict) {
+            self.pick_fallback_in_regions(choice, hash, attempted, rng)
+        } else {
+            self.pick_node(&request.ask, attempted, rng)
         };
         RegionPick {
             home,
