@@ -25,7 +25,9 @@ pub fn excess_connections(loads: &[(f64, u32)]) -> Vec<u32> {
 /// Returns how many of the `excess` connections of a node one peer closes: its part, rounded, if it has `own` of all
 /// connections `total`.
 pub fn own_share_of_excess(excess: u32, own: u32, total: u32) -> u32 {
-    let (excess, own, total) = (u64::from(excess), u64::from(own), u64::from(total.max(own).max(1)));
+    let total = u64::from(total.max(own).max(1));
+    let excess = u64::from(excess);
+    let own = u64::from(own);
     u32::try_from((excess * own + total / 2) / total).unwrap_or(u32::MAX)
 }
 

@@ -59,7 +59,9 @@ impl HangEvidence {
     /// long.
     pub fn count_unanswered(&mut self, sent_at: Instant, latest_answered: Option<Instant>) {
         if self.unanswered == 0 || self.latest_answered != latest_answered {
-            (self.unanswered, self.waiting_since, self.latest_answered) = (0, Some(sent_at), latest_answered);
+            self.unanswered = 0;
+            self.waiting_since = Some(sent_at);
+            self.latest_answered = latest_answered;
         }
         self.unanswered = self.unanswered.saturating_add(1);
     }
@@ -69,19 +71,24 @@ impl HangEvidence {
     pub fn silent_since(&self, latest_answered: Option<Instant>, slow_share: f64) -> Option<Instant> {
         let is_beyond_chance =
             self.unanswered >= UNANSWERED_MIN && slow_share.powf(self.unanswered.into()) <= CHANCE_MAX;
+        if !is_beyond_chance || self.latest_answered != latest_answered {
+            return None;
+        }
         self.waiting_since
-            .filter(|_| is_beyond_chance && self.latest_answered == latest_answered)
     }
 
     /// Returns true if a request may be sent to another node as a trial.
     pub fn may_start_trial(&self, now: Instant) -> bool {
-        self.trial_at.is_none_or(|at| now >= at + self.trial_pause)
+        self.trial_at.is_none_or(|trial_at| now >= trial_at + self.trial_pause)
     }
 
     /// Records that a request, which this node received at `sent_at`, was sent to another node as a trial.
     pub fn start_trial(&mut self, sent_at: Instant, latest_answered: Option<Instant>, now: Instant) {
+        self.trial_at = Some(now);
+        self.trial_sent_at = Some(sent_at);
+        self.answered_before_trial = latest_answered;
+
         let (min, max) = TRIAL_PAUSE;
-        (self.trial_at, self.trial_sent_at, self.answered_before_trial) = (Some(now), Some(sent_at), latest_answered);
         self.trial_pause = self.trial_pause.saturating_mul(4).clamp(min, max);
     }
 
@@ -89,17 +96,20 @@ impl HangEvidence {
     /// shows that this node hangs: the request was the trial, the other node needed much less time than this one had,
     /// and this one has not responded to any of the waiting requests meanwhile.
     pub fn end_trial(&mut self, sent_at: Instant, latest_answered: Option<Instant>, now: Instant) -> bool {
-        let is_much_sooner = |at: Instant| {
-            let needed = now.saturating_duration_since(at);
-            needed.saturating_mul(TRIAL_TIMES_SOONER) < at.saturating_duration_since(sent_at)
+        let is_much_sooner = |trial_at: Instant| {
+            let needed = now.saturating_duration_since(trial_at);
+            needed.saturating_mul(TRIAL_TIMES_SOONER) < trial_at.saturating_duration_since(sent_at)
         };
         let hangs = self.trial_sent_at == Some(sent_at)
             && self.trial_at.is_some_and(is_much_sooner)
             && latest_answered == self.answered_before_trial
             && latest_answered.is_none_or(|latest| latest < sent_at);
+
         if hangs {
-            (self.trial_at, self.trial_pause) = (None, Duration::ZERO);
-            (self.probed_at, self.hangs_since) = (Some(now), Some(now));
+            self.trial_at = None;
+            self.trial_pause = Duration::ZERO;
+            self.probed_at = Some(now);
+            self.hangs_since = Some(now);
         }
         hangs
     }

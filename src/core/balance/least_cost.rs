@@ -26,39 +26,53 @@ pub(super) fn least_of_all(
     let mut best: Option<usize> = None;
     let mut least = f32::INFINITY;
     let mut tied_weight = 0.0;
+
     for start in (0..count).step_by(AT_ONCE) {
         let mut costs = [f32::INFINITY; AT_ONCE];
         for (slot, candidate) in costs.iter_mut().zip(start..count) {
             *slot = cost(candidate);
         }
-        let least_here = minimum(&costs);
-        if least_here > least || least_here == f32::INFINITY {
+
+        let batch_least = minimum(&costs);
+        if batch_least > least || batch_least == f32::INFINITY {
             continue;
         }
-        if least_here < least {
-            (best, least, tied_weight) = (None, least_here, 0.0);
+        if batch_least < least {
+            best = None;
+            least = batch_least;
+            tied_weight = 0.0;
         }
+
         let mut weights = [0.0; AT_ONCE];
         for ((slot, &cost), candidate) in weights.iter_mut().zip(&costs).zip(start..count) {
             let weight = weight(candidate);
             *slot = if cost <= least { weight } else { 0.0 };
         }
-        let weight_here: f32 = weights.iter().sum();
-        tied_weight += weight_here;
+        let batch_weight: f32 = weights.iter().sum();
+        tied_weight += batch_weight;
+
         let chance = rng.fraction() as f32 * tied_weight;
-        if best.is_none() || chance < weight_here {
-            // The same random number also selects the candidate within this batch. Rounding may leave a remainder at
-            // the end.
-            let mut left = chance;
-            let at = weights.iter().position(|weight| {
-                left -= weight;
-                left < 0.0
-            });
-            let at = at.or_else(|| weights.iter().rposition(|&weight| weight > 0.0));
-            best = at.map(|at| start + at);
+        if best.is_none() || chance < batch_weight {
+            // The same random number also selects the candidate within this batch.
+            best = position_by_weight(&weights, chance).map(|offset| start + offset);
         }
     }
     best
+}
+
+/// Returns the position at which the sum of the weights exceeds `chance`.
+#[inline]
+fn position_by_weight(weights: &[f32; AT_ONCE], chance: f32) -> Option<usize> {
+    let mut left = chance;
+    for (position, weight) in weights.iter().enumerate() {
+        left -= weight;
+        if left < 0.0 {
+            return Some(position);
+        }
+    }
+
+    // Rounding may leave a remainder at the end.
+    weights.iter().rposition(|&weight| weight > 0.0)
 }
 
 fn minimum(costs: &[f32; AT_ONCE]) -> f32 {
@@ -96,13 +110,18 @@ pub(super) fn least_of_drawn<const DRAWS: usize>(
             last = Some(candidate);
             *slot = candidate;
         }
+
         let costs = drawn.map(&mut cost);
-        let mut best = (f32::INFINITY, None);
+        let mut best = None;
+        let mut least = f32::INFINITY;
         for (cost, candidate) in costs.into_iter().zip(drawn) {
-            best = if cost < best.0 { (cost, Some(candidate)) } else { best };
+            if cost < least {
+                best = Some(candidate);
+                least = cost;
+            }
         }
-        if best.1.is_some() {
-            return best.1;
+        if best.is_some() {
+            return best;
         }
     }
     None

@@ -37,6 +37,7 @@ fn build_table(keys: &[u64], weights: &[f64], slots: u64) -> Vec<u16> {
     if keys.is_empty() {
         return Vec::new();
     }
+
     let mean = weights.iter().sum::<f64>() / weights.len() as f64;
     let mut takers: Vec<MaglevCandidate> = (0..keys.len())
         .map(|i| MaglevCandidate {
@@ -50,19 +51,20 @@ fn build_table(keys: &[u64], weights: &[f64], slots: u64) -> Vec<u16> {
         .collect();
     // Sort by key, so that the table does not depend on the configured order of the nodes.
     takers.sort_by_key(|taker| taker.key);
+
     let mut table = vec![EMPTY; usize::try_from(slots).unwrap_or(0)];
-    let mut left = table.len();
+    let mut free_slots = table.len();
     loop {
         for taker in &mut takers {
             taker.credit += taker.share;
             while taker.credit >= 1.0 {
-                if left == 0 {
+                if free_slots == 0 {
                     return table;
                 }
                 taker.credit -= 1.0;
                 let slot = taker.next_free_slot(&mut table, slots);
                 table[slot] = taker.candidate;
-                left -= 1;
+                free_slots -= 1;
             }
         }
     }

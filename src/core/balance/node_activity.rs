@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
@@ -17,6 +17,7 @@ use super::cache_padded::CachePadded;
 use super::node_counts::{AtomicInstant, NodeCounts};
 use super::silence::SilenceHistory;
 use crate::peer_path::PeerPath;
+use crate::sys;
 
 /// Weight of a new sample in the moving averages, as a shift: 1/8, like the smoothed round-trip time of TCP (RFC 6298
 /// section 2).
@@ -275,11 +276,11 @@ impl NodeActivity {
     /// Records that another node has responded to a request that this one received at `sent_at`. If the request was
     /// sent there as a trial, that may show that this node hangs.
     pub fn record_faster_node(&self, sent_at: Instant, now: Instant) {
-        if self
+        let hangs = self
             .silences()
             .hang
-            .end_trial(sent_at, self.latest_answered_request(), now)
-        {
+            .end_trial(sent_at, self.latest_answered_request(), now);
+        if hangs {
             if !self.is_not_responding() {
                 self.unresponsive_at.store(now);
             }
@@ -319,7 +320,8 @@ impl NodeActivity {
 
     /// Returns the time since which the node responds to no request, in whole milliseconds; `None` if it responds.
     pub fn unresponsive_since(&self) -> Option<Instant> {
-        self.unresponsive_at.load().filter(|_| self.is_not_responding())
+        let since = self.unresponsive_at.load()?;
+        self.is_not_responding().then_some(since)
     }
 
     /// Returns true if requests of existing sessions leave the node as well: after a failed connection, if the node
@@ -344,10 +346,12 @@ impl NodeActivity {
     pub fn note_response(&self, sent_at: Instant, now: Instant) {
         self.counts.last_response.store(now);
         self.counts.latest_answered.store_if_later(sent_at);
-        if self.is_hanging()
-            && (self.unresponsive_at.load().is_none_or(|since| sent_at >= since)
-                || self.silences().hang.is_disproved_by(sent_at, now))
-        {
+        if !self.is_hanging() {
+            return;
+        }
+
+        let is_new_request = self.unresponsive_at.load().is_none_or(|since| sent_at >= since);
+        if is_new_request || self.silences().hang.is_disproved_by(sent_at, now) {
             self.end_hang();
         }
     }
@@ -367,7 +371,7 @@ impl NodeActivity {
     /// long.
     pub fn silences(&self) -> MutexGuard<'_, SilenceHistory> {
         // No code panics in the middle of a change under this lock.
-        self.silences.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.silences)
     }
 
     /// Returns the number of open connections by server: the host name of a node may lead to other servers later, while
@@ -375,7 +379,7 @@ impl NodeActivity {
     /// so use it only when a connection begins or ends, and for requests to cancel a query.
     pub fn connected_servers(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, usize>> {
         // No code panics in the middle of a change under this lock.
-        self.connected_servers.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.connected_servers)
     }
 
     /// Records that the node has passed a health check after it was suspected. `was_reachable`: this peer could connect

@@ -95,10 +95,8 @@ impl NodeCounts {
         let answered: u64 = self.answers[1..].iter().map(|count| count.load(Relaxed)).sum();
         let unsupported = self.unsupported.load(Relaxed);
         let finished = (answered + broken).saturating_sub(self.incomplete.load(Relaxed));
-        (
-            finished,
-            failed_answers.load(Relaxed).saturating_sub(unsupported) + broken,
-        )
+        let failed = failed_answers.load(Relaxed).saturating_sub(unsupported) + broken;
+        (finished, failed)
     }
 
     /// Counts the failure of a response that was counted by its status and did not arrive completely. A status that is
@@ -131,6 +129,7 @@ impl NodeCounts {
             closes_left: _,
             errors_logged: _,
         } = self;
+
         [
             requests,
             turns,

@@ -173,6 +173,7 @@ impl Picker {
             .iter()
             .map(|candidate| weight_for_draws(strategy, exact, candidate))
             .collect();
+
         let keys = || candidates.iter().map(|candidate| candidate.key).collect::<Vec<u64>>();
         let least = |cost| PickAlgorithm::LeastCost {
             cost,
@@ -184,6 +185,7 @@ impl Picker {
             table: AliasTable::new(&shares),
             scope: ComparisonScope::Two,
         };
+
         let algorithm = match strategy {
             Strategy::RoundRobin => PickAlgorithm::RoundRobin(RoundRobinSchedule::new(&shares)),
             Strategy::Random | Strategy::Weighted | Strategy::WeightedLatency => {
@@ -196,6 +198,7 @@ impl Picker {
             Strategy::LeastResponseTime => least(PickCost::ResponseTime),
             Strategy::IpHash | Strategy::ConsistentHash => PickAlgorithm::Hash(MaglevTable::new(&keys(), &shares)),
         };
+
         let stats = prepare_candidates(&candidates, &shares);
         let has_reduced_share = candidates.iter().any(|candidate| candidate.share < 1.0);
         Self {
@@ -244,6 +247,7 @@ impl Picker {
         if self.stats.is_empty() {
             return Err(PickError::NoCandidate);
         }
+
         let pick = Pick {
             stats: &self.stats,
             pool,
@@ -265,6 +269,7 @@ impl Picker {
             }),
             PickAlgorithm::Hash(maglev) => pick.pick_not_overloaded(maglev.candidates_for(hash).take(WALK_MAX)),
         };
+
         let last_resort = match self.algorithm {
             PickAlgorithm::RoundRobin(_) | PickAlgorithm::WeightedRandom(_) => PickCost::Nothing,
             PickAlgorithm::LeastCost { cost, .. } => cost,
@@ -360,6 +365,7 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
         let is_reduced = |index: usize| self.stats[index].quality < 1.0;
         let cost = |index: usize| self.cost_if_available(index, cost);
         let cost_of_others = |index: usize| if is_reduced(index) { f32::INFINITY } else { cost(index) };
+
         let least = match scope {
             ComparisonScope::Two => least_cost::least_of_drawn::<2>(table, rng, cost_of_others),
             ComparisonScope::All if self.stats.len() > EXACT_MAX => {
@@ -369,6 +375,7 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
                 least_cost::least_of_all(self.stats.len(), rng, |index| self.stats[index].share, cost_of_others)
             }
         }?;
+
         let picked = if is_reduced(drawn) && cost(drawn) <= cost(least) {
             drawn
         } else {
@@ -393,25 +400,20 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
         let mut full = false;
         for _ in 0..COMPARISONS_MAX {
             full = false;
-            let least = least_cost::least_of_all(
-                self.stats.len(),
-                rng,
-                |index| self.stats[index].share,
-                |index| {
-                    let candidate = &self.stats[index];
-                    let in_flight = candidate.live.slots_in_use();
-                    let (may, room) = (
-                        self.is_allowed(index),
-                        in_flight < candidate.live.slots_max(candidate.max_in_flight),
-                    );
-                    full |= may & !room;
-                    if may & room {
-                        candidate.cost(cost, in_flight)
-                    } else {
-                        f32::INFINITY
-                    }
-                },
-            );
+            let cost_of = |index: usize| {
+                let candidate = &self.stats[index];
+                let in_flight = candidate.live.slots_in_use();
+                let is_allowed = self.is_allowed(index);
+                let has_room = in_flight < candidate.live.slots_max(candidate.max_in_flight);
+                full |= is_allowed & !has_room;
+                if is_allowed & has_room {
+                    candidate.cost(cost, in_flight)
+                } else {
+                    f32::INFINITY
+                }
+            };
+            let least = least_cost::least_of_all(self.stats.len(), rng, |index| self.stats[index].share, cost_of);
+
             match least {
                 None => return Err(if full { PickError::Full } else { PickError::NoCandidate }),
                 Some(index) if self.try_take_slot(index) => return Ok(index),
@@ -419,6 +421,7 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
                 Some(_) => full = true,
             }
         }
+
         // Other requests always take the best candidate first, so use the first available one.
         let start = rng.below(self.stats.len());
         let mut all = (start..self.stats.len()).chain(0..start);
@@ -465,12 +468,8 @@ fn weight_for_draws(strategy: Strategy, exact: bool, candidate: &PickCandidate) 
 )]
 fn prepare_candidates(candidates: &[PickCandidate], shares: &[f64]) -> Vec<CandidateStats> {
     let mean_share = mean(shares.iter().copied()).unwrap_or(1.0);
-    let mean_latency_ms = mean(
-        candidates
-            .iter()
-            .filter_map(|candidate| candidate.latency)
-            .map(milliseconds),
-    );
+    let latencies = candidates.iter().filter_map(|candidate| candidate.latency);
+    let mean_latency_ms = mean(latencies.map(milliseconds));
     let latency_ms = |candidate: &PickCandidate| {
         candidate
             .latency
@@ -478,6 +477,7 @@ fn prepare_candidates(candidates: &[PickCandidate], shares: &[f64]) -> Vec<Candi
             .or(mean_latency_ms)
             .unwrap_or(LATENCY_MS_MIN)
     };
+
     candidates
         .iter()
         .zip(shares)

@@ -104,7 +104,9 @@ impl PoolActivity {
     /// [`Self::release_slot`]; `view::PickedNode` does that when dropped. This returns no guard: a guard would count
     /// references to both node and pool, and counters that all workers write are the most expensive part of a pick.
     pub fn try_take_slot(&self, node: &NodeActivity, max_in_flight: u32) -> bool {
-        let (in_flight, max_in_flight) = (node.slot_counter(), node.slots_max(max_in_flight));
+        let in_flight = node.slot_counter();
+        let max_in_flight = node.slots_max(max_in_flight);
+
         // The counter never exceeds `max_in_flight`, not even for a moment: a request that read it in that moment would
         // queue although a slot is free.
         let entered = in_flight

@@ -44,7 +44,7 @@ impl ResponseTimeHistogram {
 
     /// Returns the current counts.
     pub fn counts(&self) -> TimeCounts {
-        std::array::from_fn(|at| self.counts[at].load(Relaxed))
+        std::array::from_fn(|bucket| self.counts[bucket].load(Relaxed))
     }
 
     /// Returns the sum of all response times.
@@ -62,22 +62,23 @@ fn bucket_of(time: Duration) -> usize {
 /// evenly spread within a bucket; those beyond the last bound count as that bound. `None`: there are no responses.
 pub fn percentile_ms(counts: &[u64], percent: f64) -> Option<f64> {
     #[expect(clippy::cast_precision_loss, reason = "nobody reads the last digits of it")]
-    let of = |count: u64| count as f64;
-    let all = of(counts.iter().sum());
+    let to_float = |count: u64| count as f64;
+    let all = to_float(counts.iter().sum());
     if all == 0.0 {
         return None;
     }
+
     let target = all * percent / 100.0;
     let mut below = 0.0;
-    for (at, count) in counts.iter().enumerate() {
-        let Some(high) = BOUNDS_MS.get(at).map(|bound| f64::from(*bound)) else {
+    for (bucket, count) in counts.iter().enumerate() {
+        let Some(high) = BOUNDS_MS.get(bucket).map(|bound| f64::from(*bound)) else {
             break;
         };
-        if below + of(*count) >= target {
-            let low = at.checked_sub(1).map_or(0.0, |before| f64::from(BOUNDS_MS[before]));
-            return Some(low + (high - low) * (target - below) / of(*count).max(1.0));
+        if below + to_float(*count) >= target {
+            let low = bucket.checked_sub(1).map_or(0.0, |before| f64::from(BOUNDS_MS[before]));
+            return Some(low + (high - low) * (target - below) / to_float(*count).max(1.0));
         }
-        below += of(*count);
+        below += to_float(*count);
     }
     BOUNDS_MS.last().map(|bound| f64::from(*bound))
 }

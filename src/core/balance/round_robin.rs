@@ -17,6 +17,7 @@ impl RoundRobinSchedule {
     /// all weights as the length allows. Weights are positive.
     pub(super) fn new(weights: &[f64]) -> Self {
         let quotas = slot_quotas(weights);
+
         // Earliest deadline first: the k-th slot of a node with quota q is due at (k + phase) / q of the schedule.
         // Nodes with the same quota get different phases, or all light nodes would be due at the same time.
         let mut rank_of: Vec<usize> = vec![0; quotas.len()];
@@ -26,12 +27,14 @@ impl RoundRobinSchedule {
             *rank = *seen;
             *seen += 1;
         }
+
         let mut due: Vec<(f64, u32)> = Vec::with_capacity(quotas.iter().sum());
         for (i, (&quota, &rank)) in quotas.iter().zip(&rank_of).enumerate() {
             let phase = (rank as f64 + 0.5) / alike[&quota] as f64;
             let node = u32::try_from(i).unwrap_or(u32::MAX);
             due.extend((0..quota).map(|k| ((k as f64 + phase) / quota as f64, node)));
         }
+
         due.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
         Self {
             slots: due.into_iter().map(|(_, node)| node).collect(),
@@ -64,9 +67,11 @@ fn slot_quotas(weights: &[f64]) -> Vec<usize> {
             return whole.into_iter().map(|weight| weight / divisor).collect();
         }
     }
+
     let sum: f64 = weights.iter().sum();
     let ideal: Vec<f64> = weights.iter().map(|weight| weight / sum * slots_max as f64).collect();
     let mut quotas: Vec<usize> = ideal.iter().map(|&ideal| (ideal as usize).max(1)).collect();
+
     let left = slots_max.saturating_sub(quotas.iter().sum());
     let mut by_remainder: Vec<usize> = (0..ideal.len()).filter(|&i| ideal[i] >= 1.0).collect();
     by_remainder.sort_by(|&a, &b| ideal[b].fract().total_cmp(&ideal[a].fract()));

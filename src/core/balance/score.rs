@@ -38,10 +38,16 @@ impl HealthScore {
             (CPU_SHARE, usage.cpu_percent.map(cpu_points)),
             (MEMORY_SHARE, usage.memory_mb.map(memory_points)),
         ];
-        let measured = factors.iter().filter_map(|(share, points)| Some((share, (*points)?)));
-        let (shares, points) = measured.fold((CONNECTIONS_SHARE, 0.0), |(shares, sum), (share, points)| {
-            (shares + share, sum + share * points)
-        });
+
+        let mut shares = CONNECTIONS_SHARE;
+        let mut points = 0.0;
+        for (share, measured) in factors {
+            if let Some(measured) = measured {
+                shares += share;
+                points += share * measured;
+            }
+        }
+
         Self {
             settled: points / shares,
             connections_share: CONNECTIONS_SHARE / shares,

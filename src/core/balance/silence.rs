@@ -90,10 +90,15 @@ impl SilenceHistory {
     pub fn end_suspicion(&mut self, now: Instant, last_response: Option<Instant>, requests: u64, was_reachable: bool) {
         self.responded_at = self.last_response_to_request(last_response);
         self.passed_at = Some(now);
+
         let retried = std::mem::take(&mut self.retried);
-        let Some(suspected_at) = self.suspected_at.take().filter(|_| was_reachable) else {
+        let Some(suspected_at) = self.suspected_at.take() else {
             return;
         };
+        if !was_reachable {
+            return;
+        }
+
         let suspected_for = now.saturating_duration_since(suspected_at);
         let silent_since = last_response.map_or(suspected_at, |last| last.max(suspected_at));
         if retried == 0 {
@@ -103,7 +108,8 @@ impl SilenceHistory {
             }
         } else if now.saturating_duration_since(silent_since) < FROZEN_MIN {
             if requests >= self.usual_until {
-                (self.usual, self.usual_until) = (Duration::ZERO, requests);
+                self.usual = Duration::ZERO;
+                self.usual_until = requests;
             }
             self.usual = self.usual.max(suspected_for.min(FROZEN_MIN));
             self.usual_until = self

@@ -29,7 +29,11 @@ impl AliasTable {
                 alias: candidate_index(i),
             })
             .collect();
-        while let (Some(&poor), Some(&rich)) = (small.last(), large.last()) {
+
+        // A candidate above the mean weight fills up the column of one below it.
+        while let Some(&poor) = small.last()
+            && let Some(&rich) = large.last()
+        {
             small.pop();
             lots[poor] = AliasColumn {
                 threshold: threshold(fill[poor]),
@@ -49,11 +53,11 @@ impl AliasTable {
         let bits = rng.bits();
         // The high half selects the column by multiply and shift (Lemire 2019) without the bias correction: the bias of
         // 10,000 candidates in 2³² is negligible. The low half selects one of the two candidates of the column.
-        let at = ((bits >> 32) * self.lots.len() as u64) >> 32;
-        let lot = self.lots.get(usize::try_from(at).ok()?)?;
+        let column = ((bits >> 32) * self.lots.len() as u64) >> 32;
+        let lot = self.lots.get(usize::try_from(column).ok()?)?;
         let low = bits & u64::from(u32::MAX);
         Some(if low <= u64::from(lot.threshold) {
-            usize::try_from(at).ok()?
+            usize::try_from(column).ok()?
         } else {
             lot.alias as usize
         })

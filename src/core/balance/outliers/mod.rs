@@ -193,20 +193,19 @@ impl OutlierHistory {
 
     /// Adds new responses and returns them. `decay`: remaining weight of earlier ones.
     fn add_responses(&mut self, figures: &NodeStats<'_>, decay: f64) -> ResponseCounts {
-        let (finished, failed) = (
-            figures.finished.saturating_sub(self.seen.0),
-            figures.failed.saturating_sub(self.seen.1),
-        );
+        let (finished_before, failed_before) = self.seen;
+        let finished = figures.finished.saturating_sub(finished_before);
+        let failed = figures.failed.saturating_sub(failed_before);
         self.seen = (figures.finished, figures.failed);
+
         let new = ResponseCounts {
             finished: finished as f64,
             failed: failed as f64,
         };
-        self.recent = ResponseCounts {
-            finished: self.recent.finished * decay,
-            failed: self.recent.failed * decay,
-        }
-        .add(new);
+        self.recent.finished *= decay;
+        self.recent.failed *= decay;
+        self.recent = self.recent.add(new);
+
         if finished > failed {
             self.failures_in_a_row = 0;
         } else {
@@ -233,6 +232,7 @@ impl OutlierHistory {
             failed: row.into(),
         };
         let others_since = total.subtract(self.total_before).subtract(own);
+
         row >= FAILURES_IN_A_ROW
             && [other_nodes, others_since]
                 .iter()
@@ -270,9 +270,8 @@ impl OutlierDetector {
         self.rests_at == Some(finished)
     }
 
-    /// Updates the counters and returns the new share of each node. `is_busy`: every node is needed, so none is
-    /// excluded.
-    pub fn update(&mut self, figures: &[NodeStats<'_>], is_busy: bool, now: Instant) -> Vec<OutlierDecision> {
+    /// Adds the new responses to the history of each node, and forgets what has expired.
+    fn update_histories(&mut self, figures: &[NodeStats<'_>], now: Instant) {
         let elapsed = self
             .updated_at
             .replace(now)
@@ -282,6 +281,7 @@ impl OutlierDetector {
         let decay = 0.5_f64
             .powf(elapsed.as_secs_f64() / HALF_LIFE.as_secs_f64())
             .max(remaining);
+
         for figures in figures {
             let seen = (figures.finished, figures.failed);
             let record = self
@@ -292,19 +292,21 @@ impl OutlierDetector {
                 record.seen = seen;
                 continue;
             }
+
             let new = record.add_responses(figures, decay);
             self.total = self.total.add(new);
+
             let is_idle_backup = figures.is_backup && record.recent.finished < BACKUP_RESPONSES_MIN;
             if !figures.is_in_use || is_idle_backup || record.excluded_until.is_some_and(|until| until <= now) {
                 record.reset(now);
             }
-            if record
-                .free_since
-                .is_some_and(|since| now.saturating_duration_since(since) >= EXCLUDED_MAX)
-            {
-                (record.exclusions, record.free_since) = (0, None);
+            let free_for = record.free_since.map(|since| now.saturating_duration_since(since));
+            if free_for.is_some_and(|time| time >= EXCLUDED_MAX) {
+                record.exclusions = 0;
+                record.free_since = None;
             }
         }
+
         if self.nodes.len() > figures.len() {
             let present: HashSet<NodeKey> = figures.iter().map(|figures| figures.node).collect();
             self.nodes.retain(|node, _| present.contains(node));
@@ -312,11 +314,19 @@ impl OutlierDetector {
         for record in self.nodes.values_mut().filter(|record| record.failures_in_a_row == 0) {
             record.total_before = self.total;
         }
+    }
+
+    /// Updates the counters and returns the new share of each node. `is_busy`: every node is needed, so none is
+    /// excluded.
+    pub fn update(&mut self, figures: &[NodeStats<'_>], is_busy: bool, now: Instant) -> Vec<OutlierDecision> {
+        self.update_histories(figures, now);
+
         let is_compared = |figures: &&NodeStats<'_>| figures.is_in_use && !figures.is_suspect;
         let mut in_use: Vec<&NodeStats<'_>> = figures.iter().filter(is_compared).collect();
         self.exclude_outliers(&in_use, is_busy, now);
         in_use.retain(|figures| !figures.is_backup);
         self.update_shares(&in_use, now);
+
         let is_at_rest = |record: &OutlierHistory| {
             record.share >= 1.0
                 && record.excluded_until.is_none()
@@ -325,6 +335,7 @@ impl OutlierDetector {
         };
         let finished = figures.iter().map(|figures| figures.finished).sum();
         self.rests_at = self.nodes.values().all(is_at_rest).then_some(finished);
+
         figures
             .iter()
             .map(|figures| {
@@ -355,25 +366,27 @@ impl OutlierDetector {
         let mut serving = records().filter(|record| record.excluded_until.is_none()).peekable();
         // An exclusion is useless if the remaining nodes fail too.
         let are_others_failing = serving.peek().is_none() || serving.all(OutlierHistory::is_failing);
-        let most = if in_use.len() < 2 || is_busy || are_others_failing {
+        let excluded_max = if in_use.len() < 2 || is_busy || are_others_failing {
             0
         } else {
             (count / 3).max(1)
         };
+
         let mut excluded: Vec<(Instant, NodeKey)> = in_use
             .iter()
             .filter_map(|figures| Some((self.nodes.get(&figures.node)?.excluded_until?, figures.node)))
             .collect();
         // Nodes may have left the pool since, so that fewer exclusions are allowed.
         excluded.sort_unstable();
-        let too_many = excluded.len().saturating_sub(most);
+        let too_many = excluded.len().saturating_sub(excluded_max);
         for (_, node) in excluded.drain(..too_many) {
             if let Some(record) = self.nodes.get_mut(&node) {
                 record.reset(now);
             }
         }
+
         let mut outliers: Vec<NodeKey> = self.find_outliers(in_use);
-        outliers.truncate(most - excluded.len().min(most));
+        outliers.truncate(excluded_max - excluded.len().min(excluded_max));
         for node in outliers {
             if let Some(record) = self.nodes.get_mut(&node) {
                 record.exclude(now);
@@ -386,6 +399,7 @@ impl OutlierDetector {
         let records = || in_use.iter().filter_map(|figures| self.nodes.get(&figures.node));
         let serving = || records().filter(|record| record.excluded_until.is_none());
         let all = serving().fold(ResponseCounts::default(), |sum, record| sum.add(record.recent));
+
         let rates: Vec<f64> = serving()
             .filter(|record| record.recent.finished >= RATE_RESPONSES)
             .map(|record| record.recent.failure_rate())
@@ -395,6 +409,7 @@ impl OutlierDetector {
             let variance = rates.iter().map(|rate| (rate - mean).powi(2)).sum::<f64>() / rates.len() as f64;
             mean + RATE_DEVIATIONS * variance.sqrt()
         });
+
         let is_outlier = |record: &OutlierHistory| {
             let ResponseCounts { finished, failed } = record.recent;
             let other_nodes = all.subtract(record.recent);
@@ -404,6 +419,7 @@ impl OutlierDetector {
                 && record.excess_failure_rate(other_nodes, ERRORS_EXCLUDED) >= RATE_EXCESS;
             is_above || record.fails_beyond_chance(other_nodes, self.total)
         };
+
         let mut outliers: Vec<(f64, NodeKey)> = in_use
             .iter()
             .filter(|figures| !figures.is_backup)
@@ -421,26 +437,34 @@ impl OutlierDetector {
         let all = in_use
             .iter()
             .fold(ResponseCounts::default(), |sum, figures| sum.add(recent(&figures.node)));
+
         let mut times: BTreeMap<&RegionName, Vec<Duration>> = BTreeMap::new();
         for figures in in_use {
             times.entry(figures.region).or_default().extend(figures.response_time);
         }
-        times.values_mut().for_each(|times| times.sort_unstable());
+        for region_times in times.values_mut() {
+            region_times.sort_unstable();
+        }
+
         for figures in in_use {
             let Some(record) = self.nodes.get_mut(&figures.node) else {
                 continue;
             };
+
             let is_slow = figures.response_time.is_some_and(|time| {
                 median_without(&times[figures.region], time)
                     .is_some_and(|usual| time > (usual * SLOW_TIMES).max(usual + SLOW_MORE))
             });
-            record.slow_since = record.slow_since.filter(|_| is_slow).or(is_slow.then_some(now));
+            record.slow_since = if is_slow { record.slow_since.or(Some(now)) } else { None };
             let is_slow_for_long = record
                 .slow_since
                 .is_some_and(|since| now.saturating_duration_since(since) >= SLOW_FOR);
-            let left =
-                (1.0 - LOSS * record.excess_failure_rate(all.subtract(record.recent), ERRORS_SHARE)).max(SHARE_MIN);
-            let share = left * if is_slow_for_long { SLOW_SHARE } else { 1.0 };
+
+            let excess_failure_rate = record.excess_failure_rate(all.subtract(record.recent), ERRORS_SHARE);
+            let mut share = (1.0 - LOSS * excess_failure_rate).max(SHARE_MIN);
+            if is_slow_for_long {
+                share *= SLOW_SHARE;
+            }
             let is_whole_again = share >= 1.0 && record.share < 1.0;
             if is_whole_again || (share - record.share).abs() >= SHARE_STEP {
                 record.share = share;
@@ -453,8 +477,8 @@ impl OutlierDetector {
 fn median_without(times: &[Duration], without: Duration) -> Option<Duration> {
     let others = times.len().checked_sub(2)?;
     let middle = others / 2;
-    let at = times.partition_point(|time| *time < without);
-    times.get(if middle < at { middle } else { middle + 1 }).copied()
+    let skipped = times.partition_point(|time| *time < without);
+    times.get(if middle < skipped { middle } else { middle + 1 }).copied()
 }
 
 #[cfg(test)]

@@ -22,10 +22,11 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use super::node_activity::NodeActivity;
+use crate::sys;
 
 /// The queue of a pool.
 #[derive(Debug, Default)]
@@ -115,6 +116,7 @@ impl RequestQueue {
         if state.waiting.len() >= usize::try_from(max).unwrap_or(usize::MAX) {
             return Err(QueueFullError);
         }
+
         let ticket = state.ticket_next;
         state.ticket_next += 1;
         state.waiting.insert(
@@ -125,11 +127,13 @@ impl RequestQueue {
                 waker: None,
             },
         );
+
         if state.turns == 0 || state.unclaimed_count > 0 {
             // One turn for each slot. Otherwise new requests could take the slots for which others wait.
             state.unclaimed_count = state.unclaimed_count.saturating_sub(1);
             state.give_turn(ticket, None);
         }
+
         self.0.length.store(state.waiting.len(), Ordering::SeqCst);
         // Orders the new length before the caller's next look at the nodes. The counterpart is
         // `PoolActivity::release_slot`.
@@ -166,13 +170,17 @@ impl RequestQueue {
         if self.is_empty() {
             return;
         }
+
         let mut state = self.0.lock();
         if state.turns > 0 {
             // Requests with a turn may have tried before the change.
             state.releases += 1;
             state.unclaimed = state.releases;
         }
-        state.waiting.values_mut().for_each(Waiter::allow_another_try);
+
+        for waiter in state.waiting.values_mut() {
+            waiter.allow_another_try();
+        }
         state.fresh_from = 0;
         let waker = state.give_turn_to_untried();
         drop(state);
@@ -204,11 +212,13 @@ impl QueuePosition {
 
     fn wait_for_slot(&mut self, node: Option<(&NodeActivity, u32)>) {
         let mut state = self.queue.lock();
-        let (releases, unclaimed) = (state.releases, state.unclaimed);
+        let releases = state.releases;
+        let unclaimed = state.unclaimed;
         let Some(waiter) = state.waiting.get_mut(&self.ticket) else {
             return;
         };
         let WaiterState::Turn(offer) = waiter.state else { return };
+
         // A slot may have been released after the request has tried, and nobody else may have got a turn for it.
         let may_be_free = match node {
             Some((node, max_in_flight)) => node.has_free_slot(max_in_flight),
@@ -218,10 +228,12 @@ impl QueuePosition {
             waiter.releases_before_turn = releases;
             return;
         }
+
         let wanted = node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
         waiter.state = WaiterState::Tried(wanted);
         state.turnless_from = state.turnless_from.min(self.ticket);
         state.end_turn();
+
         // The node is full again, so nobody else can use this slot either. Its next release gives another turn.
         let is_taken = node.is_some() && offer.is_some_and(|offer| offer.slot == wanted);
         let waker = if is_taken {
@@ -255,6 +267,7 @@ impl QueuePosition {
         let Some(waiter) = state.waiting.remove(&self.ticket) else {
             return;
         };
+
         let mut waker = None;
         if let WaiterState::Turn(offer) = waiter.state {
             state.end_turn();
@@ -264,6 +277,7 @@ impl QueuePosition {
                 state.pass_on_turn(self.ticket, offer)
             };
         }
+
         self.queue.length.store(state.waiting.len(), Ordering::SeqCst);
         drop(state);
         wake(waker);
@@ -321,7 +335,7 @@ impl Waiter {
 impl SharedQueue {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
         // No code panics in the middle of a change under this lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.state)
     }
 }
 
@@ -337,20 +351,16 @@ impl QueueState {
     fn end_turn(&mut self) {
         self.turns -= 1;
         if self.turns == 0 {
-            (self.unclaimed, self.unclaimed_count) = (0, 0);
+            self.unclaimed = 0;
+            self.unclaimed_count = 0;
         }
     }
 
     /// Gives a turn for a slot that was just released.
     fn offer_slot(&mut self, slot: ReleasedSlot) -> Option<Waker> {
         self.releases += 1;
-        self.give_next_turn(
-            0,
-            Some(SlotOffer {
-                slot,
-                number: self.releases,
-            }),
-        )
+        let number = self.releases;
+        self.give_next_turn(0, Some(SlotOffer { slot, number }))
     }
 
     /// Gives a turn for this slot to the first request without one that may use it. The search begins at the ticket
@@ -361,6 +371,7 @@ impl QueueState {
         } else {
             self.find_fresh()?
         };
+
         let from = from.max(first);
         let mut in_order = self.waiting.range(from..).chain(self.waiting.range(first..from));
         let next = in_order
@@ -369,6 +380,7 @@ impl QueueState {
         if let Some(next) = next {
             return self.give_turn(next, offer);
         }
+
         if let Some(SlotOffer { number, .. }) = offer
             && self.turns > 0
         {
