@@ -137,9 +137,14 @@ impl<T: Clone + Eq + Hash> InternedLists<T> {
         place
     }
 
+    /// Stores the list, unless it is empty.
+    fn add(&mut self, list: &[T]) -> Option<ListRange> {
+        if list.is_empty() { None } else { Some(self.intern(list)) }
+    }
+
     /// Stores the list, unless it is empty or the index has already checked it.
-    fn intern_unless_indexed(&mut self, list: &[T], is_indexed: bool) -> Option<ListRange> {
-        (!list.is_empty() && !is_indexed).then(|| self.intern(list))
+    fn add_unless_indexed(&mut self, list: &[T], is_indexed: bool) -> Option<ListRange> {
+        if is_indexed { None } else { self.add(list) }
     }
 }
 
@@ -173,62 +178,44 @@ impl ChecksBuilder {
             any,
             not,
         } = when;
-        let share = share.map(|share| {
+
+        let mut share_check = None;
+        if let Some(share) = *share {
+            share_check = Some(ConditionCheck::Share(index(self.shares.len())));
             self.shares.push((share, seed));
-            ConditionCheck::Share(index(self.shares.len() - 1))
-        });
+        }
+
         let checks = [
             self.listeners
-                .intern_unless_indexed(listeners, indexed.listener)
+                .add_unless_indexed(listeners, indexed.listener)
                 .map(ConditionCheck::Listener),
             scheme.map(ConditionCheck::Scheme),
+            self.hosts.add(server_names).map(ConditionCheck::ServerName),
             self.hosts
-                .intern_unless_indexed(server_names, false)
-                .map(ConditionCheck::ServerName),
-            self.hosts
-                .intern_unless_indexed(hosts, indexed.host)
+                .add_unless_indexed(hosts, indexed.host)
                 .map(ConditionCheck::Host),
             self.paths
-                .intern_unless_indexed(paths, indexed.path)
+                .add_unless_indexed(paths, indexed.path)
                 .map(ConditionCheck::Path),
-            self.methods
-                .intern_unless_indexed(methods, false)
-                .map(ConditionCheck::Method),
-            self.headers
-                .intern_unless_indexed(headers, false)
-                .map(ConditionCheck::Header),
-            self.names
-                .intern_unless_indexed(cookies, false)
-                .map(ConditionCheck::Cookie),
-            self.names
-                .intern_unless_indexed(queries, false)
-                .map(ConditionCheck::Query),
-            self.user_agents
-                .intern_unless_indexed(user_agents, false)
-                .map(ConditionCheck::UserAgent),
-            self.clients
-                .intern_unless_indexed(clients, false)
-                .map(ConditionCheck::Client),
-            self.regions
-                .intern_unless_indexed(regions, false)
-                .map(ConditionCheck::Region),
-            self.domains
-                .intern_unless_indexed(domains, false)
-                .map(ConditionCheck::Domain),
-            self.ports.intern_unless_indexed(ports, false).map(ConditionCheck::Port),
-            self.regions
-                .intern_unless_indexed(exit_regions, false)
-                .map(ConditionCheck::ExitRegion),
-            self.times.intern_unless_indexed(times, false).map(ConditionCheck::Time),
+            self.methods.add(methods).map(ConditionCheck::Method),
+            self.headers.add(headers).map(ConditionCheck::Header),
+            self.names.add(cookies).map(ConditionCheck::Cookie),
+            self.names.add(queries).map(ConditionCheck::Query),
+            self.user_agents.add(user_agents).map(ConditionCheck::UserAgent),
+            self.clients.add(clients).map(ConditionCheck::Client),
+            self.regions.add(regions).map(ConditionCheck::Region),
+            self.domains.add(domains).map(ConditionCheck::Domain),
+            self.ports.add(ports).map(ConditionCheck::Port),
+            self.regions.add(exit_regions).map(ConditionCheck::ExitRegion),
+            self.times.add(times).map(ConditionCheck::Time),
             // Claims come late, because a signature has to be verified for them.
-            self.names
-                .intern_unless_indexed(claims, false)
-                .map(ConditionCheck::Claim),
+            self.names.add(claims).map(ConditionCheck::Claim),
             self.add_groups(any, seed).map(ConditionCheck::Any),
             self.add_groups(not, seed).map(ConditionCheck::Not),
             // The share comes last, so that it is drawn only for requests that match otherwise.
-            share,
+            share_check,
         ];
+
         let checks: Vec<ConditionCheck> = checks.into_iter().flatten().collect();
         self.checks.intern(&checks)
     }
@@ -238,7 +225,7 @@ impl ChecksBuilder {
             .iter()
             .map(|condition| self.add(condition, IndexedConditions::default(), seed))
             .collect();
-        self.groups.intern_unless_indexed(&groups, false)
+        self.groups.add(&groups)
     }
 
     pub(super) fn build(self) -> ConditionChecks {
@@ -277,51 +264,18 @@ impl ConditionChecks {
     }
 
     fn check_holds<F: RequestFacts + ?Sized>(&self, check: ConditionCheck, facts: &F, rng: &mut Rng) -> bool {
-        let of_head = |is_it: &dyn Fn(RequestTarget<'_>) -> bool| facts.head().is_some_and(is_it);
-        let of_fields = |is_it: &dyn Fn() -> bool| facts.head().is_some() && is_it();
         match check {
             ConditionCheck::Listener(list) => list_items(&self.listeners, list).contains(facts.listener()),
             ConditionCheck::Scheme(scheme) => scheme == facts.scheme(),
             ConditionCheck::ServerName(list) => facts.server_name().is_some_and(|name| self.has_host(list, name)),
-            ConditionCheck::Host(list) => of_head(&|head| self.has_host(list, head.host())),
-            ConditionCheck::Path(list) => of_head(&|head| {
-                list_items(&self.paths, list)
-                    .iter()
-                    .any(|path| glob::matches_pattern(path.as_str().as_bytes(), head.path, false))
-            }),
-            ConditionCheck::Method(list) => of_head(&|head| {
-                list_items(&self.methods, list)
-                    .iter()
-                    .any(|method| method.as_str().as_bytes() == head.method)
-            }),
-            ConditionCheck::Header(list) => of_fields(&|| {
-                list_items(&self.headers, list)
-                    .iter()
-                    .any(|named| facts.has_field(named.name.as_str(), &mut |value| matches_value(named, value)))
-            }),
-            ConditionCheck::Cookie(list) => of_fields(&|| {
-                list_items(&self.names, list).iter().any(|named| {
-                    facts.has_field("cookie", &mut |field| {
-                        find_cookie(field, named.name.as_bytes()).is_some_and(|value| matches_value(named, value))
-                    })
-                })
-            }),
-            ConditionCheck::Query(list) => of_head(&|head| {
-                list_items(&self.names, list).iter().any(|named| {
-                    parameter_values(head.query(), named.name.as_bytes())
-                        .any(|value| matches_value(named, &decode_form_value(value)))
-                })
-            }),
-            ConditionCheck::Claim(list) => list_items(&self.names, list)
-                .iter()
-                .any(|named| facts.has_claim(&named.name, &mut |value| matches_value(named, value))),
-            ConditionCheck::UserAgent(list) => of_fields(&|| {
-                list_items(&self.user_agents, list).iter().any(|part| {
-                    facts.has_field("user-agent", &mut |value| {
-                        memmem::find(value, part.as_bytes()).is_some()
-                    })
-                })
-            }),
+            ConditionCheck::Host(list) => facts.head().is_some_and(|head| self.has_host(list, head.host())),
+            ConditionCheck::Path(list) => facts.head().is_some_and(|head| self.has_path(list, head.path)),
+            ConditionCheck::Method(list) => facts.head().is_some_and(|head| self.has_method(list, head.method)),
+            ConditionCheck::Header(list) => facts.head().is_some() && self.has_header(list, facts),
+            ConditionCheck::Cookie(list) => facts.head().is_some() && self.has_cookie(list, facts),
+            ConditionCheck::Query(list) => facts.head().is_some_and(|head| self.has_parameter(list, head)),
+            ConditionCheck::Claim(list) => self.has_claim(list, facts),
+            ConditionCheck::UserAgent(list) => facts.head().is_some() && self.has_user_agent(list, facts),
             ConditionCheck::Client(list) => has_client(list_items(&self.clients, list), facts),
             ConditionCheck::Region(list) => facts
                 .region()
@@ -338,17 +292,66 @@ impl ConditionChecks {
                 let now = facts.now();
                 list_items(&self.times, list).iter().any(|window| window.holds(now))
             }
-            ConditionCheck::Any(list) => list_items(&self.groups, list)
-                .iter()
-                .any(|&group| self.all_hold(group, facts, rng)),
-            ConditionCheck::Not(list) => !list_items(&self.groups, list)
-                .iter()
-                .any(|&group| self.all_hold(group, facts, rng)),
-            ConditionCheck::Share(at) => {
-                let (share, seed) = self.shares[at as usize];
+            ConditionCheck::Any(list) => self.any_group_holds(list, facts, rng),
+            ConditionCheck::Not(list) => !self.any_group_holds(list, facts, rng),
+            ConditionCheck::Share(position) => {
+                let (share, seed) = self.shares[position as usize];
                 is_in_share(share, facts.client(), seed, rng)
             }
         }
+    }
+
+    fn any_group_holds<F: RequestFacts + ?Sized>(&self, list: ListRange, facts: &F, rng: &mut Rng) -> bool {
+        list_items(&self.groups, list)
+            .iter()
+            .any(|&group| self.all_hold(group, facts, rng))
+    }
+
+    fn has_path(&self, list: ListRange, path: &[u8]) -> bool {
+        list_items(&self.paths, list)
+            .iter()
+            .any(|pattern| glob::matches_pattern(pattern.as_str().as_bytes(), path, false))
+    }
+
+    fn has_method(&self, list: ListRange, method: &[u8]) -> bool {
+        list_items(&self.methods, list)
+            .iter()
+            .any(|listed| listed.as_str().as_bytes() == method)
+    }
+
+    fn has_header<F: RequestFacts + ?Sized>(&self, list: ListRange, facts: &F) -> bool {
+        list_items(&self.headers, list)
+            .iter()
+            .any(|named| facts.has_field(named.name.as_str(), &mut |value| matches_value(named, value)))
+    }
+
+    fn has_cookie<F: RequestFacts + ?Sized>(&self, list: ListRange, facts: &F) -> bool {
+        list_items(&self.names, list).iter().any(|named| {
+            facts.has_field("cookie", &mut |field| {
+                find_cookie(field, named.name.as_bytes()).is_some_and(|value| matches_value(named, value))
+            })
+        })
+    }
+
+    fn has_parameter(&self, list: ListRange, head: RequestTarget<'_>) -> bool {
+        list_items(&self.names, list).iter().any(|named| {
+            parameter_values(head.query(), named.name.as_bytes())
+                .any(|value| matches_value(named, &decode_form_value(value)))
+        })
+    }
+
+    fn has_claim<F: RequestFacts + ?Sized>(&self, list: ListRange, facts: &F) -> bool {
+        list_items(&self.names, list)
+            .iter()
+            .any(|named| facts.has_claim(&named.name, &mut |value| matches_value(named, value)))
+    }
+
+    fn has_user_agent<F: RequestFacts + ?Sized>(&self, list: ListRange, facts: &F) -> bool {
+        list_items(&self.user_agents, list).iter().any(|part| {
+            facts.has_field("user-agent", &mut |value| {
+                memmem::find(value, part.as_bytes()).is_some()
+            })
+        })
     }
 }
 
@@ -368,8 +371,8 @@ fn is_in_share(share: TrafficShare, client: IpAddr, seed: u64, rng: &mut Rng) ->
 }
 
 fn matches_value<N>(named: &NamedMatcher<N>, value: &[u8]) -> bool {
-    let is_it = |pattern: &TextPattern| glob::matches_pattern(pattern.as_str().as_bytes(), value, named.ignore_case);
-    named.values.is_empty() || named.values.iter().any(is_it)
+    let is_match = |pattern: &TextPattern| glob::matches_pattern(pattern.as_str().as_bytes(), value, named.ignore_case);
+    named.values.is_empty() || named.values.iter().any(is_match)
 }
 
 #[cfg(test)]

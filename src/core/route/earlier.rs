@@ -28,12 +28,15 @@ impl MatchFrequency {
             not,
             ..
         } = when;
+
         let always_if = |holds: bool| if holds { Self::Always } else { Self::Never };
-        let of_groups = |groups: &[Conditions]| groups.iter().map(|group| Self::of_connections(group, facts)).max();
+        let most_frequent = |groups: &[Conditions]| groups.iter().map(|group| Self::of_connections(group, facts)).max();
         let in_region = match facts.region() {
             None if !regions.is_empty() => Self::Sometimes,
             region => always_if(regions.is_empty() || region.is_some_and(|region| regions.contains(region))),
         };
+
+        // All conditions have to hold, so the rarest one decides.
         let parts = [
             always_if(listeners.is_empty() || listeners.contains(facts.listener())),
             always_if(scheme.is_none_or(|scheme| scheme == facts.scheme())),
@@ -45,8 +48,8 @@ impl MatchFrequency {
             } else {
                 Self::Sometimes
             },
-            of_groups(any).unwrap_or(Self::Always),
-            of_groups(not).map_or(Self::Always, Self::negate),
+            most_frequent(any).unwrap_or(Self::Always),
+            most_frequent(not).map_or(Self::Always, Self::negate),
         ];
         parts.into_iter().min().unwrap_or(Self::Always)
     }

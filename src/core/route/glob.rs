@@ -4,29 +4,32 @@
 /// few stars.
 pub fn matches_pattern(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
     let same = |a: u8, b: u8| a == b || (ignore_case && a.eq_ignore_ascii_case(&b));
-    let (mut at, mut read) = (0, 0);
+    let mut in_pattern = 0;
+    let mut in_text = 0;
     // Position of the last star, and the position in the text up to which it matches. On a mismatch the star takes one
     // more byte.
     let mut star: Option<(usize, usize)> = None;
-    while read < text.len() {
-        match pattern.get(at) {
+
+    while in_text < text.len() {
+        match pattern.get(in_pattern) {
             Some(b'*') => {
-                star = Some((at, read));
-                at += 1;
+                star = Some((in_pattern, in_text));
+                in_pattern += 1;
             }
-            Some(&byte) if same(byte, text[read]) => {
-                at += 1;
-                read += 1;
+            Some(&byte) if same(byte, text[in_text]) => {
+                in_pattern += 1;
+                in_text += 1;
             }
             _ => {
                 let Some((star_at, matched)) = star else { return false };
                 star = Some((star_at, matched + 1));
-                at = star_at + 1;
-                read = matched + 1;
+                in_pattern = star_at + 1;
+                in_text = matched + 1;
             }
         }
     }
-    pattern[at..].iter().all(|&byte| byte == b'*')
+
+    pattern[in_pattern..].iter().all(|&byte| byte == b'*')
 }
 
 /// Returns whether every text that matches `narrower` also matches `wider`.
@@ -50,7 +53,8 @@ pub(super) fn overlap(a: &[u8], b: &[u8]) -> bool {
 
 /// Returns the text before the first star and the text after the last one; `None` if there is no star.
 fn around_stars(pattern: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (first, last) = (memchr::memchr(b'*', pattern)?, memchr::memrchr(b'*', pattern)?);
+    let first = memchr::memchr(b'*', pattern)?;
+    let last = memchr::memrchr(b'*', pattern)?;
     Some((&pattern[..first], &pattern[last + 1..]))
 }
 

@@ -55,17 +55,19 @@ impl MaintenanceCell {
         if periods.is_empty() {
             return None;
         }
+
         let site = decision.site().map(|(site, _)| site.as_str());
-        // A wildcard leaves out the hosts of other sites.
         let is_meant = |host: &String| {
-            Some(host.as_str()) == site
-                || (site.is_none() || !host.contains('*')) && matches_pattern(host.as_bytes(), host_of(authority), true)
+            // A wildcard leaves out the hosts of other sites.
+            let may_match = site.is_none() || !host.contains('*');
+            Some(host.as_str()) == site || (may_match && matches_pattern(host.as_bytes(), host_of(authority), true))
         };
         let concerns = |period: &&Maintenance| period.hosts.iter().any(is_meant);
+
         let closed = periods
             .iter()
             .filter(concerns)
-            .filter(|of| !of.allow.iter().any(|range| range.contains(client)));
+            .filter(|period| !period.allow.iter().any(|range| range.contains(client)));
         let left_ms = closed.map(|period| period.until_ms.saturating_sub(now_ms())).max()?;
         (left_ms > 0 && decision.dashboard().is_none()).then_some(left_ms)
     }

@@ -69,21 +69,24 @@ pub fn decode(text: &[u8]) -> Cow<'_, [u8]> {
     if memchr::memchr(b'%', text).is_none() {
         return Cow::Borrowed(text);
     }
+
     let digit = |byte: Option<&u8>| {
         byte.and_then(|&byte| char::from(byte).to_digit(16))
             .and_then(|n| u8::try_from(n).ok())
     };
+
     let mut out = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(&byte) = text.get(at) {
+    let mut position = 0;
+    while let Some(&byte) = text.get(position) {
         if byte == b'%'
-            && let (Some(high), Some(low)) = (digit(text.get(at + 1)), digit(text.get(at + 2)))
+            && let Some(high) = digit(text.get(position + 1))
+            && let Some(low) = digit(text.get(position + 2))
         {
             out.push(high << 4 | low);
-            at += 3;
+            position += 3;
         } else {
             out.push(byte);
-            at += 1;
+            position += 1;
         }
     }
     Cow::Owned(out)
@@ -93,6 +96,7 @@ pub(super) fn remove_dot_segments(path: &[u8]) -> Vec<u8> {
     if path.first() != Some(&b'/') {
         return path.to_vec();
     }
+
     let mut out: Vec<u8> = Vec::with_capacity(path.len());
     let mut segments = path[1..].split(|&byte| byte == b'/').peekable();
     while let Some(segment) = segments.next() {

@@ -22,8 +22,12 @@ struct RangeStart {
     region: Option<u32>,
 }
 
-/// Address range: first address, last address, and index of the region.
-type AddressRange = (u128, u128, u32);
+/// The addresses from `first` to `last`, with the index of their region.
+struct AddressRange {
+    first: u128,
+    last: u128,
+    region: u32,
+}
 
 impl ClientRanges {
     /// Creates the ranges from the configuration of these regions.
@@ -34,9 +38,9 @@ impl ClientRanges {
 
     fn from_numbered(numbered: impl Iterator<Item = (Cidr, u32)>) -> Self {
         let mut ranges: [Vec<AddressRange>; 2] = Default::default();
-        for (range, number) in numbered {
+        for (range, region) in numbered {
             let (first, last) = range.bounds();
-            ranges[usize::from(range.is_v6())].push((first, last, number));
+            ranges[usize::from(range.is_v6())].push(AddressRange { first, last, region });
         }
         let [v4, v6] = ranges.map(split_ranges);
         Self { v4, v6 }
@@ -49,7 +53,8 @@ impl ClientRanges {
 
     /// Returns whether one of the ranges has an address of this one.
     pub fn overlaps(&self, range: Cidr) -> bool {
-        let (pieces, (first, last)) = (if range.is_v6() { &self.v6 } else { &self.v4 }, range.bounds());
+        let pieces = if range.is_v6() { &self.v6 } else { &self.v4 };
+        let (first, last) = range.bounds();
         let from = pieces.partition_point(|piece| piece.from <= first).saturating_sub(1);
         pieces[from..]
             .iter()
@@ -112,32 +117,49 @@ fn split_ranges(mut ranges: Vec<AddressRange>) -> Box<[RangeStart]> {
     // Wider ranges come first, so that narrower ones override them. The sort is stable and the order reversed, so that
     // the first of several equal ranges overrides the others.
     ranges.reverse();
-    ranges.sort_by(|a, b| a.0.cmp(&b.0).then(b.1.cmp(&a.1)));
-    let mut pieces: Vec<RangeStart> = Vec::new();
-    let mut open: Vec<AddressRange> = Vec::new();
-    let mut put = |from: u128, region: Option<u32>| match pieces.last_mut() {
-        Some(last) if last.from == from => last.region = region,
-        Some(last) if last.region == region => {}
-        _ => pieces.push(RangeStart { from, region }),
-    };
-    let close_before = |open: &mut Vec<AddressRange>, at: Option<u128>, put: &mut dyn FnMut(u128, Option<u32>)| {
-        while let Some(&(_, last, _)) = open.last()
-            && at.is_none_or(|at| last < at)
-        {
-            open.pop();
-            // Nothing follows the last possible address.
-            if let Some(next) = last.checked_add(1) {
-                put(next, open.last().map(|range| range.2));
-            }
-        }
-    };
+    ranges.sort_by(|a, b| a.first.cmp(&b.first).then(b.last.cmp(&a.last)));
+
+    let mut splitter = RangeSplitter::default();
     for range in ranges {
-        close_before(&mut open, Some(range.0), &mut put);
-        put(range.0, Some(range.2));
-        open.push(range);
+        while splitter.open.last().is_some_and(|open| open.last < range.first) {
+            splitter.close_innermost();
+        }
+        splitter.start_piece(range.first, Some(range.region));
+        splitter.open.push(range);
     }
-    close_before(&mut open, None, &mut put);
-    pieces.into()
+
+    while !splitter.open.is_empty() {
+        splitter.close_innermost();
+    }
+    splitter.pieces.into()
+}
+
+/// The state of a pass over nested ranges, in the order of their addresses.
+#[derive(Default)]
+struct RangeSplitter {
+    pieces: Vec<RangeStart>,
+    /// The ranges that contain the current address, the innermost last.
+    open: Vec<AddressRange>,
+}
+
+impl RangeSplitter {
+    fn start_piece(&mut self, from: u128, region: Option<u32>) {
+        match self.pieces.last_mut() {
+            Some(last) if last.from == from => last.region = region,
+            Some(last) if last.region == region => {}
+            _ => self.pieces.push(RangeStart { from, region }),
+        }
+    }
+
+    /// Ends the innermost range. The addresses after it belong to the range around it.
+    fn close_innermost(&mut self) {
+        let Some(closed) = self.open.pop() else { return };
+        // Nothing follows the last possible address.
+        let Some(next) = closed.last.checked_add(1) else { return };
+
+        let outer_region = self.open.last().map(|range| range.region);
+        self.start_piece(next, outer_region);
+    }
 }
 
 #[cfg(test)]

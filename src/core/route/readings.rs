@@ -56,18 +56,16 @@ pub fn find_paths(path: &[u8]) -> Option<Vec<Vec<u8>>> {
 
     // Some routers of applications compare a path with its dot segments.
     let last_steps: [Step; 3] = [remove_dot_segments, resolve_like_servlet, merge_slashes];
-    Some(without_duplicates(
-        paths
-            .iter()
-            .flat_map(|path| last_steps.map(|step| step(path)))
-            .collect(),
-    ))
+    let readings = paths.iter().flat_map(|path| last_steps.map(|step| step(path)));
+    Some(without_duplicates(readings.collect()))
 }
 
 /// Returns the decoded host and port that a URL parser reads in a path such as `//wiki.example/start`.
 pub fn find_authority(path: &[u8]) -> Option<Vec<u8>> {
     let path = replace_backslashes(path);
-    Some(decode(split_authority(&path)?.0.rsplit(|&byte| byte == b'@').next()?).into_owned())
+    let (authority, _) = split_authority(&path)?;
+    let host_and_port = authority.rsplit(|&byte| byte == b'@').next()?;
+    Some(decode(host_and_port).into_owned())
 }
 
 /// Returns the results of all combinations of [`STEPS`]; `None` if there are too many.
@@ -107,7 +105,8 @@ fn remove_authority(path: &[u8]) -> Vec<u8> {
 
 /// Resolves dot segments like URL parsers, for which an empty segment counts, and `%2F` does not end one.
 fn resolve_like_url(path: &[u8]) -> Vec<u8> {
-    let (mut out, mut is_folder) = (Vec::with_capacity(path.len()), false);
+    let mut out = Vec::with_capacity(path.len());
+    let mut is_folder = false;
     for segment in path.split(|&byte| byte == b'/').skip(1) {
         let decoded = decode(segment);
         is_folder = matches!(&*decoded, b"." | b"..");
@@ -118,7 +117,10 @@ fn resolve_like_url(path: &[u8]) -> Vec<u8> {
             out.truncate(memchr::memrchr(b'/', &out).unwrap_or(0));
         }
     }
-    out.extend(is_folder.then_some(b'/'));
+
+    if is_folder {
+        out.push(b'/');
+    }
     out
 }
 

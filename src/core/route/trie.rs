@@ -90,20 +90,23 @@ impl ForestBuilder {
     pub(super) fn add_tree(&mut self, texts: TrieTexts) -> TreeId {
         let keys: Vec<TrieEntry> = texts.0.into_iter().collect();
         let root = self.nodes.len();
-        let mut children = root + 1;
+        let mut next_child = root + 1;
+
         // The root stands for the empty text, even if it has no values.
-        let mut buds = VecDeque::from([PendingNode {
+        let mut pending = VecDeque::from([PendingNode {
             keys: &keys,
             label: 0..0,
         }]);
-        while let Some(PendingNode { mut keys, label }) = buds.pop_front() {
+        while let Some(PendingNode { mut keys, label }) = pending.pop_front() {
             let depth = label.end;
             let bytes = keys.first().map_or(&[][..], |(text, _)| &text[label]);
-            let prefix_values = self.values.len();
-            let mut exact_values = prefix_values;
-            self.firsts.push(bytes.first().copied().unwrap_or_default());
             let label = self.labels.len();
             self.labels.extend_from_slice(bytes);
+            self.firsts.push(bytes.first().copied().unwrap_or_default());
+
+            // The texts are sorted, so only the first one can end at this node.
+            let prefix_values = self.values.len();
+            let mut exact_values = prefix_values;
             if let Some(((text, own), rest)) = keys.split_first()
                 && text.len() == depth
             {
@@ -114,23 +117,26 @@ impl ForestBuilder {
             }
             self.nodes.push(TrieNode {
                 label: index(label),
-                children: index(children),
+                children: index(next_child),
                 prefix_values: index(prefix_values),
                 exact_values: index(exact_values),
             });
+
             for group in keys.chunk_by(|(a, _), (b, _)| a[depth] == b[depth]) {
-                buds.push_back(PendingNode {
+                pending.push_back(PendingNode {
                     keys: group,
                     label: depth..common_prefix_length(group, depth),
                 });
-                children += 1;
+                next_child += 1;
             }
         }
+
+        // This additional node marks where the data of the last one ends.
         let values = index(self.values.len());
         let label = index(self.labels.len());
         self.nodes.push(TrieNode {
             label,
-            children: index(children),
+            children: index(next_child),
             prefix_values: values,
             exact_values: values,
         });
@@ -162,7 +168,7 @@ fn index(at: usize) -> u32 {
 
 /// Returns the length of the prefix that these sorted texts have in common; at least `from`.
 fn common_prefix_length(keys: &[TrieEntry], from: usize) -> usize {
-    let (Some((first, _)), Some((last, _))) = (keys.first(), keys.last()) else {
+    let Some(((first, _), (last, _))) = keys.first().zip(keys.last()) else {
         return from;
     };
     from + first[from..]
@@ -185,7 +191,7 @@ impl RadixForest {
     /// Calls `visit` with the values of each node on the way along `text` in one tree. Each list is sorted.
     pub(super) fn walk<'t>(&'t self, tree: TreeId, text: &[u8], visit: &mut impl FnMut(&'t [u32])) {
         let mut walk = self.start_walk(tree);
-        if walk.advance(text, &mut |met| visit(met.prefix_values)) {
+        if walk.advance(text, &mut |node| visit(node.prefix_values)) {
             visit(walk.exact_values());
         }
     }
@@ -201,11 +207,12 @@ impl RadixForest {
     }
 
     fn node_values(&self, at: usize) -> NodeValues<'_> {
-        let (node, next) = (self.nodes[at], self.nodes[at + 1]);
-        let of = |from, to| slice_between(&self.values, from, to);
+        let node = self.nodes[at];
+        let next = self.nodes[at + 1];
+        let values = |from, to| slice_between(&self.values, from, to);
         NodeValues {
-            prefix_values: of(node.prefix_values, node.exact_values),
-            exact_values: of(node.exact_values, next.prefix_values),
+            prefix_values: values(node.prefix_values, node.exact_values),
+            exact_values: values(node.exact_values, next.prefix_values),
         }
     }
 }
@@ -236,18 +243,25 @@ impl<'t> TrieWalk<'t> {
             if !is_same(self.label, read) {
                 return false;
             }
-            (self.label, text) = (&[], rest);
+
+            self.label = &[];
+            text = rest;
             if std::mem::take(&mut self.is_new) {
                 visit(forest.node_values(self.at));
             }
+
             let Some((&byte, behind)) = text.split_first() else {
                 return true;
             };
-            let (node, next) = (forest.nodes[self.at], forest.nodes[self.at + 1]);
+            let node = forest.nodes[self.at];
+            let next = forest.nodes[self.at + 1];
             let Some(child) = position(&forest.firsts, node.children, next.children, byte) else {
                 return false;
             };
-            (self.at, self.is_new, text) = (child, true, behind);
+
+            self.at = child;
+            self.is_new = true;
+            text = behind;
             // The first byte was already matched when the child was selected.
             self.label = slice_between(
                 &forest.labels,
@@ -281,16 +295,18 @@ fn is_same(label: &[u8], read: &[u8]) -> bool {
 fn position(firsts: &[u8], from: u32, to: u32, byte: u8) -> Option<usize> {
     const ONES: u64 = u64::from_ne_bytes([0x01; 8]);
     const TOPS: u64 = u64::from_ne_bytes([0x80; 8]);
-    let (mut at, to) = (from as usize, to as usize);
-    while at < to {
-        let eight = u64::from_le_bytes(*firsts[at..].first_chunk()?);
+
+    let mut start = from as usize;
+    let to = to as usize;
+    while start < to {
+        let eight = u64::from_le_bytes(*firsts[start..].first_chunk()?);
         let differences = eight ^ (ONES * u64::from(byte));
         let zeros = differences.wrapping_sub(ONES) & !differences & TOPS;
-        let found = at + zeros.trailing_zeros() as usize / 8;
+        let found = start + zeros.trailing_zeros() as usize / 8;
         if zeros != 0 {
             return (found < to).then_some(found);
         }
-        at += 8;
+        start += 8;
     }
     None
 }

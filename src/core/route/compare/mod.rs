@@ -60,29 +60,31 @@ impl Comparison {
             any,
             not,
         } = wider;
+
         // Every path begins with a slash. The only exception is `OPTIONS *`, for which nobody writes a route.
         let is_any_path = paths.iter().any(|path| path.as_str() == "/*");
         let always_holds = |condition: &dyn Fn(&Conditions) -> bool| self.always_holds(narrower, condition);
+
         self.try_step()
             && share.is_none_or(|share| share.percent == Percent::ALL)
-            && always_holds(&|of| are_within(&of.listeners, listeners, |a, b| a == b))
-            && always_holds(&|of| scheme.is_none() || of.scheme == *scheme)
-            && always_holds(&|of| are_within(&of.server_names, server_names, is_host_within))
-            && always_holds(&|of| are_within(&of.hosts, hosts, is_host_within))
-            && (is_any_path || always_holds(&|of| are_within(&of.paths, paths, is_path_within)))
-            && always_holds(&|of| are_within(&of.methods, methods, |a, b| a == b))
-            && always_holds(&|of| are_within(&of.headers, headers, is_value_within))
-            && always_holds(&|of| are_within(&of.cookies, cookies, is_value_within))
-            && always_holds(&|of| are_within(&of.queries, queries, is_value_within))
-            && always_holds(&|of| are_within(&of.claims, claims, is_value_within))
-            && always_holds(&|of| are_within(&of.user_agents, user_agents, is_user_agent_within))
-            && always_holds(&|of| are_within(&of.clients, clients, is_range_within))
-            && always_holds(&|of| are_within(&of.regions, regions, |a, b| a == b))
-            && always_holds(&|of| are_within(&of.domains, domains, |a, b| a == b))
-            && always_holds(&|of| are_within(&of.ports, ports, |a, b| a == b))
-            && always_holds(&|of| are_within(&of.exit_regions, exit_regions, |a, b| a == b))
-            && always_holds(&|of| are_within(&of.times, times, is_time_within))
-            && (any.is_empty() || always_holds(&|of| any.iter().any(|alternative| self.covers(alternative, of))))
+            && always_holds(&|when| are_within(&when.listeners, listeners, |a, b| a == b))
+            && always_holds(&|when| scheme.is_none() || when.scheme == *scheme)
+            && always_holds(&|when| are_within(&when.server_names, server_names, is_host_within))
+            && always_holds(&|when| are_within(&when.hosts, hosts, is_host_within))
+            && (is_any_path || always_holds(&|when| are_within(&when.paths, paths, is_path_within)))
+            && always_holds(&|when| are_within(&when.methods, methods, |a, b| a == b))
+            && always_holds(&|when| are_within(&when.headers, headers, is_value_within))
+            && always_holds(&|when| are_within(&when.cookies, cookies, is_value_within))
+            && always_holds(&|when| are_within(&when.queries, queries, is_value_within))
+            && always_holds(&|when| are_within(&when.claims, claims, is_value_within))
+            && always_holds(&|when| are_within(&when.user_agents, user_agents, is_user_agent_within))
+            && always_holds(&|when| are_within(&when.clients, clients, is_range_within))
+            && always_holds(&|when| are_within(&when.regions, regions, |a, b| a == b))
+            && always_holds(&|when| are_within(&when.domains, domains, |a, b| a == b))
+            && always_holds(&|when| are_within(&when.ports, ports, |a, b| a == b))
+            && always_holds(&|when| are_within(&when.exit_regions, exit_regions, |a, b| a == b))
+            && always_holds(&|when| are_within(&when.times, times, is_time_within))
+            && (any.is_empty() || always_holds(&|when| any.iter().any(|alternative| self.covers(alternative, when))))
             && not.iter().all(|excluded| self.excludes(excluded, narrower))
     }
 
@@ -143,11 +145,14 @@ fn is_user_agent_within(narrower: &Arc<str>, wider: &Arc<str>) -> bool {
 }
 
 fn is_range_within(narrower: &ClientPattern, wider: &ClientPattern) -> bool {
-    let (ClientPattern::Range(narrower), ClientPattern::Range(wider)) = (narrower, wider) else {
-        return narrower == wider;
-    };
-    let ((first, last), (wider_first, wider_last)) = (narrower.bounds(), wider.bounds());
-    narrower.is_v6() == wider.is_v6() && wider_first <= first && last <= wider_last
+    match (narrower, wider) {
+        (ClientPattern::Range(narrower), ClientPattern::Range(wider)) => {
+            let (first, last) = narrower.bounds();
+            let (wider_first, wider_last) = wider.bounds();
+            narrower.is_v6() == wider.is_v6() && wider_first <= first && last <= wider_last
+        }
+        _ => narrower == wider,
+    }
 }
 
 fn is_time_within(narrower: &TimeWindow, wider: &TimeWindow) -> bool {
@@ -161,10 +166,11 @@ fn is_time_within(narrower: &TimeWindow, wider: &TimeWindow) -> bool {
 fn are_disjoint(a: &Conditions, b: &Conditions) -> bool {
     let hosts = |a: &HostPattern, b: &HostPattern| glob::overlap(a.as_str().as_bytes(), b.as_str().as_bytes());
     let paths = |a: &PathPattern, b: &PathPattern| glob::overlap(a.as_str().as_bytes(), b.as_str().as_bytes());
-    let is_list = |of: &ClientPattern| matches!(of, ClientPattern::List(_));
+    let is_list = |pattern: &ClientPattern| matches!(pattern, ClientPattern::List(_));
     let ranges = |a: &ClientPattern, b: &ClientPattern| {
         is_list(a) || is_list(b) || is_range_within(a, b) || is_range_within(b, a)
     };
+
     has_none_in_common(&a.listeners, &b.listeners, |a, b| a == b)
         || a.scheme.zip(b.scheme).is_some_and(|(a, b)| a != b)
         || has_none_in_common(&a.server_names, &b.server_names, hosts)

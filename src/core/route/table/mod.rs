@@ -214,6 +214,7 @@ impl HostIndexBuilder {
         for (ending, paths) in self.below {
             names.add_exact(&reversed(&ending), forest.add_tree(paths).0);
         }
+
         let names = (!names.is_empty()).then(|| forest.add_tree(names));
         HostIndex {
             names,
@@ -268,6 +269,104 @@ impl<'p> PathKey<'p> {
     }
 }
 
+/// Builder for a [`Table`].
+#[derive(Default)]
+struct TableBuilder {
+    entries: Vec<Arc<RouteEntry>>,
+    headers: Vec<RouteHeader>,
+    checks: ChecksBuilder,
+    by_listener: HashMap<ListenerName, HostIndexBuilder>,
+    all_listeners: HostIndexBuilder,
+    tcp_routes: HashMap<ListenerName, Vec<u32>>,
+    shared_routes: Vec<u32>,
+    with_server_names: HashSet<ListenerName>,
+    file_rewrites: HostIndexBuilder,
+}
+
+impl TableBuilder {
+    /// Adds the next route, which keeps the counters of its `previous` entry.
+    fn add(&mut self, route: &Route, route_index: u32, previous: Option<&RouteEntry>) {
+        let indexed = choose_indexed_conditions(route);
+        self.index_for_requests(route, indexed, route_index);
+        if !route.when.needs_http() {
+            self.index_for_connections(route, route_index);
+        }
+
+        let seed = xxhash_rust::xxh3::xxh3_64(route.name.as_str().as_bytes());
+        let checked = conditions_checked_by_index(route, indexed);
+        self.headers.push(RouteHeader {
+            checks: self.checks.add(&route.when, checked, seed),
+            ends: route.then.end.is_some(),
+            is_passthrough: route.then.is_passthrough(),
+            is_random: route.when.is_random(),
+        });
+        self.entries.push(Arc::new(RouteEntry {
+            route: route.clone(),
+            seed,
+            limited: previous.map_or_else(Arc::default, |entry| Arc::clone(&entry.limited)),
+            site_counts: previous.map_or_else(Arc::default, |entry| Arc::clone(&entry.site_counts)),
+        }));
+    }
+
+    fn index_for_requests(&mut self, route: &Route, indexed: IndexedConditions, route_index: u32) {
+        if indexed.listener && !route.when.listeners.is_empty() {
+            for name in &route.when.listeners {
+                let hosts = self.by_listener.entry(name.clone()).or_default();
+                add_to_index(hosts, route, indexed, route_index);
+            }
+        } else {
+            add_to_index(&mut self.all_listeners, route, indexed, route_index);
+        }
+
+        let may_lead_to_files = matches!(route.then.end, None | Some(FinalAction::Files(_)));
+        if route.then.rewrite.is_some() && may_lead_to_files {
+            let without_path = IndexedConditions { path: false, ..indexed };
+            add_to_index(&mut self.file_rewrites, route, without_path, route_index);
+        }
+    }
+
+    fn index_for_connections(&mut self, route: &Route, route_index: u32) {
+        let when = &route.when;
+        if when.listeners.is_empty() {
+            self.shared_routes.push(route_index);
+        }
+        if when.needs_server_name() {
+            self.with_server_names.extend(when.listeners.iter().cloned());
+        }
+
+        for name in &when.listeners {
+            let route_indexes = self.tcp_routes.entry(name.clone()).or_default();
+            // A listener may be named twice.
+            if route_indexes.last() != Some(&route_index) {
+                route_indexes.push(route_index);
+            }
+        }
+    }
+
+    fn build(self) -> Table {
+        let has_passthrough = self.headers.iter().any(|header| header.is_passthrough);
+        let has_protections = self.entries.iter().any(|entry| entry.route.then.protects());
+        let logins = self.entries.iter().filter_map(|entry| entry.route.then.login.as_ref());
+        let identity_fields: HashSet<FieldName> = logins.flat_map(|login| login.fields.names()).cloned().collect();
+
+        let by_listener = self.by_listener.into_iter().map(|(name, hosts)| (name, hosts.build()));
+        Table {
+            entries: self.entries.into(),
+            headers: self.headers.into(),
+            checks: self.checks.build(),
+            by_listener: by_listener.collect(),
+            all_listeners: self.all_listeners.build(),
+            tcp_routes: self.tcp_routes,
+            shared_routes: self.shared_routes,
+            with_server_names: self.with_server_names,
+            file_rewrites: self.file_rewrites.build(),
+            has_passthrough,
+            has_protections,
+            identity_fields: identity_fields.into_iter().collect(),
+        }
+    }
+}
+
 impl Table {
     /// Creates a table of the enabled routes.
     pub fn of(routes: &[Route]) -> Self {
@@ -277,90 +376,15 @@ impl Table {
     /// Creates a table of these routes. Routes that are already in this table keep their counters.
     #[must_use]
     pub fn with_routes(&self, routes: &[Route]) -> Self {
-        let counted: HashMap<_, _> = self.entries.iter().map(|entry| (&entry.route.name, entry)).collect();
+        let previous: HashMap<_, _> = self.entries.iter().map(|entry| (&entry.route.name, &**entry)).collect();
         let mut enabled: Vec<&Route> = routes.iter().filter(|route| route.enabled).collect();
         enabled.sort_by_key(|route| route.priority);
-        let mut by_listener: HashMap<ListenerName, HostIndexBuilder> = HashMap::new();
-        let mut all_listeners = HostIndexBuilder::default();
-        let mut file_rewrites = HostIndexBuilder::default();
-        let mut tcp_routes: HashMap<ListenerName, Vec<u32>> = HashMap::new();
-        let (mut shared_routes, mut with_server_names) = (Vec::new(), HashSet::new());
-        let has_passthrough = enabled.iter().any(|route| route.then.is_passthrough());
-        let has_protections = enabled.iter().any(|route| route.then.protects());
-        let logins = enabled.iter().filter_map(|route| route.then.login.as_ref());
-        let identity_fields: HashSet<&FieldName> = logins.flat_map(|login| login.fields.names()).collect();
-        let mut entries = Vec::with_capacity(enabled.len());
-        let mut headers = Vec::with_capacity(enabled.len());
-        let mut checks = ChecksBuilder::default();
+
+        let mut builder = TableBuilder::default();
         for (route_index, route) in (0u32..).zip(enabled) {
-            let when = &route.when;
-            if !when.needs_http() {
-                shared_routes.extend(when.listeners.is_empty().then_some(route_index));
-                if when.needs_server_name() {
-                    with_server_names.extend(when.listeners.iter().cloned());
-                }
-                for name in &when.listeners {
-                    let route_indexes = tcp_routes.entry(name.clone()).or_default();
-                    // A listener may be named twice.
-                    if route_indexes.last() != Some(&route_index) {
-                        route_indexes.push(route_index);
-                    }
-                }
-            }
-            let indexed = choose_indexed_conditions(route);
-            let add = |hosts: &mut HostIndexBuilder| add_to_index(hosts, route, indexed, route_index);
-            if indexed.listener && !when.listeners.is_empty() {
-                when.listeners
-                    .iter()
-                    .for_each(|name| add(by_listener.entry(name.clone()).or_default()));
-            } else {
-                add(&mut all_listeners);
-            }
-            if route.then.rewrite.is_some() && matches!(route.then.end, None | Some(FinalAction::Files(_))) {
-                add_to_index(
-                    &mut file_rewrites,
-                    route,
-                    IndexedConditions { path: false, ..indexed },
-                    route_index,
-                );
-            }
-            let seed = xxhash_rust::xxh3::xxh3_64(route.name.as_str().as_bytes());
-            let counters = counted
-                .get(&route.name)
-                .map(|of| (Arc::clone(&of.limited), Arc::clone(&of.site_counts)));
-            let (limited, site_counts) = counters.unwrap_or_default();
-            let checks = checks.add(when, conditions_checked_by_index(route, indexed), seed);
-            let (is_passthrough, is_random) = (route.then.is_passthrough(), when.is_random());
-            headers.push(RouteHeader {
-                checks,
-                ends: route.then.end.is_some(),
-                is_passthrough,
-                is_random,
-            });
-            entries.push(Arc::new(RouteEntry {
-                route: route.clone(),
-                seed,
-                limited,
-                site_counts,
-            }));
+            builder.add(route, route_index, previous.get(&route.name).copied());
         }
-        Self {
-            entries: entries.into(),
-            headers: headers.into(),
-            checks: checks.build(),
-            by_listener: by_listener
-                .into_iter()
-                .map(|(name, hosts)| (name, hosts.build()))
-                .collect(),
-            all_listeners: all_listeners.build(),
-            tcp_routes,
-            shared_routes,
-            with_server_names,
-            file_rewrites: file_rewrites.build(),
-            has_passthrough,
-            has_protections,
-            identity_fields: identity_fields.into_iter().cloned().collect(),
-        }
+        builder.build()
     }
 
     /// Returns whether there are no routes, so that no request has to be checked.
@@ -448,6 +472,7 @@ impl Table {
                 }
             }
         }
+
         let mut matched = MatchedRoutes {
             table: self,
             before: Vec::new(),
@@ -462,6 +487,7 @@ impl Table {
             if is_skipped || !self.checks.all_hold(header.checks, facts, rng) {
                 continue;
             }
+
             if header.ends && stops(route_index) {
                 matched.end = Some(route_index);
                 break;
@@ -480,6 +506,7 @@ impl Table {
             if entry.route.then.end.is_none() {
                 continue;
             }
+
             let frequency = MatchFrequency::of_connections(&entry.route.when, facts);
             if frequency != MatchFrequency::Never {
                 ends.push(Some(Arc::clone(entry)));
@@ -488,6 +515,7 @@ impl Table {
                 return ends;
             }
         }
+
         ends.push(None);
         ends
     }
@@ -496,12 +524,9 @@ impl Table {
 /// Decides which conditions of a route become entries of the index.
 fn choose_indexed_conditions(route: &Route) -> IndexedConditions {
     let when = &route.when;
-    let counts = [
-        when.listeners.len().max(1),
-        when.hosts.len().max(1),
-        when.paths.len().max(1),
-    ];
-    let [listeners, hosts, paths] = counts;
+    let listeners = when.listeners.len().max(1);
+    let hosts = when.hosts.len().max(1);
+    let paths = when.paths.len().max(1);
     IndexedConditions {
         listener: listeners * hosts * paths <= PLACES_PER_ROUTE_MAX,
         host: hosts * paths <= PLACES_PER_ROUTE_MAX,
@@ -542,9 +567,12 @@ fn add_to_index(hosts: &mut HostIndexBuilder, route: &Route, planned: IndexedCon
             }
         }
     };
+
     if when.hosts.is_empty() || !planned.host {
-        return put_paths(hosts.any.get_or_insert_default(), b"");
+        put_paths(hosts.any.get_or_insert_default(), b"");
+        return;
     }
+
     for host in &when.hosts {
         match HostKey::from_pattern(host) {
             HostKey::Exact(host) => {
@@ -571,15 +599,20 @@ impl HostIndex {
         if let Some(paths) = *any {
             forest.walk(paths, path, visit);
         }
-        if let (Some(names), Some(host)) = (*names, reversed_host) {
+
+        if let Some(names) = *names
+            && let Some(host) = reversed_host
+        {
             let mut walk = forest.start_walk(names);
-            let is_known = walk.advance(host, &mut |met| {
-                visit(met.prefix_values);
-                met.exact_values
-                    .iter()
-                    .for_each(|&paths| forest.walk(TreeId(paths), path, visit));
+            // Values within a host belong to wildcards: see `names`.
+            let is_known = walk.advance(host, &mut |wildcard| {
+                visit(wildcard.prefix_values);
+                for &paths in wildcard.exact_values {
+                    forest.walk(TreeId(paths), path, visit);
+                }
             });
-            let mut visit_prefix = |met: NodeValues<'t>| visit(met.prefix_values);
+
+            let mut visit_prefix = |node: NodeValues<'t>| visit(node.prefix_values);
             if is_known && walk.advance(&[HOST_ENDS], &mut visit_prefix) && walk.advance(path, &mut visit_prefix) {
                 visit(walk.exact_values());
             }
@@ -591,10 +624,9 @@ impl HostIndex {
 /// has.
 fn reverse_host<'b>(host: &[u8], buffer: &'b mut [u8; HOST_BYTES_MAX]) -> Option<&'b [u8]> {
     let buffer = buffer.get_mut(..host.len())?;
-    buffer
-        .iter_mut()
-        .zip(host.iter().rev())
-        .for_each(|(to, byte)| *to = byte.to_ascii_lowercase());
+    for (to, byte) in buffer.iter_mut().zip(host.iter().rev()) {
+        *to = byte.to_ascii_lowercase();
+    }
     (!buffer.contains(&HOST_ENDS)).then_some(buffer)
 }
 
@@ -632,12 +664,14 @@ impl<'t> CandidateLists<'t> {
 
     /// Returns the next position, without duplicates.
     fn next(&mut self) -> Option<u32> {
-        let (few, more) = (&mut self.few[..self.count], &mut self.more);
+        let few = &mut self.few[..self.count];
+        let more = &mut self.more;
         let least = few
             .iter()
             .chain(more.iter())
             .filter_map(|list| list.first().copied())
             .min()?;
+
         for list in few.iter_mut().chain(more.iter_mut()) {
             if list.first() == Some(&least) {
                 *list = &list[1..];

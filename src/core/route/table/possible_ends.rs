@@ -31,12 +31,11 @@ impl<'t> EndSearch<'t> {
     /// Returns the final routes that HTTP requests with these conditions may reach; `None` stands for the listener's
     /// pool. Leaves out the requests that match a route for which `stops` returns true.
     pub fn find(&self, when: &Conditions, stops: impl Fn(&Route) -> bool) -> Vec<Option<&'t Route>> {
-        let ends = split_conditions(when)
-            .into_iter()
-            .flat_map(|part| self.find_for_part(self.routes(), &part, &stops));
-        Some(ends.collect())
-            .filter(|_| self.has_steps_left())
-            .unwrap_or_default()
+        let mut ends = Vec::new();
+        for part in split_conditions(when) {
+            ends.extend(self.find_for_part(self.routes(), &part, &stops));
+        }
+        if self.has_steps_left() { ends } else { Vec::new() }
     }
 
     /// Returns the earlier final routes that take requests of `route`, and do not look like exceptions from it.
@@ -47,20 +46,27 @@ impl<'t> EndSearch<'t> {
         let covers = |wider: &Conditions, narrower: &Conditions| self.comparison.covers(wider, narrower);
         let is_selective = !route.when.all_paths().is_empty() || !route.when.lists().is_empty();
         let mut found = Vec::new();
+
         for part in split_conditions(&route.when) {
             let is_exception = |when: &Conditions| {
-                let named = when.any.iter().chain([when]).flat_map(|of| of.paths.clone());
+                let named = when.any.iter().chain([when]).flat_map(|group| group.paths.clone());
                 let paths = Conditions {
                     paths: named.collect(),
                     ..Conditions::default()
                 };
                 !when.clients.is_empty() || !covers(&paths, &part) || covers(&route.when, when)
             };
+
             let earlier = self.routes().take_while(|other| other.name != route.name);
             let ends = self.find_for_part(earlier, &part, &|_| false).into_iter().flatten();
-            found.extend(ends.filter(|end| covers(&end.when, &part) || is_selective && !is_exception(&end.when)));
+            for end in ends {
+                if covers(&end.when, &part) || (is_selective && !is_exception(&end.when)) {
+                    found.push(end);
+                }
+            }
         }
-        Some(found).filter(|_| self.has_steps_left()).unwrap_or_default()
+
+        if self.has_steps_left() { found } else { Vec::new() }
     }
 
     fn routes(&self) -> impl Iterator<Item = &'t Route> {
@@ -77,25 +83,29 @@ impl<'t> EndSearch<'t> {
         when: &Conditions,
         stops: &impl Fn(&Route) -> bool,
     ) -> Vec<Option<&'t Route>> {
-        let deciding = routes.filter(|route| stops(route) || route.then.end.is_some() && !route.then.is_passthrough());
-        let (mut earlier, mut ends) = (Vec::<&Route>::new(), Vec::new());
-        for route in deciding.filter(|route| !self.comparison.excludes(&route.when, when)) {
+        let mut earlier: Vec<&Route> = Vec::new();
+        let mut ends = Vec::new();
+        for route in routes {
+            let is_deciding = stops(route) || (route.then.end.is_some() && !route.then.is_passthrough());
+            if !is_deciding || self.comparison.excludes(&route.when, when) {
+                continue;
+            }
+
             let both = Conditions {
                 any: vec![route.when.clone()],
                 ..when.clone()
             };
-            if !stops(route)
-                && !earlier
-                    .iter()
-                    .any(|earlier| self.comparison.covers(&earlier.when, &both))
-            {
+            let takes_them_first = |other: &&Route| self.comparison.covers(&other.when, &both);
+            if !stops(route) && !earlier.iter().any(takes_them_first) {
                 ends.push(Some(route));
             }
+
             if self.comparison.covers(&route.when, when) {
                 return ends;
             }
             earlier.push(route);
         }
+
         ends.push(None);
         ends
     }

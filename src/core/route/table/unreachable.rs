@@ -31,10 +31,11 @@ impl Table {
     ) -> Vec<(&RouteName, UnreachableReason<'_>)> {
         let comparison = Comparison::with_steps(STEPS_MAX);
         let mut unreachable = Vec::new();
-        for (route_index, entry) in (0u32..)
-            .zip(self.entries.iter())
-            .take_while(|_| comparison.has_steps_left())
-        {
+        for (route_index, entry) in (0u32..).zip(self.entries.iter()) {
+            if !comparison.has_steps_left() {
+                break;
+            }
+
             let when = &entry.route.when;
             if comparison.is_impossible(when) {
                 unreachable.push((&entry.route.name, UnreachableReason::Contradiction));
@@ -105,6 +106,7 @@ impl Table {
         let host = first_value(when, |when| when.hosts.first()).map(|host| host.as_str().replace('*', "x"));
         let path = first_value(when, |when| when.paths.first()).map(|path| path.as_str().replace('*', "x"));
         let listener = first_value(when, |when| when.listeners.first());
+
         let mut buffer = [0; HOST_BYTES_MAX];
         let host = reverse_host(host.as_deref().unwrap_or_default().as_bytes(), &mut buffer);
         let path = path.as_deref().unwrap_or("/").as_bytes();
@@ -117,10 +119,13 @@ impl Table {
         let decides_about_relays = !when.needs_http() && when.listeners.iter().any(may_relay);
         let is_covering = |&earlier: &u32| {
             let earlier_when = &self.entries[earlier as usize].route.when;
+            let misses_relays =
+                decides_about_relays && (earlier_when.needs_http() || earlier_when.listeners.is_empty());
+            // Such a route may decide before a connection has requests.
+            let comes_too_late = !when.needs_http() && when.needs_server_name() && earlier_when.needs_http();
             self.headers[earlier as usize].ends
-                && (!decides_about_relays || (!earlier_when.needs_http() && !earlier_when.listeners.is_empty()))
-                // Such a route may decide before a connection has requests.
-                && (when.needs_http() || !when.needs_server_name() || !earlier_when.needs_http())
+                && !misses_relays
+                && !comes_too_late
                 && comparison.covers(earlier_when, when)
         };
         std::iter::from_fn(|| lists.next())
@@ -132,14 +137,14 @@ impl Table {
 /// Returns true if these conditions match only requests for exactly this path, and GET or HEAD requests among them. If
 /// the path is the `health_path` of a listener, the listener responds to these itself, before any route.
 pub fn is_only_for_health_path(when: &Conditions, health_path: &str) -> bool {
-    // In the path of a listener, a star is an ordinary character.
-    let Some(path) = health_path
-        .parse::<PathPattern>()
-        .ok()
-        .filter(|path| !path.as_str().contains('*'))
-    else {
+    let Ok(path) = health_path.parse::<PathPattern>() else {
         return false;
     };
+    // In the path of a listener, a star is an ordinary character.
+    if path.as_str().contains('*') {
+        return false;
+    }
+
     let methods = ["GET", "HEAD"]
         .iter()
         .filter_map(|method| method.parse().ok())
@@ -152,6 +157,7 @@ pub fn is_only_for_health_path(when: &Conditions, health_path: &str) -> bool {
         methods,
         ..any_method.clone()
     };
+
     let comparison = Comparison::with_steps(STEPS_MAX);
     comparison.covers(&any_method, when) && !comparison.excludes(&health_requests, when)
 }
@@ -174,6 +180,7 @@ pub(super) fn split_conditions(when: &Conditions) -> Vec<Conditions> {
     if counts.iter().map(|&count| count.max(1)).product::<usize>() > PARTS_MAX {
         return vec![when.clone()];
     }
+
     let parts = split_list(vec![when.clone()], |part| &mut part.listeners);
     let parts = split_list(parts, |part| &mut part.hosts);
     let parts = split_list(parts, |part| &mut part.paths);
