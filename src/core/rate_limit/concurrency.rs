@@ -64,12 +64,13 @@ impl ConcurrencyTable {
             if count >= u64::from(max) {
                 return Err(ConcurrencyLimitError);
             }
+
             let (level, slot, word) = match own {
                 Some(own) => own,
                 None => {
                     let CountBucket(slots) = self.levels.bucket(newest, hash);
-                    let free = slots.iter().map(|slot| slot.load(Acquire)).enumerate();
-                    match free.into_iter().find(|(_, word)| word & COUNT_MASK == 0) {
+                    let mut words = slots.iter().map(|slot| slot.load(Acquire)).enumerate();
+                    match words.find(|(_, word)| word & COUNT_MASK == 0) {
                         Some((slot, word)) => (newest, slot, word),
                         None if self.levels.grow(newest) => continue,
                         None => {
@@ -79,12 +80,11 @@ impl ConcurrencyTable {
                     }
                 }
             };
+
             let counted = (hash & !COUNT_MASK) | ((word & COUNT_MASK) + 1);
             let CountBucket(slots) = self.levels.bucket(level, hash);
-            if slots[slot]
-                .compare_exchange_weak(word, counted, AcqRel, Relaxed)
-                .is_ok()
-            {
+            let exchanged = slots[slot].compare_exchange_weak(word, counted, AcqRel, Relaxed);
+            if exchanged.is_ok() {
                 return Ok(Some(CountSlot { hash, level, slot }));
             }
         }
@@ -103,7 +103,8 @@ impl ConcurrencyTable {
 
     /// Returns the number of concurrent requests of a key, and a slot that it occupies.
     fn count_and_slot(&self, hash: u64, newest: usize) -> (u64, Option<(usize, usize, u64)>) {
-        let (mut count, mut own) = (0, None);
+        let mut count = 0;
+        let mut own = None;
         for level in 0..=newest {
             let Some(CountBucket(slots)) = self.levels.existing_bucket(level, hash) else {
                 continue;

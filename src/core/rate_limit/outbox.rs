@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use super::gcra::Gcra;
 use super::{CounterScope, LimitKey};
 use crate::model::bounds::{BANS_MAX, SHARED_KEYS_MAX};
 use crate::model::{Cidr, RateLimit, RouteName};
+use crate::sys;
 
 /// Number of parts of the outbox. A thread that finds its own one locked uses the next, so that it does not wait.
 const SHARDS: usize = 16;
@@ -112,23 +113,29 @@ impl Outbox {
         thread_local! {
             static OWN_SHARD: usize = THREADS.fetch_add(1, Relaxed) % SHARDS;
         }
+
         let own = OWN_SHARD.with(|own| *own);
         let free = self.0[own..]
             .iter()
             .chain(&self.0[..own])
             .find_map(|shard| shard.0.try_lock().ok());
-        change(&mut free.unwrap_or_else(|| self.0[own].0.lock().unwrap_or_else(PoisonError::into_inner)));
+        let mut content = free.unwrap_or_else(|| sys::lock(&self.0[own].0));
+        change(&mut content);
     }
 
     pub(super) fn take(&self) -> OutboxContent {
         let mut all = OutboxContent::default();
         for shard in &self.0 {
-            let part = std::mem::take(&mut *shard.0.lock().unwrap_or_else(PoisonError::into_inner));
-            part.requests
-                .into_iter()
-                .for_each(|(key, (gcra, count))| all.add_requests(key, gcra, count));
-            part.crowded.into_iter().for_each(|key| all.add_crowded(key));
-            part.offenses.into_values().for_each(|offense| all.add_offense(offense));
+            let part = std::mem::take(&mut *sys::lock(&shard.0));
+            for (key, (gcra, count)) in part.requests {
+                all.add_requests(key, gcra, count);
+            }
+            for key in part.crowded {
+                all.add_crowded(key);
+            }
+            for offense in part.offenses.into_values() {
+                all.add_offense(offense);
+            }
         }
         all
     }

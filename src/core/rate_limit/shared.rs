@@ -84,7 +84,8 @@ impl Limiter {
 
     /// Counts the requests that another peer has let through.
     pub fn charge(&self, counts: &RateCounts, now: Instant) {
-        let (gcra, now) = (counts.gcra.at_one_of(self.peers()), self.nanos_since_start(now));
+        let gcra = counts.gcra.at_one_of(self.peers());
+        let now = self.nanos_since_start(now);
         for &(key, requests) in &counts.requests {
             self.rates
                 .charge(self.secret.hash_one(key), gcra, gcra.cost(requests), now);
@@ -110,7 +111,10 @@ impl Limiter {
     }
 
     pub(super) fn pass_shared(&self, key: SharedKey, limit: &RateLimit, now: Instant) -> Result<(), Duration> {
-        let (hash, gcra, now) = (self.secret.hash_one(key), self.gcra(limit), self.nanos_since_start(now));
+        let hash = self.secret.hash_one(key);
+        let gcra = self.gcra(limit);
+        let now = self.nanos_since_start(now);
+
         let is_reported = self.peers() > 1 && self.rates.arrival(hash, now) > now;
         self.rates.count_request(hash, gcra, now)?;
         if is_reported {
@@ -120,7 +124,8 @@ impl Limiter {
     }
 
     pub(super) fn enter_shared(&self, key: SharedKey, max: u32) -> Result<Option<CountSlot>, ConcurrencyLimitError> {
-        let (hash, peers) = (self.secret.hash_one(key), u64::from(self.peers()));
+        let hash = self.secret.hash_one(key);
+        let peers = u64::from(self.peers());
         let slot = self
             .in_flight
             .enter(hash, max.saturating_sub(self.in_flight_elsewhere(key)))?;

@@ -72,20 +72,22 @@ impl ArrivalTime {
 
 impl RateBucket {
     fn find(&self, key: u64) -> Option<&AtomicU64> {
-        let at = self.keys.iter().position(|slot| slot.load(Acquire) == key)?;
-        Some(&self.times[at])
+        let way = self.keys.iter().position(|slot| slot.load(Acquire) == key)?;
+        Some(&self.times[way])
     }
 
     /// Returns the slot for a new key, with the key that it has now, its time, and the used part of its burst.
     fn find_replaceable(&self, now: u64) -> (usize, u64, ArrivalTime, u64) {
         let mut least = (0, 0, ArrivalTime::default(), u64::MAX);
         let mut least_rank = (true, u64::MAX);
-        for (at, (key, time)) in self.keys.iter().zip(&self.times).enumerate() {
-            let (key, time) = (key.load(Acquire), ArrivalTime(time.load(Acquire)));
+        for (way, (key, time)) in self.keys.iter().zip(&self.times).enumerate() {
+            let key = key.load(Acquire);
+            let time = ArrivalTime(time.load(Acquire));
             let used = if key == 0 { 0 } else { time.used_burst(now) };
             let rank = (used > 0 && time.was_refused(), used);
             if rank < least_rank {
-                (least, least_rank) = ((at, key, time, used), rank);
+                least = (way, key, time, used);
+                least_rank = rank;
             }
             if used == 0 {
                 break;
@@ -142,6 +144,7 @@ impl RateTable {
                 self.claim_slot(bucket, level, key, before, now);
                 continue;
             };
+
             let mut word = time.load(Acquire);
             loop {
                 let decision = decide(ArrivalTime(word).next());
@@ -175,27 +178,28 @@ impl RateTable {
     /// Forgets all requests of the key with this hash.
     pub(super) fn forget(&self, hash: u64) {
         let buckets = (0..=self.levels.newest_level()).filter_map(|level| self.levels.existing_bucket(level, hash));
-        buckets
-            .filter_map(|bucket| bucket.find(hash.max(1)))
-            .for_each(|time| time.store(0, Release));
+        for time in buckets.filter_map(|bucket| bucket.find(hash.max(1))) {
+            time.store(0, Release);
+        }
     }
 
     /// Assigns a slot to the key, unless another thread was faster or a larger level has room.
     fn claim_slot(&self, bucket: &RateBucket, level: usize, key: u64, before: ArrivalTime, now: u64) {
-        let (at, old, time, used) = bucket.find_replaceable(now);
+        let (way, old, time, used) = bucket.find_replaceable(now);
         if used > 0 && self.levels.grow(level) {
             return;
         }
-        if bucket.keys[at].compare_exchange(old, key, AcqRel, Relaxed).is_err() {
+        if bucket.keys[way].compare_exchange(old, key, AcqRel, Relaxed).is_err() {
             return;
         }
+
         if used > 0 {
             self.forgotten.fetch_add(1, Relaxed);
         }
         if used > 0 || before.next() > now || time.was_refused() {
             // If the time has changed in between, the key itself changed it, or it contains one request of the evicted
             // key.
-            let _ = bucket.times[at].compare_exchange(time.0, before.0, AcqRel, Relaxed);
+            let _ = bucket.times[way].compare_exchange(time.0, before.0, AcqRel, Relaxed);
         }
     }
 
