@@ -10,13 +10,18 @@ pub fn fairness(work: impl IntoIterator<Item = (u64, f64)>) -> Option<f64> {
 /// Returns the fairness index of nodes that were not all there for the same time, each with its work, its weight and
 /// this time. The rate of its work is compared, and counts for as long as the node was there.
 pub(super) fn fairness_over_time(work: impl IntoIterator<Item = (u64, f64, f64)>) -> Option<f64> {
-    let shares = work
-        .into_iter()
-        .filter(|(_, weight, time)| *weight > 0.0 && *time > 0.0);
-    let (times, sum, squares) = shares.fold((0.0, 0.0, 0.0), |(times, sum, squares), (work, weight, time)| {
-        let share = work as f64 / weight;
-        (times + time, sum + share, squares + share * share / time)
-    });
+    let mut times = 0.0;
+    let mut sum = 0.0;
+    let mut squares = 0.0;
+    for (work, weight, time) in work {
+        if weight > 0.0 && time > 0.0 {
+            let share = work as f64 / weight;
+            times += time;
+            sum += share;
+            squares += share * share / time;
+        }
+    }
+
     (squares > 0.0).then(|| sum * sum / (times * squares))
 }
 

@@ -77,15 +77,18 @@ pub fn forecast(series: &TimeSeries, steps: usize) -> Result<Forecast, ForecastE
             step_ms: series.step_ms,
         });
     }
+
     let day = usize::try_from(DAY_MS / series.step_ms.max(1)).unwrap_or(usize::MAX);
     let is_daily = day > 1 && DAY_MS.is_multiple_of(series.step_ms) && values.len() >= day.saturating_mul(2);
     let predicted = if values.iter().all(|value| (value - values[0]).abs() < f64::EPSILON) {
         // No model can be fitted to a constant series, and none is needed.
         vec![(values[0], values[0], values[0]); steps]
+    } else if is_daily && let Some(daily) = predict_daily(values, day, steps) {
+        daily
     } else {
-        let daily = is_daily.then(|| predict_daily(values, day, steps)).flatten();
-        daily.or_else(|| predict(values, steps)).ok_or(ForecastError::NoModel)?
+        predict(values, steps).ok_or(ForecastError::NoModel)?
     };
+
     let points = predicted
         .into_iter()
         .zip(1..)

@@ -61,32 +61,29 @@ impl TimeSeries {
             if (step + 1) * step_ms > now_ms {
                 continue;
             }
-            let mean = by_step
-                .entry(step)
-                .or_default()
-                .entry(sample.node.as_str())
-                .or_insert((0.0, 0));
-            *mean = (mean.0 + value, mean.1 + 1);
+
+            let by_node = by_step.entry(step).or_default();
+            let (sum, count) = by_node.entry(sample.node.as_str()).or_default();
+            *sum += value;
+            *count += 1;
         }
-        let sums = by_step.into_iter().map(|(step, nodes)| {
-            (
-                step,
-                nodes.values().map(|(sum, count)| sum / f64::from(*count)).sum::<f64>(),
-            )
-        });
+
         let mut values: Vec<f64> = Vec::new();
         let mut last: Option<(u64, f64)> = None;
-        for (step, value) in sums {
+        for (step, by_node) in by_step {
+            let value: f64 = by_node.values().map(|(sum, count)| sum / f64::from(*count)).sum();
             match last {
-                Some((before, from)) if step - before <= GAP_STEPS_MAX + 1 => {
-                    let steps = (step - before) as f64;
-                    values.extend((1..step - before).map(|at| from + (value - from) * at as f64 / steps));
+                Some((last_step, last_value)) if step - last_step <= GAP_STEPS_MAX + 1 => {
+                    let distance = step - last_step;
+                    let interpolate = |offset: u64| last_value + (value - last_value) * offset as f64 / distance as f64;
+                    values.extend((1..distance).map(interpolate));
                 }
                 _ => values.clear(),
             }
             values.push(value);
             last = Some((step, value));
         }
+
         let (last, _) = last?;
         Some(Self {
             last_at_ms: last * step_ms,

@@ -53,52 +53,67 @@ impl Smoothing {
     pub(super) fn fit(values: &[f64]) -> Option<Self> {
         let models =
             [ModelShape::Level, ModelShape::Trend, ModelShape::DampedTrend].map(|shape| fit_shape(shape, values));
-        let best = models.into_iter().min_by(|(a, _), (b, _)| a.total_cmp(b))?;
-        let is_finite = best.1.level.is_finite() && best.1.trend.is_finite() && best.1.variance.is_finite();
-        is_finite.then_some(best.1)
+        let (_, best) = models.into_iter().min_by(|(a, _), (b, _)| a.total_cmp(b))?;
+        let is_finite = best.level.is_finite() && best.trend.is_finite() && best.variance.is_finite();
+        is_finite.then_some(best)
     }
 
     /// Forecasts the next `steps` values of the series.
     pub(super) fn predict(&self, steps: usize) -> Vec<Prediction> {
         let SmoothingParameters { alpha, beta, phi } = self.parameters;
-        let (mut value, mut trend, mut variance, mut fading) = (self.level, self.trend, self.variance, 0.0);
-        (0..steps)
-            .map(|_| {
-                trend *= phi;
-                value += trend;
-                let step = Prediction {
-                    value,
-                    deviation: variance.sqrt(),
-                };
-                // The error of this step affects later ones through the level and the trend.
-                fading = phi * (1.0 + fading);
-                variance += self.variance * (alpha + beta * fading).powi(2);
-                step
-            })
-            .collect()
+        let mut value = self.level;
+        let mut trend = self.trend;
+        let mut variance = self.variance;
+        let mut fading = 0.0;
+
+        let mut predictions = Vec::with_capacity(steps);
+        for _ in 0..steps {
+            trend *= phi;
+            value += trend;
+            predictions.push(Prediction {
+                value,
+                deviation: variance.sqrt(),
+            });
+
+            // The error of this step affects later ones through the level and the trend.
+            fading = phi * (1.0 + fading);
+            variance += self.variance * (alpha + beta * fading).powi(2);
+        }
+        predictions
     }
 }
 
-/// Fits a forecast model of one shape. The first value is its corrected Akaike criterion; lower is better.
-fn fit_shape(shape: ModelShape, values: &[f64]) -> (f64, Smoothing) {
-    let start = initial_state(shape, values);
+/// Searches for the parameters with the least error: moves to a better neighbor, or else halves the width of a step.
+fn best_parameters(shape: ModelShape, values: &[f64], start: (f64, f64)) -> SmoothingParameters {
     let mut best = SmoothingParameters {
         alpha: 0.3,
         beta: if shape == ModelShape::Level { 0.0 } else { 0.05 },
         phi: if shape == ModelShape::DampedTrend { 0.9 } else { 1.0 },
     };
     let mut error = apply_model(values, start, best).0;
+
     let mut width = 0.25;
     while width > PRECISION {
         let neighbor = neighbors(shape, best, width)
             .map(|parameters| (apply_model(values, start, parameters).0, parameters))
             .min_by(|(a, _), (b, _)| a.total_cmp(b));
         match neighbor {
-            Some((lower, parameters)) if lower < error => (error, best) = (lower, parameters),
+            Some((lower, parameters)) if lower < error => {
+                error = lower;
+                best = parameters;
+            }
             _ => width /= 2.0,
         }
     }
-    let (error, level, trend) = apply_model(values, start, best);
+    best
+}
+
+/// Fits a forecast model of one shape. The first value is its corrected Akaike criterion; lower is better.
+fn fit_shape(shape: ModelShape, values: &[f64]) -> (f64, Smoothing) {
+    let start = initial_state(shape, values);
+    let parameters = best_parameters(shape, values, start);
+    let (error, level, trend) = apply_model(values, start, parameters);
+
     let count = values.len() as f64;
     // Number of free parameters: level and variance, and for some shapes their own parameters and the initial trend.
     let free = match shape {
@@ -107,18 +122,17 @@ fn fit_shape(shape: ModelShape, values: &[f64]) -> (f64, Smoothing) {
         ModelShape::DampedTrend => 6.0,
     };
     let variance = error / (count - free + 1.0).max(1.0);
+
     // A series that a model fits without any error must not win by an infinite margin.
     let likelihood = count * (error / count).max(f64::MIN_POSITIVE).ln();
     let criterion = likelihood + 2.0 * free + 2.0 * free * (free + 1.0) / (count - free - 1.0).max(1.0);
-    (
-        criterion,
-        Smoothing {
-            parameters: best,
-            level,
-            trend,
-            variance,
-        },
-    )
+    let model = Smoothing {
+        parameters,
+        level,
+        trend,
+        variance,
+    };
+    (criterion, model)
 }
 
 /// Returns smoothing parameters that differ from `from` in one value by `width`, each within its bounds.
@@ -148,14 +162,17 @@ fn initial_state(shape: ModelShape, values: &[f64]) -> (f64, f64) {
     if shape == ModelShape::Level {
         return (mean, 0.0);
     }
+
     let middle = (count - 1.0) / 2.0;
-    let (mut together, mut squares) = (0.0, 0.0);
-    for (at, value) in first.iter().enumerate() {
-        let distance = at as f64 - middle;
-        together += distance * (value - mean);
+    let mut products = 0.0;
+    let mut squares = 0.0;
+    for (step, value) in first.iter().enumerate() {
+        let distance = step as f64 - middle;
+        products += distance * (value - mean);
         squares += distance * distance;
     }
-    let slope = if squares > 0.0 { together / squares } else { 0.0 };
+
+    let slope = if squares > 0.0 { products / squares } else { 0.0 };
     (mean - slope * (middle + 1.0), slope)
 }
 

@@ -178,136 +178,181 @@ struct NodeTotals {
     speeds: Vec<(f64, f64)>,
 }
 
+impl NodeTotals {
+    fn to_report(&self) -> NodeReport {
+        let NodeReport {
+            requests,
+            errors,
+            moves,
+            ..
+        } = self.report;
+        let avg_response_ms = self.response.get();
+        let response = avg_response_ms.map(|ms| Duration::from_secs_f64(ms / 1e3));
+
+        NodeReport {
+            success_score: round_hundredths(success_score(requests, errors, response, moves)),
+            avg_response_ms,
+            up_percent: self.up.get(),
+            avg_latency_ms: self.latency.get(),
+            latency_trend: trend(&self.latencies),
+            avg_speed_mbps: self.speed.get(),
+            speed_trend: trend(&self.speeds),
+            ..self.report
+        }
+    }
+}
+
+/// Intermediate results of one region, while a report is created.
+#[derive(Default)]
+struct RegionTotals {
+    report: RegionReport,
+    latency: WeightedMean,
+    speed: WeightedMean,
+}
+
+impl RegionTotals {
+    fn to_report(&self) -> RegionReport {
+        RegionReport {
+            avg_latency_ms: self.latency.get(),
+            avg_speed_mbps: self.speed.get(),
+            ..self.report
+        }
+    }
+}
+
 /// Creates the report on a period. Data about nodes that are no longer in the catalog counts only for their regions and
 /// pools.
 pub fn create_report(evidence: &ReportInputs<'_>) -> Report {
-    let ReportInputs {
-        period_hours,
-        nodes,
-        samples,
-        finer,
-        speed_tests,
-        events,
-    } = *evidence;
-    let has_finer: BTreeSet<&NodeId> = finer.iter().map(|sample| &sample.node).collect();
-    let mut by_node: BTreeMap<&NodeId, NodeTotals> =
-        nodes.iter().map(|node| (&node.node, NodeTotals::default())).collect();
-    let mut by_region: BTreeMap<RegionName, (RegionReport, WeightedMean, WeightedMean)> = BTreeMap::new();
-    let mut by_pool: BTreeMap<PoolName, PoolReport> = BTreeMap::new();
-    let mut summary = ReportSummary {
-        node_count: nodes.len(),
-        ..ReportSummary::default()
-    };
-    for node in nodes {
-        let region = &mut by_region.entry(node.region.clone()).or_default().0;
-        region.node_count += 1;
-        region.total_connections += u64::from(node.connections);
-        summary.total_connections += u64::from(node.connections);
-        by_pool.entry(node.pool.clone()).or_default();
+    let mut totals = ReportTotals::default();
+    for node in evidence.nodes {
+        totals.add_node(node);
     }
-    for sample in samples {
-        let length = f64::from(sample.interval_s);
-        let (region, latency, _) = by_region.entry(sample.region.clone()).or_default();
-        region.requests += sample.requests;
-        region.errors += sample.errors;
-        latency.add(sample.latency_ms, length);
-        by_pool.entry(sample.pool.clone()).or_default().requests += sample.requests;
-        summary.requests += sample.requests;
-        summary.errors += sample.errors;
-        summary.bytes += sample.bytes;
-        if let Some(node) = by_node.get_mut(&sample.node) {
+    for sample in evidence.samples {
+        totals.add_sample(sample);
+    }
+    totals.add_latency_points(evidence.samples, evidence.finer);
+    for test in evidence.speed_tests {
+        totals.add_speed_test(test);
+    }
+    for plan in completed_moves(evidence.events) {
+        totals.add_move(plan);
+    }
+
+    let mut report = totals.into_report(evidence);
+    report.recommendations = recommendations(&report);
+    report
+}
+
+/// All intermediate results, while a report is created.
+#[derive(Default)]
+struct ReportTotals<'a> {
+    summary: ReportSummary,
+    by_region: BTreeMap<RegionName, RegionTotals>,
+    by_pool: BTreeMap<PoolName, PoolReport>,
+    /// Only the nodes in the catalog.
+    by_node: BTreeMap<&'a NodeId, NodeTotals>,
+}
+
+impl<'a> ReportTotals<'a> {
+    fn add_node(&mut self, node: &'a ReportedNode) {
+        self.summary.node_count += 1;
+        self.summary.total_connections += u64::from(node.connections);
+
+        let region = self.by_region.entry(node.region.clone()).or_default();
+        region.report.node_count += 1;
+        region.report.total_connections += u64::from(node.connections);
+
+        self.by_pool.entry(node.pool.clone()).or_default();
+        self.by_node.insert(&node.node, NodeTotals::default());
+    }
+
+    fn add_sample(&mut self, sample: &NodeSample) {
+        self.summary.requests += sample.requests;
+        self.summary.errors += sample.errors;
+        self.summary.bytes += sample.bytes;
+        self.by_pool.entry(sample.pool.clone()).or_default().requests += sample.requests;
+
+        let seconds = f64::from(sample.interval_s);
+        let region = self.by_region.entry(sample.region.clone()).or_default();
+        region.report.requests += sample.requests;
+        region.report.errors += sample.errors;
+        region.latency.add(sample.latency_ms, seconds);
+
+        if let Some(node) = self.by_node.get_mut(&sample.node) {
             node.report.requests += sample.requests;
             node.report.errors += sample.errors;
-            node.latency.add(sample.latency_ms, length);
-            node.up.add(sample.up_percent, length);
+            node.latency.add(sample.latency_ms, seconds);
+            node.up.add(sample.up_percent, seconds);
             node.response.add(sample.response_ms, sample.requests as f64);
-            if !has_finer.contains(&sample.node) {
-                node.latencies.extend(latency_point(sample));
+        }
+    }
+
+    /// Collects the latencies for trends. If a node has `finer` samples, they replace its other ones.
+    fn add_latency_points(&mut self, samples: &[NodeSample], finer: &[NodeSample]) {
+        let has_finer: BTreeSet<&NodeId> = finer.iter().map(|sample| &sample.node).collect();
+        let others = samples.iter().filter(|sample| !has_finer.contains(&sample.node));
+        for sample in others.chain(finer) {
+            if let Some(node) = self.by_node.get_mut(&sample.node)
+                && let Some(point) = latency_point(sample)
+            {
+                node.latencies.push(point);
             }
         }
     }
-    for sample in finer {
-        if let Some(node) = by_node.get_mut(&sample.node) {
-            node.latencies.extend(latency_point(sample));
-        }
-    }
-    for test in speed_tests {
+
+    fn add_speed_test(&mut self, test: &SpeedTestResult) {
         let SpeedTestSubject::Node { node, .. } = &test.of else {
-            continue;
+            return;
         };
-        by_region
-            .entry(test.region.clone())
-            .or_default()
-            .2
-            .add(test.download_mbps, 1.0);
-        if let Some(node) = by_node.get_mut(node) {
-            node.speed.add(test.download_mbps, 1.0);
-            node.speeds
-                .extend(test.download_mbps.map(|mbps| (test.at_ms as f64 / HOUR_MS, mbps)));
+
+        let region = self.by_region.entry(test.region.clone()).or_default();
+        region.speed.add(test.download_mbps, 1.0);
+        if let Some(node) = self.by_node.get_mut(node)
+            && let Some(mbps) = test.download_mbps
+        {
+            node.speed.add(Some(mbps), 1.0);
+            node.speeds.push((test.at_ms as f64 / HOUR_MS, mbps));
         }
     }
-    for plan in completed_moves(events) {
-        by_region.entry(plan.region.clone()).or_default().0.failover_events += 1;
-        if let Some(node) = by_node.get_mut(&plan.node) {
+
+    fn add_move(&mut self, plan: &PlanEvent) {
+        self.summary.failover_events += 1;
+        let region = self.by_region.entry(plan.region.clone()).or_default();
+        region.report.failover_events += 1;
+        if let Some(node) = self.by_node.get_mut(&plan.node) {
             node.report.moves += 1;
         }
-        summary.failover_events += 1;
     }
-    summary.error_percent = error_percent(summary.errors, summary.requests);
-    // Removed nodes that had no requests leave nothing to report. Errors may follow after the period of their requests.
-    by_region.retain(|_, (region, ..)| {
-        region.node_count > 0 || region.requests > 0 || region.errors > 0 || region.failover_events > 0
-    });
-    by_pool.retain(|name, pool| pool.requests > 0 || nodes.iter().any(|node| node.pool == *name));
 
-    let reports: BTreeMap<NodeId, NodeReport> = by_node
-        .into_iter()
-        .map(|(id, gathered)| {
-            let avg_response_ms = gathered.response.get();
-            let response = avg_response_ms.map(|ms| Duration::from_secs_f64(ms / 1e3));
-            let NodeReport {
-                requests,
-                errors,
-                moves,
-                ..
-            } = gathered.report;
-            let report = NodeReport {
-                success_score: round_hundredths(success_score(requests, errors, response, moves)),
-                avg_response_ms,
-                up_percent: gathered.up.get(),
-                avg_latency_ms: gathered.latency.get(),
-                latency_trend: trend(&gathered.latencies),
-                avg_speed_mbps: gathered.speed.get(),
-                speed_trend: trend(&gathered.speeds),
-                ..gathered.report
-            };
-            (id.clone(), report)
-        })
-        .collect();
-    measure_fairness(&mut by_pool, nodes, samples);
-    let by_region = by_region
-        .into_iter()
-        .map(|(name, (region, latency, speed))| {
-            (
-                name,
-                RegionReport {
-                    avg_latency_ms: latency.get(),
-                    avg_speed_mbps: speed.get(),
-                    ..region
-                },
-            )
-        })
-        .collect();
-    let mut report = Report {
-        period_hours,
-        summary,
-        by_region,
-        by_pool,
-        nodes: reports,
-        recommendations: Vec::new(),
-    };
-    report.recommendations = recommendations(&report);
-    report
+    /// Returns the report without recommendations.
+    fn into_report(self, evidence: &ReportInputs<'_>) -> Report {
+        let Self {
+            mut summary,
+            mut by_region,
+            mut by_pool,
+            by_node,
+        } = self;
+        summary.error_percent = error_percent(summary.errors, summary.requests);
+
+        // Removed nodes that had no requests leave nothing to report. Errors may follow after the period of their
+        // requests.
+        by_region.retain(|_, RegionTotals { report, .. }| {
+            report.node_count > 0 || report.requests > 0 || report.errors > 0 || report.failover_events > 0
+        });
+        by_pool.retain(|name, pool| pool.requests > 0 || evidence.nodes.iter().any(|node| node.pool == *name));
+        measure_fairness(&mut by_pool, evidence.nodes, evidence.samples);
+
+        let regions = by_region.into_iter().map(|(name, totals)| (name, totals.to_report()));
+        let nodes = by_node.into_iter().map(|(id, totals)| (id.clone(), totals.to_report()));
+        Report {
+            period_hours: evidence.period_hours,
+            summary,
+            by_region: regions.collect(),
+            by_pool,
+            nodes: nodes.collect(),
+            recommendations: Vec::new(),
+        }
+    }
 }
 
 /// Sets the fairness of each pool. A node that was added during the period, or moved from another pool, counts only for
@@ -368,9 +413,12 @@ fn recommendations(report: &Report) -> Vec<String> {
             ));
         }
     }
+
     for (id, node) in &report.nodes {
-        let errors = error_percent(node.errors, node.requests).filter(|_| node.requests >= REQUESTS_MIN);
-        if let Some(percent) = errors.filter(|percent| *percent > ERRORS_PERCENT_MANY) {
+        if node.requests >= REQUESTS_MIN
+            && let Some(percent) = error_percent(node.errors, node.requests)
+            && percent > ERRORS_PERCENT_MANY
+        {
             all.push(format!("check node {id}: {percent:.1} % of its responses were errors"));
         }
         if let Some(percent) = node.up_percent.filter(|percent| *percent < UP_PERCENT_LEAST) {
@@ -383,6 +431,7 @@ fn recommendations(report: &Report) -> Vec<String> {
             all.push(format!("check node {id}: its speed tests are getting slower"));
         }
     }
+
     for (name, pool) in &report.by_pool {
         if let Some(fairness) = pool.fairness.filter(|fairness| *fairness < FAIRNESS_LEAST)
             && pool.requests >= REQUESTS_MIN
@@ -398,15 +447,11 @@ fn recommendations(report: &Report) -> Vec<String> {
 
 /// Returns the percentage of errors; `None` if there were no requests.
 fn error_percent(errors: u64, requests: u64) -> Option<f64> {
-    (requests > 0).then(|| {
-        round_hundredths(
-            Traffic {
-                tries: requests,
-                errors,
-            }
-            .error_percent(),
-        )
-    })
+    let traffic = Traffic {
+        tries: requests,
+        errors,
+    };
+    (requests > 0).then(|| round_hundredths(traffic.error_percent()))
 }
 
 #[cfg(test)]

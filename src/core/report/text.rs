@@ -13,6 +13,16 @@ pub fn format_count<N: Copy + Display + From<u8> + PartialEq>(count: N, noun: &s
 
 impl Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_summary(f)?;
+        self.write_regions(f)?;
+        self.write_pools(f)?;
+        self.write_nodes(f)?;
+        self.write_recommendations(f)
+    }
+}
+
+impl Report {
+    fn write_summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ReportSummary {
             node_count,
             total_connections,
@@ -22,6 +32,7 @@ impl Display for Report {
             failover_events,
             ..
         } = self.summary;
+
         writeln!(f, "Last {} h", self.period_hours)?;
         write!(
             f,
@@ -38,7 +49,10 @@ impl Display for Report {
             format_count(total_connections, "connection"),
             format_count(node_count, "node"),
             format_count(failover_events, "failover")
-        )?;
+        )
+    }
+
+    fn write_regions(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nRegions")?;
         for (name, region) in &self.by_region {
             let RegionReport {
@@ -49,10 +63,9 @@ impl Display for Report {
                 avg_latency_ms,
                 ..
             } = region;
-            let (speed, latency) = (
-                format_measurement(*avg_speed_mbps, "Mbit/s"),
-                format_measurement(*avg_latency_ms, "ms"),
-            );
+            let speed = format_measurement(*avg_speed_mbps, "Mbit/s");
+            let latency = format_measurement(*avg_latency_ms, "ms");
+
             writeln!(
                 f,
                 "  {name}: {}, {}, {}, latency {latency}, speed {speed}",
@@ -61,6 +74,10 @@ impl Display for Report {
                 format_count(*errors, "error")
             )?;
         }
+        Ok(())
+    }
+
+    fn write_pools(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nPools")?;
         for (name, pool) in &self.by_pool {
             let requests = format_count(pool.requests, "request");
@@ -70,29 +87,35 @@ impl Display for Report {
                 format_measurement(pool.fairness, "of 1")
             )?;
         }
+        Ok(())
+    }
+
+    fn write_nodes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nNodes")?;
         for (name, node) in &self.nodes {
             let up = format_measurement(node.up_percent, "%");
-            let (latency, speed) = (
-                format_measurement(node.avg_latency_ms, "ms"),
-                format_measurement(node.avg_speed_mbps, "Mbit/s"),
-            );
-            let (to, of) = (trend_suffix(node.latency_trend), trend_suffix(node.speed_trend));
+            let latency = format_measurement(node.avg_latency_ms, "ms") + trend_suffix(node.latency_trend);
+            let speed = format_measurement(node.avg_speed_mbps, "Mbit/s") + trend_suffix(node.speed_trend);
             writeln!(
                 f,
-                "  {name}: up {up}, {}, {}, success score {}, latency {latency}{to}, speed {speed}{of}",
+                "  {name}: up {up}, {}, {}, success score {}, latency {latency}, speed {speed}",
                 format_count(node.requests, "request"),
                 format_count(node.errors, "error"),
                 node.success_score
             )?;
         }
+        Ok(())
+    }
+
+    fn write_recommendations(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nRecommendations")?;
         if self.recommendations.is_empty() {
             writeln!(f, "  none")?;
         }
-        self.recommendations
-            .iter()
-            .try_for_each(|words| writeln!(f, "  {words}"))
+        for recommendation in &self.recommendations {
+            writeln!(f, "  {recommendation}")?;
+        }
+        Ok(())
     }
 }
 

@@ -39,33 +39,33 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
     let mut points: Vec<(f64, f64)> = points
         .iter()
         .copied()
-        .filter(|(at, value)| at.is_finite() && value.is_finite())
+        .filter(|(time, value)| time.is_finite() && value.is_finite())
         .collect();
     points.sort_by(|a, b| a.0.total_cmp(&b.0));
     let points: Vec<(f64, f64)> = points
         .chunks(points.len().div_ceil(POINTS_MAX).max(1))
         .map(mean)
         .collect();
-    let (first, last) = (points.first()?.0, points.last()?.0);
+
+    let (first, _) = *points.first()?;
+    let (last, _) = *points.last()?;
     if points.len() < POINTS_MIN || last <= first {
         return None;
     }
-    let pairs = points
-        .iter()
-        .enumerate()
-        .flat_map(|(at, a)| points[at + 1..].iter().map(move |b| (a, b)));
-    let slopes = pairs.filter(|(a, b)| b.0 > a.0).map(|(a, b)| (b.1 - a.1) / (b.0 - a.0));
-    let per_hour = median(slopes.collect())?;
+
+    let per_hour = median(pairwise_slopes(&points))?;
+
     let change = (per_hour * (last - first)).abs();
     let middle = median(points.iter().map(|(_, value)| *value).collect())?;
     // The mean distance of the values from the line. The median would ignore up to half of them.
-    let offset = median(points.iter().map(|(at, value)| value - per_hour * at).collect())?;
-    let far: f64 = points
+    let offset = median(points.iter().map(|(time, value)| value - per_hour * time).collect())?;
+    let distances: f64 = points
         .iter()
-        .map(|(at, value)| (value - per_hour * at - offset).abs())
+        .map(|(time, value)| (value - per_hour * time - offset).abs())
         .sum();
-    let wavers = far / points.len() as f64;
-    let direction = if change < (STEADY_SHARE * middle.abs()).max(wavers) || change == 0.0 {
+    let fluctuation = distances / points.len() as f64;
+
+    let direction = if change < (STEADY_SHARE * middle.abs()).max(fluctuation) || change == 0.0 {
         TrendDirection::Steady
     } else if per_hour > 0.0 {
         TrendDirection::Rising
@@ -75,12 +75,25 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
     Some(Trend { direction, per_hour })
 }
 
+/// Returns the slopes between all pairs of these sorted points that differ in time.
+fn pairwise_slopes(points: &[(f64, f64)]) -> Vec<f64> {
+    let mut slopes = Vec::new();
+    for (index, &(time, value)) in points.iter().enumerate() {
+        for &(later_time, later_value) in &points[index + 1..] {
+            if later_time > time {
+                slopes.push((later_value - value) / (later_time - time));
+            }
+        }
+    }
+    slopes
+}
+
 fn mean(points: &[(f64, f64)]) -> (f64, f64) {
     let count = points.len().max(1) as f64;
-    let (at, value) = points
+    let (time, value) = points
         .iter()
         .fold((0.0, 0.0), |sum, point| (sum.0 + point.0, sum.1 + point.1));
-    (at / count, value / count)
+    (time / count, value / count)
 }
 
 /// Returns the median of the values: of an even number, the mean of the two in the middle.
@@ -88,8 +101,12 @@ pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     let is_even = values.len().is_multiple_of(2);
     let middle = values.len().checked_sub(1)? / 2;
     let (_, lower, greater) = values.select_nth_unstable_by(middle, f64::total_cmp);
-    let upper = greater.iter().copied().min_by(f64::total_cmp).filter(|_| is_even);
-    Some(upper.map_or(*lower, |upper| f64::midpoint(*lower, upper)))
+    if !is_even {
+        return Some(*lower);
+    }
+
+    let upper = greater.iter().copied().min_by(f64::total_cmp)?;
+    Some(f64::midpoint(*lower, upper))
 }
 
 #[cfg(test)]
