@@ -55,6 +55,7 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
                 .filter(|(document, _)| is_enough(document))
                 .cloned()
         };
+
         if let Some((document, read_at)) = usable() {
             if sys::now() >= read_at + AGE_MAX
                 && let Ok(turn) = Arc::clone(&self.reads_at).try_lock_owned()
@@ -63,6 +64,7 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
             }
             return Some(document);
         }
+
         let turn = Arc::clone(&self.reads_at).lock_owned().await;
         if usable().is_none()
             && let Some(task) = self.start_reading(turn, read)
@@ -77,21 +79,31 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
     where
         F: Future<Output = Result<T, String>> + Send + 'static,
     {
-        let (reading, current) = ((*turn <= sys::now()).then(read)?, Arc::clone(&self.current));
-        let (failure, section) = (Arc::clone(&self.failure), Arc::clone(&self.section));
+        if sys::now() < *turn {
+            return None;
+        }
+
+        let reading = read();
+        let current = Arc::clone(&self.current);
+        let failure = Arc::clone(&self.failure);
+        let section = Arc::clone(&self.section);
         Some(tokio::spawn(async move {
-            let (had_one, result) = (current.load().is_some(), reading.await);
-            let before = failure.swap(result.as_ref().err().cloned().map(Arc::new));
-            if let Some(error) = result.as_ref().err().filter(|error| before.as_deref() != Some(*error)) {
+            let had_document = current.load().is_some();
+            let result = reading.await;
+
+            let previous_error = failure.swap(result.as_ref().err().cloned().map(Arc::new));
+            if let Err(error) = &result
+                && previous_error.as_deref() != Some(error)
+            {
                 tracing::warn!(provider = %section, error, "Cannot read a login provider");
             }
-            let document = result.ok();
-            match (had_one, &document) {
-                (true, _) => *turn = sys::now() + PAUSE,
-                (false, None) => *turn = sys::now() + PAUSE_WITHOUT_DOCUMENT,
-                (false, Some(_)) => {}
+
+            if had_document {
+                *turn = sys::now() + PAUSE;
+            } else if result.is_err() {
+                *turn = sys::now() + PAUSE_WITHOUT_DOCUMENT;
             }
-            if let Some(document) = document {
+            if let Ok(document) = result {
                 current.store(Some(Arc::new((Arc::new(document), sys::now()))));
             }
         }))

@@ -141,15 +141,15 @@ impl FromStr for TokenHash {
         if digits.len() != 64 || !text.is_ascii() {
             return Err(CredentialError::NoDigest);
         }
+
         let mut hash = [0; 32];
         for (byte, pair) in hash.iter_mut().zip(digits.chunks(2)) {
             let pair = std::str::from_utf8(pair).map_err(|_| CredentialError::NoDigest)?;
             // `from_str_radix` also accepts a sign.
-            let is_hex = pair.bytes().all(|digit| digit.is_ascii_hexdigit());
-            *byte = u8::from_str_radix(pair, 16)
-                .ok()
-                .filter(|_| is_hex)
-                .ok_or(CredentialError::NoDigest)?;
+            if !pair.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+                return Err(CredentialError::NoDigest);
+            }
+            *byte = u8::from_str_radix(pair, 16).map_err(|_| CredentialError::NoDigest)?;
         }
         Ok(Self(hash))
     }

@@ -20,6 +20,7 @@ pub(super) fn is_affordable(hash: &str) -> Option<bool> {
             && salt.bytes().chain(digest.bytes()).all(|byte| DIGITS.contains(&byte))
     };
     let sha_length = |function: &str| if function == "5" { 43 } else { 86 };
+
     match hash.split('$').collect::<Vec<_>>()[..] {
         ["", "2a" | "2b" | "2y", _, _] => Some(hash.parse::<bcrypt::HashParts>().ok()?.get_cost() <= BCRYPT_COST_MAX),
         ["", "apr1", salt, digest] => has_form(salt, digest, 22).then_some(true),
@@ -34,8 +35,11 @@ pub(super) fn is_affordable(hash: &str) -> Option<bool> {
 /// Returns true if a hash that [`is_affordable`] accepts is that of `password`.
 pub(super) fn verify(hash: &str, password: &str) -> bool {
     let password = password.as_bytes();
+    if password.len() > PASSWORD_BYTES_MAX {
+        return false;
+    }
+
     match hash.split('$').collect::<Vec<_>>()[..] {
-        _ if password.len() > PASSWORD_BYTES_MAX => false,
         ["", "apr1", salt, digest] => {
             verify_slices_are_equal(&apr1(password, salt.as_bytes()), digest.as_bytes()).is_ok()
         }
@@ -49,8 +53,12 @@ fn apr1(password: &[u8], salt: &[u8]) -> Vec<u8> {
     let alternate = Md5::digest([password, salt, password].concat());
     let mut input = [password, b"$apr1$", salt].concat();
     input.extend(alternate.iter().cycle().take(password.len()));
-    let bits = std::iter::successors(Some(password.len()), |length| Some(length >> 1)).take_while(|length| *length > 0);
-    input.extend(bits.map(|length| if length & 1 == 1 { 0 } else { password[0] }));
+    let mut length_bits = password.len();
+    while length_bits > 0 {
+        input.push(if length_bits & 1 == 1 { 0 } else { password[0] });
+        length_bits >>= 1;
+    }
+
     let mut digest = Md5::digest(input);
     for round in 0..1_000 {
         let (first, last) = if round % 2 == 1 {
@@ -58,13 +66,23 @@ fn apr1(password: &[u8], salt: &[u8]) -> Vec<u8> {
         } else {
             (&digest[..], password)
         };
-        let [salt, again] = [(salt, 3), (password, 7)].map(|(part, n)| if round % n == 0 { &[] } else { part });
+        let salt: &[u8] = if round % 3 == 0 { &[] } else { salt };
+        let again: &[u8] = if round % 7 == 0 { &[] } else { password };
         digest = Md5::digest([first, salt, again, last].concat());
     }
-    let groups: [&[usize]; 6] = [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
-    let encode = |group: &[usize]| {
-        let value = group.iter().fold(0, |value, at| value << 8 | usize::from(digest[*at]));
-        (0..=group.len()).map(move |digit| DIGITS[value >> (6 * digit) & 63])
-    };
-    groups.into_iter().flat_map(encode).collect()
+    encode_apr1_digest(&digest[..])
+}
+
+/// Writes the 16 bytes of a digest in the order of MD5-crypt, with six bits in each digit.
+fn encode_apr1_digest(digest: &[u8]) -> Vec<u8> {
+    const GROUPS: [&[usize]; 6] = [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
+
+    let mut digits = Vec::new();
+    for group in GROUPS {
+        let value = group
+            .iter()
+            .fold(0, |value, &position| value << 8 | usize::from(digest[position]));
+        digits.extend((0..=group.len()).map(|digit| DIGITS[value >> (6 * digit) & 63]));
+    }
+    digits
 }

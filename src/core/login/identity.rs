@@ -45,23 +45,31 @@ impl Claims {
             let is_safe = |text: &Cow<'_, str>| text.trim() == text && !text.contains(char::is_control);
             self.values(name).into_iter().filter(is_safe).map(Cow::into_owned)
         };
+
         let is_verified = self.is_email_verified();
         let lacks_verified_email = &*keys.user_claim == "email" && !is_verified.unwrap_or(keys.trust_email);
-        let mut names = texts(&keys.user_claim)
-            .filter(|_| !lacks_verified_email)
-            .chain(texts("sub"));
+        let name_in = |claim: &str| texts(claim).find(|name| !name.is_empty());
+        let name = if lacks_verified_email {
+            name_in("sub")
+        } else {
+            name_in(&keys.user_claim).or_else(|| name_in("sub"))
+        };
+        let email = if is_verified == Some(false) {
+            None
+        } else {
+            texts("email").next()
+        };
+
         let groups: Vec<String> = texts(&keys.groups_claim).collect();
         // A distributed claim only names a URL with its values (OpenID Connect Core 1.0 section 5.6.2).
         let is_elsewhere = self
             .0
             .get("_claim_names")
             .is_some_and(|names| names.get(&*keys.groups_claim).is_some());
+
         Identity {
-            name: names.find(|name| !name.is_empty()).unwrap_or_default(),
-            email: texts("email")
-                .next()
-                .filter(|_| is_verified != Some(false))
-                .unwrap_or_default(),
+            name: name.unwrap_or_default(),
+            email: email.unwrap_or_default(),
             lacks_groups: groups.is_empty() && (is_elsewhere || self.0.contains_key("hasgroups")),
             groups,
             lacks_verified_email,
@@ -106,6 +114,7 @@ impl Identity {
         {
             return None;
         }
+
         Some(if self.lacks_groups && !login.groups.is_empty() {
             "this user has no access: the provider has left out the groups, because there are too many; let it send \
              only the groups that are assigned to the application"

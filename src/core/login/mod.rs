@@ -72,11 +72,11 @@ impl Logins {
     pub fn set_providers(&self, ProviderSettings { oidc, jwt }: &ProviderSettings) {
         let providers = oidc
             .iter()
-            .map(|of| (of.name.clone(), Arc::new(OidcProvider::new(of, &self.tls))));
+            .map(|settings| (settings.name.clone(), Arc::new(OidcProvider::new(settings, &self.tls))));
         self.providers.store(Arc::new(providers.collect()));
         let issuers = jwt
             .iter()
-            .map(|of| (of.name.clone(), Arc::new(TokenIssuer::new(of, &self.tls))));
+            .map(|settings| (settings.name.clone(), Arc::new(TokenIssuer::new(settings, &self.tls))));
         self.issuers.store(Arc::new(issuers.collect()));
     }
 
@@ -107,31 +107,21 @@ impl Logins {
         // An unknown user name is not logged, because it may be a password in the wrong field.
         let user = hash.as_ref().map(|_| name.to_owned());
         let log = move || tracing::info!(from = %client, user, kind = kind.as_str(), "Login failed: wrong password");
-        self.passwords
-            .check(
-                LimitKey::client(client, Ipv6Prefix::DEFAULT),
-                (name, hash),
-                password,
-                log,
-            )
-            .await
+
+        let key = LimitKey::client(client, Ipv6Prefix::DEFAULT);
+        self.passwords.check(key, (name, hash), password, log).await
     }
 
     /// Logs that a route has refused a user, at most once in ten seconds for each user.
     pub fn log_refusal(&self, user: &Identity, route: &RouteName, reason: &str) {
         let rate = Rate::new(6, RatePeriod::Minute).expect("a legal rate");
         let limit = RateLimit::new(LimitKeySource::Route, rate, NonZeroU32::MIN, 429).expect("a legal limit");
-        if self
-            .limiter
-            .pass(
-                CounterScope::Refusals,
-                &limit,
-                LimitKey::Field(user.name.as_bytes()),
-                sys::now(),
-            )
-            .is_ok()
-        {
-            let (user, email) = (sanitize_line(&user.name), sanitize_line(&user.email));
+        let key = LimitKey::Field(user.name.as_bytes());
+
+        let passed = self.limiter.pass(CounterScope::Refusals, &limit, key, sys::now());
+        if passed.is_ok() {
+            let email = sanitize_line(&user.email);
+            let user = sanitize_line(&user.name);
             tracing::info!(user, email, %route, reason, "Refused a user who has logged in");
         }
     }
@@ -143,13 +133,11 @@ impl Logins {
 
     /// Returns the claims of a token that one of the issuers accepts.
     pub async fn verify_with_any_issuer(&self, token: &[u8]) -> Option<Claims> {
-        for issuer in self
-            .issuers
-            .load_full()
-            .values()
-            .filter(|issuer| issuer.is_named_in(token))
-        {
-            if let Ok(claims) = issuer.verify(token).await {
+        let issuers = self.issuers.load_full();
+        for issuer in issuers.values() {
+            if issuer.is_named_in(token)
+                && let Ok(claims) = issuer.verify(token).await
+            {
                 return Some(claims);
             }
         }

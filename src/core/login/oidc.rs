@@ -82,14 +82,10 @@ pub struct OidcProvider {
 
 impl OidcProvider {
     pub(super) fn new(settings: &OidcSettings, tls: &NodeTlsCell) -> Self {
-        let (metadata, logins) = (
-            CachedDocument::new(&format!("oidc {}", settings.name)),
-            Semaphore::new(LOGINS_MAX),
-        );
         Self {
             settings: settings.clone(),
-            metadata,
-            logins,
+            metadata: CachedDocument::new(&format!("oidc {}", settings.name)),
+            logins: Semaphore::new(LOGINS_MAX),
             exchange_failure: ArcSwapOption::empty(),
             tls: tls.clone(),
         }
@@ -109,17 +105,18 @@ impl OidcProvider {
     /// Returns the URL at which a browser logs in; `None`: the provider has never responded.
     pub async fn login_url(&self, redirect_uri: &str, verifier: &CodeVerifier) -> Option<String> {
         let metadata = self.metadata().await?;
+
         let has_groups = metadata
             .scopes_supported
             .iter()
             .flatten()
             .any(|scope| scope == "groups");
-        let usual = || format!("profile email{}", if has_groups { " groups" } else { "" });
-        let scopes = self
-            .settings
-            .scopes
-            .as_ref()
-            .map_or_else(usual, |scopes| scopes.join(" "));
+        let scopes = match &self.settings.scopes {
+            Some(scopes) => scopes.join(" "),
+            None if has_groups => "profile email groups".to_owned(),
+            None => "profile email".to_owned(),
+        };
+
         let parameters = [
             ("response_type", "code"),
             ("client_id", &self.settings.client_id),
@@ -149,7 +146,6 @@ impl OidcProvider {
         redirect_uri: &str,
         verifier: &CodeVerifier,
     ) -> Result<Identity, String> {
-        let OidcSettings { client_id, shared, .. } = &self.settings;
         let _place = self
             .logins
             .try_acquire()
@@ -158,6 +154,7 @@ impl OidcProvider {
         if issuer.is_some_and(|issuer| issuer != metadata.issuer) {
             return Err("the answer is from another provider".to_owned());
         }
+
         let request = self.token_request(&metadata, code, redirect_uri, verifier);
         let exchanged = self.exchange_code(&metadata, request).await;
         match &exchanged {
@@ -168,51 +165,74 @@ impl OidcProvider {
             Ok(_) => self.exchange_failure.store(None),
         }
         let (tokens, keys) = exchanged?;
-        let (token, algorithms) = (
-            tokens.id_token.as_bytes(),
-            ALGORITHMS.iter().map(|(_, algorithm)| *algorithm),
-        );
-        let claims = read_header(token, &algorithms.collect::<Vec<_>>())
-            .and_then(|header| keys.verify((token, &header), (&metadata.issuer, "aud", client_id)));
-        let mut claims = claims.map_err(|error| format!("ID token: {error}"))?;
+
+        let mut claims = self.verify_id_token(tokens.id_token.as_bytes(), &keys, &metadata.issuer, verifier)?;
+        if let Some(endpoint) = &metadata.userinfo_endpoint
+            && self.needs_userinfo(&claims)
+        {
+            claims = self.add_userinfo(claims, endpoint, &tokens.access_token).await?;
+        }
+        Ok(claims.to_identity(&self.settings.shared))
+    }
+
+    /// Returns the claims of an ID token, if it is valid and belongs to the login with this secret.
+    fn verify_id_token(
+        &self,
+        token: &[u8],
+        keys: &KeySet,
+        issuer: &str,
+        verifier: &CodeVerifier,
+    ) -> Result<Claims, String> {
+        let client_id = &self.settings.client_id;
+        let algorithms: Vec<_> = ALGORITHMS.iter().map(|(_, algorithm)| *algorithm).collect();
+        let claims = read_header(token, &algorithms)
+            .and_then(|header| keys.verify(token, &header, issuer, "aud", client_id))
+            .map_err(|error| format!("ID token: {error}"))?;
+
         let is_for_others = claims.values("azp").iter().any(|party| **party != **client_id);
         if claims.values("nonce") != [verifier.derive("nonce ")] || is_for_others || claims.values("sub").is_empty() {
             return Err("the ID token is not for this login".to_owned());
         }
-        let lacks_some = [&shared.user_claim, "email", &shared.groups_claim]
-            .iter()
-            .any(|of| claims.values(of).is_empty());
+        Ok(claims)
+    }
+
+    /// Returns whether the claims of an ID token lack something that describes the user.
+    fn needs_userinfo(&self, claims: &Claims) -> bool {
+        let shared = &self.settings.shared;
+        let wanted: [&str; 3] = [&shared.user_claim, "email", &shared.groups_claim];
+        let lacks_some = wanted.iter().any(|name| claims.values(name).is_empty());
         let lacks_proof = &*shared.user_claim == "email" && claims.is_email_verified().is_none();
-        if let Some(endpoint) = metadata
-            .userinfo_endpoint
-            .as_ref()
-            .filter(|_| lacks_some || lacks_proof)
-        {
-            let head = Request::builder().header("authorization", format!("Bearer {}", tokens.access_token));
-            match self
-                .request::<Claims>("userinfo endpoint", endpoint, (head, Bytes::new()))
-                .await
-            {
-                Ok(mut more) if more.values("sub") == claims.values("sub") => {
-                    // The proof of one address does not count for another one.
-                    if claims
-                        .0
-                        .get("email")
-                        .is_some_and(|email| more.0.get("email") != Some(email))
-                    {
-                        more.0.retain(|name, _| name != "email_verified" && name != "xms_edov");
-                    }
-                    more.0.extend(claims.0);
-                    claims = more;
-                }
-                Ok(_) => return Err("the userinfo endpoint describes another user".to_owned()),
-                Err(error) if claims.values(&shared.user_claim).is_empty() => return Err(error),
-                Err(error) => {
-                    tracing::warn!(oidc = %self.settings.name, error, "A login has only the claims of its ID token");
-                }
+        lacks_some || lacks_proof
+    }
+
+    /// Adds the claims of the userinfo endpoint to those of an ID token, which take precedence.
+    async fn add_userinfo(&self, claims: Claims, endpoint: &str, access_token: &str) -> Result<Claims, String> {
+        let head = Request::builder().header("authorization", format!("Bearer {access_token}"));
+        let response = self
+            .request::<Claims>("userinfo endpoint", endpoint, (head, Bytes::new()))
+            .await;
+        let mut userinfo = match response {
+            Ok(userinfo) => userinfo,
+            Err(error) if claims.values(&self.settings.shared.user_claim).is_empty() => return Err(error),
+            Err(error) => {
+                tracing::warn!(oidc = %self.settings.name, error, "A login has only the claims of its ID token");
+                return Ok(claims);
             }
+        };
+        if userinfo.values("sub") != claims.values("sub") {
+            return Err("the userinfo endpoint describes another user".to_owned());
         }
-        Ok(claims.to_identity(shared))
+
+        // The proof of one address does not count for another one.
+        if let Some(email) = claims.0.get("email")
+            && userinfo.0.get("email") != Some(email)
+        {
+            userinfo
+                .0
+                .retain(|name, _| name != "email_verified" && name != "xms_edov");
+        }
+        userinfo.0.extend(claims.0);
+        Ok(userinfo)
     }
 
     /// Returns the tokens for a code, and the keys of the provider. Logins are rare, and with new keys for each, their
@@ -237,7 +257,8 @@ impl OidcProvider {
         redirect_uri: &str,
         verifier: &CodeVerifier,
     ) -> (Builder, Bytes) {
-        let (id, secret) = (&*self.settings.client_id, self.settings.secret.0.as_str());
+        let id = &*self.settings.client_id;
+        let secret = self.settings.secret.0.as_str();
         let mut head = Request::builder()
             .method("POST")
             .header("content-type", "application/x-www-form-urlencoded");
@@ -245,8 +266,9 @@ impl OidcProvider {
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", redirect_uri),
+            ("code_verifier", verifier.0.as_str()),
         ];
-        form.push(("code_verifier", &verifier.0));
+
         let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
         if methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic")) {
             let login = STANDARD.encode(format!("{}:{}", percent_encode(id), percent_encode(secret)));
@@ -329,11 +351,8 @@ fn encode_form(parameters: &[(&str, &str)]) -> String {
 /// Appends parameters to the URL of an endpoint; `None` if no browser may be sent there.
 fn with_query(url: &str, parameters: &[(&str, &str)]) -> Option<String> {
     parse_safe_url(url).ok()?;
-    Some(format!(
-        "{url}{}{}",
-        if url.contains('?') { '&' } else { '?' },
-        encode_form(parameters)
-    ))
+    let separator = if url.contains('?') { '&' } else { '?' };
+    Some(format!("{url}{separator}{}", encode_form(parameters)))
 }
 
 impl fmt::Debug for OidcProvider {

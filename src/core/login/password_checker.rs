@@ -108,9 +108,11 @@ impl PasswordChecker {
             limit.policy.is_shared = is_shared;
             limit
         };
+
         let mut secret = [0; 32];
         // Without random numbers the digests are still kept in memory only.
         let _ = aws_lc_rs::rand::fill(&mut secret);
+
         Self(Arc::new(CheckerState {
             limiter,
             of_address: limit(WRONG_AN_ADDRESS, is_for_clients),
@@ -135,30 +137,28 @@ impl PasswordChecker {
     ) -> Result<PasswordHash, PasswordError> {
         // A hash that matches no password: an unknown user takes as long as a known one.
         static NOBODY: LazyLock<Option<PasswordHash>> = LazyLock::new(|| PasswordHash::of("").ok());
+
         let digest = self.digest(hash.as_ref(), &password);
-        // The limits come first: otherwise a blocked client could find out by guessing that a password is right.
-        let remembered = || {
-            self.check_limits(client, LoginAttempt::Password(name))?;
-            let is_verified = self
-                .0
-                .verified
-                .load()
-                .get(&digest)
-                .is_some_and(|until| sys::now() < *until);
-            Ok::<_, PasswordError>(hash.clone().filter(|_| is_verified))
-        };
-        if let Some(hash) = remembered()? {
+        if self.is_remembered(client, name, &digest)?
+            && let Some(hash) = hash
+        {
             return Ok(hash);
         }
+
         let turn = timeout(CHECK_WAITS_MAX, self.wait_for_turn(client))
             .await
             .ok()
             .flatten();
         // Meanwhile the limit may have been reached, or another request may have verified the same password.
-        if let Some(hash) = remembered()? {
+        if self.is_remembered(client, name, &digest)?
+            && let Some(hash) = hash
+        {
             return Ok(hash);
         }
-        let (turn, checker, name) = (turn.ok_or(PasswordError::Busy)?, self.clone(), name.to_owned());
+        let turn = turn.ok_or(PasswordError::Busy)?;
+
+        let checker = self.clone();
+        let name = name.to_owned();
         let (sender, result) = oneshot::channel();
         // The thread continues if the client disconnects, so it holds the turn and counts the failure itself.
         let verify = move || {
@@ -166,7 +166,7 @@ impl PasswordChecker {
                 .as_ref()
                 .or(NOBODY.as_ref())
                 .is_some_and(|hash| hash.is_of(&password));
-            let hash = hash.filter(|_| is_right);
+            let hash = if is_right { hash } else { None };
             if hash.is_some() {
                 checker.remember(digest);
             } else {
@@ -176,12 +176,22 @@ impl PasswordChecker {
             drop(turn);
             let _ = sender.send(hash);
         };
+
         if self.0.is_for_clients {
             spawn_with_low_priority(verify).map_err(|_| PasswordError::Busy)?;
         } else {
             spawn_blocking(verify);
         }
         result.await.ok().flatten().ok_or(PasswordError::Wrong)
+    }
+
+    /// Returns whether the password with this digest was verified lately. Fails if the client is blocked.
+    fn is_remembered(&self, client: LimitKey<'_>, name: &str, digest: &[u8; 32]) -> Result<bool, PasswordError> {
+        // The limits come first: otherwise a blocked client could find out by guessing that a password is right.
+        self.check_limits(client, LoginAttempt::Password(name))?;
+
+        let verified = self.0.verified.load();
+        Ok(verified.get(digest).is_some_and(|until| sys::now() < *until))
     }
 
     /// Rejects a client that has reached a limit of failed logins.
@@ -251,11 +261,10 @@ impl PasswordChecker {
             ..
         } = &*self.0;
         let has_failed = || {
-            limiter
-                .left(CounterScope::Attempts(""), of_first_failure, client, sys::now())
-                .requests
-                == 0
+            let left = limiter.left(CounterScope::Attempts(""), of_first_failure, client, sys::now());
+            left.requests == 0
         };
+
         if !has_failed() {
             let turn = Arc::clone(turns).acquire_owned().await.ok();
             // The client may have sent many passwords at once.
@@ -263,6 +272,7 @@ impl PasswordChecker {
                 return turn;
             }
         }
+
         let _place = after_failure.acquire().await.ok()?;
         Arc::clone(turns).acquire_owned().await.ok()
     }

@@ -14,30 +14,43 @@ pub struct ProxyUserName<'a> {
 impl<'a> ProxyUserName<'a> {
     /// Splits a name at the words `region` and `session`, in any order. All parts may contain hyphens.
     pub fn parse(text: &'a str) -> Self {
-        let find = |word: &str| {
-            let starts = text
-                .match_indices(word)
-                .map(|(at, _)| at)
-                .find(|at| *at == 0 || text[..*at].ends_with('-'))?;
-            Some((starts.saturating_sub(1), starts + word.len()))
-        };
-        let marks = [find("region-"), find("session-")];
-        // The hyphen after one word may also be the one before the other.
-        let part_from = |start: usize, after: Option<usize>| {
-            let next = marks
-                .iter()
+        let region = Keyword::find(text, "region-");
+        let session = Keyword::find(text, "session-");
+
+        let part_from = |start: usize| {
+            let later = [region, session]
+                .into_iter()
                 .flatten()
-                .filter(|(_, value)| after < Some(*value))
-                .map(|(hyphen, _)| *hyphen)
-                .min();
-            &text[start..next.unwrap_or(text.len()).max(start)]
+                .filter(|keyword| keyword.value_start > start);
+            let end = later.map(|keyword| keyword.previous_end).min().unwrap_or(text.len());
+            // The hyphen after one word may also be the one before the other.
+            &text[start..end.max(start)]
         };
-        let [region, session] = marks.map(|mark| mark.map(|(_, value)| part_from(value, Some(value))));
         Self {
-            user: part_from(0, None),
-            region,
-            session,
+            user: part_from(0),
+            region: region.map(|keyword| part_from(keyword.value_start)),
+            session: session.map(|keyword| part_from(keyword.value_start)),
         }
+    }
+}
+
+/// The position of `region-` or `session-` in a user name.
+#[derive(Clone, Copy)]
+struct Keyword {
+    /// End of the part before the word, without the hyphen between them.
+    previous_end: usize,
+    value_start: usize,
+}
+
+impl Keyword {
+    /// Finds the word at the beginning of the text, or after a hyphen.
+    fn find(text: &str, word: &str) -> Option<Self> {
+        let mut starts = text.match_indices(word).map(|(start, _)| start);
+        let start = starts.find(|&start| start == 0 || text[..start].ends_with('-'))?;
+        Some(Self {
+            previous_end: start.saturating_sub(1),
+            value_start: start + word.len(),
+        })
     }
 }
 

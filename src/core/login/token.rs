@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::Request;
 use hyper::http::request::Builder;
+use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
 use serde::de::DeserializeOwned;
@@ -73,41 +74,55 @@ impl KeySet {
     /// Returns the claims of a token with this header, if its signature, time, issuer and audience are right.
     pub(super) fn verify(
         &self,
-        (token, header): (&[u8], &Header),
-        (issuer, audience_claim, audience): (&str, &str, &str),
+        token: &[u8],
+        header: &Header,
+        issuer: &str,
+        audience_claim: &str,
+        audience: &str,
     ) -> Result<Claims, TokenError> {
-        use jsonwebtoken::errors::ErrorKind;
         let mut rules = Validation::new(header.alg);
-        (rules.leeway, rules.validate_nbf, rules.validate_aud) = (LEEWAY_S, true, false);
+        rules.leeway = LEEWAY_S;
+        rules.validate_nbf = true;
+        // The audience may be in another claim than `aud`, so it is checked below.
+        rules.validate_aud = false;
         rules.set_required_spec_claims(&["exp", "iss"]);
         rules.set_issuer(&[issuer]);
+        let claims = self.decode(token, header, &rules).map_err(TokenError::Invalid)?;
+
+        let audiences = claims.values(audience_claim);
+        if audiences.is_empty() {
+            return Err(TokenError::Invalid(
+                "the token has no audience in the claim `audience_claim`",
+            ));
+        }
+        if !audiences.iter().any(|named| named == audience) {
+            return Err(TokenError::Invalid("the token has another audience"));
+        }
+        Ok(claims)
+    }
+
+    /// Decodes a token with the first key that fits its signature. The error is the reason why it is not valid.
+    fn decode(&self, token: &[u8], header: &Header, rules: &Validation) -> Result<Claims, &'static str> {
         let mut reason = "the key of the token is unknown";
         for key in self.candidates(header) {
-            reason = match jsonwebtoken::decode::<Claims>(token, key, &rules)
-                .map_err(jsonwebtoken::errors::Error::into_kind)
-            {
-                Ok(decoded) => {
-                    return match &decoded.claims.values(audience_claim)[..] {
-                        [] => Err(TokenError::Invalid(
-                            "the token has no audience in the claim `audience_claim`",
-                        )),
-                        named if named.iter().any(|named| named == audience) => Ok(decoded.claims),
-                        _ => Err(TokenError::Invalid("the token has another audience")),
-                    };
-                }
-                Err(ErrorKind::InvalidSignature) => "the signature of the token is wrong",
-                Err(kind) => {
-                    return Err(TokenError::Invalid(match kind {
-                        ErrorKind::ExpiredSignature => "the token has expired",
-                        ErrorKind::ImmatureSignature => "the token is not valid yet",
-                        ErrorKind::InvalidIssuer => "the token has another issuer",
-                        ErrorKind::MissingRequiredClaim(_) => "the token needs an issuer, an audience and an expiry",
-                        _ => "the token is malformed",
-                    }));
-                }
+            let error = match jsonwebtoken::decode::<Claims>(token, key, rules) {
+                Ok(decoded) => return Ok(decoded.claims),
+                Err(error) => error,
             };
+
+            match error.into_kind() {
+                // Another key may fit.
+                ErrorKind::InvalidSignature => reason = "the signature of the token is wrong",
+                ErrorKind::ExpiredSignature => return Err("the token has expired"),
+                ErrorKind::ImmatureSignature => return Err("the token is not valid yet"),
+                ErrorKind::InvalidIssuer => return Err("the token has another issuer"),
+                ErrorKind::MissingRequiredClaim(_) => {
+                    return Err("the token needs an issuer, an audience and an expiry");
+                }
+                _ => return Err("the token is malformed"),
+            }
         }
-        Err(TokenError::Invalid(reason))
+        Err(reason)
     }
 }
 
@@ -126,17 +141,17 @@ pub(super) fn read_header(token: &[u8], algorithms: &[Algorithm]) -> Result<Head
 pub(super) async fn request_json<T: DeserializeOwned>(
     url: &SecretUrl,
     tls: &NodeTlsCell,
-    (head, body): (Builder, Bytes),
-    SharedProviderKeys {
-        tls: profile,
-        timeout: time_max,
-        ..
-    }: &SharedProviderKeys,
+    request: (Builder, Bytes),
+    shared: &SharedProviderKeys,
 ) -> Result<T, String> {
-    let (head, tls) = (head.header("accept", "application/json"), tls.load());
-    let request = request_url(url, (&*tls, profile.as_ref()), (head, body), DOCUMENT_BYTES_MAX);
-    let response = timeout(*time_max, request).await;
+    let (head, body) = request;
+    let head = head.header("accept", "application/json");
+    let tls = tls.load();
+    let time_max = shared.timeout;
+    let request = request_url(url, (&*tls, shared.tls.as_ref()), (head, body), DOCUMENT_BYTES_MAX);
+    let response = timeout(time_max, request).await;
     let (status, body) = response.map_err(|_| format!("no response within {time_max:?}"))??;
+
     if status != 200 {
         let error = serde_json::from_slice::<Value>(&body).unwrap_or_default();
         let code = error["error"]
@@ -145,6 +160,7 @@ pub(super) async fn request_json<T: DeserializeOwned>(
             .unwrap_or_default();
         return Err(format!("the server responded with {status}{code}"));
     }
+
     // The error of the parser could quote a token.
     serde_json::from_slice(&body).map_err(|_| "the response is not the expected JSON".to_owned())
 }
@@ -181,6 +197,7 @@ impl TokenIssuer {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(TokenError::Invalid("the token is larger than 16 KiB"));
         }
+
         let header = read_header(token, &self.settings.algorithms)?;
         let keys = self.keys(|keys| keys.candidates(&header).next().is_some()).await;
         let JwtSettings {
@@ -190,7 +207,7 @@ impl TokenIssuer {
             ..
         } = &self.settings;
         keys.ok_or(TokenError::NoKeys)?
-            .verify((token, &header), (issuer, audience_claim, audience))
+            .verify(token, &header, issuer, audience_claim, audience)
     }
 
     /// Reads the keys if they are missing or old, or their last read has failed.
@@ -205,7 +222,8 @@ impl TokenIssuer {
 
     async fn keys(&self, is_enough: impl Fn(&KeySet) -> bool) -> Option<Arc<KeySet>> {
         let read = || {
-            let (JwtSettings { keys_url, shared, .. }, tls) = (self.settings.clone(), self.tls.clone());
+            let JwtSettings { keys_url, shared, .. } = self.settings.clone();
+            let tls = self.tls.clone();
             async move {
                 KeySet::read(&keys_url, &tls, &shared)
                     .await

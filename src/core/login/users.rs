@@ -63,9 +63,10 @@ impl UserLine {
             Ok(hash) => hash,
             Err(CredentialError::TooCostly) => return Err(UserError::TooCostly),
             Err(_) if hash.starts_with(ARGON2_PREFIX) => return Err(UserError::Function),
-            Err(_) => match htpasswd::is_affordable(hash).ok_or(UserError::Function)? {
-                true => PasswordHash(hash.into()),
-                false => return Err(UserError::TooCostly),
+            Err(_) => match htpasswd::is_affordable(hash) {
+                Some(true) => PasswordHash(hash.into()),
+                Some(false) => return Err(UserError::TooCostly),
+                None => return Err(UserError::Function),
             },
         };
         Ok(Self {
@@ -88,10 +89,9 @@ impl FromStr for UserLine {
     /// Parses a line. A third field is a comment.
     fn from_str(line: &str) -> Result<Self, UserError> {
         let mut fields = line.trim().split(':');
-        fields
-            .next()
-            .zip(fields.next())
-            .map_or(Err(UserError::Form), |(name, hash)| Self::new(name, hash))
+        let name = fields.next().ok_or(UserError::Form)?;
+        let hash = fields.next().ok_or(UserError::Form)?;
+        Self::new(name, hash)
     }
 }
 
