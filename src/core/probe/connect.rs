@@ -65,7 +65,8 @@ const POSTGRES_TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 /// Opens the connection of a health check, and records how long TCP and TLS took.
 pub(super) async fn open(
     target: &CheckTarget,
-    (tls, inside): (&NodeTls, InnerProtocol),
+    tls: &NodeTls,
+    inside: InnerProtocol,
     deadline: Instant,
     measurements: &mut ProbeMeasurements,
 ) -> Result<ProbeConnection, ProbeError> {
@@ -73,6 +74,7 @@ pub(super) async fn open(
     let tls = tls
         .of(&target.transport, inside, &target.host)
         .map_err(|error| ProbeError::Own(sanitize_message(error)))?;
+
     let began = sys::now();
     let mut tcp = with_deadline(deadline, ProbePhase::Connect, async {
         let connected = sys::connect_to_node(&target.host, target.address).await;
@@ -83,6 +85,7 @@ pub(super) async fn open(
     measurements.connect = Some(connected - began);
     // This saves only a few milliseconds, so an error does not matter.
     let _ = tcp.set_nodelay(true);
+
     if let Some(version) = target.proxy_protocol {
         // Not every server accepts a header without addresses. A Unix socket has none.
         let own = tcp
@@ -93,6 +96,7 @@ pub(super) async fn open(
         let sent = tcp.write_all(&version.header(own.as_ref())).await;
         sent.map_err(|error| ProbeError::from_io(&error, ProbePhase::Connect))?;
     }
+
     let stream = if let Some((config, name)) = tls {
         // A resumed session has the certificate of the first one. It is not verified again, and the node may have
         // another one by now.
@@ -113,6 +117,7 @@ pub(super) async fn open(
     } else {
         ProbeStream::Tcp(tcp)
     };
+
     Ok(ProbeConnection {
         stream,
         left: CHECK_ANSWER_BYTES_MAX,

@@ -111,6 +111,7 @@ impl ProbeError {
     pub fn of_connect(error: &io::Error) -> Self {
         use io::ErrorKind as Kind;
         use rustix::io::Errno;
+
         let own = [
             Errno::MFILE,
             Errno::NFILE,
@@ -124,6 +125,7 @@ impl ProbeError {
         {
             return Self::Own(sanitize_message(error));
         }
+
         match error.kind() {
             Kind::ConnectionRefused => Self::Refused,
             Kind::NetworkUnreachable | Kind::HostUnreachable | Kind::NetworkDown => {

@@ -45,11 +45,13 @@ pub(super) async fn check(
         Ok(request) => request,
         Err(error) => return (Err(error), sys::now()),
     };
-    let connection = match open(target, (tls, InnerProtocol::Http2), deadline, measurements).await {
+    let connection = match open(target, tls, InnerProtocol::Http2, deadline, measurements).await {
         Ok(connection) => connection,
         Err(error) => return (Err(error), sys::now()),
     };
-    let mut last_outcome = None;
+
+    // The deadline may pass while the connection closes, which must not change a result that is known.
+    let mut decided = None;
     let outcome = with_deadline(deadline, ProbePhase::Answer, async {
         let mut builder = Builder::new();
         builder
@@ -60,24 +62,26 @@ pub(super) async fn check(
             .await
             .map_err(|error| convert_error(&error))?;
         let mut connection = pin!(connection);
+
         let outcome = {
             let mut response = pin!(call_health_check(sender, request, &check.service));
-            let mut stands = true;
+            let mut is_open = true;
             loop {
                 tokio::select! {
                     biased;
                     outcome = &mut response => break outcome,
-                    _ = &mut connection, if stands => stands = false,
+                    _ = &mut connection, if is_open => is_open = false,
                 }
             }
         };
-        last_outcome = Some((outcome.clone(), sys::now()));
+
+        decided = Some((outcome.clone(), sys::now()));
         // Without any streams or senders, the connection sends GOAWAY and closes.
         let _ = timeout(CLOSE_TIME_MAX, connection).await;
         outcome
     })
     .await;
-    last_outcome.unwrap_or_else(|| (outcome, sys::now()))
+    decided.unwrap_or_else(|| (outcome, sys::now()))
 }
 
 fn build_request(target: &CheckTarget, deadline: Instant) -> Result<Request<()>, ProbeError> {
@@ -97,6 +101,7 @@ fn build_request(target: &CheckTarget, deadline: Instant) -> Result<Request<()>,
         .path_and_query(METHOD)
         .build()
         .map_err(own)?;
+
     let left_ms = deadline.saturating_duration_since(sys::now()).as_millis().max(1);
     Request::post(uri)
         .version(Version::HTTP_2)
@@ -119,6 +124,7 @@ async fn call_health_check(
         .map_err(|error| convert_error(&error))?;
     body.send_data(encode_request(service).into(), true)
         .map_err(|error| convert_error(&error))?;
+
     let (head, mut body) = answer.await.map_err(|error| convert_error(&error))?.into_parts();
     let head = Response::from_parts(head, ());
     if head.status() != StatusCode::OK {
@@ -132,6 +138,7 @@ async fn call_health_check(
     if head.headers().contains_key(STATUS) {
         check_status(head.headers(), service)?;
     }
+
     let message = receive(&mut body).await?;
     let trailers = body.trailers().await.map_err(|error| convert_error(&error))?;
     check_status(&trailers.unwrap_or_default(), service)?;
@@ -215,26 +222,34 @@ fn decode_response(answer: &[u8]) -> Result<ProbeSuccess, ProbeError> {
 /// Returns the last value of field 1 in a protobuf message, as protobuf requires, and ignores all other fields. Returns
 /// `None` if the message is invalid.
 fn decode_status(mut message: &[u8]) -> Option<u64> {
+    const VARINT: u64 = 0;
+    const FIXED_64: u64 = 1;
+    const LENGTH_DELIMITED: u64 = 2;
+    const FIXED_32: u64 = 5;
+
     let mut status = 0;
     while !message.is_empty() {
         let key = decode_varint(&mut message)?;
-        if key >> 3 == 0 {
+        let field_number = key >> 3;
+        let wire_type = key & 7;
+        if field_number == 0 {
             return None;
         }
-        let passed = match key & 7 {
-            0 => {
+
+        let skipped_bytes = match wire_type {
+            VARINT => {
                 let value = decode_varint(&mut message)?;
-                if key >> 3 == 1 {
+                if field_number == 1 {
                     status = value;
                 }
                 0
             }
-            1 => 8,
-            2 => usize::try_from(decode_varint(&mut message)?).ok()?,
-            5 => 4,
+            FIXED_64 => 8,
+            LENGTH_DELIMITED => usize::try_from(decode_varint(&mut message)?).ok()?,
+            FIXED_32 => 4,
             _ => return None,
         };
-        message = message.get(passed..)?;
+        message = message.get(skipped_bytes..)?;
     }
     Some(status)
 }

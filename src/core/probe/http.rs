@@ -34,7 +34,8 @@ const DRAIN_TIME_MAX: Duration = Duration::from_millis(100);
 /// Runs an HTTP health check, over HTTP/2 or HTTP/1.1. Returns the result and the time at which it was known.
 pub(super) async fn check(
     target: &CheckTarget,
-    (check, is_http2): (&HttpCheck, bool),
+    check: &HttpCheck,
+    is_http2: bool,
     tls: &NodeTls,
     deadline: Instant,
     measurements: &mut ProbeMeasurements,
@@ -48,11 +49,13 @@ pub(super) async fn check(
     } else {
         InnerProtocol::Http
     };
-    let connection = match open(target, (tls, protocol), deadline, measurements).await {
+    let connection = match open(target, tls, protocol, deadline, measurements).await {
         Ok(connection) => connection,
         Err(error) => return (Err(error), sys::now()),
     };
-    let mut last_outcome = None;
+
+    // The deadline may pass while a body is discarded, which must not change a result that is known.
+    let mut decided = None;
     let outcome = with_deadline(deadline, ProbePhase::Answer, async {
         let sent = send_request(connection, request, is_http2).await;
         let (answer, connection) = sent.map_err(|error| ProbeError::from_hyper(&error))?;
@@ -62,41 +65,24 @@ pub(super) async fn check(
         };
         let answer = connection.drive(answer).await;
         let answer = answer.map_err(|error| ProbeError::from_hyper(&error))?;
+
         let outcome = check_head(&answer, check, &target.node);
         if outcome.is_err() {
-            last_outcome = Some((outcome.clone(), sys::now()));
-            let rest = async {
-                if connection.is_open {
-                    let _ = connection.connection.await;
-                }
-            };
-            let _ = timeout(DRAIN_TIME_MAX, async { tokio::join!(read_body(answer), rest) }).await;
+            decided = Some((outcome.clone(), sys::now()));
+            connection.discard_and_close(answer).await;
             return outcome;
         }
+
         if check.body == BodyCheck::Any {
             // The result does not depend on the body.
-            last_outcome = Some((outcome.clone(), sys::now()));
+            decided = Some((outcome.clone(), sys::now()));
             if let Ok((begin, is_whole)) = timeout(DRAIN_TIME_MAX, connection.drive(read_body(answer))).await {
-                // Many programs send JSON with the content type of text, so the type is ignored.
-                (measurements.usage, measurements.refused) = match serde_json::from_slice(&begin) {
-                    Ok(json) => reported_health::read_usage(&json, &check.usage),
-                    Err(_) if !is_whole && begin.trim_ascii_start().starts_with(b"{") => {
-                        let why = format!("its JSON is larger than {CHECK_ANSWER_BYTES_MAX} bytes");
-                        (ResourceUsage::default(), Some(why))
-                    }
-                    Err(_) => (ResourceUsage::default(), None),
-                };
+                (measurements.usage, measurements.refused) = read_usage_in_body(&begin, is_whole, check);
             }
             return outcome;
         }
-        let whole = connection
-            .drive(Limited::new(answer.into_body(), CHECK_ANSWER_BYTES_MAX).collect())
-            .await;
-        let whole = whole.map_err(|error| match error.downcast_ref() {
-            Some(error) => ProbeError::from_hyper(error),
-            None => ProbeError::Malformed(RESPONSE_TOO_LARGE.to_owned()),
-        });
-        let body = whole?.to_bytes();
+
+        let body = connection.read_whole_body(answer).await?;
         let json = serde_json::from_slice(&body);
         if let Ok(json) = &json {
             (measurements.usage, measurements.refused) = reported_health::read_usage(json, &check.usage);
@@ -104,12 +90,26 @@ pub(super) async fn check(
         check_body(&body, json, &check.body, &target.node, outcome)
     })
     .await;
-    let (outcome, at) = last_outcome.unwrap_or_else(|| (outcome, sys::now()));
+
+    let (outcome, decided_at) = decided.unwrap_or_else(|| (outcome, sys::now()));
     let has_responded = !matches!(outcome, Err(ProbeError::TimedOut(_) | ProbeError::Own(_)));
     if check.accepts_any_response() && has_responded {
-        (Ok(ProbeSuccess::Connected), at)
+        (Ok(ProbeSuccess::Connected), decided_at)
     } else {
-        (outcome, at)
+        (outcome, decided_at)
+    }
+}
+
+/// Returns the usage that a node reports in a body with this beginning, and a message if it is invalid.
+fn read_usage_in_body(begin: &[u8], is_whole: bool, check: &HttpCheck) -> (ResourceUsage, Option<String>) {
+    // Many programs send JSON with the content type of text, so the type is ignored.
+    match serde_json::from_slice(begin) {
+        Ok(json) => reported_health::read_usage(&json, &check.usage),
+        Err(_) if !is_whole && begin.trim_ascii_start().starts_with(b"{") => {
+            let why = format!("its JSON is larger than {CHECK_ANSWER_BYTES_MAX} bytes");
+            (ResourceUsage::default(), Some(why))
+        }
+        Err(_) => (ResourceUsage::default(), None),
     }
 }
 
@@ -129,6 +129,7 @@ async fn send_request(
             Box::pin(connection),
         ));
     }
+
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
     let (mut sender, connection) = builder.handshake(TokioIo::new(connection)).await?;
@@ -145,6 +146,7 @@ fn build_request(target: &CheckTarget, check: &HttpCheck, is_http2: bool) -> Res
     } else {
         Method::GET
     };
+
     let request = if is_http2 {
         let scheme = if target.transport == Transport::Plain {
             "http"
@@ -206,14 +208,15 @@ fn check_header(
 ) -> Result<(), ProbeError> {
     let mut received = answer.headers().get_all(name.as_str()).iter();
     let expected = value.as_ref().map(|value| ExpectedText::new(value.as_bytes(), node));
-    let is_it = |received: &HeaderValue| {
+    let is_expected = |received: &HeaderValue| {
         expected
             .as_ref()
             .is_none_or(|expected| received.as_bytes() == &*expected.text)
     };
-    if received.any(is_it) {
+    if received.any(is_expected) {
         return Ok(());
     }
+
     let value = value.as_ref().map(|value| format!(": {value}")).unwrap_or_default();
     let error = ProbeError::Silent(format!("it has no header {name}{value}"));
     Err(match expected {
@@ -250,7 +253,9 @@ fn check_body(
 /// Reads a response body to its end. Returns its beginning, up to the maximum size for health checks, and whether that
 /// is the whole body.
 async fn read_body(answer: Response<Incoming>) -> (Vec<u8>, bool) {
-    let (mut body, mut begin, mut is_whole) = (answer.into_body(), Vec::new(), true);
+    let mut body = answer.into_body();
+    let mut begin = Vec::new();
+    let mut is_whole = true;
     while let Some(Ok(frame)) = body.frame().await {
         let data = frame.into_data().unwrap_or_default();
         let room = CHECK_ANSWER_BYTES_MAX - begin.len();
@@ -278,5 +283,26 @@ impl DrivenConnection {
                 _ = &mut self.connection, if self.is_open => self.is_open = false,
             }
         }
+    }
+
+    /// Reads a response body, and fails if it is too large for a health check.
+    async fn read_whole_body(&mut self, answer: Response<Incoming>) -> Result<Bytes, ProbeError> {
+        let body = Limited::new(answer.into_body(), CHECK_ANSWER_BYTES_MAX);
+        let collected = self.drive(body.collect()).await;
+        let collected = collected.map_err(|error| match error.downcast_ref() {
+            Some(error) => ProbeError::from_hyper(error),
+            None => ProbeError::Malformed(RESPONSE_TOO_LARGE.to_owned()),
+        })?;
+        Ok(collected.to_bytes())
+    }
+
+    /// Discards a response body and lets the connection close, within [`DRAIN_TIME_MAX`].
+    async fn discard_and_close(self, answer: Response<Incoming>) {
+        let closed = async {
+            if self.is_open {
+                let _ = self.connection.await;
+            }
+        };
+        let _ = timeout(DRAIN_TIME_MAX, async { tokio::join!(read_body(answer), closed) }).await;
     }
 }

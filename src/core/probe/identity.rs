@@ -30,12 +30,14 @@ impl<'a> ExpectedText<'a> {
             filled.extend_from_slice(node.as_str().as_bytes());
             copied = at + Check::NODE_PLACEHOLDER.len();
         }
+
         if copied == 0 {
             return Self {
                 text: Cow::Borrowed(text),
                 names_node: false,
             };
         }
+
         filled.extend_from_slice(&text[copied..]);
         Self {
             text: Cow::Owned(filled),

@@ -39,6 +39,7 @@ pub(super) async fn check(
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
     let outcome = exchange(target, check, tls, deadline, measurements).await;
     let decided_at = sys::now();
+
     let outcome = match outcome {
         Ok(mut connection) => {
             // Without a DISCONNECT the broker would treat the client as lost.
@@ -62,11 +63,13 @@ async fn exchange(
     measurements: &mut ProbeMeasurements,
 ) -> Result<ProbeConnection, ProbeError> {
     let hello = encode_connect(check, Rng::new().bits())?;
-    let mut connection = open(target, (tls, InnerProtocol::Bytes), deadline, measurements).await?;
+    let mut connection = open(target, tls, InnerProtocol::Bytes, deadline, measurements).await?;
+
     with_deadline(deadline, ProbePhase::Answer, async {
         let broken = |error: std::io::Error| ProbeError::from_io(&error, ProbePhase::Answer);
         connection.write_all(&hello).await.map_err(broken)?;
         connection.flush().await.map_err(broken)?;
+
         let mut answer = [0; 4];
         connection.read_exact(&mut answer).await.map_err(broken)?;
         check_connack(answer)?;
@@ -80,15 +83,23 @@ async fn exchange(
 fn encode_connect(check: &MqttCheck, number: u64) -> Result<Vec<u8>, ProbeError> {
     let client = format!("evenkeel-{:08x}", number & 0xffff_ffff);
     let user = check.user.as_deref().map(str::as_bytes);
-    let password = check.password.as_deref().filter(|_| user.is_some());
-    let flags =
-        CLEAN_SESSION | if user.is_some() { WITH_USER } else { 0 } | if password.is_some() { WITH_PASSWORD } else { 0 };
+    let password = user.and(check.password.as_deref());
+
+    let mut flags = CLEAN_SESSION;
+    if user.is_some() {
+        flags |= WITH_USER;
+    }
+    if password.is_some() {
+        flags |= WITH_PASSWORD;
+    }
+
     let mut body = encode_string(b"MQTT")?;
     body.extend([LEVEL, flags]);
     body.extend(KEEP_ALIVE_S.to_be_bytes());
     for field in [Some(client.as_bytes()), user, password].into_iter().flatten() {
         body.extend(encode_string(field)?);
     }
+
     let mut packet = vec![CONNECT];
     packet.extend(encode_remaining_length(body.len()));
     packet.extend(body);

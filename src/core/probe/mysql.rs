@@ -35,10 +35,11 @@ pub(super) async fn check(
     deadline: Instant,
     measurements: &mut ProbeMeasurements,
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
-    let mut connection = match open(target, (tls, InnerProtocol::Bytes), deadline, measurements).await {
+    let mut connection = match open(target, tls, InnerProtocol::Bytes, deadline, measurements).await {
         Ok(connection) => connection,
         Err(error) => return (Err(error), sys::now()),
     };
+
     let outcome = with_deadline(deadline, ProbePhase::Answer, log_in(&mut connection, user)).await;
     let decided_at = sys::now();
     if outcome == Ok(ProbeSuccess::Accepted) {
@@ -61,6 +62,7 @@ async fn log_in(
             .read_to_end(&mut packet)
             .await
             .map_err(broken)?;
+
         let response = match packet.first() {
             Some(&OK) => return Ok(ProbeSuccess::Accepted),
             Some(&ERROR) => return read_error(&packet),
@@ -69,8 +71,10 @@ async fn log_in(
             Some(&OTHER_METHOD) => Vec::new(),
             _ => return Err(ProbeError::Malformed("it is not from a MySQL server".to_owned())),
         };
+
         let length = u32::try_from(response.len()).unwrap_or_default();
-        let head = (length | (head & 0xff00_0000).wrapping_add(0x0100_0000)).to_le_bytes();
+        let next_number = (head & 0xff00_0000).wrapping_add(0x0100_0000);
+        let head = (length | next_number).to_le_bytes();
         connection
             .write_all(&[&head, &response[..]].concat())
             .await
@@ -83,7 +87,8 @@ async fn log_in(
 /// user, an empty password, and the method of the login.
 fn encode_login(user: &str) -> Vec<u8> {
     const UTF8: u8 = 33;
-    let (capabilities, reserved) = (CAPABILITIES.to_le_bytes(), [0; 23]);
+    let capabilities = CAPABILITIES.to_le_bytes();
+    let reserved = [0; 23];
     [
         &capabilities,
         &[0; 4],

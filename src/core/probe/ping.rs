@@ -27,7 +27,7 @@ pub(super) async fn check(
     measurements: &mut ProbeMeasurements,
 ) -> CheckOutcome {
     let outcome = async {
-        let mut connection = open(target, (tls, InnerProtocol::Http2), deadline, measurements).await?;
+        let mut connection = open(target, tls, InnerProtocol::Http2, deadline, measurements).await?;
         // A server that closes the connection has responded too.
         let _ = with_deadline(deadline, ProbePhase::Answer, async { Ok(ping(&mut connection).await) }).await?;
         Ok(ProbeSuccess::Connected)
@@ -42,11 +42,10 @@ async fn ping(connection: &mut ProbeConnection) -> io::Result<()> {
         let mut header = [0; 9];
         connection.read_exact(&mut header).await?;
         let [high, middle, low, kind, flags, ..] = header;
-        copy(
-            &mut (&mut *connection).take(u32::from_be_bytes([0, high, middle, low]).into()),
-            &mut sink(),
-        )
-        .await?;
+        let length = u32::from_be_bytes([0, high, middle, low]);
+
+        let mut payload = (&mut *connection).take(length.into());
+        copy(&mut payload, &mut sink()).await?;
         if [kind, flags] == PING_ACK {
             return connection.shutdown().await;
         }

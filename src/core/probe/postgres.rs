@@ -51,14 +51,16 @@ pub(super) async fn check(
     deadline: Instant,
     measurements: &mut ProbeMeasurements,
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
-    let connection = match open(target, (tls, InnerProtocol::Postgres), deadline, measurements).await {
+    let connection = match open(target, tls, InnerProtocol::Postgres, deadline, measurements).await {
         Ok(connection) => connection,
         Err(error) => return (Err(error), sys::now()),
     };
-    // A password is hashed thousands of times, as often as the server demands. This would block a thread that other
-    // tasks need.
+
+    // Dropping `awaited` ends the session, also if this check is canceled.
     let (awaited, given_up) = oneshot::channel::<Infallible>();
     let config = client_config(check);
+    // A password is hashed thousands of times, as often as the server demands. This would block a thread that other
+    // tasks need.
     let session = spawn_blocking(move || {
         let runtime = Builder::new_current_thread()
             .enable_time()
@@ -72,6 +74,7 @@ pub(super) async fn check(
             }
         })
     });
+
     let answer = with_deadline(deadline, ProbePhase::Answer, async {
         // Data from a server can make the library panic. The server counts as the cause.
         session
@@ -80,10 +83,12 @@ pub(super) async fn check(
     })
     .await;
     drop(awaited);
+
     match answer {
         Ok((found, decided_at)) => {
             if let PostgresResult::Replicates(replication, position) = found {
-                (measurements.replication, measurements.log_position) = (Some(replication), position);
+                measurements.replication = Some(replication);
+                measurements.log_position = position;
             }
             (Ok(found.into()), decided_at)
         }
@@ -130,37 +135,38 @@ async fn run_session(connection: ProbeConnection, config: &Config) -> Result<(Po
         }
         Err(error) => return Err(convert_error(&error)),
     };
+
     let mut connection = pin!(connection);
     let answer = {
         let mut answer = pin!(client.simple_query(QUESTION));
-        let mut stands = true;
+        let mut is_open = true;
         loop {
             tokio::select! {
                 biased;
                 answer = &mut answer => break answer,
-                _ = &mut connection, if stands => stands = false,
+                _ = &mut connection, if is_open => is_open = false,
             }
         }
     };
     let decided_at = sys::now();
+
     // Ends the session properly, so that the server logs no lost client.
     drop(client);
     let _ = timeout(CLOSE_TIME_MAX, connection).await;
+
     let answer = answer.map_err(|error| convert_error(&error))?;
     let row = answer.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,
     });
-    let answered = row.and_then(|row| {
-        Some(PostgresResult::Replicates(
-            parse_replication(row)?,
-            parse_log_position(row),
-        ))
-    });
-    Ok((
-        answered.ok_or_else(|| ProbeError::Malformed("it is not from a PostgreSQL server".to_owned()))?,
-        decided_at,
-    ))
+    if let Some(row) = row
+        && let Some(replication) = parse_replication(row)
+    {
+        let found = PostgresResult::Replicates(replication, parse_log_position(row));
+        Ok((found, decided_at))
+    } else {
+        Err(ProbeError::Malformed("it is not from a PostgreSQL server".to_owned()))
+    }
 }
 
 fn parse_replication(row: &SimpleQueryRow) -> Option<ReplicationState> {

@@ -50,7 +50,10 @@ impl fmt::Display for ProbeReport {
             Ok(found) => write!(f, "ok {found} in {:.1} ms", self.total.as_secs_f64() * 1e3)?,
             Err(error) => error.fmt(f)?,
         }
-        self.refused.iter().try_for_each(|refused| write!(f, "; {refused}"))
+        if let Some(refused) = &self.refused {
+            write!(f, "; {refused}")?;
+        }
+        Ok(())
     }
 }
 

@@ -31,10 +31,11 @@ pub(super) fn read_health(json: &Value, field: &JsonField) -> Result<ProbeSucces
             )));
         }
     };
-    let is = |synonym: &&str| word.eq_ignore_ascii_case(synonym);
-    if WELL.iter().any(is) {
+
+    let is_reported = |synonym: &&str| word.eq_ignore_ascii_case(synonym);
+    if WELL.iter().any(is_reported) {
         Ok(ProbeSuccess::Well(word))
-    } else if DEGRADED.iter().any(is) {
+    } else if DEGRADED.iter().any(is_reported) {
         Ok(ProbeSuccess::Degraded(word))
     } else {
         Err(ProbeError::Unwell(word))
@@ -55,6 +56,7 @@ pub(super) fn read_usage(json: &Value, fields: &UsageFields) -> (ResourceUsage, 
         }
         number
     };
+
     // Some programs count each core as 100.
     let cpu_percent = figure(&fields.cpu_percent, CPU_PERCENT_MAX).map(|percent| percent.min(100.0));
     let memory_mb = figure(&fields.memory_mb, MEMORY_MB_MAX);

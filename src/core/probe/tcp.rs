@@ -49,6 +49,7 @@ pub(super) async fn check(
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
     let outcome = exchange(target, check, tls, deadline, measurements).await;
     let decided_at = sys::now();
+
     let outcome = match outcome {
         Ok((found, mut connection)) => {
             // With TLS this sends a close notification, so that the node logs no broken connection.
@@ -69,21 +70,18 @@ async fn exchange(
     deadline: Instant,
     measurements: &mut ProbeMeasurements,
 ) -> Result<(ProbeSuccess, ProbeConnection), ProbeError> {
-    let mut connection = open(target, (tls, InnerProtocol::Bytes), deadline, measurements).await?;
+    let mut connection = open(target, tls, InnerProtocol::Bytes, deadline, measurements).await?;
+
     with_deadline(deadline, ProbePhase::Answer, async {
+        let broken = |error: std::io::Error| ProbeError::from_io(&error, ProbePhase::Answer);
         if !check.send.is_empty() {
-            connection
-                .write_all(&check.send)
-                .await
-                .map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))?;
-            connection
-                .flush()
-                .await
-                .map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))?;
+            connection.write_all(&check.send).await.map_err(broken)?;
+            connection.flush().await.map_err(broken)?;
         }
         if check.expect.is_empty() {
             return Ok((ProbeSuccess::Connected, connection));
         }
+
         let expected = ExpectedText::new(&check.expect, &target.node);
         let finder = Finder::new(&*expected.text);
         let mut received = Vec::new();
@@ -91,8 +89,7 @@ async fn exchange(
             // Bytes from before may hold the beginning of what is expected, so the search goes back by its length.
             let from = received.len().saturating_sub(expected.text.len() - 1);
             received.reserve(READ_BYTES);
-            let read = connection.read_buf(&mut received).await;
-            match read.map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))? {
+            match connection.read_buf(&mut received).await.map_err(broken)? {
                 0 if received.is_empty() => return Err(ProbeError::Closed(ProbePhase::Answer)),
                 0 => break,
                 _ if finder.find(&received[from..]).is_some() => return Ok((ProbeSuccess::Expected, connection)),

@@ -33,20 +33,20 @@ pub(super) async fn check(
         transport,
         ..target.clone()
     };
-    let opened = open(&target, (tls, InnerProtocol::Bytes), deadline, measurements).await;
+
+    let opened = open(&target, tls, InnerProtocol::Bytes, deadline, measurements).await;
     let decided_at = sys::now();
     let mut connection = match opened {
         Ok(connection) => connection,
         Err(error) => return (Err(error), decided_at),
     };
-    let outcome = connection.certificate().and_then(expires_at_ms).map_or_else(
-        || {
-            Err(ProbeError::Malformed(
-                "its certificate has no valid expiry date".to_owned(),
-            ))
-        },
-        |until_ms| Ok(judge_expiry(until_ms, sys::wall_now_ms(), check)),
-    );
+
+    let outcome = match connection.certificate().and_then(expires_at_ms) {
+        Some(until_ms) => Ok(judge_expiry(until_ms, sys::wall_now_ms(), check)),
+        None => Err(ProbeError::Malformed(
+            "its certificate has no valid expiry date".to_owned(),
+        )),
+    };
     let _ = timeout(CLOSE_TIME_MAX, connection.shutdown()).await;
     (outcome, decided_at)
 }
