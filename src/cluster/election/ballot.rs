@@ -84,7 +84,7 @@ impl Ballot {
     /// `committed_is_there`. The accepted value is dropped, because this peer can no longer keep the promise. The term
     /// stays: nothing of an earlier term may be accepted again, and the next leader has a later term.
     pub fn after_value_loss(self, committed_is_there: bool) -> Self {
-        let committed = self.committed.filter(|_| committed_is_there);
+        let committed = if committed_is_there { self.committed } else { None };
         Self {
             term: self.term,
             committed,
@@ -134,6 +134,7 @@ impl Ballot {
             .committed
             .as_ref()
             .map_or_else(EntryId::default, EntryHeader::newness);
+
         match self.memory {
             BallotMemory::Whole => {
                 committed <= accepted
@@ -149,6 +150,7 @@ impl Ballot {
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
         let body = write_record::<BALLOT_BYTES_MAX>(self)?;
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
+
         let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len());
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&length.to_be_bytes());
@@ -171,6 +173,7 @@ impl Ballot {
         if head[12..] != checksum(body) {
             return Err(BallotError::Checksum);
         }
+
         let ballot: Self = read_record::<_, BALLOT_BYTES_MAX>(body).map_err(BallotError::Content)?;
         if ballot.is_consistent() {
             Ok(ballot)

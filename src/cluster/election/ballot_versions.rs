@@ -85,26 +85,25 @@ impl BallotVersions {
                 return Vec::new();
             }
         }
-        let (now, later) = std::mem::take(&mut self.held_messages)
+
+        let (released, still_held): (Vec<_>, Vec<_>) = std::mem::take(&mut self.held_messages)
             .into_iter()
             .partition(|(due, ..)| *due <= number);
-        self.held_messages = later;
-        now.into_iter()
-            .map(|(_, to, message): (u64, _, _)| (to, message))
-            .collect()
+        self.held_messages = still_held;
+        released.into_iter().map(|(_, to, message)| (to, message)).collect()
     }
 
     /// Records that a ballot could not be written. The write is repeated at `retry_at`, with the ballot that is the
     /// latest then. Returns false if the number is not that of the current write.
     pub(super) fn on_write_failed(&mut self, number: u64, retry_at: Instant) -> bool {
-        let is_it = self.writing.as_ref().is_some_and(|(writing, _)| *writing == number);
-        if is_it {
+        let is_current = self.writing.as_ref().is_some_and(|(writing, _)| *writing == number);
+        if is_current {
             // The number is used again, so that messages keep waiting for it.
             self.writing = None;
             self.last = number - 1;
             self.retry_at = Some(retry_at);
         }
-        is_it
+        is_current
     }
 }
 

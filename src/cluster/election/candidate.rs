@@ -51,16 +51,18 @@ enum CollectedVote {
 impl Election {
     /// Begins a pre-vote, because there was no heartbeat for too long.
     pub(super) fn start_pre_vote(&mut self, now: ClockReading, rng: &mut Rng) {
-        let silent = self.silent_until.max(self.held_until);
-        let term = self.term().next();
-        let (true, Some(campaign_term)) = (self.may_campaign(), term) else {
+        let next_term = if self.may_campaign() { self.term().next() } else { None };
+        let Some(campaign_term) = next_term else {
             let timeout = ElectionTiming::random_election_timeout(self.settings.timing.min_timeout.get(), rng);
             return self.forget_leader_and_schedule_campaign(now.at + timeout);
         };
-        if silent > now.at {
+
+        let no_votes_until = self.silent_until.max(self.held_until);
+        if no_votes_until > now.at {
             // This peer would not even vote for itself.
-            return self.forget_leader_and_schedule_campaign(silent);
+            return self.forget_leader_and_schedule_campaign(no_votes_until);
         }
+
         self.become_candidate(VotePhase::PreVote, campaign_term, now);
         self.send_vote_requests(now, rng);
     }
@@ -94,24 +96,27 @@ impl Election {
         let ElectionRole::Candidate(candidate) = &mut self.role else {
             return;
         };
+
         let may_request_votes = match candidate.phase {
             VotePhase::PreVote => true,
-            VotePhase::Vote => (durable.term, &durable.vote) == (candidate.campaign_term, &own_vote),
+            VotePhase::Vote => durable.term == candidate.campaign_term && durable.vote == own_vote,
         };
         if candidate.is_sent || !may_request_votes {
             return;
         }
+
         candidate.is_sent = true;
         candidate
             .responses
             .insert(self.settings.own.clone(), CollectedVote::Yes);
-        let (phase, campaign_term) = (candidate.phase, candidate.campaign_term);
+
         let content = Message::VoteRequest {
             run_id: self.run_id,
-            phase,
-            campaign_term,
+            phase: candidate.phase,
+            campaign_term: candidate.campaign_term,
             newest: self.ballots.durable().accepted_entry_id(),
         };
+
         for to in self.other_electors() {
             self.send(to, content.clone());
         }
@@ -125,20 +130,22 @@ impl Election {
             campaign_term,
             result,
         } = response;
+
         let ElectionRole::Candidate(candidate) = &mut self.role else {
             return;
         };
-        if (candidate.phase, candidate.campaign_term) != (phase, campaign_term)
-            || candidate.responses.len() > ELECTORS_MAX
-        {
+        let is_for_this_round = candidate.phase == phase && candidate.campaign_term == campaign_term;
+        if !is_for_this_round || candidate.responses.len() > ELECTORS_MAX {
             return;
         }
+
         if term > self.ballots.latest.term {
             // This candidate is too late. It adopts the term and soon campaigns again.
             self.adopt_term(term, now, rng);
             let delay = self.random_retry_delay(rng);
             return self.forget_leader_and_schedule_campaign(now.at + delay);
         }
+
         candidate.is_behind |= term >= campaign_term && result == VoteResult::Refused;
         let vote = match result {
             VoteResult::Granted => CollectedVote::Yes,
@@ -148,15 +155,19 @@ impl Election {
                 CollectedVote::Later(now.at + delay)
             }
         };
-        if let (CollectedVote::Later(at), VotePhase::PreVote) = (vote, phase) {
+        if phase == VotePhase::PreVote
+            && let CollectedVote::Later(grants_at) = vote
+        {
             // The missing votes may be those of dead peers. So begin again as soon as this voter grants its vote.
-            candidate.give_up_at = candidate.give_up_at.min(at);
+            candidate.give_up_at = candidate.give_up_at.min(grants_at);
         }
+
         // A granted vote stays granted, even if an older response arrives later.
         let collected = candidate.responses.entry(from.clone()).or_insert(vote);
         if *collected != CollectedVote::Yes {
             *collected = vote;
         }
+
         self.count_votes(now, rng);
     }
 
@@ -168,15 +179,17 @@ impl Election {
         let ElectionRole::Candidate(candidate) = &self.role else {
             return;
         };
+
         let outcome = quorum::count_votes(&electors, need, |id| match candidate.responses.get(id) {
             Some(CollectedVote::Yes) => quorum::ElectorVote::Yes,
             Some(CollectedVote::No | CollectedVote::Later(_)) => quorum::ElectorVote::No,
             None => quorum::ElectorVote::Silent,
         });
-        let (phase, campaign_term) = (candidate.phase, candidate.campaign_term);
-        match (outcome, phase) {
+
+        match (outcome, candidate.phase) {
             (VoteOutcome::Pending, _) => {}
             (VoteOutcome::Won, VotePhase::PreVote) => {
+                let campaign_term = candidate.campaign_term;
                 self.vote_for_itself(campaign_term);
                 self.become_candidate(VotePhase::Vote, campaign_term, now);
                 // The own vote may be on disk already, or the rules do not require it.
@@ -186,20 +199,21 @@ impl Election {
             (VoteOutcome::Lost, _) => {
                 // Compute the earliest time at which enough voters could grant their vote, including those that have
                 // already granted it.
-                let could_be =
+                let earliest_quorum =
                     quorum::moment_reached_by_quorum(&electors, need, |id| match candidate.responses.get(id) {
                         Some(CollectedVote::Yes) | None => Some(Reverse(now.at)),
                         Some(CollectedVote::Later(at)) => Some(Reverse(*at)),
                         Some(CollectedVote::No) => None,
                     });
-                let is_soon = phase == VotePhase::Vote || candidate.is_behind;
-                let at = match could_be {
-                    Some(Reverse(at)) => at,
-                    None if is_soon => now.at + self.random_retry_delay(rng),
+                let retries_soon = candidate.phase == VotePhase::Vote || candidate.is_behind;
+                let campaign_at = match earliest_quorum {
+                    Some(Reverse(quorum_at)) => quorum_at,
+                    None if retries_soon => now.at + self.random_retry_delay(rng),
                     None => now.at + self.random_election_timeout(rng),
                 };
+
                 self.become_follower(now, rng);
-                self.forget_leader_and_schedule_campaign(at);
+                self.forget_leader_and_schedule_campaign(campaign_at);
             }
         }
     }
@@ -211,6 +225,7 @@ impl Election {
         };
         let may_grant = |vote: &CollectedVote| matches!(vote, CollectedVote::Later(at) if *at <= now.at);
         let is_at_once = candidate.phase == VotePhase::PreVote && candidate.responses.values().any(may_grant);
+
         self.become_follower(now, rng);
         if is_at_once {
             return self.start_pre_vote(now, rng);
@@ -250,9 +265,11 @@ impl Election {
 
     /// Ends the additional time before a campaign for the first leader.
     pub(super) fn stop_yielding(&mut self, now: ClockReading, rng: &mut Rng) {
-        if std::mem::take(&mut self.settings.timing.founding_delay).is_zero() || !self.ballots.latest.is_founding() {
+        let founding_delay = std::mem::take(&mut self.settings.timing.founding_delay);
+        if founding_delay.is_zero() || !self.ballots.latest.is_founding() {
             return;
         }
+
         let campaign_at = now.at + self.random_election_timeout(rng);
         if let ElectionRole::Follower(follower) = &mut self.role {
             follower.campaign_at = follower.campaign_at.min(campaign_at);

@@ -47,16 +47,18 @@ impl FollowerState {
 }
 
 impl Election {
+    /// Returns the leader that this peer follows, if it is a follower and knows one.
+    fn followed_leader(&self) -> Option<&KnownLeader> {
+        match &self.role {
+            ElectionRole::Follower(follower) => follower.leader.as_ref(),
+            ElectionRole::Candidate(_) | ElectionRole::Leader(_) => None,
+        }
+    }
+
     /// Returns the newest revision that another leader has announced. It may be undecided, and this peer may not have
     /// it yet.
     pub fn announced_revision(&self) -> Option<Revision> {
-        let ElectionRole::Follower(FollowerState {
-            leader: Some(leader), ..
-        }) = &self.role
-        else {
-            return None;
-        };
-        let heartbeat = &leader.heartbeat;
+        let heartbeat = &self.followed_leader()?.heartbeat;
         heartbeat
             .proposed
             .iter()
@@ -77,52 +79,64 @@ impl Election {
         if term < self.term() {
             // The sender is a previous leader, or has too low a term for this peer. The response tells it the current
             // term.
-            let (run_id, number) = (heartbeat.run_id, heartbeat.number);
-            let (memory, accepted) = (self.memory(), self.ballots.durable().accepted_entry_id());
-            self.send(
-                from.clone(),
-                Message::HeartbeatResponse {
-                    run_id,
-                    number,
-                    memory,
-                    accepted,
-                },
-            );
+            let response = Message::HeartbeatResponse {
+                run_id: heartbeat.run_id,
+                number: heartbeat.number,
+                memory: self.memory(),
+                accepted: self.ballots.durable().accepted_entry_id(),
+            };
+            self.send(from.clone(), response);
             return;
         }
+
         if self.ballots.latest.is_founding() && heartbeat.committed.is_some() {
             self.leave_empty_cluster(now, rng);
         }
         if term > self.term() {
             self.adopt_term(term, now, rng);
         }
-        match &self.role {
-            // A term has only one leader. A peer that claims otherwise is faulty and is ignored.
-            ElectionRole::Leader(_) => return,
-            ElectionRole::Follower(FollowerState {
-                leader: Some(leader), ..
-            }) if leader.id != *from => return,
-            // A heartbeat that arrives after a newer one has no new information.
-            ElectionRole::Follower(FollowerState {
-                leader: Some(leader), ..
-            }) if leader.heartbeat.run_id == heartbeat.run_id && leader.heartbeat.number > heartbeat.number => {
-                return;
-            }
-            ElectionRole::Follower(_) | ElectionRole::Candidate(_) => {}
+
+        if self.ignores_heartbeat(from, &heartbeat) {
+            return;
         }
-        // Stop fetching from a previous leader, which may never respond.
-        let is_followed = match &self.role {
-            ElectionRole::Follower(FollowerState {
-                leader: Some(leader), ..
-            }) => leader.id == *from,
-            _ => false,
+
+        self.follow_leader(from, min_timeout, heartbeat, now, rng);
+        self.accept_or_fetch_values();
+        self.send_heartbeat_response();
+    }
+
+    /// Returns whether a heartbeat of the current term is from a second leader, or is outdated.
+    fn ignores_heartbeat(&self, from: &PeerId, heartbeat: &Heartbeat) -> bool {
+        let Some(leader) = self.followed_leader() else {
+            return matches!(self.role, ElectionRole::Leader(_));
         };
+
+        // A term has only one leader. A peer that claims otherwise is faulty and is ignored.
+        let is_second_leader = leader.id != *from;
+        // A heartbeat that arrives after a newer one has no new information.
+        let is_outdated = leader.heartbeat.run_id == heartbeat.run_id && leader.heartbeat.number > heartbeat.number;
+        is_second_leader || is_outdated
+    }
+
+    /// Follows the sender of a heartbeat, and restarts the election timeout.
+    fn follow_leader(
+        &mut self,
+        from: &PeerId,
+        min_timeout: MinElectionTimeout,
+        heartbeat: Heartbeat,
+        now: ClockReading,
+        rng: &mut Rng,
+    ) {
+        // Stop fetching from a previous leader, which may never respond.
+        let is_followed = self.followed_leader().is_some_and(|leader| leader.id == *from);
         if !is_followed {
             self.fetching.take_if(|(_, source)| source != from);
         }
+
         let silence = min_timeout.max(self.settings.timing.min_timeout);
         self.ballots.latest.min_timeout = silence;
         self.held_until = now.at + silence.get();
+
         // Peers that do not vote hear from the leader less often.
         let delay = if self.may_campaign() {
             self.campaign_delay(from, rng)
@@ -130,6 +144,7 @@ impl Election {
             self.settings.timing.non_elector_heartbeat_interval()
         };
         let campaign_at = self.held_until + delay;
+
         let leader = KnownLeader {
             id: from.clone(),
             heartbeat,
@@ -140,8 +155,6 @@ impl Election {
             leader: Some(leader),
             campaign_at,
         });
-        self.accept_or_fetch_values();
-        self.send_heartbeat_response();
     }
 
     /// Leaves a cluster without a value and joins one that has a value. Nothing was ever committed here, so nothing is
@@ -158,46 +171,45 @@ impl Election {
     /// Accepts the proposed and the committed value of the last heartbeat, if their bytes are on this peer. Otherwise
     /// fetches them.
     pub(super) fn accept_or_fetch_values(&mut self) {
-        let ElectionRole::Follower(FollowerState {
-            leader: Some(KnownLeader { id, heartbeat, .. }),
-            ..
-        }) = &self.role
-        else {
+        let Some(leader) = self.followed_leader() else {
             return;
         };
-        let (id, proposed, committed) = (id.clone(), heartbeat.proposed.clone(), heartbeat.committed.clone());
+        let leader_id = leader.id.clone();
+        let proposed = leader.heartbeat.proposed.clone();
+        let committed = leader.heartbeat.committed.clone();
+
         let is_whole = self.memory() == BallotMemory::Whole;
         if let Some(entry) = proposed
             && is_whole
             && entry.stamp == self.term()
             && entry.newness() > self.ballots.latest.accepted_entry_id()
         {
-            if !self.has_or_fetch(entry.hash, &id) {
+            if !self.has_or_fetch(entry.hash, &leader_id) {
                 return;
             }
             self.ballots.latest.accepted = Some(entry);
         }
+
         if let Some(entry) = committed {
-            self.adopt_or_fetch_commit(entry, &id);
+            self.adopt_or_fetch_commit(entry, &leader_id);
         }
     }
 
     /// Adopts a committed value if it is newer than that of this peer, and its bytes are here. Otherwise fetches them.
     fn adopt_or_fetch_commit(&mut self, entry: EntryHeader, from: &PeerId) {
-        if entry.stamp <= self.term()
-            && self
-                .ballots
-                .latest
-                .committed
-                .as_ref()
-                .is_none_or(|committed| entry.newness() > committed.newness())
-            && self.has_or_fetch(entry.hash, from)
-        {
-            if self.memory() == BallotMemory::Whole && entry.newness() > self.ballots.latest.accepted_entry_id() {
-                self.ballots.latest.accepted = Some(entry.clone());
-            }
-            self.ballots.latest.committed = Some(entry);
+        let committed = self.ballots.latest.committed.as_ref();
+        let is_newer = committed.is_none_or(|committed| entry.newness() > committed.newness());
+        if entry.stamp > self.term() || !is_newer {
+            return;
         }
+        if !self.has_or_fetch(entry.hash, from) {
+            return;
+        }
+
+        if self.memory() == BallotMemory::Whole && entry.newness() > self.ballots.latest.accepted_entry_id() {
+            self.ballots.latest.accepted = Some(entry.clone());
+        }
+        self.ballots.latest.committed = Some(entry);
     }
 
     /// Asks any linked peer for its committed value if this peer knows no leader. Perhaps only the path between this
@@ -227,6 +239,7 @@ impl Election {
         if self.leadership() != Leadership::Nobody || !is_member {
             return;
         }
+
         if entry.stamp > self.term() {
             self.adopt_term(entry.stamp, now, rng);
         }
@@ -237,18 +250,18 @@ impl Election {
     /// Responds to the last heartbeat of the leader with the state on disk. The promise not to vote for some time must
     /// be on disk too, because the lease of the leader depends on it.
     pub(super) fn send_heartbeat_response(&mut self) {
-        let ElectionRole::Follower(FollowerState {
-            leader: Some(leader), ..
-        }) = &self.role
-        else {
+        let Some(leader) = self.followed_leader() else {
             return;
         };
-        let (durable, latest) = (self.ballots.durable(), &self.ballots.latest);
+
+        let durable = self.ballots.durable();
+        let latest = &self.ballots.latest;
         let is_promised =
-            (durable.term, durable.min_timeout, durable.memory) == (latest.term, latest.min_timeout, latest.memory);
+            durable.term == latest.term && durable.min_timeout == latest.min_timeout && durable.memory == latest.memory;
         if !is_promised {
             return;
         }
+
         let content = Message::HeartbeatResponse {
             run_id: leader.heartbeat.run_id,
             number: leader.heartbeat.number,
@@ -261,11 +274,8 @@ impl Election {
 
     /// Handles the resignation of the leader, so that no time is lost waiting for it.
     pub(super) fn on_leader_resigned(&mut self, from: &PeerId, term: Term, now: ClockReading, rng: &mut Rng) {
-        let ElectionRole::Follower(follower) = &self.role else {
-            return;
-        };
-        let led = follower.leader.as_ref().is_some_and(|leader| leader.id == *from);
-        if led && term == self.ballots.latest.term {
+        let is_followed = self.followed_leader().is_some_and(|leader| leader.id == *from);
+        if is_followed && term == self.ballots.latest.term {
             self.held_until = now.at;
             let campaign_at = now.at + self.campaign_delay(from, rng);
             self.role = ElectionRole::Follower(FollowerState::without_leader(campaign_at));
@@ -276,14 +286,14 @@ impl Election {
     /// of this leader. They campaign in the order of their ids.
     fn campaign_delay(&self, leader: &PeerId, rng: &mut Rng) -> Duration {
         let electors = self.ballots.latest.electors();
-        let before = electors.map_or(0, |electors| {
+        let earlier_followers = electors.map_or(0, |electors| {
             // A new elector may not have the list that contains it yet.
             electors
                 .others(leader)
                 .position(|id| *id == self.settings.own)
                 .unwrap_or(electors.len())
         });
-        self.settings.timing.random_campaign_delay(before, rng)
+        self.settings.timing.random_campaign_delay(earlier_followers, rng)
     }
 
     /// Returns whether this peer may become a candidate.

@@ -89,34 +89,15 @@ impl Founders {
             Self::Named(electors) => Ok(electors.clone()),
             Self::Nobody => Err(FoundersError::Existing),
             Self::Seeds if seeds.is_empty() => Ok(Electors::alone(own.0.clone())),
-            Self::Seeds => {
-                let mut electors = BTreeSet::new();
-                for (at, addresses) in seeds.iter().enumerate() {
-                    let mut addresses: Vec<SocketAddr> = addresses
-                        .iter()
-                        .map(|address| advertised_address(*address, own.1))
-                        .collect();
-                    addresses.dedup();
-                    let address = match addresses[..] {
-                        [address] => address,
-                        [] => return Err(FoundersError::Unresolved(at + 1)),
-                        _ => return Err(FoundersError::Several(at + 1)),
-                    };
-                    let mut all = std::iter::once(&own).chain(other_peers);
-                    let (peer, _) = all
-                        .find(|(_, dialed)| *dialed == address)
-                        .ok_or(FoundersError::Unmet(address))?;
-                    // Two seeds may be names of the same peer.
-                    electors.insert((*peer).clone());
-                }
-                Ok(Electors::new(electors)?)
-            }
+            Self::Seeds => electors_at_seeds(own, seeds, other_peers),
             Self::Expect(expected) => {
                 let all: BTreeSet<&PeerId> = std::iter::once(&own)
                     .chain(other_peers)
                     .map(|(peer, _)| *peer)
                     .collect();
-                let (known, expected) = (all.len(), usize::from(expected.get()));
+                let known = all.len();
+                let expected = usize::from(expected.get());
+
                 match known.cmp(&expected) {
                     std::cmp::Ordering::Less => Err(FoundersError::Fewer { known, expected }),
                     std::cmp::Ordering::Greater => Err(FoundersError::More { known, expected }),
@@ -125,6 +106,38 @@ impl Founders {
             }
         }
     }
+}
+
+/// Returns the peers at the addresses of the seeds. Each seed must have exactly one address.
+fn electors_at_seeds(
+    own: PeerAddress<'_>,
+    seeds: &[Vec<SocketAddr>],
+    other_peers: &[PeerAddress<'_>],
+) -> Result<Electors, FoundersError> {
+    let (_, own_address) = own;
+    let mut electors = BTreeSet::new();
+
+    for (index, addresses) in seeds.iter().enumerate() {
+        let mut addresses: Vec<SocketAddr> = addresses
+            .iter()
+            .map(|address| advertised_address(*address, own_address))
+            .collect();
+        addresses.dedup();
+        let seed_address = match addresses[..] {
+            [address] => address,
+            [] => return Err(FoundersError::Unresolved(index + 1)),
+            _ => return Err(FoundersError::Several(index + 1)),
+        };
+
+        let (peer, _) = std::iter::once(&own)
+            .chain(other_peers)
+            .find(|(_, address)| *address == seed_address)
+            .ok_or(FoundersError::Unmet(seed_address))?;
+        // Two seeds may be names of the same peer.
+        electors.insert((*peer).clone());
+    }
+
+    Ok(Electors::new(electors)?)
 }
 
 /// Returns the address on which other peers connect to this seed. On Debian, the name of a machine has a loopback

@@ -30,6 +30,7 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
     } else {
         Arc::default()
     };
+
     let state = (context.clone(), founders.clone(), seeds, advertise);
     ChildSpec::task("founding", state, |(context, founders, seeds, advertise)| async move {
         let mut resolver = SeedResolver::new();
@@ -37,33 +38,38 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
         while context.state.load().election.committed.is_none() {
             let mut seeds = resolver.resolve(&seeds, sys::now()).await;
             let state = context.state.load();
+
             // A peer publishes its software after it has said whether it is transient.
             let known = state
                 .peers
                 .iter()
                 .filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
             let (transient, others): (Vec<_>, Vec<_>) = known.partition(|peer| peer.is_transient);
-            let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
 
+            let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
             let had_seeds = !seeds.is_empty();
             seeds.retain(|addresses| addresses.is_empty() || !addresses.iter().all(is_transient));
+
             let others = others.into_iter().filter(|peer| peer.id != *own);
             let others: Vec<_> = others.map(|peer| (&peer.id, peer.address)).collect();
-            let found = match had_seeds && seeds.is_empty() {
-                true => Err(FoundersError::Transient),
-                false => founders.electors((own, advertise), &seeds, &others),
+            let found = if had_seeds && seeds.is_empty() {
+                Err(FoundersError::Transient)
+            } else {
+                founders.electors((own, advertise), &seeds, &others)
             };
+
             context.state.update_and_wake_if(|state| {
                 state.founding = found.as_ref().err().map(ToString::to_string);
                 // A list that was found once is not withdrawn.
-                found.is_ok_and(|electors| state.founders.replace(electors.clone()) != Some(electors))
+                let Ok(electors) = found else { return false };
+                let previous = state.founders.replace(electors.clone());
+                previous != Some(electors)
             });
-            let _ = timeout(
-                CHECK_INTERVAL,
-                context.state.wait_for(|now| !Arc::ptr_eq(&now.peers, &state.peers)),
-            )
-            .await;
+
+            let peers_changed = context.state.wait_for(|now| !Arc::ptr_eq(&now.peers, &state.peers));
+            let _ = timeout(CHECK_INTERVAL, peers_changed).await;
         }
+
         context.state.update(|state| state.founding = None);
         // There is nothing left to do, but a child that ends would be restarted.
         std::future::pending::<()>().await;
@@ -91,6 +97,7 @@ impl SeedResolver {
             self.names.clear_cache().await;
             self.expires_at = now + ADDRESS_AGE_MAX;
         }
+
         let mut addresses = Vec::with_capacity(seeds.len());
         for seed in seeds {
             addresses.push(match seed {

@@ -76,11 +76,13 @@ impl Election {
             heartbeat_at: now.at,
             announced: None,
         };
+
         // The accepted value may be committed already, so it is proposed again in the new term before anything else.
         if let Some(accepted) = &mut self.ballots.latest.accepted {
             accepted.stamp = term;
             leader.undecided = Some(accepted.clone());
         }
+
         self.role = ElectionRole::Leader(leader);
         self.send_heartbeat_or_step_down(now, rng);
     }
@@ -93,15 +95,15 @@ impl Election {
         let ElectionRole::Leader(leader) = &self.role else {
             return;
         };
+
         let is_recent = |at: BootTime| now.boot_time() <= at.after(silence);
-        if self
-            .acknowledged_heartbeat_sent_at(now.boot_time())
-            .is_some_and(is_recent)
-        {
+        let acknowledged = self.acknowledged_heartbeat_sent_at(now.boot_time());
+        if acknowledged.is_some_and(is_recent) {
             self.pauses = 0;
         } else if !is_recent(leader.since) {
             return self.become_follower(now, rng);
         }
+
         self.send_heartbeat(now);
     }
 
@@ -116,17 +118,20 @@ impl Election {
         let ElectionRole::Leader(leader) = &mut self.role else {
             return;
         };
+
         leader.number += 1;
         leader.sent.push_back((leader.number, now.boot_time()));
         if leader.sent.len() > SENT_MAX {
             leader.sent.pop_front();
         }
         leader.heartbeat_at = now.at + timing.heartbeat;
+
         let newest = committed.as_ref().map(EntryHeader::newness);
         let announces = leader.announced != newest || leader.number % u64::from(ANNOUNCED_EVERY) == 1;
         if announces {
             leader.announced = newest;
         }
+
         let number = leader.number;
         let content = Message::Heartbeat {
             run_id: self.run_id,
@@ -135,8 +140,10 @@ impl Election {
             proposed,
             committed,
         };
+
         // Like the followers, the leader grants no votes after its heartbeat.
         self.held_until = now.at + self.ballots.latest.min_timeout.get();
+
         let listeners = self.linked.iter().filter(|peer| announces && !electors.contains(peer));
         let listeners: Vec<PeerId> = listeners.cloned().collect();
         for to in electors.into_iter().chain(listeners) {
@@ -157,9 +164,11 @@ impl Election {
             memory,
             accepted,
         } = response;
+
         let ElectionRole::Leader(leader) = &mut self.role else {
             return;
         };
+
         if term > self.ballots.latest.term {
             // The peer has a later term and cannot follow this leader. After an election in a later term, it can follow
             // the new one.
@@ -171,12 +180,14 @@ impl Election {
         if term < self.ballots.latest.term {
             return;
         }
+
         let Some(&(_, answered)) = leader.sent.iter().find(|(sent, _)| *sent == number) else {
             return;
         };
         if !leader.followers.contains_key(from) && leader.followers.len() >= PEERS_MAX {
             return;
         }
+
         let progress = leader.followers.entry(from.clone()).or_insert(FollowerProgress {
             answered,
             accepted,
@@ -200,15 +211,12 @@ impl Election {
             return;
         };
         let Some(undecided) = &leader.undecided else { return };
+
         let newness = undecided.newness();
         let outcome = quorum::count_votes(&undecided.electors, need, |id| {
             let accepted = match leader.followers.get(id) {
                 _ if *id == self.settings.own => durable,
-                Some(FollowerProgress {
-                    memory: BallotMemory::Whole,
-                    accepted,
-                    ..
-                }) => *accepted,
+                Some(progress) if progress.memory == BallotMemory::Whole => progress.accepted,
                 _ => EntryId::default(),
             };
             // Only this leader proposes in this term, so an equal position means the same value.
@@ -218,8 +226,10 @@ impl Election {
                 quorum::ElectorVote::Silent
             }
         });
-        let is_enough = !self.rules.is_enabled(SafetyRule::AcceptedMayBeLost) && durable >= newness;
-        if outcome == VoteOutcome::Won || is_enough {
+
+        // Only tests disable this rule.
+        let commits_alone = !self.rules.is_enabled(SafetyRule::AcceptedMayBeLost) && durable >= newness;
+        if outcome == VoteOutcome::Won || commits_alone {
             leader.has_committed = true;
             self.ballots.latest.committed = leader.undecided.take();
         }
@@ -236,15 +246,16 @@ impl Election {
 
     /// Proposes the first value of a cluster, with a new cluster id.
     fn propose_first_value(&mut self, value: ValueHash, rng: &mut Rng) {
-        let (stamp, electors) = (self.term(), self.ballots.latest.electors().cloned());
-        let (Some(electors), Some(revision)) = (electors, Revision::ZERO.next()) else {
+        let Some(electors) = self.ballots.latest.electors().cloned() else {
             return;
         };
+        let Some(revision) = Revision::ZERO.next() else { return };
+
         let mut id = [0; 16];
         id[..8].copy_from_slice(&rng.bits().to_be_bytes());
         id[8..].copy_from_slice(&rng.bits().to_be_bytes());
         self.start_proposal(EntryHeader {
-            stamp,
+            stamp: self.term(),
             revision,
             hash: value,
             electors,
@@ -261,6 +272,7 @@ impl Election {
         if leader.undecided.is_some() {
             return Err(ProposalError::Undecided);
         }
+
         let Some(accepted) = &self.ballots.latest.accepted else {
             return if on == Revision::ZERO {
                 Ok(None)
@@ -271,11 +283,11 @@ impl Election {
         if !leader.has_committed {
             return Err(ProposalError::NotLeading);
         }
-        let revision = accepted
-            .revision
-            .next()
-            .filter(|_| accepted.revision == on)
-            .ok_or(ProposalError::Outdated)?;
+        if accepted.revision != on {
+            return Err(ProposalError::Outdated);
+        }
+
+        let revision = accepted.revision.next().ok_or(ProposalError::Outdated)?;
         Ok(Some(EntryHeader {
             revision,
             ..accepted.clone()

@@ -31,6 +31,7 @@ impl Election {
         if !leader.has_committed {
             return None;
         }
+
         let until = self
             .acknowledged_heartbeat_sent_at(self.last_heartbeat_sent_at()?)?
             .after(self.settings.timing.min_timeout.get().mul_f64(SHARE));

@@ -91,19 +91,21 @@ impl Election {
         rng: &mut Rng,
     ) -> Self {
         ballot.min_timeout = ballot.min_timeout.max(settings.timing.min_timeout);
-        let silence = ballot.min_timeout.get();
-        let quiet = if rules.is_enabled(SafetyRule::SilenceAfterStart) {
-            silence
+        let min_timeout = ballot.min_timeout.get();
+        let time_without_votes = if rules.is_enabled(SafetyRule::SilenceAfterStart) {
+            min_timeout
         } else {
             Duration::ZERO
         };
-        let timeout = ElectionTiming::random_election_timeout(silence, rng);
+
+        let timeout = ElectionTiming::random_election_timeout(min_timeout, rng);
         let founding_delay = if ballot.is_founding() {
             settings.timing.founding_delay
         } else {
             Duration::ZERO
         };
         let follower = FollowerState::without_leader(now.at + timeout + founding_delay);
+
         Self {
             settings,
             rules,
@@ -114,7 +116,7 @@ impl Election {
             recovery: Recovery::new(now.at),
             first_electors: None,
             linked: BTreeSet::new(),
-            silent_until: now.at + quiet,
+            silent_until: now.at + time_without_votes,
             held_until: now.at,
             fetching: None,
             fetched: None,
@@ -150,26 +152,13 @@ impl Election {
                     self.resign(now, rng);
                 }
             }
-            Event::Fetched(value) => {
-                self.fetching.take_if(|(fetching, _)| *fetching == value);
-                self.unwritten = None;
-                self.fetched = Some(value);
-                self.accept_or_fetch_values();
-                if let Some((from, entry)) = self.reported.take() {
-                    self.on_reported_commit(&from, entry, now, rng);
-                }
-            }
+            Event::Fetched(value) => self.on_fetched(value, now, rng),
             Event::FetchFailed(value) => {
-                self.fetch_paused |= self.fetching.take_if(|(fetching, _)| *fetching == value).is_some();
-            }
-            Event::FetchUnwritten(value) => {
-                if self.fetching.take_if(|(fetching, _)| *fetching == value).is_some() {
-                    let before = self.unwritten.map_or(0, |(times, _)| times);
-                    let after = WRITE_AGAIN_AFTER * (1 << before.min(DOUBLED_MAX));
-                    self.unwritten = Some((before.saturating_add(1), now.at + after));
+                if self.end_fetch(value) {
                     self.fetch_paused = true;
                 }
             }
+            Event::FetchUnwritten(value) => self.on_fetch_unwritten(value, now),
             Event::CatchUp => self.catch_up(rng),
             Event::FirstElectors(first_electors) => self.set_first_electors(first_electors, now, rng),
             Event::NoFounderHasPools => self.stop_yielding(now, rng),
@@ -182,6 +171,7 @@ impl Election {
                 self.resign(now, rng);
             }
         }
+
         self.perform_possible_steps(now, rng);
     }
 
@@ -201,6 +191,7 @@ impl Election {
             ElectionRole::Candidate(candidate) => Some(candidate.give_up_at),
             ElectionRole::Leader(leader) => Some(leader.heartbeat_at),
         };
+
         let recovery = self.is_recovering().then_some(self.recovery.status_request_at);
         [role, recovery, self.ballots.retry_at].into_iter().flatten().min()
     }
@@ -209,6 +200,7 @@ impl Election {
         if *from == self.settings.own || self.report_if_stranger(from, message.cluster) {
             return;
         }
+
         let ElectionMessage {
             cluster: _,
             electors,
@@ -294,13 +286,15 @@ impl Election {
 
     /// Returns whether a peer belongs to another cluster. The first time, there is also an output about it.
     fn report_if_stranger(&mut self, from: &PeerId, cluster: Option<ClusterId>) -> bool {
-        let (Some(other_cluster), Some(own_cluster)) = (cluster, self.cluster()) else {
+        let Some(other_cluster) = cluster else { return false };
+        let Some(own_cluster) = self.cluster() else {
             return false;
         };
         if other_cluster == own_cluster {
             self.strangers.remove(from);
             return false;
         }
+
         let is_known = self.strangers.get(from) == Some(&other_cluster);
         if !is_known && (self.strangers.len() < PEERS_MAX || self.strangers.contains_key(from)) {
             self.strangers.insert(from.clone(), other_cluster);
@@ -332,6 +326,7 @@ impl Election {
         if self.electors().is_some_and(|electors| electors.contains(peer)) {
             return;
         }
+
         if let ElectionRole::Leader(leader) = &mut self.role
             && leader.followers.len() > ELECTORS_MAX
         {
@@ -340,6 +335,33 @@ impl Election {
         if self.recovery.statuses.len() > ELECTORS_MAX {
             self.recovery.statuses.remove(peer);
         }
+    }
+
+    /// Ends the fetch of this value. Returns false if the value is not being fetched.
+    fn end_fetch(&mut self, value: ValueHash) -> bool {
+        self.fetching.take_if(|(fetching, _)| *fetching == value).is_some()
+    }
+
+    fn on_fetched(&mut self, value: ValueHash, now: ClockReading, rng: &mut Rng) {
+        self.end_fetch(value);
+        self.unwritten = None;
+        self.fetched = Some(value);
+
+        self.accept_or_fetch_values();
+        if let Some((from, entry)) = self.reported.take() {
+            self.on_reported_commit(&from, entry, now, rng);
+        }
+    }
+
+    fn on_fetch_unwritten(&mut self, value: ValueHash, now: ClockReading) {
+        if !self.end_fetch(value) {
+            return;
+        }
+
+        let failures = self.unwritten.map_or(0, |(failures, _)| failures);
+        let delay = WRITE_AGAIN_AFTER * (1 << failures.min(DOUBLED_MAX));
+        self.unwritten = Some((failures.saturating_add(1), now.at + delay));
+        self.fetch_paused = true;
     }
 
     /// Allows the next fetch after a failed one, unless the disk is likely to be full.
@@ -353,6 +375,7 @@ impl Election {
             return;
         }
         self.pauses += 1;
+
         match &mut self.role {
             ElectionRole::Follower(FollowerState {
                 leader: Some(leader),
@@ -371,6 +394,7 @@ impl Election {
         if self.is_recovering() && self.recovery.status_request_at <= now.at {
             self.request_status(now);
         }
+
         match &self.role {
             ElectionRole::Follower(follower) if follower.campaign_at <= now.at => self.start_pre_vote(now, rng),
             ElectionRole::Candidate(candidate) if candidate.give_up_at <= now.at => self.end_campaign(now, rng),
@@ -404,16 +428,17 @@ impl Election {
         let Some(committed) = self.ballots.durable().committed.clone() else {
             return;
         };
-        if self
-            .reported_committed
-            .as_ref()
-            .is_none_or(|reported| reported.revision < committed.revision)
+        if let Some(reported) = &self.reported_committed
+            && reported.revision >= committed.revision
         {
-            self.reported_committed = Some(committed.clone());
-            self.outputs.push_back(Output::Committed(committed.clone()));
-            if matches!(self.role, ElectionRole::Leader(_)) && !committed.electors.contains(&self.settings.own) {
-                self.resign(now, rng);
-            }
+            return;
+        }
+
+        self.reported_committed = Some(committed.clone());
+        self.outputs.push_back(Output::Committed(committed.clone()));
+
+        if matches!(self.role, ElectionRole::Leader(_)) && !committed.electors.contains(&self.settings.own) {
+            self.resign(now, rng);
         }
     }
 
@@ -519,9 +544,9 @@ impl Election {
     /// Sends a message once all decisions so far are on disk.
     pub(super) fn send_when_durable(&mut self, to: PeerId, content: Message) {
         let message = self.message(content);
-        if !self.rules.is_enabled(SafetyRule::VoteIsDurable)
-            || !self.ballots.hold_if_ballot_pending(to.clone(), message.clone())
-        {
+        let is_held = self.rules.is_enabled(SafetyRule::VoteIsDurable)
+            && self.ballots.hold_if_ballot_pending(to.clone(), message.clone());
+        if !is_held {
             self.outputs.push_back(Output::Send { to, message });
         }
     }
@@ -560,6 +585,7 @@ impl Election {
     fn check_invariants(&self) {
         let ballot = &self.ballots.latest;
         debug_assert!(ballot.term >= self.ballots.durable().term, "the term must not decrease");
+
         match ballot.memory {
             BallotMemory::Lost => {
                 debug_assert!(
@@ -583,6 +609,7 @@ impl Election {
                 );
             }
         }
+
         if let ElectionRole::Leader(_) = self.role {
             debug_assert_eq!(
                 ballot.vote,

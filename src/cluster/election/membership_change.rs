@@ -23,14 +23,10 @@ impl Election {
         let ElectionRole::Leader(leader) = &self.role else {
             return Err(ProposalError::NotLeading);
         };
-        let revision = self
-            .ballots
-            .latest
-            .accepted
-            .as_ref()
-            .map(|entry| entry.revision)
-            .unwrap_or_default();
+        let accepted = self.ballots.latest.accepted.as_ref();
+        let revision = accepted.map(|entry| entry.revision).unwrap_or_default();
         let entry = self.next_entry(revision)?.ok_or(ProposalError::NotLeading)?;
+
         let electors = match change {
             ElectorsChange::Add(id) if entry.electors.contains(&id) => return Err(ProposalError::AlreadyElector),
             ElectorsChange::Add(id) => {
@@ -47,6 +43,7 @@ impl Election {
             ElectorsChange::Remove(id) => entry.electors.without(&id),
         };
         let electors = electors.map_err(|_| ProposalError::Count)?;
+
         if !self.has_recent_majority(&electors, now) {
             return Err(ProposalError::NoMajorityAfter);
         }
@@ -61,6 +58,7 @@ impl Election {
         };
         let silence = self.settings.timing.min_timeout.get();
         let grace = (self.settings.timing.non_elector_heartbeat_interval() * 2).saturating_sub(silence);
+
         let answered = quorum::moment_reached_by_quorum(electors, QuorumSize::Majority, |id| {
             if *id == self.settings.own {
                 return Some(now.boot_time());
@@ -69,13 +67,14 @@ impl Election {
                 .followers
                 .get(id)
                 .filter(|progress| progress.memory == BallotMemory::Whole)?;
-            let votes = self.electors().is_some_and(|electors| electors.contains(id));
-            Some(if votes {
+            let is_elector = self.electors().is_some_and(|electors| electors.contains(id));
+            Some(if is_elector {
                 progress.answered
             } else {
                 progress.answered.after(grace)
             })
         });
+
         answered.is_some_and(|answered| now.boot_time() <= answered.after(silence))
     }
 
@@ -84,14 +83,14 @@ impl Election {
     /// its position do not change, so of two such peers, the one with the newer value becomes the leader.
     pub(super) fn forget_elector(&mut self, gone: &PeerId, now: ClockReading) {
         let leads = matches!(self.role, ElectionRole::Leader(_));
-        let why = if leads || self.held_until > now.at {
-            Some(ProposalError::MajorityStands)
-        } else {
-            self.remove_elector_from_ballot(gone).err()
-        };
-        match why {
-            Some(why) => self.push_output(Output::Declined(why)),
-            None => self.recovery.discard_statuses(),
+        if leads || self.held_until > now.at {
+            self.push_output(Output::Declined(ProposalError::MajorityStands));
+            return;
+        }
+
+        match self.remove_elector_from_ballot(gone) {
+            Ok(()) => self.recovery.discard_statuses(),
+            Err(why) => self.push_output(Output::Declined(why)),
         }
     }
 
@@ -99,6 +98,7 @@ impl Election {
         if *gone == self.settings.own {
             return Err(ProposalError::Count);
         }
+
         let ballot = &mut self.ballots.latest;
         let mut is_elector = false;
         for entry in [&mut ballot.accepted, &mut ballot.committed].into_iter().flatten() {
@@ -107,6 +107,7 @@ impl Election {
                 is_elector = true;
             }
         }
+
         if is_elector {
             Ok(())
         } else {

@@ -46,7 +46,8 @@ pub(super) fn count_votes(
     need: QuorumSize,
     mut ballot: impl FnMut(&PeerId) -> ElectorVote,
 ) -> VoteOutcome {
-    let (mut yes, mut no) = (0, 0);
+    let mut yes = 0;
+    let mut no = 0;
     for id in electors.iter() {
         match ballot(id) {
             ElectorVote::Yes => yes += 1,
@@ -54,6 +55,7 @@ pub(super) fn count_votes(
             ElectorVote::Silent => {}
         }
     }
+
     let needed = need.votes_needed(electors.len());
     if yes >= needed {
         VoteOutcome::Won

@@ -120,12 +120,11 @@ impl Election {
     /// disk yet.
     pub(super) fn send_status(&mut self, to: &PeerId, run_id: u64) {
         let ballot = &self.ballots.latest;
-        let (accepted, committed) = (ballot.accepted.clone(), ballot.committed.clone());
         let status = ElectorStatus {
             run_id,
             memory: ballot.memory,
-            accepted,
-            committed,
+            accepted: ballot.accepted.clone(),
+            committed: ballot.committed.clone(),
             min_timeout: ballot.min_timeout,
         };
         self.send(to.clone(), Message::Status(status));
@@ -156,46 +155,36 @@ impl Election {
         if !self.is_recovering() {
             return;
         }
+
         let (term, accepted, founding) = match self.next_recovery_step() {
             None | Some(RecoveryStep::Wait(_)) => return,
             Some(RecoveryStep::Found(term, electors)) => (term, None, Some(electors)),
-            Some(RecoveryStep::Take(term, newest)) => match newest {
-                Some((entry, from)) if !self.has_or_fetch(entry.hash, &from) => return,
-                newest => (term, newest.map(|(entry, _)| entry), None),
-            },
+            Some(RecoveryStep::Take(term, None)) => (term, None, None),
+            Some(RecoveryStep::Take(term, Some((entry, from)))) => {
+                if !self.has_or_fetch(entry.hash, &from) {
+                    return;
+                }
+                (term, Some(entry), None)
+            }
         };
+
         let latest = &self.ballots.latest;
-        let statuses = self.recovery.statuses.values().map(|peer| &peer.status);
-        let min_timeout = statuses
-            .clone()
-            .map(|status| status.min_timeout)
-            .max()
-            .unwrap_or_default();
-        let min_timeout: MinElectionTimeout = min_timeout.max(latest.min_timeout);
-        // Use the newest value that any peer knows to be committed, if this peer has its bytes.
-        let reported_committed = statuses.filter_map(|status| status.committed.as_ref());
-        let committed = latest
-            .committed
-            .iter()
-            .chain(reported_committed)
-            .max_by_key(|entry| entry.newness())
-            .cloned();
-        let is_here = |entry: &EntryHeader| accepted.as_ref().is_some_and(|accepted| accepted.hash == entry.hash);
-        let with_electors = |entry: EntryHeader| match &accepted {
-            Some(accepted) if accepted.newness() == entry.newness() => accepted.clone(),
-            _ => entry,
-        };
-        let committed = committed
-            .filter(is_here)
-            .or_else(|| latest.committed.clone())
-            .map(with_electors);
+        let reported_timeouts = self.recovery.statuses.values().map(|peer| peer.status.min_timeout);
+        let min_timeout: MinElectionTimeout = reported_timeouts.max().unwrap_or_default().max(latest.min_timeout);
+
         // Only a peer whose rules are broken on purpose founds a cluster although it knows a committed value.
-        let committed = committed.filter(|_| founding.is_none());
+        let committed = if founding.is_some() {
+            None
+        } else {
+            self.recovered_commit(accepted.as_ref())
+        };
+
         // A value cannot be accepted in a later term than that of the ballot, whatever the other terms are.
         let stamp = accepted.as_ref().map(|entry| entry.stamp).unwrap_or_default();
         let term = term.max(latest.term).max(stamp);
         let vote = if term > Term::ZERO { Vote::Forgotten } else { Vote::Open };
-        let ballot = Ballot {
+
+        self.ballots.latest = Ballot {
             memory: BallotMemory::Whole,
             term,
             vote,
@@ -204,14 +193,35 @@ impl Election {
             committed,
             min_timeout,
         };
-        self.ballots.latest = ballot;
         self.recovery.discard_statuses();
+
         if self.ballots.latest.accepted.is_some() {
             // A leader may rely on a response that this peer sent before it lost its ballot.
             self.silent_until = self.silent_until.max(now.at + min_timeout.get());
         }
         self.restart_election_timeout(now, rng);
         self.accept_or_fetch_values();
+    }
+
+    /// Returns the newest value that any peer knows to be committed, if this peer has its bytes because it recovers
+    /// that value as `accepted`. Otherwise returns the committed value of this peer.
+    fn recovered_commit(&self, accepted: Option<&EntryHeader>) -> Option<EntryHeader> {
+        let own = self.ballots.latest.committed.as_ref();
+        let Some(accepted) = accepted else {
+            return own.cloned();
+        };
+
+        let statuses = self.recovery.statuses.values();
+        let reported = statuses.filter_map(|peer| peer.status.committed.as_ref());
+        let newest = own.into_iter().chain(reported).max_by_key(|entry| entry.newness());
+        let committed = newest.filter(|entry| entry.hash == accepted.hash).or(own)?;
+
+        // Two copies of an entry differ in their electors if an operator has made a peer forget one.
+        if accepted.newness() == committed.newness() {
+            Some(accepted.clone())
+        } else {
+            Some(committed.clone())
+        }
     }
 
     /// Restarts the election timeout, because this peer could not campaign until now. It keeps its leader.
@@ -223,7 +233,6 @@ impl Election {
     }
 
     fn next_recovery_step(&self) -> Option<RecoveryStep> {
-        let own = &self.settings.own;
         if !self.rules.is_enabled(SafetyRule::LostBallotIsSilent) {
             // Broken on purpose: a lost ballot counts as an empty one.
             return self
@@ -231,41 +240,51 @@ impl Election {
                 .clone()
                 .map(|first_electors| RecoveryStep::Found(Term::ZERO, first_electors));
         }
-        let other_electors = self
-            .known_other_electors()
-            .filter(|_| self.rules.is_enabled(SafetyRule::NoSecondFounding));
-        let Some(all) = other_electors else {
+        if !self.rules.is_enabled(SafetyRule::NoSecondFounding) {
+            return self.founding_step();
+        }
+        let Some(other_electors) = self.known_other_electors() else {
             return self.founding_step();
         };
+
         let statuses = &self.recovery.statuses;
         let is_whole = |id: &PeerId| {
             statuses
                 .get(id)
                 .is_some_and(|peer| peer.status.memory == BallotMemory::Whole)
         };
-        let missing: BTreeSet<PeerId> = all.iter().filter(|id| !is_whole(id)).cloned().collect();
-        let too_many = self.rules.is_enabled(SafetyRule::RecoveryHearsAll) || missing.len() * 2 > all.len();
-        if !missing.is_empty() && too_many {
+        let missing: BTreeSet<PeerId> = other_electors.iter().filter(|id| !is_whole(id)).cloned().collect();
+        let must_wait = if self.rules.is_enabled(SafetyRule::RecoveryHearsAll) {
+            !missing.is_empty()
+        } else {
+            missing.len() * 2 > other_electors.len()
+        };
+        if must_wait {
             return Some(RecoveryStep::Wait(missing));
         }
+
+        Some(self.take_newest_step())
+    }
+
+    /// Returns the step that takes the highest term and the newest value from the status messages.
+    fn take_newest_step(&self) -> RecoveryStep {
+        let own = &self.settings.own;
+        let statuses = &self.recovery.statuses;
         let whole = statuses
             .iter()
             .filter(|(_, peer)| peer.status.memory == BallotMemory::Whole);
         let term = whole.clone().map(|(_, peer)| peer.term).max().unwrap_or_default();
+
         let accepted = whole.filter_map(|(id, peer)| Some((peer.status.accepted.clone()?, id.clone())));
         let committed = statuses
             .iter()
             .filter_map(|(id, peer)| Some((peer.status.committed.clone()?, id.clone())));
         let own_committed = self.ballots.latest.committed.clone().map(|entry| (entry, own.clone()));
-        Some(RecoveryStep::Take(
-            term,
-            // Of equal values, the last one counts: that of a voter.
-            own_committed
-                .into_iter()
-                .chain(committed)
-                .chain(accepted)
-                .max_by_key(|(entry, _)| entry.newness()),
-        ))
+
+        // Of equal values, the last one counts: that of a voter.
+        let entries = own_committed.into_iter().chain(committed).chain(accepted);
+        let newest = entries.max_by_key(|(entry, _)| entry.newness());
+        RecoveryStep::Take(term, newest)
     }
 
     /// Returns all other electors that are known here or from status messages: those of the newest committed value and
@@ -273,28 +292,38 @@ impl Election {
     fn known_other_electors(&self) -> Option<BTreeSet<PeerId>> {
         let statuses = self.recovery.statuses.values().map(|peer| &peer.status);
         let reported = statuses.clone().filter_map(|status| status.committed.as_ref());
-        let committed = reported
+        let newest_commit = reported
             .chain(&self.ballots.latest.committed)
             .map(EntryHeader::newness)
-            .max();
+            .max()
+            .unwrap_or_default();
+
         let (whole, lost): (Vec<_>, Vec<_>) = statuses.partition(|status| status.memory == BallotMemory::Whole);
-        let of_voters = whole
+        let voter_entries = whole
             .iter()
             .flat_map(|status| status.accepted.iter().chain(&status.committed));
+
         // This peer, and others without votes, only have copies. Operators make voters forget a lost elector of the
         // same value.
-        let is_copy = |entry: &&EntryHeader| of_voters.clone().any(|known| known.newness() == entry.newness());
+        let is_known_to_voter =
+            |entry: &EntryHeader| voter_entries.clone().any(|known| known.newness() == entry.newness());
         let copies = lost
             .iter()
             .filter_map(|status| status.committed.as_ref())
             .chain(&self.ballots.latest.committed);
-        let entries = copies.filter(|entry| !is_copy(entry)).chain(of_voters.clone());
-        let mut newer = entries
-            .filter(|entry| entry.newness() >= committed.unwrap_or_default())
-            .peekable();
-        newer.peek()?;
-        let all = newer.flat_map(|entry| entry.electors.others(&self.settings.own));
-        Some(all.cloned().collect())
+        let entries = copies
+            .filter(|entry| !is_known_to_voter(entry))
+            .chain(voter_entries.clone());
+
+        let current_entries: Vec<_> = entries.filter(|entry| entry.newness() >= newest_commit).collect();
+        if current_entries.is_empty() {
+            return None;
+        }
+
+        let electors = current_entries
+            .into_iter()
+            .flat_map(|entry| entry.electors.others(&self.settings.own));
+        Some(electors.cloned().collect())
     }
 
     /// Returns the step towards a new cluster. It is founded when all first electors have the status of each other,
@@ -305,14 +334,15 @@ impl Election {
             .first_electors
             .as_ref()
             .filter(|first_electors| first_electors.contains(own))?;
+
         let statuses = &self.recovery.statuses;
+        let allows_second_founding = !self.rules.is_enabled(SafetyRule::NoSecondFounding);
         let is_new = |id: &PeerId| {
-            statuses.get(id).is_some_and(|peer| {
-                peer.can_found_with(first_electors.hash())
-                    || (!self.rules.is_enabled(SafetyRule::NoSecondFounding)
-                        && peer.committed_id() > EntryId::default())
-            })
+            let Some(peer) = statuses.get(id) else { return false };
+            let has_commit = peer.committed_id() > EntryId::default();
+            peer.can_found_with(first_electors.hash()) || (allows_second_founding && has_commit)
         };
+
         let without_status = self.linked.iter().filter(|id| !statuses.contains_key(*id));
         let missing: BTreeSet<PeerId> = first_electors
             .others(own)
@@ -323,6 +353,7 @@ impl Election {
         if !missing.is_empty() {
             return Some(RecoveryStep::Wait(missing));
         }
+
         let term = statuses.values().map(|peer| peer.term).max().unwrap_or_default();
         Some(RecoveryStep::Found(term, first_electors.clone()))
     }

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use evenkeel_core::model::bounds::VALUE_BYTES_MAX;
 use evenkeel_core::model::{EntryHeader, MinElectionTimeout, ValueHash};
-use evenkeel_core::sys::{DurableError, DurableFile};
+use evenkeel_core::sys::{self, DurableError, DurableFile};
 
 use crate::election::ballot::{BALLOT_FILE_BYTES_MAX, Ballot};
 use crate::election::completed_writes::ClusterValue;
@@ -136,8 +136,9 @@ impl ElectionStore {
     /// then begins a new cluster, and these files are all that is left of the previous one.
     pub fn begin(&self) -> StoredState {
         // With the lock, the start of an earlier elector that still hangs cannot rename the ballot of a later one.
-        let mut spared = lock(&self.spared);
+        let mut spared = sys::lock(&self.spared);
         let mut stored = self.load();
+
         let aside = self.folder.join(DAMAGED);
         if self.sealed.is_none()
             && self.read_ballot().is_err()
@@ -148,14 +149,18 @@ impl ElectionStore {
                 self.ballot.path().display()
             ));
         }
+
         // An earlier elector may have renamed it and ended before it wrote a new one.
         stored.put_aside = (!self.ballot.path().exists() && aside.exists()).then_some(aside);
-        if let (true, Some(aside)) = (stored.damage.is_empty(), &stored.put_aside) {
+        if stored.damage.is_empty()
+            && let Some(aside) = &stored.put_aside
+        {
             stored.damage.push(format!(
                 "{}: the damaged file was renamed, and no new one has been written since",
                 aside.display()
             ));
         }
+
         *spared = if stored.damage.is_empty() {
             BTreeSet::new()
         } else {
@@ -171,30 +176,25 @@ impl ElectionStore {
             damage.push(error);
             None
         });
-        let ballot = ballot.unwrap_or_else(|| Ballot::lost(MinElectionTimeout::default()));
-        let missing: BTreeSet<ValueHash> = ballot
-            .values()
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .filter(|value| match self.read(*value) {
-                Ok(_) => false,
-                Err(error) => {
-                    damage.push(error);
-                    true
-                }
-            })
-            .collect();
-        if missing.is_empty() {
-            return StoredState {
-                ballot,
-                damage,
-                put_aside: None,
-            };
+        let mut ballot = ballot.unwrap_or_else(|| Ballot::lost(MinElectionTimeout::default()));
+
+        let values: BTreeSet<ValueHash> = ballot.values().collect();
+        let mut missing = BTreeSet::new();
+        for value in values {
+            if let Err(error) = self.read(value) {
+                damage.push(error);
+                missing.insert(value);
+            }
         }
-        let is_there = |entry: &EntryHeader| !missing.contains(&entry.hash);
-        let committed_is_there = ballot.committed.as_ref().is_some_and(is_there);
+
+        if !missing.is_empty() {
+            let is_there = |entry: &EntryHeader| !missing.contains(&entry.hash);
+            let committed_is_there = ballot.committed.as_ref().is_some_and(is_there);
+            ballot = ballot.after_value_loss(committed_is_there);
+        }
+
         StoredState {
-            ballot: ballot.after_value_loss(committed_is_there),
+            ballot,
             damage,
             put_aside: None,
         }
@@ -228,28 +228,32 @@ impl ElectionStore {
     pub fn write(&self, hash: ValueHash, bytes: &[u8]) -> Result<ValuePin, String> {
         self.check_writable()?;
         let value = Arc::new(ClusterValue::decode(bytes, hash).map_err(|error| error.to_string())?);
-        let mut pins = lock(&self.pins);
+
+        let mut pins = sys::lock(&self.pins);
         let file = self.value_file(hash);
         if let Some(values) = &self.in_memory {
-            lock(values).insert(hash, bytes.to_vec());
+            sys::lock(values).insert(hash, bytes.to_vec());
         } else if !matches!(file.read(), Ok(Some(existing)) if existing == bytes) {
             file.replace(bytes).map_err(|error| error.to_string())?;
         }
+
         let pinned = pins.get(&hash).and_then(Weak::upgrade);
         let pin = pinned.unwrap_or_default();
         pins.insert(hash, Arc::downgrade(&pin));
         drop(pins);
+
         self.cache(hash, &value);
         Ok(ValuePin { _alive: pin })
     }
 
     /// Returns a value from disk, or the reason why it cannot be read.
     pub fn read(&self, hash: ValueHash) -> Result<Arc<ClusterValue>, String> {
-        let cached = lock(&self.cached);
+        let cached = sys::lock(&self.cached);
         if let Some((_, value)) = cached.iter().find(|(cached_hash, _)| *cached_hash == hash) {
             return Ok(Arc::clone(value));
         }
         drop(cached);
+
         let file = self.value_file(hash);
         let bytes = self.bytes(hash).map_err(|error| error.to_string())?;
         let bytes = bytes.ok_or_else(|| format!("{}: the file does not exist", file.path().display()))?;
@@ -262,26 +266,28 @@ impl ElectionStore {
 
     /// Returns the bytes of a value for another peer, which verifies the hash itself.
     pub fn bytes(&self, hash: ValueHash) -> Result<Option<Vec<u8>>, DurableError> {
-        self.in_memory
-            .as_ref()
-            .map_or_else(|| self.value_file(hash).read(), |of| Ok(lock(of).get(&hash).cloned()))
+        match &self.in_memory {
+            Some(values) => Ok(sys::lock(values).get(&hash).cloned()),
+            None => self.value_file(hash).read(),
+        }
     }
 
     /// Removes all values except `values` and pinned ones. A value that cannot be removed is tried again next time.
     pub fn remove_other_values(&self, values: &BTreeSet<ValueHash>) {
-        lock(&self.cached).retain(|(hash, _)| values.contains(hash));
+        sys::lock(&self.cached).retain(|(hash, _)| values.contains(hash));
         if let Some(in_memory) = &self.in_memory {
-            let mut pins = lock(&self.pins);
+            let mut pins = sys::lock(&self.pins);
             pins.retain(|_, pin| pin.strong_count() > 0);
-            lock(in_memory).retain(|hash, _| values.contains(hash) || pins.contains_key(hash));
+            sys::lock(in_memory).retain(|hash, _| values.contains(hash) || pins.contains_key(hash));
         }
+
         for (hash, path) in self.value_files().filter(|(hash, _)| !values.contains(hash)) {
-            let mut pins = lock(&self.pins);
+            let mut pins = sys::lock(&self.pins);
             pins.retain(|_, pin| pin.strong_count() > 0);
             if self.sealed.is_some() {
                 return;
             }
-            if !pins.contains_key(&hash) && !lock(&self.spared).contains(&hash) {
+            if !pins.contains_key(&hash) && !sys::lock(&self.spared).contains(&hash) {
                 let _ = fs::remove_file(path);
             }
         }
@@ -301,18 +307,13 @@ impl ElectionStore {
     }
 
     fn cache(&self, hash: ValueHash, value: &Arc<ClusterValue>) {
-        let mut cached = lock(&self.cached);
+        let mut cached = sys::lock(&self.cached);
         cached.retain(|(cached_hash, _)| *cached_hash != hash);
         if cached.len() == CACHED_MAX {
             cached.remove(0);
         }
         cached.push((hash, Arc::clone(value)));
     }
-}
-
-/// Locks a mutex, even if a thread panicked while it held the lock: the data is consistent after each statement.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

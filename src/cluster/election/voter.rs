@@ -28,7 +28,8 @@ impl Election {
             campaign_term,
             result,
         };
-        if (phase, result) == (VotePhase::Vote, VoteResult::Granted) {
+
+        if phase == VotePhase::Vote && result == VoteResult::Granted {
             self.send_when_durable(from.clone(), content);
         } else {
             self.send(from.clone(), content);
@@ -42,10 +43,12 @@ impl Election {
         if let Some(for_ms) = self.withholds_votes_for_ms(now) {
             return VoteResult::Held { for_ms };
         }
+
         if request.phase == VotePhase::Vote && request.campaign_term > self.term() {
             // The request begins the term, whether its sender is elected or not.
             self.adopt_term(request.campaign_term, now, rng);
         }
+
         let ballot = &self.ballots.latest;
         let is_new_enough = request.newest >= ballot.accepted_entry_id();
         // Before the first value, only the list of electors shows that two peers are founding the same cluster.
@@ -55,17 +58,18 @@ impl Election {
         let is_open = match request.phase {
             VotePhase::PreVote => request.campaign_term > ballot.term,
             VotePhase::Vote => {
-                request.campaign_term == ballot.term
-                    && match &ballot.vote {
-                        Vote::Open => true,
-                        Vote::For(other) => other == request.from,
-                        Vote::Forgotten => false,
-                    }
+                let may_vote_for_sender = match &ballot.vote {
+                    Vote::Open => true,
+                    Vote::For(candidate) => candidate == request.from,
+                    Vote::Forgotten => false,
+                };
+                request.campaign_term == ballot.term && may_vote_for_sender
             }
         };
         if !(is_new_enough && is_of_this_cluster && is_open) {
             return VoteResult::Refused;
         }
+
         if request.phase == VotePhase::Vote {
             self.ballots.latest.vote = Vote::For(request.from.clone());
             if self.leadership() == Leadership::Nobody {

@@ -51,6 +51,7 @@ impl<W, R> WriteQueue<W, R> {
     /// writes completed under previous leaders are found.
     pub fn enqueue(&mut self, key: Option<WriteKey>, write: W, sender: R, done: &WriteOutcomes) -> EnqueueResult<R> {
         let is_full = self.count_waiting_senders() >= WRITES_WAITING_MAX;
+
         if let Some(key) = &key {
             let all = self.undecided.iter_mut().chain(&mut self.waiting);
             let mut entries = all.filter_map(|entry| Some((entry.key.as_ref()?, &mut entry.senders)));
@@ -63,12 +64,14 @@ impl<W, R> WriteQueue<W, R> {
                 }
                 None => {}
             }
+
             match done.get(key) {
                 Some(CompletedWrite::Done(revision)) => return EnqueueResult::Done(revision, sender),
                 Some(CompletedWrite::Other) => return EnqueueResult::Other(sender),
                 None => {}
             }
         }
+
         if is_full {
             return EnqueueResult::Full(sender);
         }
@@ -103,21 +106,15 @@ impl<W, R> WriteQueue<W, R> {
     /// whose result is unknown, and then those of writes that were never begun.
     pub fn remove_all(&mut self) -> (Vec<R>, Vec<R>) {
         let unknown = self.finish_undecided();
-        (
-            unknown,
-            std::mem::take(&mut self.waiting)
-                .into_iter()
-                .flat_map(|entry| entry.senders)
-                .collect(),
-        )
+        let waiting = std::mem::take(&mut self.waiting);
+        let never_begun = waiting.into_iter().flat_map(|entry| entry.senders).collect();
+        (unknown, never_begun)
     }
 
     fn count_waiting_senders(&self) -> usize {
-        self.undecided
-            .iter()
-            .map(|entry| entry.senders.len().saturating_sub(1))
-            .sum::<usize>()
-            + self.waiting.iter().map(|entry| entry.senders.len()).sum::<usize>()
+        let undecided_senders = self.undecided.as_ref().map_or(0, |entry| entry.senders.len());
+        let waiting_senders: usize = self.waiting.iter().map(|entry| entry.senders.len()).sum();
+        undecided_senders.saturating_sub(1) + waiting_senders
     }
 }
 
