@@ -91,127 +91,158 @@ const CHECKS: &str = "health";
 
 /// Compares two catalog documents.
 pub fn compare_documents(before: &JsonObject, after: &JsonObject, managed: &ManagedState) -> CatalogDiff {
-    let site_in = |resource: &JsonObject| Some(resource.get("site")?.as_str()?.to_owned());
-    let pools = [before, after]
+    let pool_sites: BTreeMap<&str, String> = [before, after]
         .into_iter()
-        .flat_map(|document| list_resources(document, ResourceKind::Pool));
-    let pool_sites: BTreeMap<&str, String> = pools.filter_map(|(id, _, pool)| Some((id, site_in(pool)?))).collect();
-    let site_of = |pool: &Option<String>, resource: &JsonObject| {
-        site_in(resource).or_else(|| pool_sites.get(pool.as_deref()?).cloned())
-    };
+        .flat_map(|document| list_resources(document, ResourceKind::Pool))
+        .filter_map(|(id, _, pool)| Some((id, own_site(pool)?)))
+        .collect();
     let mut changes = Vec::new();
     for kind in ResourceKind::ALL {
-        let index = |document| -> BTreeMap<String, (Option<String>, JsonObject)> {
-            let named = list_resources(document, kind).into_iter();
-            named
-                .map(|(id, pool, resource)| (id.to_owned(), (pool.map(str::to_owned), resource.clone())))
-                .collect()
-        };
-        let (old, new) = (index(before), index(after));
-        let name = |id: &String| ResourceName { kind, id: id.clone() };
-        for (id, (pool, resource)) in &new {
-            let nothing = (None, JsonObject::new());
-            let (was_in, was) = old.get(id).unwrap_or(&nothing);
-            let mut keys = compare_keys(was, resource, Some(kind));
-            let operation = if old.contains_key(id) {
-                DiffOperation::Change
-            } else {
-                DiffOperation::Add
-            };
-            if operation == DiffOperation::Change && was_in != pool {
-                let value = |pool: &Option<String>| pool.clone().map(Value::String);
-                keys.insert(
-                    0,
-                    KeyDiff {
-                        key: "pool".to_owned(),
-                        before: value(was_in),
-                        after: value(pool),
-                    },
-                );
-            }
-            if operation == DiffOperation::Add || !keys.is_empty() {
-                let site = site_of(pool, resource);
-                changes.push(ResourceDiff {
-                    operation,
-                    name: name(id),
-                    pool: pool.clone(),
-                    site,
-                    keys,
-                });
-            }
-        }
-        for (id, (pool, resource)) in old.iter().filter(|(id, _)| !new.contains_key(*id)) {
-            let (operation, site, keys) = (DiffOperation::Remove, site_of(pool, resource), Vec::new());
-            changes.push(ResourceDiff {
-                operation,
-                name: name(id),
-                pool: pool.clone(),
-                site,
-                keys,
-            });
-        }
+        changes.extend(compare_resources(before, after, kind, &pool_sites));
     }
+
     let mut other = compare_non_resource_keys(before, after);
     other.extend(compare_route_order(before, after));
-    let stays: Vec<&str> = list_resources(after, ResourceKind::Node)
-        .into_iter()
-        .map(|(id, ..)| id)
-        .collect();
-    let overridden = managed.nodes.iter().filter(|(id, _)| stays.contains(&id.as_str()));
-    let overridden = overridden.filter_map(|(id, node)| {
-        let moved = node.moved.as_ref().map(|moved| moved.address.clone());
-        let is_said = node.admin.is_some() || moved.is_some();
-        is_said.then(|| NodeOverride {
-            node: id.to_string(),
-            admin: node.admin.clone(),
-            moved,
-            by: node.by.clone(),
-        })
-    });
+
     let reordered = changes.is_empty() && other.is_empty() && encode_canonical(before) != encode_canonical(after);
     CatalogDiff {
         changes,
         other,
-        overridden: overridden.collect(),
+        overridden: list_overrides(after, managed),
         reordered,
     }
 }
 
+/// Compares the resources of one kind. Removed ones come last. `pool_sites` has the site of each pool that has one.
+fn compare_resources(
+    before: &JsonObject,
+    after: &JsonObject,
+    kind: ResourceKind,
+    pool_sites: &BTreeMap<&str, String>,
+) -> Vec<ResourceDiff> {
+    let old = resources_by_id(before, kind);
+    let new = resources_by_id(after, kind);
+    let describe = |operation, id: &str, resource: &ListedResource<'_>, keys| ResourceDiff {
+        operation,
+        name: ResourceName {
+            kind,
+            id: id.to_owned(),
+        },
+        pool: resource.pool.map(str::to_owned),
+        site: own_site(resource.content).or_else(|| pool_sites.get(resource.pool?).cloned()),
+        keys,
+    };
+
+    let mut changes = Vec::new();
+    for (id, resource) in &new {
+        let Some(previous) = old.get(id) else {
+            let keys = compare_keys(&JsonObject::new(), resource.content, Some(kind));
+            changes.push(describe(DiffOperation::Add, id, resource, keys));
+            continue;
+        };
+
+        let mut keys = compare_keys(previous.content, resource.content, Some(kind));
+        if previous.pool != resource.pool {
+            let pool_change = KeyDiff {
+                key: "pool".to_owned(),
+                before: previous.pool.map(Value::from),
+                after: resource.pool.map(Value::from),
+            };
+            keys.insert(0, pool_change);
+        }
+        if !keys.is_empty() {
+            changes.push(describe(DiffOperation::Change, id, resource, keys));
+        }
+    }
+
+    for (id, resource) in &old {
+        if !new.contains_key(id) {
+            changes.push(describe(DiffOperation::Remove, id, resource, Vec::new()));
+        }
+    }
+    changes
+}
+
+/// A resource in a catalog document.
+struct ListedResource<'d> {
+    /// Pool of the node. `None` for other resources.
+    pool: Option<&'d str>,
+    content: &'d JsonObject,
+}
+
+fn resources_by_id(document: &JsonObject, kind: ResourceKind) -> BTreeMap<&str, ListedResource<'_>> {
+    list_resources(document, kind)
+        .into_iter()
+        .map(|(id, pool, content)| (id, ListedResource { pool, content }))
+        .collect()
+}
+
+/// Returns the site that a resource names itself.
+fn own_site(resource: &JsonObject) -> Option<String> {
+    Some(resource.get("site")?.as_str()?.to_owned())
+}
+
+/// Returns the nodes of a document that are drained or moved.
+fn list_overrides(document: &JsonObject, managed: &ManagedState) -> Vec<NodeOverride> {
+    let nodes = resources_by_id(document, ResourceKind::Node);
+
+    let mut overrides = Vec::new();
+    for (id, node) in &managed.nodes {
+        let is_overridden = node.admin.is_some() || node.moved.is_some();
+        if is_overridden && nodes.contains_key(id.as_str()) {
+            overrides.push(NodeOverride {
+                node: id.to_string(),
+                admin: node.admin.clone(),
+                moved: node.moved.as_ref().map(|moved| moved.address.clone()),
+                by: node.by.clone(),
+            });
+        }
+    }
+    overrides
+}
+
 /// Compares the keys of two catalog documents that are not lists of resources, such as `failover`.
 fn compare_non_resource_keys(before: &JsonObject, after: &JsonObject) -> Vec<KeyDiff> {
-    let without = |document: &JsonObject| -> JsonObject {
-        let is_other = |key: &str| key != "certificate" && ResourceKind::ALL.iter().all(|kind| kind.key() != key);
-        // Certificates have no id. Each is compared with the one that has the same first name.
-        let certificates = document
-            .get("certificate")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
-        let certificates = certificates.map(|of| (format!("certificate {}", of["names"][0]), of.clone()));
-        let others = document
-            .iter()
-            .filter(|(key, _)| is_other(key))
-            .map(|(key, value)| (key.clone(), value.clone()));
-        others.chain(certificates).collect()
-    };
-    compare_keys(&without(before), &without(after), None)
+    compare_keys(&without_resources(before), &without_resources(after), None)
+}
+
+/// Returns a document without its lists of resources, and with one key for each certificate.
+fn without_resources(document: &JsonObject) -> JsonObject {
+    let mut rest = JsonObject::new();
+    for (key, value) in document {
+        let lists_resources = ResourceKind::ALL.iter().any(|kind| key == kind.key());
+        if !lists_resources && key != "certificate" {
+            rest.insert(key.clone(), value.clone());
+        }
+    }
+
+    // Certificates have no id. Each is compared with the one that has the same first name.
+    if let Some(Value::Array(certificates)) = document.get("certificate") {
+        for certificate in certificates {
+            rest.insert(format!("certificate {}", certificate["names"][0]), certificate.clone());
+        }
+    }
+    rest
 }
 
 /// Compares the order of the routes that are in both documents: the first matching route decides where a request goes.
 /// Returns the part of the list in which the order differs.
 fn compare_route_order(before: &JsonObject, after: &JsonObject) -> Option<KeyDiff> {
-    let (mut old, mut new) = (route_names_in_order(before), route_names_in_order(after));
+    let mut old = route_names_in_order(before);
+    let mut new = route_names_in_order(after);
     let old_names: BTreeSet<&str> = old.iter().copied().collect();
     let new_names: BTreeSet<&str> = new.iter().copied().collect();
     old.retain(|name| new_names.contains(name));
     new.retain(|name| old_names.contains(name));
+
     let start = old.iter().zip(&new).position(|(old, new)| old != new)?;
     let same_at_end = old[start..]
         .iter()
         .rev()
         .zip(new[start..].iter().rev())
-        .take_while(|(old, new)| old == new);
-    let same_at_end = same_at_end.count();
+        .take_while(|(old, new)| old == new)
+        .count();
+
     let part = |names: &[&str]| Some(Value::from(&names[start..names.len() - same_at_end]));
     Some(KeyDiff {
         key: "order of routes".to_owned(),
@@ -233,12 +264,15 @@ fn route_names_in_order(document: &JsonObject) -> Vec<&str> {
 }
 
 fn compare_keys(before: &JsonObject, after: &JsonObject, kind: Option<ResourceKind>) -> Vec<KeyDiff> {
-    let (mut old, mut new) = (BTreeMap::new(), BTreeMap::new());
+    let mut old = BTreeMap::new();
+    let mut new = BTreeMap::new();
     collect_key_paths(before, "", kind, &mut old);
     collect_key_paths(after, "", kind, &mut new);
+
     let mut keys: Vec<&String> = old.keys().chain(new.keys()).collect();
     keys.sort_unstable();
     keys.dedup();
+
     let shown = |key: &str, value: Option<&&Value>| {
         value.map(|value| {
             if is_secret(key) {
@@ -277,13 +311,14 @@ fn collect_key_paths<'d>(
         if is_name || is_nodes {
             continue;
         }
+
         match value {
             Value::Object(inner) if !inner.is_empty() => collect_key_paths(inner, &path, kind, out),
             // Flatten each check separately. Otherwise a secret in one of them would be shown with the rest of the
             // list.
             Value::Array(checks) if path == CHECKS => {
-                for (at, check) in checks.iter().enumerate() {
-                    let path = format!("{path}[{}]", at + 1);
+                for (index, check) in checks.iter().enumerate() {
+                    let path = format!("{path}[{}]", index + 1);
                     match check {
                         Value::Object(inner) if !inner.is_empty() => collect_key_paths(inner, &path, kind, out),
                         _ => {
@@ -308,13 +343,11 @@ impl CatalogDiff {
     /// Returns the number of resources and certificates that are added, changed and removed. Other changed keys count
     /// as changes.
     pub fn count_added_changed_removed(&self) -> (usize, usize, usize) {
-        let operations = || {
-            self.changes
-                .iter()
-                .map(|of| of.operation)
-                .chain(self.other_changes().map(|(of, _)| of))
+        let count = |wanted: DiffOperation| {
+            let resources = self.changes.iter().filter(|change| change.operation == wanted);
+            let others = self.other_changes().filter(|(operation, _)| *operation == wanted);
+            resources.count() + others.count()
         };
-        let count = |operation| operations().filter(|of| *of == operation).count();
         (
             count(DiffOperation::Add),
             count(DiffOperation::Change),
@@ -327,10 +360,10 @@ impl CatalogDiff {
         let is_same =
             |one: &KeyDiff, next: &KeyDiff| one.certificate().is_some() && one.certificate() == next.certificate();
         self.other.chunk_by(is_same).map(|keys| {
-            let operation = match keys
+            let certificate_names = keys
                 .iter()
-                .find(|of| of.certificate().is_some() && of.key.ends_with(".names"))
-            {
+                .find(|diff| diff.certificate().is_some() && diff.key.ends_with(".names"));
+            let operation = match certificate_names {
                 Some(KeyDiff { before: None, .. }) => DiffOperation::Add,
                 Some(KeyDiff { after: None, .. }) => DiffOperation::Remove,
                 _ => DiffOperation::Change,
@@ -364,13 +397,16 @@ impl ResourceDiff {
             Some(pool) if self.site.is_none() => writeln!(f, " of pool {pool:?}")?,
             _ => writeln!(f)?,
         }
-        // Nobody has written these keys.
-        let is_made =
-            |of: &KeyDiff| self.site.is_some() && of.before.is_none() && ["site", "priority"].contains(&&*of.key);
-        self.keys
-            .iter()
-            .filter(|of| !is_made(of))
-            .try_for_each(|key| writeln!(f, "{indent}    {key}"))
+
+        for diff in &self.keys {
+            // Nobody has written these keys.
+            let is_generated =
+                self.site.is_some() && diff.before.is_none() && ["site", "priority"].contains(&diff.key.as_str());
+            if !is_generated {
+                writeln!(f, "{indent}    {diff}")?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -412,23 +448,28 @@ impl CatalogDiff {
     pub fn write_with_places(&self, f: &mut impl fmt::Write, place: impl Fn(&str) -> String) -> fmt::Result {
         let mut changes: Vec<&ResourceDiff> = self.changes.iter().collect();
         changes.sort_by_key(|change| &change.site);
-        for of_site in changes.chunk_by(|one, next| one.site == next.site) {
-            let site = of_site[0].site.as_deref();
-            site.iter()
-                .try_for_each(|site| writeln!(f, "site {site:?}{}:", place(site)))?;
-            of_site
-                .iter()
-                .try_for_each(|change| change.write(f, if site.is_some() { "  " } else { "" }))?;
+        for site_changes in changes.chunk_by(|one, next| one.site == next.site) {
+            let site = site_changes[0].site.as_deref();
+            if let Some(site) = site {
+                writeln!(f, "site {site:?}{}:", place(site))?;
+            }
+            let indent = if site.is_some() { "  " } else { "" };
+            for change in site_changes {
+                change.write(f, indent)?;
+            }
         }
+
         for (operation, keys) in self.other_changes() {
-            let mut keys = keys
-                .iter()
-                .filter(|of| operation == DiffOperation::Change || !of.key.ends_with(".site"));
-            keys.try_for_each(|key| writeln!(f, "{} {key}", operation.sign()))?;
+            for diff in keys {
+                if operation == DiffOperation::Change || !diff.key.ends_with(".site") {
+                    writeln!(f, "{} {diff}", operation.sign())?;
+                }
+            }
         }
         if self.reordered {
             writeln!(f, "~ only the order of lists, which has no effect")?;
         }
+
         for NodeOverride { node, admin, moved, by } in &self.overridden {
             let by = if by.is_empty() { "an operator" } else { by };
             if let Some(admin) = admin {

@@ -30,7 +30,9 @@ impl Discovered {
         }
         let mut nodes = self.nodes.clone();
         if let Some(managed) = managed {
-            nodes.iter_mut().for_each(|(_, node)| managed.apply_to_node(node));
+            for (_, node) in &mut nodes {
+                managed.apply_to_node(node);
+            }
         }
         Some(catalog.with_parts(&self.pools, &nodes, &self.routes, &self.servers))
     }

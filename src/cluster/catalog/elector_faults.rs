@@ -17,7 +17,12 @@ pub fn describe_few_electors(own: &PeerId, electors: &Electors, rows: &[PeerRow]
         .map(|row| &row.id);
     let mut others: Vec<&PeerId> = living.chain([own]).filter(|id| !electors.contains(id)).collect();
     others.sort_unstable();
+
     let missing = ELECTORS_MIN.saturating_sub(electors.len());
+    if missing == 0 || others.len() < missing {
+        return None;
+    }
+
     let commands: Vec<String> = others
         .iter()
         .take(missing)
@@ -29,35 +34,31 @@ pub fn describe_few_electors(own: &PeerId, electors: &Electors, rows: &[PeerRow]
     } else {
         ("are electors", "one of them")
     };
-    (missing > 0 && commands.len() == missing).then(|| {
-        format!(
-            "Only {} {are}: while {one} is down, failover and changes are unavailable. Run {}.",
-            names.join(" and "),
-            commands.join(", then ")
-        )
-    })
+    Some(format!(
+        "Only {} {are}: while {one} is down, failover and changes are unavailable. Run {}.",
+        names.join(" and "),
+        commands.join(", then ")
+    ))
 }
 
 /// Returns the electors that are running but do not vote, because they lost their record of votes. In a new cluster,
 /// there was none.
 pub fn electors_without_votes(own: &PeerId, status: &ElectionStatus, rows: &[PeerRow]) -> Vec<PeerId> {
-    let is_lost = |id: &&PeerId| {
-        let mut living = rows.iter().filter(|row| row.state != PeerState::Dead);
-        let row = living.find(|row| row.id == **id).and_then(|row| row.election.as_ref());
-        let memory = if *id == own {
-            Some(status.memory)
-        } else {
-            row.map(|report| report.memory)
-        };
-        memory == Some(BallotMemory::Lost)
+    let is_new_cluster = status.committed.is_none() && rows.iter().all(|row| row.catalog.is_none());
+    if is_new_cluster {
+        return Vec::new();
+    }
+
+    let memory_of = |id: &PeerId| {
+        if id == own {
+            return Some(status.memory);
+        }
+        let row = rows.iter().find(|row| row.id == *id && row.state != PeerState::Dead)?;
+        row.election.as_ref().map(|report| report.memory)
     };
-    let is_new = status.committed.is_none() && rows.iter().all(|row| row.catalog.is_none());
-    status
-        .electors
-        .iter()
-        .filter(|_| !is_new)
-        .flat_map(Electors::iter)
-        .filter(is_lost)
+    let electors = status.electors.iter().flat_map(Electors::iter);
+    electors
+        .filter(|id| memory_of(id) == Some(BallotMemory::Lost))
         .cloned()
         .collect()
 }
@@ -78,6 +79,7 @@ pub fn reason_to_keep_elector(elector: &PeerId, rows: &[PeerRow]) -> Option<Stri
             "there is a leader; use `evenkeel electors remove` instead of `forget`: {elsewhere}"
         ));
     }
+
     let row = rows
         .iter()
         .find(|row| row.id == *elector && row.state != PeerState::Dead)?;

@@ -54,30 +54,26 @@ struct RunningPeer {
 impl ElectorPlanner {
     /// Records the state of the other peers. `seeds` has the addresses of this peer's seeds.
     pub(super) fn observe(&mut self, rows: &[PeerRow], seeds: &[SocketAddr], now: Instant) {
-        let living = rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
-        let running = living.filter_map(|row| {
-            let (incarnation, report) = (row.incarnation, row.election.as_ref()?);
-            let is_same = |peer: &&RunningPeer| (peer.incarnation, peer.memory) == (incarnation, report.memory);
-            let since = self
-                .running
-                .get(&row.id)
-                .filter(is_same)
-                .map_or(now, |before| before.since);
-            let knows_leader = report.leader.is_some();
+        let mut running = BTreeMap::new();
+        for row in rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving) {
+            let Some(report) = &row.election else { continue };
+
+            let since = match self.running.get(&row.id) {
+                Some(before) if before.incarnation == row.incarnation && before.memory == report.memory => before.since,
+                _ => now,
+            };
             let is_meant_to_stay = seeds.contains(&row.address) || row.setup.is_some_and(|setup| setup.has_joined);
-            let tenure_min = if is_meant_to_stay { Duration::ZERO } else { TENURE_MIN };
-            Some((
-                row.id.clone(),
-                RunningPeer {
-                    incarnation,
-                    memory: report.memory,
-                    since,
-                    knows_leader,
-                    tenure_min,
-                },
-            ))
-        });
-        self.running = running.collect();
+
+            let peer = RunningPeer {
+                incarnation: row.incarnation,
+                memory: report.memory,
+                since,
+                knows_leader: report.leader.is_some(),
+                tenure_min: if is_meant_to_stay { Duration::ZERO } else { TENURE_MIN },
+            };
+            running.insert(row.id.clone(), peer);
+        }
+        self.running = running;
     }
 
     /// Returns the next step of the leader `own`. `target` is the list in the catalog.
@@ -88,51 +84,63 @@ impl ElectorPlanner {
         target: Option<&Electors>,
         now: Instant,
     ) -> Option<ElectorStep> {
-        let has_run = |id: &PeerId, memory: BallotMemory, least: Duration| {
-            let peer = self.running.get(id).filter(|peer| peer.memory == memory);
-            peer.is_some_and(|peer| now.saturating_duration_since(peer.since) >= least)
-        };
-        let is_ready = |id: &PeerId, least: Duration| {
-            has_run(id, BallotMemory::Whole, least) && self.running.get(id).is_some_and(|peer| peer.knows_leader)
-        };
-        let lost = || {
-            electors
-                .others(own)
-                .filter(|id| has_run(id, BallotMemory::Lost, MUTUAL_WAIT_MIN))
-        };
+        let without_votes: Vec<&PeerId> = electors
+            .others(own)
+            .filter(|id| self.has_run(id, BallotMemory::Lost, MUTUAL_WAIT_MIN, now))
+            .collect();
+        let wait_for_each_other = without_votes.len() > 1;
+
         let Some(target) = target else {
             let all_run = electors.others(own).all(|id| self.running.contains_key(id));
-            return (all_run && lost().count() > 1).then(|| ElectorStep::Aim(Some(electors.clone())));
+            return (all_run && wait_for_each_other).then(|| ElectorStep::Aim(Some(electors.clone())));
         };
         if electors.iter().any(|id| !target.contains(id)) {
             // A leader of an earlier release has made a change for a user.
             return Some(ElectorStep::Aim(None));
         }
         if electors.len() == 1 {
-            let mut tenured = self
-                .running
-                .iter()
-                .filter(|(id, of)| is_ready(id, of.tenure_min))
-                .map(|(id, _)| id.clone());
-            let (first, second) = (tenured.next()?, tenured.next()?);
-            let three = Electors::new([own.clone(), first.clone(), second]).ok()?;
-            let is_written = *target == three;
-            return Some(if is_written {
-                add(&first)
-            } else {
-                ElectorStep::Aim(Some(three))
-            });
+            return self.step_towards_three(own, target, now);
         }
-        if lost().count() > 1 {
-            return lost().last().map(remove);
+        if wait_for_each_other {
+            return without_votes.last().copied().map(remove);
         }
+
         match target.iter().find(|id| !electors.contains(id)) {
-            None => lost().next().is_none().then_some(ElectorStep::Aim(None)),
-            Some(missing) if is_ready(missing, Duration::ZERO) => Some(add(missing)),
+            None => without_votes.is_empty().then_some(ElectorStep::Aim(None)),
+            Some(missing) if self.is_ready(missing, Duration::ZERO, now) => Some(add(missing)),
             // Two electors are worse than one: the loss of either would stop the cluster.
             Some(_) if electors.len() == 2 => electors.others(own).next().map(remove),
             Some(_) => None,
         }
+    }
+
+    /// Returns the next step of the only elector; `None` until two other peers have run for long enough.
+    fn step_towards_three(&self, own: &PeerId, target: &Electors, now: Instant) -> Option<ElectorStep> {
+        let mut tenured = self
+            .running
+            .iter()
+            .filter(|(id, peer)| self.is_ready(id, peer.tenure_min, now));
+        let (first, _) = tenured.next()?;
+        let (second, _) = tenured.next()?;
+
+        let three = Electors::new([own.clone(), first.clone(), second.clone()]).ok()?;
+        if *target == three {
+            Some(add(first))
+        } else {
+            Some(ElectorStep::Aim(Some(three)))
+        }
+    }
+
+    /// Returns whether a peer has run with this state of its ballot for at least `duration`.
+    fn has_run(&self, id: &PeerId, memory: BallotMemory, duration: Duration, now: Instant) -> bool {
+        let Some(peer) = self.running.get(id) else { return false };
+        peer.memory == memory && now.saturating_duration_since(peer.since) >= duration
+    }
+
+    /// Returns whether a peer knows the leader, and has had a complete ballot for at least `duration`.
+    fn is_ready(&self, id: &PeerId, duration: Duration, now: Instant) -> bool {
+        let knows_leader = self.running.get(id).is_some_and(|peer| peer.knows_leader);
+        knows_leader && self.has_run(id, BallotMemory::Whole, duration, now)
     }
 }
 

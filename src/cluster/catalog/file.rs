@@ -61,7 +61,8 @@ impl CatalogFile {
         self.state.send_modify(|state| {
             state.last_read = Arc::clone(desired);
             if applies && !Arc::ptr_eq(&state.to_apply, desired) {
-                (state.to_apply, state.result) = (Arc::clone(desired), None);
+                state.to_apply = Arc::clone(desired);
+                state.result = None;
             }
         });
     }
@@ -101,6 +102,7 @@ impl CatalogFile {
                 None => CatalogWriteError::no_leader(),
             });
         }
+
         self.catalog.write(write).await
     }
 
@@ -127,11 +129,13 @@ impl CatalogFile {
                 next_change(&mut states).await;
                 continue;
             };
+
             let change = CatalogChange::Apply {
                 desired: (*to_apply).clone(),
             };
             let mut write = self.catalog.new_write(change, Author::new("settings file"));
             let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
+
             // A newer file replaces this one only between two attempts, so that an older write is never in progress
             // beside a newer one.
             while is_newest(&self.state.borrow()) {
@@ -140,6 +144,7 @@ impl CatalogFile {
                         .send_modify(|state| state.result = is_newest(state).then_some(revision));
                     break;
                 }
+
                 if self.catalog.known_leader(Duration::ZERO).await.is_some() {
                     sleep(FOLLOW_AGAIN_AFTER).await;
                 } else {
@@ -158,10 +163,12 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Opt
 
     // A peer that has just started does not know the versions of the others, so it lets the leader decide. A leader
     // of an earlier version finds a new key invalid.
-    if matches!(
+    let is_rejected = matches!(
         result,
         Err(CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. })
-    ) && let CatalogChange::Apply { desired } = &mut write.change
+    );
+    if is_rejected
+        && let CatalogChange::Apply { desired } = &mut write.change
         && let Some(warning) = leave_out_new_keys(desired, &committed_document(handle))
     {
         tracing::warn!(warning, "A part of the settings file is left out");

@@ -42,6 +42,7 @@ pub fn parse_object(bytes: &[u8]) -> Result<JsonObject, JsonError> {
     if bytes.trim_ascii().is_empty() {
         return Err(JsonError::Empty);
     }
+
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let unreadable = |error: serde_json::Error| JsonError::Unreadable(error.to_string());
     let value = StrictJsonVisitor.deserialize(&mut deserializer).map_err(unreadable)?;
@@ -121,9 +122,10 @@ impl FromStr for Etag {
         if digits.len() != 32 || !digits.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)) {
             return Err(EtagError);
         }
+
         let mut bytes = [0; 16];
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).map_err(|_| EtagError)?;
+        for (index, byte) in bytes.iter_mut().enumerate() {
+            *byte = u8::from_str_radix(&digits[2 * index..2 * index + 2], 16).map_err(|_| EtagError)?;
         }
         Ok(Self(bytes))
     }

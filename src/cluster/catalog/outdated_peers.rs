@@ -49,6 +49,7 @@ impl Readers {
         if self.below(CatalogLevel::OWN).is_empty() || before.desired == after.desired {
             return Ok(());
         }
+
         let [before, after] = [before, after].map(|body| body.resolve().map(|read| read.catalog).unwrap_or_default());
         let added = after
             .key_levels()
@@ -58,6 +59,7 @@ impl Readers {
         let Some((key, version, peers)) = misread.find(|(.., peers)| !peers.is_empty()) else {
             return Ok(());
         };
+
         let message = format!(
             "{key} needs version {version}, and these peers would misread it: {}; upgrade them or shut them down \
              first, and remove an elector that is gone with `evenkeel electors remove`",
@@ -68,9 +70,13 @@ impl Readers {
 
     /// Names the peers below a level. An unseen elector is taken for the last build of version 0.1.
     fn below(&self, level: CatalogLevel) -> Vec<String> {
-        let unseen = self.unseen.iter().filter(|_| level > CatalogLevel::LOGINS);
-        let unseen = unseen.map(|id| format!("{id} (it is down, and its version is not known)"));
-        self.levels.below(level).map(PeerId::to_string).chain(unseen).collect()
+        let mut peers: Vec<String> = self.levels.below(level).map(PeerId::to_string).collect();
+        if level > CatalogLevel::LOGINS {
+            for id in &self.unseen {
+                peers.push(format!("{id} (it is down, and its version is not known)"));
+            }
+        }
+        peers
     }
 }
 

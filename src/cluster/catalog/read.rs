@@ -49,16 +49,14 @@ pub(super) fn read_committed(
         etag,
         body: Arc::clone(&body),
     };
+
     let applied = match body.resolve() {
-        Ok(resolved) => {
-            let (catalog, warnings) = (Arc::new(resolved.catalog), resolved.warnings.into());
-            AppliedCatalog {
-                source,
-                catalog,
-                warnings,
-                behind: None,
-            }
-        }
+        Ok(resolved) => AppliedCatalog {
+            source,
+            catalog: Arc::new(resolved.catalog),
+            warnings: resolved.warnings.into(),
+            behind: None,
+        },
         Err(faults) => {
             let behind = Some(RejectedCatalog {
                 revision: slot.revision,
@@ -72,6 +70,7 @@ pub(super) fn read_committed(
             }
         }
     };
+
     let is_of_file = file.is_some_and(|file| Etag::of(file) == etag);
     Ok(LoadedCatalog {
         content: CatalogContent { body, etag },
@@ -97,6 +96,7 @@ pub fn load_with_file(committed: &CommittedValue, desired: &Arc<JsonObject>) -> 
         ..body
     };
     let resolved = body.resolve().map_err(|faults| faults.to_string())?;
+
     let source = CatalogSource::File {
         desired: Arc::clone(desired),
     };

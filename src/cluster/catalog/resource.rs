@@ -164,72 +164,100 @@ pub(super) fn put_resource(
     mut content: JsonObject,
     mode: PutMode,
 ) -> Result<(), ResourceError> {
-    let ResourceName { kind, id } = name;
-    let id_key = kind.id_key();
-    match content.get(id_key) {
-        Some(Value::String(inside)) if inside != id => {
-            let (inside, requested) = (inside.clone(), id.clone());
-            return Err(ResourceError::OtherName {
-                kind: *kind,
-                inside,
-                requested,
-            });
-        }
-        // Values that are not strings are reported when the document is checked.
-        Some(_) => {}
-        None => {
-            content.shift_insert(0, id_key.to_owned(), Value::String(id.clone()));
-        }
-    }
+    let kind = name.kind;
+    check_or_add_name(&mut content, name)?;
+
     let existing = find_resource(desired, name).map(|(pool, resource)| (pool.map(str::to_owned), resource.clone()));
     match (&existing, mode) {
         (Some(_), PutMode::Create) => return Err(ResourceError::Exists(name.clone())),
         (None, PutMode::Replace) => return Err(ResourceError::NothingToReplace(name.clone())),
         _ => {}
     }
+
     let nodes = ResourceKind::Node.key();
-    if *kind == ResourceKind::Pool
+    if kind == ResourceKind::Pool
         && !content.contains_key(nodes)
         && let Some(existing_nodes) = existing.as_ref().and_then(|(_, resource)| resource.get(nodes))
     {
         content.insert(nodes.to_owned(), existing_nodes.clone());
     }
-    let home = match (kind, pool, existing.and_then(|(pool, _)| pool)) {
-        (ResourceKind::Node, Some(pool), before) => {
-            if find_pool_mut(desired, pool).is_some() && before.is_some_and(|before| before != pool) {
-                delete_resource(desired, name)?;
-            }
-            find_pool_mut(desired, pool).ok_or_else(|| pool_not_found(pool))?
-        }
-        (ResourceKind::Node, None, Some(pool)) => find_pool_mut(desired, &pool).ok_or_else(|| pool_not_found(&pool))?,
-        (ResourceKind::Node, None, None) => return Err(ResourceError::PoolMissing(id.clone())),
-        _ => desired,
+
+    let parent = if kind == ResourceKind::Node {
+        let previous_pool = existing.as_ref().and_then(|(pool, _)| pool.as_deref());
+        prepare_pool_for_node(desired, name, pool, previous_pool)?
+    } else {
+        desired
     };
-    let list = home.entry(kind.key()).or_insert_with(|| Value::Array(Vec::new()));
+    replace_or_append(parent, name, content);
+    Ok(())
+}
+
+/// Checks that the content of a resource has the name of the request. Adds the name if the content has none.
+fn check_or_add_name(content: &mut JsonObject, name: &ResourceName) -> Result<(), ResourceError> {
+    let id_key = name.kind.id_key();
+    match content.get(id_key) {
+        Some(Value::String(inside)) if *inside != name.id => Err(ResourceError::OtherName {
+            kind: name.kind,
+            inside: inside.clone(),
+            requested: name.id.clone(),
+        }),
+        // Values that are not strings are reported when the document is checked.
+        Some(_) => Ok(()),
+        None => {
+            content.shift_insert(0, id_key.to_owned(), Value::String(name.id.clone()));
+            Ok(())
+        }
+    }
+}
+
+/// Returns the pool that gets a node. If the node changes its pool, it is deleted from the previous one.
+fn prepare_pool_for_node<'d>(
+    desired: &'d mut JsonObject,
+    node: &ResourceName,
+    requested_pool: Option<&str>,
+    previous_pool: Option<&str>,
+) -> Result<&'d mut JsonObject, ResourceError> {
+    let Some(pool) = requested_pool.or(previous_pool) else {
+        return Err(ResourceError::PoolMissing(node.id.clone()));
+    };
+
+    let changes_pool = previous_pool.is_some_and(|previous| previous != pool);
+    if changes_pool && find_pool_mut(desired, pool).is_some() {
+        delete_resource(desired, node)?;
+    }
+    find_pool_mut(desired, pool).ok_or_else(|| pool_not_found(pool))
+}
+
+/// Puts a resource in the list that `parent` has for its kind.
+fn replace_or_append(parent: &mut JsonObject, name: &ResourceName, content: JsonObject) {
+    let list = parent
+        .entry(name.kind.key())
+        .or_insert_with(|| Value::Array(Vec::new()));
     if !list.is_array() {
         *list = Value::Array(Vec::new());
     }
-    let Some(list) = list.as_array_mut() else { return Ok(()) };
+    let Some(list) = list.as_array_mut() else { return };
+
     match list.iter_mut().find(|resource| has_name(resource, name)) {
         Some(resource) => *resource = Value::Object(content),
         None => list.push(Value::Object(content)),
     }
-    Ok(())
 }
 
 /// Deletes a resource from the catalog. A pool is deleted with its nodes.
 pub(super) fn delete_resource(desired: &mut JsonObject, name: &ResourceName) -> Result<(), ResourceError> {
     let key = name.kind.key();
-    let remove = |home: &mut JsonObject| {
-        let list = home.get_mut(key).and_then(Value::as_array_mut)?;
-        let at = list.iter().position(|resource| has_name(resource, name))?;
-        list.remove(at);
+    let remove = |parent: &mut JsonObject| {
+        let list = parent.get_mut(key).and_then(Value::as_array_mut)?;
+        let index = list.iter().position(|resource| has_name(resource, name))?;
+        list.remove(index);
         // Remove the empty list, as if it had never existed.
         if list.is_empty() {
-            home.shift_remove(key);
+            parent.shift_remove(key);
         }
         Some(())
     };
+
     let removed = match name.kind {
         ResourceKind::Node => {
             let pools = desired

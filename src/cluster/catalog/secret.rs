@@ -28,12 +28,11 @@ pub(super) fn is_secret(key: &str) -> bool {
 /// Returns the desired state of a catalog with its secrets hidden.
 pub fn hide_secrets(desired: &JsonObject) -> JsonObject {
     let mut shown = desired.clone();
-    let pools = shown.get_mut(ResourceKind::Pool.key()).and_then(Value::as_array_mut);
-    pools
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_object_mut)
-        .for_each(hide_pool_secrets);
+    if let Some(Value::Array(pools)) = shown.get_mut(ResourceKind::Pool.key()) {
+        for pool in pools.iter_mut().filter_map(Value::as_object_mut) {
+            hide_pool_secrets(pool);
+        }
+    }
     shown
 }
 

@@ -18,15 +18,16 @@ pub fn leave_out_new_keys(desired: &mut JsonObject, stored: &JsonObject) -> Opti
     let mut sites = BTreeSet::new();
 
     for pool in pools.iter_mut().filter_map(Value::as_object_mut) {
-        let (Some(name), Some(site)) = (text(pool, "name"), text(pool, "site")) else {
-            continue;
-        };
+        let Some(name) = text(pool, "name") else { continue };
+        let Some(site) = text(pool, "site") else { continue };
+
         let is_stored = stored_pools
             .get(name)
             .is_some_and(|stored| has_key(stored, FORWARDED_PROTO));
         if is_stored || !has_key(pool, FORWARDED_PROTO) {
             continue;
         }
+
         sites.insert(site.to_owned());
 
         let checks = match pool.get_mut("health") {
@@ -51,9 +52,9 @@ pub fn describe_changed_checks(desired: &JsonObject, stored: &JsonObject) -> Opt
     let mut sites = BTreeSet::new();
 
     for (name, pool) in pools_by_name(desired) {
-        let (Some(site), Some(stored)) = (text(pool, "site"), stored_pools.get(name)) else {
-            continue;
-        };
+        let Some(site) = text(pool, "site") else { continue };
+        let Some(stored) = stored_pools.get(name) else { continue };
+
         let is_added = |key| has_key(pool, key) && !has_key(stored, key);
         let had_http_check = http_checks(stored).next().is_some();
         if had_http_check && (is_added("host") || is_added(FORWARDED_PROTO)) {

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
-use evenkeel_core::sys::DurableFile;
+use evenkeel_core::sys::{self, DurableFile};
 
 use super::json::{self, Etag, JsonObject};
 use super::replicated_value::CatalogBody;
@@ -59,9 +59,9 @@ impl VersionStore {
     /// Makes the desired state of a body available, and drops unwritten ones that are no longer in its history. The
     /// next call of [`Self::save_and_prune`] writes it to disk.
     pub fn add(&self, etag: Etag, body: &Arc<CatalogBody>) {
-        let mut unwritten = self.lock_unwritten();
+        let mut unwritten = sys::lock(&self.unwritten);
         unwritten.insert(etag, Arc::clone(body));
-        unwritten.retain(|of, _| body.history.iter().any(|record| record.etag == *of));
+        unwritten.retain(|etag, _| body.history.iter().any(|record| record.etag == *etag));
     }
 
     /// Writes the added desired states to disk, and removes all files that are not in `etags_to_keep`. Blocks.
@@ -69,21 +69,19 @@ impl VersionStore {
         self.remove_other_files(etags_to_keep);
         let mut outcome = Ok(());
         while let Some((etag, body)) = self.first_unwritten() {
-            if let Some(file) = self.file(etag).filter(|_| self.read_from_disk(etag).is_none()) {
+            if let Some(file) = self.file(etag)
+                && self.read_from_disk(etag).is_none()
+            {
                 let written = file.replace(&json::encode_canonical(&body.desired));
                 outcome = outcome.and(written.map_err(|error| error.to_string()));
             }
-            self.lock_unwritten().remove(&etag);
+            sys::lock(&self.unwritten).remove(&etag);
         }
         outcome
     }
 
-    fn lock_unwritten(&self) -> MutexGuard<'_, BTreeMap<Etag, Arc<CatalogBody>>> {
-        self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn first_unwritten(&self) -> Option<(Etag, Arc<CatalogBody>)> {
-        self.lock_unwritten()
+        sys::lock(&self.unwritten)
             .first_key_value()
             .map(|(etag, body)| (*etag, Arc::clone(body)))
     }
@@ -105,7 +103,7 @@ impl VersionStore {
 
     /// Returns the desired state with this ETag, or `None` if this peer does not have it. Blocks.
     pub fn get(&self, etag: Etag) -> Option<JsonObject> {
-        let unwritten = self.lock_unwritten().get(&etag).map(Arc::clone);
+        let unwritten = sys::lock(&self.unwritten).get(&etag).map(Arc::clone);
         unwritten
             .map(|body| body.desired.clone())
             .or_else(|| self.read_from_disk(etag))
@@ -114,8 +112,8 @@ impl VersionStore {
     /// Returns the ETags that these desired states have with their secrets hidden, by the ETag of the whole state.
     /// States that this peer does not have are missing in the result. Blocks.
     pub fn etags_without_secrets(&self, etags: &BTreeSet<Etag>) -> BTreeMap<Etag, Etag> {
-        let lock = || self.without_secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock().clone();
+        let known = sys::lock(&self.without_secrets).clone();
+
         let mut found = BTreeMap::new();
         for etag in etags {
             let compute = || Some(Etag::of(&hide_secrets(&self.get(*etag)?)));
@@ -123,7 +121,8 @@ impl VersionStore {
                 found.insert(*etag, hidden);
             }
         }
-        *lock() = found.clone();
+
+        *sys::lock(&self.without_secrets) = found.clone();
         found
     }
 

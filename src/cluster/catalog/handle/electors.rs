@@ -60,47 +60,58 @@ impl CatalogHandle {
 
     /// Returns the child that checks the electors while this peer is the leader, and changes them if necessary.
     pub fn electors_child(&self, seeds: &[Seed]) -> ChildSpec {
-        ChildSpec::task(
-            "electors",
-            (self.clone(), seeds.to_vec()),
-            |(catalog, seeds)| async move {
-                let mut resolver = None;
-                let (mut planner, mut reported, own) = (ElectorPlanner::default(), None, &catalog.context.own.id);
-                loop {
-                    sleep(CHECK_INTERVAL).await;
-                    let (state, now) = (catalog.context.state.load(), sys::now());
-                    let is_alone = state
-                        .election
-                        .electors
-                        .as_ref()
-                        .is_some_and(|electors| electors.len() == 1);
-                    let seeds = match is_alone && state.election.leads().is_some() && state.peers.len() > 1 {
-                        true => resolver
-                            .get_or_insert_with(SeedResolver::new)
-                            .resolve(&seeds, now)
-                            .await
-                            .concat(),
-                        false => Vec::new(),
-                    };
-                    planner.observe(&state.peers, &seeds, now);
-                    let (Some(term), Some(electors)) = (state.election.leads(), &state.election.electors) else {
-                        continue;
-                    };
-                    let warning = describe_few_electors(own, electors, &state.peers);
-                    if warning != reported {
-                        warning.iter().for_each(|warning| tracing::warn!("{warning}"));
-                        reported = warning;
-                    }
-                    let target = state
-                        .applied
-                        .managed()
-                        .and_then(|managed| managed.target_electors.as_ref());
-                    if let Some(step) = planner.next_step(own, electors, target, now) {
-                        catalog.execute_elector_step(step, term).await;
-                    }
+        let state = (self.clone(), seeds.to_vec());
+        ChildSpec::task("electors", state, |(catalog, seeds)| async move {
+            catalog.maintain_electors(&seeds).await;
+        })
+    }
+
+    async fn maintain_electors(&self, seeds: &[Seed]) {
+        let own = &self.context.own.id;
+        let mut resolver = None;
+        let mut planner = ElectorPlanner::default();
+        let mut last_warning = None;
+
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let state = self.context.state.load();
+            let now = sys::now();
+
+            // Seeds only matter for the choice of the second and third elector.
+            let is_alone = state
+                .election
+                .electors
+                .as_ref()
+                .is_some_and(|electors| electors.len() == 1);
+            let seed_addresses = if is_alone && state.election.leads().is_some() && state.peers.len() > 1 {
+                let resolver = resolver.get_or_insert_with(SeedResolver::new);
+                resolver.resolve(seeds, now).await.concat()
+            } else {
+                Vec::new()
+            };
+            planner.observe(&state.peers, &seed_addresses, now);
+
+            let Some(term) = state.election.leads() else { continue };
+            let Some(electors) = &state.election.electors else {
+                continue;
+            };
+
+            let warning = describe_few_electors(own, electors, &state.peers);
+            if warning != last_warning {
+                if let Some(warning) = &warning {
+                    tracing::warn!("{warning}");
                 }
-            },
-        )
+                last_warning = warning;
+            }
+
+            let target = state
+                .applied
+                .managed()
+                .and_then(|managed| managed.target_electors.as_ref());
+            if let Some(step) = planner.next_step(own, electors, target, now) {
+                self.execute_elector_step(step, term).await;
+            }
+        }
     }
 
     /// Executes a step that the leader `term` makes by itself.
@@ -114,6 +125,7 @@ impl CatalogHandle {
             }
             ElectorStep::Change(change) => change,
         };
+
         match self.propose_electors_change(&change).await {
             Ok(electors) => {
                 tracing::info!(?change, %electors, "The leader has changed the electors by itself");
@@ -127,20 +139,16 @@ impl CatalogHandle {
     /// is unknown.
     async fn wait_for_electors_change(&self, change: &ElectorsChange) -> ChangeElectorsResult {
         let is_done = |state: &State| {
-            let has = |peer: &PeerId| {
-                state
-                    .election
-                    .electors
-                    .as_ref()
-                    .is_some_and(|electors| electors.contains(peer))
+            let Some(electors) = &state.election.electors else {
+                return false;
             };
-            let leader = state.leader().filter(|leader| has(leader));
-            leader.is_some()
-                && match change {
-                    ElectorsChange::Add(peer) => has(peer),
-                    ElectorsChange::Remove(peer) => !has(peer),
-                }
+            let is_in_effect = match change {
+                ElectorsChange::Add(peer) => electors.contains(peer),
+                ElectorsChange::Remove(peer) => !electors.contains(peer),
+            };
+            is_in_effect && state.leader().is_some_and(|leader| electors.contains(leader))
         };
+
         let seen = timeout(LEADER_WAIT, self.context.state.wait_for(is_done)).await;
         let electors = seen.ok().and_then(|state| state.election.electors.clone());
         electors.ok_or(ChangeElectorsError::OutcomeUnknown)
@@ -158,6 +166,7 @@ impl CatalogHandle {
                 Err(error) if error.had_no_effect() => Err(ChangeElectorsError::NoLeader),
                 Err(_) => Err(ChangeElectorsError::OutcomeUnknown),
             };
+
             match changed {
                 // The leader is changing, and nothing was done.
                 Err(ChangeElectorsError::NoLeader) if sys::now() < deadline => sleep(RETRY_DELAY).await,
@@ -168,10 +177,13 @@ impl CatalogHandle {
 
     /// Removes an elector that is permanently lost, on this peer only.
     pub async fn forget_elector(&self, peer: PeerId, by: Author) -> Result<(), ChangeElectorsError> {
-        let (forgotten, by) = (peer.clone(), by.as_str().to_owned());
+        let forgotten = peer.clone();
+        let by = by.as_str().to_owned();
+
         let (reply, answer) = oneshot::channel();
         let sent = self.setup.elector.send(ElectionRequest::Forget { peer, reply }).await;
         sent.map_err(|_| ChangeElectorsError::NoLeader)?;
+
         match timeout(ELECTORS_LIMIT, answer).await {
             Ok(Ok(Ok(()))) => {
                 tracing::warn!(%forgotten, %by, "Removed a lost elector on this peer only");
@@ -185,52 +197,47 @@ impl CatalogHandle {
     /// Adds or removes an elector for a user, if this peer is the leader. From then on, only users choose the electors.
     pub async fn change_electors_as_leader(&self, change: ElectorsChange) -> ChangeElectorsResult {
         if let ElectorsChange::Add(peer) = &change
-            && self
-                .context
-                .state
-                .load()
-                .peers
-                .iter()
-                .any(|row| row.id == *peer && row.is_transient)
+            && self.is_transient(peer)
         {
             let why = format!("{peer} has no data folder, so it cannot vote; add a peer that has one");
             return Err(ChangeElectorsError::Declined(why));
         }
-        if self
+
+        let has_target = self
             .applied()
             .managed()
-            .is_some_and(|managed| managed.target_electors.is_some())
-        {
-            let term = self
-                .context
-                .state
-                .load()
-                .election
-                .leads()
-                .ok_or(ChangeElectorsError::NoLeader)?;
+            .is_some_and(|managed| managed.target_electors.is_some());
+        if has_target {
+            let term = self.context.state.load().election.leads();
+            let term = term.ok_or(ChangeElectorsError::NoLeader)?;
             let written = self.write_as_leader(CatalogChange::TargetElectors(None), term).await;
             written.map_err(|error| ChangeElectorsError::Declined(error.to_string()))?;
         }
+
         self.propose_electors_change(&change).await
+    }
+
+    fn is_transient(&self, peer: &PeerId) -> bool {
+        let state = self.context.state.load();
+        state.peers.iter().any(|row| row.id == *peer && row.is_transient)
     }
 
     async fn propose_electors_change(&self, change: &ElectorsChange) -> ChangeElectorsResult {
         let began = sys::now();
         loop {
             let (reply, answer) = oneshot::channel();
-            let sent = self
-                .setup
-                .elector
-                .send(ElectionRequest::Change {
-                    change: change.clone(),
-                    reply,
-                })
-                .await;
+            let request = ElectionRequest::Change {
+                change: change.clone(),
+                reply,
+            };
+            let sent = self.setup.elector.send(request).await;
             sent.map_err(|_| ChangeElectorsError::NoLeader)?;
+
             let left = ELECTORS_LIMIT.saturating_sub(began.elapsed());
             let Ok(Ok(answered)) = timeout(left, answer).await else {
                 return Err(ChangeElectorsError::OutcomeUnknown);
             };
+
             match answered {
                 Ok(electors) => return Ok(electors),
                 Err(ElectionRequestError::Unknown) => return Err(ChangeElectorsError::OutcomeUnknown),

@@ -55,14 +55,12 @@ impl CatalogHandle {
         let inbox = Inbox::default();
         let requests = inbox.add_queue(WRITES_WAITING_MAX, CatalogEvent::Write);
         let child = ChildSpec::part::<CatalogPart>(context, setup.clone(), inbox);
-        (
-            Self {
-                context: context.clone(),
-                setup,
-                requests,
-            },
-            child,
-        )
+        let handle = Self {
+            context: context.clone(),
+            setup,
+            requests,
+        };
+        (handle, child)
     }
 
     /// Returns the context of this peer.
@@ -77,13 +75,12 @@ impl CatalogHandle {
 
     /// Creates a write with a new idempotency id, which is sent through this peer.
     pub fn new_write(&self, change: CatalogChange, by: Author) -> CatalogWrite {
-        let (id, via) = (IdempotencyId::random(&mut Rng::new()), self.context.own.id.clone());
         CatalogWrite {
             change,
             if_match: None,
-            id,
+            id: IdempotencyId::random(&mut Rng::new()),
             by,
-            via,
+            via: self.context.own.id.clone(),
             at_ms: sys::wall_now_ms(),
         }
     }
@@ -94,41 +91,46 @@ impl CatalogHandle {
         let deadline = sys::now() + WRITE_LIMIT;
         let id = write.id.clone();
         let mut perhaps_done = false;
-        let mut last = CatalogWriteError::no_leader();
+        let mut last_error = CatalogWriteError::no_leader();
         let mut leader_deadline = sys::now() + LEADER_WAIT;
+
         let written = loop {
             if sys::now() >= deadline.min(leader_deadline) {
                 return Err(if perhaps_done {
                     CatalogWriteError::OutcomeUnknown { id }
                 } else {
-                    last
+                    last_error
                 });
             }
+
             let left = deadline.saturating_duration_since(sys::now());
             let leader = self.known_leader(DIRECT_WAIT.min(left)).await;
             // If another peer becomes the leader, do not wait until the link to the previous one is reported as lost.
-            let another = self
+            let leader_changed = self
                 .context
                 .state
-                .wait_for(|now| now.leader().is_some_and(|now| Some(now) != leader.as_ref()));
+                .wait_for(|state| state.leader().is_some_and(|current| Some(current) != leader.as_ref()));
             let left = deadline.saturating_duration_since(sys::now());
             let answer = tokio::select! {
                 answer = timeout(left, self.send_write(leader.as_ref(), &write)) => answer.ok(),
-                _ = another => None,
+                _ = leader_changed => None,
             };
             let answer = answer.unwrap_or(Err(CatalogWriteError::OutcomeUnknown { id: id.clone() }));
-            if leader.is_some() || answer != Err(CatalogWriteError::NotLeading) {
+
+            let has_found_leader = leader.is_some() || answer != Err(CatalogWriteError::NotLeading);
+            if has_found_leader {
                 leader_deadline = sys::now() + LEADER_WAIT;
             }
             match answer {
                 Ok(written) => break written,
                 Err(CatalogWriteError::OutcomeUnknown { .. }) => perhaps_done = true,
                 Err(CatalogWriteError::NotLeading) => {}
-                Err(error) if error.is_retryable() => last = error,
+                Err(error) if error.is_retryable() => last_error = error,
                 Err(error) => return Err(error),
             }
             sleep(RETRY_DELAY).await;
         };
+
         let applied = self.wait_applied_with_timeout(written.revision).await;
         Ok(WriteReceipt { applied, ..written })
     }
@@ -245,6 +247,7 @@ impl CatalogHandle {
         let (reply, outcome) = oneshot::channel();
         let sent = timeout(WRITE_LIMIT, self.requests.send(WriteRequest { write, term, reply })).await;
         sent.ok().and_then(Result::ok).ok_or(CatalogWriteError::NotLeading)?;
+
         // Without a response the outcome is unknown: the part may have proposed the write before it ended.
         timeout(WRITE_LIMIT, outcome)
             .await
@@ -353,6 +356,7 @@ impl CatalogHandle {
         if let Ok(Some(desired)) = spawn_blocking(move || versions.get(etag)).await {
             return Some(desired);
         }
+
         let link = self.context.link.as_ref()?;
         let mut peers = link
             .known()
@@ -373,7 +377,10 @@ impl CatalogHandle {
                 spawn_blocking(parse).await.ok()?
             });
         };
-        (0..PARALLEL_REQUESTS_MAX).for_each(|_| query_next_peer(&mut requests));
+
+        for _ in 0..PARALLEL_REQUESTS_MAX {
+            query_next_peer(&mut requests);
+        }
         let found = async {
             while let Some(answered) = requests.join_next().await {
                 if let Ok(Some(desired)) = answered {

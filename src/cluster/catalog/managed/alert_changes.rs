@@ -10,97 +10,114 @@ use crate::catalog::write::{CatalogWrite, CatalogWriteError};
 impl ManagedState {
     pub(in super::super) fn apply_alert_changes(
         &mut self,
-        alerting: &[AlertChange],
+        changes: &[AlertChange],
         revision: u64,
         write: &CatalogWrite,
     ) -> Result<(), CatalogWriteError> {
-        for alerting in alerting {
-            match alerting {
-                AlertChange::Raise {
-                    alert,
-                    notify,
-                    remedy,
-                    strategy,
-                } => {
-                    let name = alert.subject.to_string();
-                    if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&name) {
-                        let message = format!("the limit of {ALERTS_MAX} active alerts is reached");
-                        return Err(CatalogWriteError::Conflict { message });
-                    }
-                    let before = self.alerts.remove(&name);
-                    let mut alert = ManagedAlert {
-                        // Receivers that do not know yet that the previous alert is over count as notified of this
-                        // one.
-                        told: before.map(|before| before.told).unwrap_or_default(),
-                        told_of: 0,
-                        updates: 0,
-                        named: Vec::new(),
-                        alert: alert.clone(),
-                        begun: revision,
-                        at_ms: write.at_ms,
-                        cleared_ms: None,
-                        untold: Vec::new(),
-                        remedy: *remedy,
-                        strategy: strategy.clone(),
-                        other: JsonObject::new(),
-                    };
-                    alert.queue_notifications(notify);
-                    if strategy.is_some() {
-                        self.count_repeated_strategy_switch(&name, write.at_ms);
-                    }
-                    self.alerts.insert(name, alert);
+        for change in changes {
+            self.apply_alert_change(change, revision, write)?;
+        }
+
+        self.alerts.retain(|_, alert| !alert.is_over_and_notified());
+        Ok(())
+    }
+
+    fn apply_alert_change(
+        &mut self,
+        change: &AlertChange,
+        revision: u64,
+        write: &CatalogWrite,
+    ) -> Result<(), CatalogWriteError> {
+        match change {
+            AlertChange::Raise {
+                alert,
+                notify,
+                remedy,
+                strategy,
+            } => {
+                let name = alert.subject.to_string();
+                if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&name) {
+                    let message = format!("the limit of {ALERTS_MAX} active alerts is reached");
+                    return Err(CatalogWriteError::Conflict { message });
                 }
-                AlertChange::Change {
-                    name,
-                    begun,
-                    alert: now,
-                    notify,
-                } => {
-                    let alert = self.alert_of_revision(name, *begun);
-                    if let Some(alert) = alert.filter(|alert| alert.cleared_ms.is_none()) {
-                        alert.alert.clone_from(now);
-                        if !notify.is_empty() {
-                            alert.updates += 1;
-                            alert.queue_notifications(notify);
-                        }
-                    }
+
+                let before = self.alerts.remove(&name);
+                let mut alert = ManagedAlert {
+                    // Receivers that do not know yet that the previous alert is over count as notified of this
+                    // one.
+                    told: before.map(|before| before.told).unwrap_or_default(),
+                    told_of: 0,
+                    updates: 0,
+                    named: Vec::new(),
+                    alert: alert.clone(),
+                    begun: revision,
+                    at_ms: write.at_ms,
+                    cleared_ms: None,
+                    untold: Vec::new(),
+                    remedy: *remedy,
+                    strategy: strategy.clone(),
+                    other: JsonObject::new(),
+                };
+                alert.queue_notifications(notify);
+
+                if strategy.is_some() {
+                    self.count_repeated_strategy_switch(&name, write.at_ms);
                 }
-                AlertChange::Clear { name, begun, notify } => {
-                    let is_silenced = self
-                        .alerts
-                        .get(name)
-                        .is_some_and(|alert| self.active_silence_for(&alert.alert.subject, write.at_ms).is_some());
-                    if let Some(alert) = self.alert_of_revision(name, *begun) {
-                        alert.end(write.at_ms, notify, is_silenced);
-                        alert.remedy = None;
-                        if alert.strategy.is_some() {
-                            self.record_strategy_switch_end(name, write.at_ms);
-                        }
-                    }
-                }
-                AlertChange::Told {
-                    name,
-                    begun,
-                    cleared,
-                    told_of,
-                    updates,
-                    receivers,
-                } => {
-                    let is_that = |alert: &&mut ManagedAlert| {
-                        (alert.cleared_ms.is_some(), alert.told_of, alert.updates) == (*cleared, *told_of, *updates)
-                    };
-                    if let Some(alert) = self.alert_of_revision(name, *begun).filter(is_that) {
-                        alert.record_notified(receivers);
-                    }
-                }
-                AlertChange::Remedied { name, begun } => {
-                    if let Some(alert) = self.alert_of_revision(name, *begun) {
-                        alert.remedy = None;
+                self.alerts.insert(name, alert);
+            }
+            AlertChange::Change {
+                name,
+                begun,
+                alert: changed,
+                notify,
+            } => {
+                if let Some(alert) = self.alert_of_revision(name, *begun)
+                    && alert.cleared_ms.is_none()
+                {
+                    alert.alert.clone_from(changed);
+                    if !notify.is_empty() {
+                        alert.updates += 1;
+                        alert.queue_notifications(notify);
                     }
                 }
             }
+            AlertChange::Clear { name, begun, notify } => {
+                let is_silenced = self
+                    .alerts
+                    .get(name)
+                    .is_some_and(|alert| self.active_silence_for(&alert.alert.subject, write.at_ms).is_some());
+                if let Some(alert) = self.alert_of_revision(name, *begun) {
+                    alert.end(write.at_ms, notify, is_silenced);
+                    alert.remedy = None;
+                    if alert.strategy.is_some() {
+                        self.record_strategy_switch_end(name, write.at_ms);
+                    }
+                }
+            }
+            AlertChange::Told {
+                name,
+                begun,
+                cleared,
+                told_of,
+                updates,
+                receivers,
+            } => {
+                // If the alert has changed since the notification, the receivers need another one.
+                if let Some(alert) = self.alert_of_revision(name, *begun)
+                    && alert.cleared_ms.is_some() == *cleared
+                    && alert.told_of == *told_of
+                    && alert.updates == *updates
+                {
+                    alert.record_notified(receivers);
+                }
+            }
+            AlertChange::Remedied { name, begun } => {
+                if let Some(alert) = self.alert_of_revision(name, *begun) {
+                    alert.remedy = None;
+                }
+            }
         }
-        self.alerts.retain(|_, alert| !alert.is_over_and_notified());
+
         Ok(())
     }
 
@@ -127,6 +144,7 @@ impl ManagedState {
         write: &CatalogWrite,
     ) -> Result<(), CatalogWriteError> {
         self.silences.retain(|_, silence| silence.is_active(write.at_ms));
+
         match silencing {
             SilenceChange::Begin {
                 pool,
@@ -139,6 +157,7 @@ impl ManagedState {
                     let message = format!("the limit of {SILENCES_MAX} silences is reached; end one of them first");
                     return Err(CatalogWriteError::Conflict { message });
                 }
+
                 let silence = ManagedSilence {
                     pool: pool.clone(),
                     region: region.clone(),

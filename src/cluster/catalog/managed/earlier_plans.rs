@@ -80,18 +80,17 @@ impl PlanAttempt {
             PlanKind::Stop => [Intent::VERDICT_DOWN, Intent::REMEDY].contains(&intent.trigger.as_str()),
             PlanKind::Start | PlanKind::Unknown => false,
         };
-        let is_left = had_problem && self.outcome != PlanOutcome::Cancelled;
-        let is_refused = matches!(self.outcome, PlanOutcome::RolledBack | PlanOutcome::Failed);
-        intent
-            .from
-            .iter()
-            .filter(move |_| is_left)
-            .chain(intent.to.iter().filter(move |_| is_refused))
+        let has_left = had_problem && self.outcome != PlanOutcome::Cancelled;
+        let has_failed = matches!(self.outcome, PlanOutcome::RolledBack | PlanOutcome::Failed);
+
+        let source = if has_left { intent.from.as_ref() } else { None };
+        let target = if has_failed { intent.to.as_ref() } else { None };
+        source.into_iter().chain(target)
     }
 
     /// Returns true if the plan was to stop a node, and failed.
     fn is_failed_stop(&self) -> bool {
-        (self.intent.plan, self.outcome) == (PlanKind::Stop, PlanOutcome::Failed)
+        self.intent.plan == PlanKind::Stop && self.outcome == PlanOutcome::Failed
     }
 
     /// Returns the move, if it failed.
@@ -152,9 +151,11 @@ impl EarlierPlans {
         self.servers.retain(|_, failures| is_recent(failures.last_ms));
         self.failed_moves.retain(|_, failed| is_recent(failed.at_ms));
         self.failed_stops.retain(|_, ended_ms| is_recent(*ended_ms));
+
         for server in attempt.failed_servers() {
             self.servers.entry(server.clone()).or_default().add(attempt);
         }
+
         let Intent {
             plan,
             node,
@@ -167,17 +168,14 @@ impl EarlierPlans {
         }
         match plan {
             PlanKind::Start | PlanKind::Stop => {
-                self.scaling
-                    .entry(pool.clone())
-                    .or_default()
-                    .entry(region.clone())
-                    .or_default()
-                    .add(attempt);
+                let regions = self.scaling.entry(pool.clone()).or_default();
+                regions.entry(region.clone()).or_default().add(attempt);
             }
             PlanKind::Move => {
                 self.failed_moves.remove(node);
-                self.failed_moves
-                    .extend(attempt.failed_move().map(|failed| (node.clone(), failed)));
+                if let Some(failed) = attempt.failed_move() {
+                    self.failed_moves.insert(node.clone(), failed);
+                }
             }
             PlanKind::Unknown => {}
         }
@@ -198,19 +196,21 @@ impl ManagedState {
     pub(super) fn add_attempt(&mut self, attempt: PlanAttempt) {
         let now_ms = attempt.ended_ms;
         self.attempts.push(attempt);
-        let skipped = self.attempts.len().saturating_sub(ATTEMPTS_MAX);
-        self.attempts
-            .drain(..skipped)
-            .for_each(|attempt| self.earlier.add(&attempt, now_ms));
+
+        let excess = self.attempts.len().saturating_sub(ATTEMPTS_MAX);
+        for attempt in self.attempts.drain(..excess) {
+            self.earlier.add(&attempt, now_ms);
+        }
     }
 
     /// Returns the failures of a server that are remembered.
     pub fn server_failures(&self, server: &ServerId) -> ServerFailures {
         let mut failures = self.earlier.servers.get(server).copied().unwrap_or_default();
-        let attempts = self.attempts.iter();
-        attempts
-            .filter(|attempt| attempt.failed_servers().any(|failed| failed == server))
-            .for_each(|attempt| failures.add(attempt));
+        for attempt in &self.attempts {
+            if attempt.failed_servers().any(|failed| failed == server) {
+                failures.add(attempt);
+            }
+        }
         failures
     }
 
@@ -218,10 +218,11 @@ impl ManagedState {
     pub fn scaling_results(&self, pool: &PoolName, region: &RegionName) -> ScalingResults {
         let earlier = self.earlier.scaling.get(pool).and_then(|regions| regions.get(region));
         let mut results = earlier.copied().unwrap_or_default();
-        let attempts = self.attempts.iter();
-        attempts
-            .filter(|attempt| attempt.intent.pool == *pool && attempt.intent.region == *region)
-            .for_each(|attempt| results.add(attempt));
+        for attempt in &self.attempts {
+            if attempt.intent.pool == *pool && attempt.intent.region == *region {
+                results.add(attempt);
+            }
+        }
         results
     }
 
@@ -237,10 +238,10 @@ impl ManagedState {
 
     /// Returns the move of a node that began at this time, if it failed.
     pub fn failed_move(&self, node: &NodeId, begun_ms: u64) -> Option<FailedMove> {
-        let is_it = |attempt: &&PlanAttempt| {
+        let is_this_move = |attempt: &&PlanAttempt| {
             attempt.intent.plan == PlanKind::Move && attempt.intent.node == *node && attempt.intent.at_ms() == begun_ms
         };
-        match self.attempts.iter().rev().find(is_it) {
+        match self.attempts.iter().rev().find(is_this_move) {
             Some(attempt) => attempt.failed_move(),
             None => self
                 .earlier

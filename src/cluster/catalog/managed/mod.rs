@@ -99,56 +99,48 @@ pub struct ManagedState {
 impl ManagedState {
     /// Returns true if both states have the same effect, regardless of who changed nodes and when.
     pub fn says_the_same(&self, other: &Self) -> bool {
-        let content = |of: &Self| {
-            let nodes = of.nodes.iter();
-            let nodes = nodes
-                .map(|(id, node)| {
-                    (
-                        id.clone(),
-                        ManagedNode {
-                            at_ms: 0,
-                            by: String::new(),
-                            ..node.clone()
-                        },
-                    )
-                })
-                .collect();
-            Self { nodes, ..of.clone() }
+        let without_authors = |state: &Self| {
+            let mut state = state.clone();
+            for node in state.nodes.values_mut() {
+                node.at_ms = 0;
+                node.by.clear();
+            }
+            state
         };
-        content(self) == content(other)
+        without_authors(self) == without_authors(other)
     }
 
     /// Removes entries for nodes, servers and regions that no longer exist in the catalog. Plans are kept, because a
     /// plan that has begun must be brought to an end.
     pub fn prune(&mut self, catalog: &Catalog) {
         let written: BTreeSet<&NodeId> = catalog.nodes().map(|(_, node)| &node.id).collect();
-        let Self {
-            nodes,
-            started,
-            started_loads,
-            containers,
-            ..
-        } = self;
-        started_loads.retain(|id, _| started.contains_key(id));
-        let exists = |id: &NodeId| written.contains(id) || started.contains_key(id);
-        retain_existing(nodes, exists, |node| node.discovered.then_some(node.at_ms));
-        containers.retain(|id, _| written.contains(id) || started.contains_key(id));
+        let node_exists = |id: &NodeId| written.contains(id) || self.started.contains_key(id);
+        retain_existing(&mut self.nodes, node_exists, |node| {
+            node.discovered.then_some(node.at_ms)
+        });
+        self.containers.retain(|id, _| node_exists(id));
+        self.started_loads.retain(|id, _| self.started.contains_key(id));
+
         // A later edit of a node by a user overrides its move, and stays in effect even if the user restores the old
         // text.
         let written_servers: BTreeMap<_, _> = catalog.servers().iter().map(|server| (&server.id, server)).collect();
         for (_, node) in catalog.nodes() {
-            if let Some(managed) = nodes.get_mut(&node.id)
-                && let Some(moved) = &mut managed.moved
-                && (!moved.applies_to(node) || !moved.follow_server(node, &written_servers))
-            {
+            let Some(managed) = self.nodes.get_mut(&node.id) else {
+                continue;
+            };
+            let Some(moved) = &mut managed.moved else { continue };
+            let stays_moved = moved.applies_to(node) && moved.follow_server(node, &written_servers);
+            if !stays_moved {
                 managed.moved = None;
             }
         }
-        let exists = |id: &ServerId| written_servers.contains_key(id);
-        retain_existing(&mut self.servers, exists, |server| {
+
+        let server_exists = |id: &ServerId| written_servers.contains_key(id);
+        retain_existing(&mut self.servers, server_exists, |server| {
             server.discovered.then_some(server.at_ms)
         });
         self.earlier.prune(catalog);
+
         let shifts = &self.shifts;
         self.drills
             .retain(|region, _| catalog.has_region(region) || shifts.contains_key(region));
@@ -158,10 +150,9 @@ impl ManagedState {
     pub fn add_started_nodes(&self, catalog: &mut Catalog) {
         for (id, started) in &self.started {
             let Ok(address) = started.address.parse() else { continue };
-            let (region, server) = (Some(started.region.clone()), started.server.clone());
             let node = Node {
-                region,
-                server,
+                region: Some(started.region.clone()),
+                server: started.server.clone(),
                 ..Node::new(id.clone(), address)
             };
             // Has no effect if users have added a node with the same ID since.
@@ -182,6 +173,14 @@ impl ManagedState {
     /// Applies all changes by operators and the cluster to a catalog that users wrote.
     pub fn apply_to(&self, catalog: &mut Catalog) {
         self.add_started_nodes(catalog);
+        self.add_starting_nodes(catalog);
+        self.apply_traffic_shifts(catalog);
+        self.apply_switched_strategies(catalog);
+        self.apply_to_nodes(catalog);
+    }
+
+    /// Adds the nodes that plans are starting, once they have an address that can be checked.
+    fn add_starting_nodes(&self, catalog: &mut Catalog) {
         for intent in self.intents.values().filter(|intent| intent.plan == PlanKind::Start) {
             let Some(address) = intent.address.as_ref().and_then(|address| address.parse().ok()) else {
                 continue;
@@ -189,20 +188,23 @@ impl ManagedState {
             if !matches!(intent.step, PlanStep::Verify | PlanStep::Finish) {
                 continue;
             }
-            let (region, server, run) = (Some(intent.region.clone()), intent.to.clone(), RunState::Starting);
+
             let node = Node {
-                region,
-                server,
-                run,
+                region: Some(intent.region.clone()),
+                server: intent.to.clone(),
+                run: RunState::Starting,
                 ..Node::new(intent.node.clone(), address)
             };
             catalog.add_node(&intent.pool, node);
         }
-        self.apply_traffic_shifts(catalog);
-        self.apply_switched_strategies(catalog);
+    }
+
+    /// Applies the drains, moves and running plans of all nodes.
+    fn apply_to_nodes(&self, catalog: &mut Catalog) {
         if self.nodes.is_empty() && self.intents.is_empty() && self.started.is_empty() {
             return;
         }
+
         let server_regions: BTreeMap<ServerId, RegionName> = catalog
             .servers()
             .iter()
@@ -211,17 +213,17 @@ impl ManagedState {
         catalog.change_nodes(|node| {
             let written_server = node.server.clone();
             self.apply_to_node(node);
+
             // Users may have put the server in another region since the cluster chose it for the node. The requests of
             // the node leave from there, so it counts for that region. Nobody has written the region of a started node.
             let is_started = node.run == RunState::Starting || self.started.contains_key(&node.id);
-            let chosen_server = node
-                .server
-                .as_ref()
-                .filter(|_| is_started || node.server != written_server);
-            if let Some(region) = chosen_server.and_then(|server| server_regions.get(server))
+            let is_placed_by_cluster = is_started || node.server != written_server;
+            if is_placed_by_cluster
+                && let Some(region) = node.server.as_ref().and_then(|server| server_regions.get(server))
                 && node.region.as_ref().is_some_and(|before| before != region)
             {
-                node.wanted_region = node.region.replace(region.clone()).filter(|_| !is_started);
+                let previous_region = node.region.replace(region.clone());
+                node.wanted_region = if is_started { None } else { previous_region };
             }
         });
     }
@@ -235,7 +237,7 @@ fn retain_existing<K: Clone + Ord, T>(
 ) {
     let missing = entries.iter().filter(|(id, _)| !exists(id));
     let by_time: BTreeSet<(u64, K)> = missing
-        .filter_map(|(id, of)| Some((discovered_ms(of)?, id.clone())))
+        .filter_map(|(id, entry)| Some((discovered_ms(entry)?, id.clone())))
         .collect();
     let kept: BTreeSet<K> = by_time.into_iter().rev().take(MISSING_MAX).map(|(_, id)| id).collect();
     entries.retain(|id, _| exists(id) || kept.contains(id));

@@ -115,16 +115,13 @@ pub struct NodeLoad {
 
 impl ManagedNode {
     pub(super) fn apply_to(&self, node: &mut Node) {
-        node.admin = match self.admin.as_deref() {
-            Some(DRAINING) if node.admin != AdminState::Disabled => {
-                let begun = self.drain_revision.and_then(Revision::new).unwrap_or(Revision::ZERO);
-                AdminState::Draining {
-                    begun,
-                    timeout: self.drain_timeout_ms.map(Duration::from_millis),
-                }
-            }
-            _ => node.admin,
-        };
+        if self.is_draining() && node.admin != AdminState::Disabled {
+            node.admin = AdminState::Draining {
+                begun: self.drain_revision.and_then(Revision::new).unwrap_or(Revision::ZERO),
+                timeout: self.drain_timeout_ms.map(Duration::from_millis),
+            };
+        }
+
         if let Some(moved) = self.moved.as_ref().filter(|moved| moved.applies_to(node))
             && let Ok(address) = moved.address.parse()
         {
@@ -148,12 +145,13 @@ impl NodeMove {
     /// Applies later changes of the new server, if the node was moved without a driver: the node gets the new address.
     /// Returns false if the server and the node are in different regions now, so that the node must not stay there.
     pub(super) fn follow_server(&mut self, written: &Node, servers: &BTreeMap<&ServerId, &Server>) -> bool {
-        let server = self
-            .server
-            .as_ref()
-            .filter(|_| self.executor.is_none())
-            .and_then(|server| servers.get(server));
-        let Some(server) = server else { return true };
+        if self.executor.is_some() {
+            return true;
+        }
+        let Some(server) = self.server.as_ref().and_then(|server| servers.get(server)) else {
+            return true;
+        };
+
         self.address = server.address.node_address(&written.address).to_string();
         written.region.as_ref().is_none_or(|region| *region == server.region)
     }

@@ -39,6 +39,7 @@ impl ManagedState {
             let Some((_, written)) = catalog.nodes().find(|(_, node)| node.id == *id) else {
                 continue;
             };
+
             let moved = self.nodes.get_mut(id).and_then(|managed| managed.moved.as_mut());
             if let Some(moved) = moved.filter(|moved| moved.applies_to(written)) {
                 if moved.address == *from {
@@ -77,6 +78,7 @@ impl ManagedState {
         let Some(managed) = self.nodes.get_mut(node).filter(|managed| managed.is_draining()) else {
             return;
         };
+
         let ManagedNode {
             moved, moves_ms, other, ..
         } = std::mem::take(managed);
@@ -86,6 +88,7 @@ impl ManagedState {
             other,
             ..ManagedNode::default()
         };
+
         if *managed == ManagedNode::default() {
             self.nodes.remove(node);
         }
@@ -103,7 +106,9 @@ impl ManagedState {
                 Some(container) if catalog.nodes().any(|(_, node)| node.id == *id) => {
                     self.containers.insert(id.clone(), container.clone());
                 }
-                _ => drop(self.containers.remove(id)),
+                _ => {
+                    self.containers.remove(id);
+                }
             }
         }
     }
@@ -117,6 +122,7 @@ impl ManagedState {
     ) {
         // Remove expired entries, so that they do not accumulate.
         self.servers.retain(|_, entry| entry.is_blacklisted(write.at_ms));
+
         let entry = ManagedServer {
             blacklisted_until_ms: until_ms,
             reason: reason.to_owned(),

@@ -236,6 +236,7 @@ impl Intent {
         if stops {
             node.run = RunState::Stopping;
         }
+
         let drains = stops || (self.plan == PlanKind::Move && matches!(self.step, PlanStep::Drain | PlanStep::Act));
         if drains && self.mode == FailoverMode::Graceful && node.admin == AdminState::Enabled {
             let begun = Revision::new(id.revision()).unwrap_or(Revision::ZERO);
@@ -244,6 +245,7 @@ impl Intent {
                 timeout: Some(Duration::from_millis(self.drain_timeout_ms)),
             };
         }
+
         if self.plan == PlanKind::Move
             && self.uses_new_address()
             && let Some(address) = self.address.as_ref().and_then(|address| address.parse().ok())

@@ -42,6 +42,7 @@ impl ManagedState {
                     let region = self.intent_at_step(*id, *from)?.region.clone();
                     self.check_no_plan_in(&region)?;
                 }
+
                 let intent = self.intent_at_step(*id, *from)?;
                 intent.step = *to;
                 intent.address = address.clone().or(intent.address.take());
@@ -102,44 +103,38 @@ impl ManagedState {
     ) -> Result<(), CatalogWriteError> {
         let conflict = |message: String| Err(CatalogWriteError::Conflict { message });
         self.check_no_plan_in(&intent.region)?;
+
         let id = PlanId::of_revision(revision);
         let mut intent = intent.clone();
         if intent.plan == PlanKind::Start {
             intent.node = new_node_id(&intent.pool, id);
-        } else if let Some(other) = self.intents.iter().find(|(_, other)| other.node == intent.node) {
-            return conflict(format!("plan {} for node \"{}\" has not ended", other.0, intent.node));
+        } else if let Some((other, _)) = self.intents.iter().find(|(_, other)| other.node == intent.node) {
+            return conflict(format!("plan {other} for node \"{}\" has not ended", intent.node));
         } else if intent.plan == PlanKind::Stop && self.started.contains_key(&intent.node) {
             // The node may belong to a pool that users have removed.
         } else {
-            let written = catalog
-                .nodes()
-                .map(|(_, node)| node)
-                .find(|node| node.id == intent.node);
-            let Some(written) = written else {
-                return Err(CatalogWriteError::NotFound {
-                    message: format!("there is no node \"{}\"", intent.node),
-                });
-            };
-            intent.written = Some(DesiredPlacement {
-                server: written.server.clone(),
-                address: written.address.to_string(),
-            });
+            intent.written = Some(find_desired_placement(&intent.node, catalog)?);
         }
-        if self.intents.len() >= INTENTS_MAX && !self.end_one_abandoned_plan(id, write) {
+
+        let has_room = self.intents.len() < INTENTS_MAX || self.end_one_abandoned_plan(id, write);
+        if !has_room {
             return conflict(format!("the limit of {INTENTS_MAX} running plans is reached"));
         }
+
         intent.candidates.truncate(CANDIDATES_TOLD_MAX);
         intent.steps = vec![PlanStepRecord {
             step: intent.step,
             at_ms: write.at_ms,
             term,
         }];
+
         if intent.plan == PlanKind::Move {
             let moves = &mut self.nodes.entry(intent.node.clone()).or_default().moves_ms;
             moves.push(write.at_ms);
-            let skipped = moves.len().saturating_sub(MOVES_KEPT_MAX);
-            moves.drain(..skipped);
+            let excess = moves.len().saturating_sub(MOVES_KEPT_MAX);
+            moves.drain(..excess);
         }
+
         self.intents.insert(id, intent);
         Ok(())
     }
@@ -151,6 +146,7 @@ impl ManagedState {
         // The oldest one ends first. A node that may still start counts for the size of its pool, so starts come last.
         let oldest = abandoned.min_by_key(|(id, intent)| (intent.plan == PlanKind::Start, **id));
         let Some((id, intent)) = oldest else { return false };
+
         let reason = format!("plan {new_plan} took its place, because there were {INTENTS_MAX} plans");
         intent.failure = Some(match intent.failure.take() {
             Some(before) => format!("{before}; then: {reason}"),
@@ -162,9 +158,9 @@ impl ManagedState {
     }
 
     fn record_move(&mut self, id: PlanId, intent: &Intent, server: Option<ServerId>) {
-        let (Some(written), Some(address)) = (&intent.written, &intent.address) else {
-            return;
-        };
+        let Some(written) = &intent.written else { return };
+        let Some(address) = &intent.address else { return };
+
         self.nodes.entry(intent.node.clone()).or_default().moved = Some(NodeMove {
             server,
             address: address.clone(),
@@ -175,8 +171,29 @@ impl ManagedState {
         });
     }
 
+    fn record_start(&mut self, id: PlanId, intent: &Intent, load: Option<NodeLoad>, at_ms: u64) {
+        let Some(address) = &intent.address else { return };
+        let Some(executor) = &intent.executor else { return };
+
+        let started = StartedNode {
+            pool: intent.pool.clone(),
+            region: intent.region.clone(),
+            server: intent.to.clone(),
+            address: address.clone(),
+            executor: executor.clone(),
+            driver: intent.driver.clone(),
+            intent: id,
+            at_ms,
+        };
+        self.started.insert(intent.node.clone(), started);
+        if let Some(load) = load {
+            self.started_loads.insert(intent.node.clone(), load);
+        }
+    }
+
     fn end_plan(&mut self, id: PlanId, outcome: PlanOutcome, load: Option<NodeLoad>, write: &CatalogWrite) {
         let Some(intent) = self.intents.remove(&id) else { return };
+
         match (intent.plan, outcome) {
             (PlanKind::Move, PlanOutcome::Done) => {
                 // Has no effect if users have changed the server or address of the node in the meantime.
@@ -188,34 +205,22 @@ impl ManagedState {
             (PlanKind::Move, PlanOutcome::RolledBack) if intent.address != intent.from_address => {
                 self.record_move(id, &intent, intent.from.clone());
             }
-            (PlanKind::Start, PlanOutcome::Done) => {
-                if let (Some(address), Some(executor)) = (&intent.address, &intent.executor) {
-                    let started = StartedNode {
-                        pool: intent.pool.clone(),
-                        region: intent.region.clone(),
-                        server: intent.to.clone(),
-                        address: address.clone(),
-                        executor: executor.clone(),
-                        driver: intent.driver.clone(),
-                        intent: id,
-                        at_ms: write.at_ms,
-                    };
-                    self.started.insert(intent.node.clone(), started);
-                    self.started_loads.extend(load.map(|load| (intent.node.clone(), load)));
-                }
-            }
+            (PlanKind::Start, PlanOutcome::Done) => self.record_start(id, &intent, load, write.at_ms),
             (PlanKind::Stop, PlanOutcome::Done) => {
                 self.started.remove(&intent.node);
                 self.started_loads.remove(&intent.node);
             }
             _ => {}
         }
-        if (intent.plan, intent.step) == (PlanKind::Move, PlanStep::Drain)
+
+        if intent.plan == PlanKind::Move
+            && intent.step == PlanStep::Drain
             && let Some(managed) = self.nodes.get_mut(&intent.node)
         {
             // The node was not touched, so the move does not count.
             managed.moves_ms.retain(|at_ms| *at_ms != intent.at_ms());
         }
+
         let intent = Intent {
             from_server: None,
             to_server: None,
@@ -228,6 +233,18 @@ impl ManagedState {
             intent,
         });
     }
+}
+
+/// Returns the server and the address that a node has in the catalog.
+fn find_desired_placement(id: &NodeId, catalog: &Catalog) -> Result<DesiredPlacement, CatalogWriteError> {
+    let Some((_, node)) = catalog.nodes().find(|(_, node)| node.id == *id) else {
+        let message = format!("there is no node \"{id}\"");
+        return Err(CatalogWriteError::NotFound { message });
+    };
+    Ok(DesiredPlacement {
+        server: node.server.clone(),
+        address: node.address.to_string(),
+    })
 }
 
 /// Returns the ID for a node that a plan starts.

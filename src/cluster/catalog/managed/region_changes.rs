@@ -25,26 +25,8 @@ impl ManagedState {
                 why,
             } => {
                 check_shift_regions(region, to.as_ref(), catalog)?;
-                if let Some(existing) = self.shifts.get(region).filter(|_| *kind == ShiftKind::Lost) {
-                    let message = format!(
-                        "traffic of region \"{region}\" is already shifted ({})",
-                        existing.kind.name()
-                    );
-                    return Err(CatalogWriteError::Conflict { message });
-                }
-                let stays = RetainedShare::new(*stays_percent).filter(|stays| *stays < RetainedShare::ALL);
-                let Some(stays) = stays else {
-                    let message = format!("the percentage that stays must be from 0 to 99, not {stays_percent}");
-                    return Err(CatalogWriteError::Conflict { message });
-                };
-                // A shift by an operator cannot increase the traffic that stays in a failed region.
-                let lost = self
-                    .shifts
-                    .get(region)
-                    .filter(|existing| existing.kind == ShiftKind::Lost);
-                let stays = lost.map_or(stays, |lost| {
-                    stays.min(RetainedShare::new(lost.stays_percent).unwrap_or(stays))
-                });
+                let stays = self.check_new_shift(region, *kind, *stays_percent)?;
+
                 let shift = ManagedShift {
                     kind: *kind,
                     begun: revision,
@@ -77,23 +59,61 @@ impl ManagedState {
                         "region \"{region}\" has no shift that began in revision {begun}"
                     ));
                 };
-                shift.taken_back += u32::from(shift.is_returning && !is_returning);
-                (shift.stays_percent, shift.is_returning) = (*stays_percent, *is_returning);
+
+                if shift.is_returning && !is_returning {
+                    shift.taken_back += 1;
+                }
+                shift.stays_percent = *stays_percent;
+                shift.is_returning = *is_returning;
                 shift.step_ms = write.at_ms;
                 if let Some(why) = why {
                     shift.why.clone_from(why);
                 }
             }
             ShiftChange::End { region, begun } => {
-                let is_it = |shift: &ManagedShift| begun.is_none_or(|begun| begun == shift.begun);
-                if !self.shifts.get(region).is_some_and(is_it) {
+                let is_this_shift = |shift: &ManagedShift| begun.is_none_or(|begun| begun == shift.begun);
+                if !self.shifts.get(region).is_some_and(is_this_shift) {
                     return not_found(format!("region \"{region}\" is not shifted"));
                 }
+
                 self.shifts.remove(region);
                 self.record_drill_end(region, new_stopped_drill_end(write, "an operator ended it"));
             }
         }
         Ok(())
+    }
+
+    /// Checks that a shift may begin. Returns the share of the traffic that stays in the region.
+    fn check_new_shift(
+        &self,
+        region: &RegionName,
+        kind: ShiftKind,
+        stays_percent: u8,
+    ) -> Result<RetainedShare, CatalogWriteError> {
+        let existing = self.shifts.get(region);
+        if kind == ShiftKind::Lost
+            && let Some(existing) = existing
+        {
+            let message = format!(
+                "traffic of region \"{region}\" is already shifted ({})",
+                existing.kind.name()
+            );
+            return Err(CatalogWriteError::Conflict { message });
+        }
+
+        let Some(stays) = RetainedShare::new(stays_percent).filter(|stays| *stays < RetainedShare::ALL) else {
+            let message = format!("the percentage that stays must be from 0 to 99, not {stays_percent}");
+            return Err(CatalogWriteError::Conflict { message });
+        };
+
+        // A shift by an operator cannot increase the traffic that stays in a failed region.
+        if let Some(existing) = existing
+            && existing.kind == ShiftKind::Lost
+            && let Some(stays_now) = RetainedShare::new(existing.stays_percent)
+        {
+            return Ok(stays.min(stays_now));
+        }
+        Ok(stays)
     }
 
     pub(super) fn apply_traffic_shifts(&self, catalog: &mut Catalog) {
@@ -135,6 +155,7 @@ impl ManagedState {
                     );
                     return Err(CatalogWriteError::Conflict { message });
                 }
+
                 let by = write.by.as_str().to_owned();
                 let shift = ManagedShift {
                     kind: ShiftKind::Drill,
@@ -151,9 +172,13 @@ impl ManagedState {
                     other: JsonObject::new(),
                 };
                 self.shifts.insert(region.clone(), shift);
+
                 let drill = self.drills.entry(region.clone()).or_default();
                 drill.scheduled_ms = scheduled_ms.or(drill.scheduled_ms);
-                (drill.begun, drill.at_ms, drill.by, drill.ended) = (Some(revision), write.at_ms, by, None);
+                drill.begun = Some(revision);
+                drill.at_ms = write.at_ms;
+                drill.by = by;
+                drill.ended = None;
             }
             DrillChange::End {
                 region,
@@ -162,11 +187,12 @@ impl ManagedState {
                 why,
                 counts,
             } => {
-                let is_it = |shift: &ManagedShift| shift.kind == ShiftKind::Drill && shift.begun == *begun;
-                if !self.shifts.get(region).is_some_and(is_it) {
+                let is_this_drill = |shift: &ManagedShift| shift.kind == ShiftKind::Drill && shift.begun == *begun;
+                if !self.shifts.get(region).is_some_and(is_this_drill) {
                     let message = format!("region \"{region}\" has no drill that began in revision {begun}");
                     return Err(CatalogWriteError::NotFound { message });
                 }
+
                 self.shifts.remove(region);
                 let end = DrillEnd {
                     at_ms: write.at_ms,
@@ -185,6 +211,7 @@ impl ManagedState {
                     let message = format!("a drill of region \"{region}\" is already running");
                     return Err(CatalogWriteError::Conflict { message });
                 }
+
                 let ended = DrillEnd {
                     at_ms: write.at_ms,
                     outcome: DrillOutcome::Skipped,
@@ -224,6 +251,7 @@ fn check_shift_regions(
             return Err(CatalogWriteError::NotFound { message });
         }
     }
+
     if to == Some(region) {
         let message = format!("traffic of region \"{region}\" cannot be shifted to itself");
         return Err(CatalogWriteError::Conflict { message });

@@ -68,22 +68,22 @@ impl SilenceChange {
 
     /// Returns a short description of the change, for the history of the catalog.
     pub(in super::super) fn summary(&self) -> String {
-        let Self::Begin {
-            pool,
-            region,
-            condition,
-            ..
-        } = self
-        else {
-            let Self::End { id } = self else { return String::new() };
-            return format!("end silence \"{id}\"");
-        };
-        let of = [
-            condition.as_ref().map(|condition| format!(" {condition}")),
-            pool.as_ref().map(|pool| format!(" of pool \"{pool}\"")),
-            region.as_ref().map(|region| format!(" in region \"{region}\"")),
-        ];
-        format!("silence alerts{}", of.into_iter().flatten().collect::<String>())
+        match self {
+            Self::Begin {
+                pool,
+                region,
+                condition,
+                ..
+            } => {
+                let filters = [
+                    condition.as_ref().map(|condition| format!(" {condition}")),
+                    pool.as_ref().map(|pool| format!(" of pool \"{pool}\"")),
+                    region.as_ref().map(|region| format!(" in region \"{region}\"")),
+                ];
+                format!("silence alerts{}", filters.into_iter().flatten().collect::<String>())
+            }
+            Self::End { id } => format!("end silence \"{id}\""),
+        }
     }
 }
 

@@ -66,7 +66,9 @@ impl ManagedState {
     pub(super) fn apply_switched_strategies(&self, catalog: &mut Catalog) {
         for alert in self.alerts.values().filter(|alert| alert.cleared_ms.is_none()) {
             let strategy = alert.strategy.as_ref().and_then(|strategy| strategy.parse().ok());
-            if let (Some(pool), Some(strategy)) = (&alert.alert.subject.pool, strategy) {
+            if let Some(pool) = &alert.alert.subject.pool
+                && let Some(strategy) = strategy
+            {
                 catalog.set_strategy(pool, strategy);
             }
         }

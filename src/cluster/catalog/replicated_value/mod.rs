@@ -109,20 +109,17 @@ impl CatalogHistoryEntry {
 impl CatalogBody {
     /// Creates the first catalog of a cluster from the settings file of its first leader.
     pub fn first(desired: JsonObject, own: &PeerId, at_ms: u64) -> Self {
-        let etag = Etag::of(&desired);
-        let by = Author::new("settings file");
-        let what = "first catalog".to_owned();
-        let number = Some(1);
         let first = CatalogHistoryEntry {
             revision: 1,
-            number,
+            number: Some(1),
             at_ms,
-            by,
+            by: Author::new("settings file"),
             via: own.clone(),
-            what,
-            etag,
+            what: "first catalog".to_owned(),
+            etag: Etag::of(&desired),
             other: JsonObject::new(),
         };
+
         Self {
             desired,
             history: vec![first],
@@ -141,9 +138,9 @@ impl CatalogBody {
     /// If the history no longer has that change, the number follows from its neighbors. It may then be off by the
     /// revisions that the leader has made in between.
     pub fn change_number_at(&self, revision: u64) -> u64 {
-        let (earlier, later) = self
-            .history
-            .split_at(self.history.partition_point(|of| of.revision <= revision));
+        let earlier_count = self.history.partition_point(|entry| entry.revision <= revision);
+        let (earlier, later) = self.history.split_at(earlier_count);
+
         let number = match (earlier.last(), later.first()) {
             (Some(last), next) => last.number.map(|number| {
                 let dropped = next
@@ -151,7 +148,10 @@ impl CatalogBody {
                     .unwrap_or_default();
                 number + dropped.min(revision - last.revision)
             }),
-            (None, first) => first.and_then(|of| Some(of.number?.saturating_sub(of.revision - revision).max(1))),
+            (None, Some(first)) => first
+                .number
+                .map(|number| number.saturating_sub(first.revision - revision).max(1)),
+            (None, None) => None,
         };
         number.filter(|number| *number > 0).unwrap_or(revision)
     }
@@ -203,52 +203,28 @@ impl CatalogBody {
         if write.change.is_of_desired() {
             self.check_names_of_new_nodes(&managed, &catalog)?;
         }
+
         let mut catalog = discovered.add_to(&catalog, None).unwrap_or(catalog);
         warnings.retain(|warning| !schema::is_about_filled_pool(warning, &catalog));
         managed.prune(&catalog);
         managed.add_started_nodes(&mut catalog);
-        match &write.change {
-            CatalogChange::Plan(progress) => managed.apply_plan_change(progress, revision, write, &catalog)?,
-            CatalogChange::Shift(shifting) => {
-                managed.apply_traffic_shift_change(shifting, revision, write, &catalog)?;
-            }
-            CatalogChange::Drill(drilling) => managed.apply_drill_change(drilling, revision, write, &catalog)?,
-            CatalogChange::Alert(alerting) => managed.apply_alert_changes(alerting, revision, write)?,
-            CatalogChange::Relocate(relocated) => managed.update_container_addresses(relocated, revision, &catalog),
-            CatalogChange::Containers(containers) => managed.record_containers(containers, &catalog),
-            CatalogChange::Silence(silencing) => managed.apply_silence_change(silencing, revision, write)?,
-            _ => {}
-        }
+        apply_managed_change(&mut managed, write, revision, &catalog)?;
+
         let resource = match &write.change {
             CatalogChange::Put { name, .. } => {
                 resource::find_resource(&desired, name).map(|(_, resource)| Etag::of(resource))
             }
             _ => None,
         };
-        let is_record = matches!(write.change, CatalogChange::Electors { .. });
-        if !is_record
+        let is_only_for_history = matches!(write.change, CatalogChange::Electors { .. });
+        if !is_only_for_history
             && managed.says_the_same(&self.managed)
             && json::encode_canonical(&desired) == json::encode_canonical(&self.desired)
         {
             return Ok(WriteEffect::Same { resource, warnings });
         }
-        let record = CatalogHistoryEntry {
-            revision,
-            number: Some(
-                self.history
-                    .last()
-                    .and_then(|last| last.number)
-                    .map_or(revision, |number| number + 1),
-            ),
-            at_ms: write.at_ms,
-            by: write.by.clone(),
-            via: write.via.clone(),
-            what: write.change.summary(),
-            etag: Etag::of(&desired),
-            other: JsonObject::new(),
-        };
-        let record = (!write.change.is_of_leader()).then_some(record);
-        let history = shorten_history(self.history.iter().cloned().chain(record).collect());
+
+        let history = self.history_after(write, revision, &desired);
         let body = Self {
             desired,
             managed,
@@ -260,6 +236,7 @@ impl CatalogBody {
             return Err(CatalogWriteError::TooLarge { length: bytes.len() });
         }
         warnings.extend(warn_if_nearly_full(bytes.len()));
+
         let is_missing = |name: &ResourceName| resource::find_resource(&self.desired, name).is_none();
         let created = matches!(&write.change, CatalogChange::Put { name, .. } if is_missing(name));
         Ok(WriteEffect::Changed {
@@ -269,6 +246,25 @@ impl CatalogBody {
             resource,
             warnings,
         })
+    }
+
+    /// Returns the history after a write that leads to `desired`. Changes by the leader itself get no entry.
+    fn history_after(&self, write: &CatalogWrite, revision: u64, desired: &JsonObject) -> Vec<CatalogHistoryEntry> {
+        let mut history = self.history.clone();
+        if !write.change.is_of_leader() {
+            let last_number = history.last().and_then(|last| last.number);
+            history.push(CatalogHistoryEntry {
+                revision,
+                number: Some(last_number.map_or(revision, |number| number + 1)),
+                at_ms: write.at_ms,
+                by: write.by.clone(),
+                via: write.via.clone(),
+                what: write.change.summary(),
+                etag: Etag::of(desired),
+                other: JsonObject::new(),
+            });
+        }
+        shorten_history(history)
     }
 
     /// Checks a document that would replace the desired state. Unknown keys are errors, except those that the current
@@ -287,12 +283,32 @@ impl CatalogBody {
     }
 }
 
+/// Applies the kinds of changes that come after the check of the desired state. `catalog` is the result of that check.
+fn apply_managed_change(
+    managed: &mut ManagedState,
+    write: &CatalogWrite,
+    revision: u64,
+    catalog: &Catalog,
+) -> Result<(), CatalogWriteError> {
+    match &write.change {
+        CatalogChange::Plan(change) => managed.apply_plan_change(change, revision, write, catalog)?,
+        CatalogChange::Shift(change) => managed.apply_traffic_shift_change(change, revision, write, catalog)?,
+        CatalogChange::Drill(change) => managed.apply_drill_change(change, revision, write, catalog)?,
+        CatalogChange::Alert(changes) => managed.apply_alert_changes(changes, revision, write)?,
+        CatalogChange::Relocate(changes) => managed.update_container_addresses(changes, revision, catalog),
+        CatalogChange::Containers(containers) => managed.record_containers(containers, catalog),
+        CatalogChange::Silence(change) => managed.apply_silence_change(change, revision, write)?,
+        _ => {}
+    }
+    Ok(())
+}
+
 /// Removes changes from a history that is too long. Drains and other changes that left the desired state as it was go
 /// first, so that the catalog can still be rolled back after the maintenance of many nodes.
 fn shorten_history(mut history: Vec<CatalogHistoryEntry>) -> Vec<CatalogHistoryEntry> {
     while history.len() > HISTORY_MAX {
         let mut older = 1..history.len() - LATEST_CHANGES_KEPT;
-        let unchanged = older.find(|&at| history[at].etag == history[at - 1].etag);
+        let unchanged = older.find(|&index| history[index].etag == history[index - 1].etag);
         history.remove(unchanged.unwrap_or(0));
     }
     history

@@ -19,6 +19,7 @@ impl CatalogBody {
     ) -> Result<(JsonObject, ManagedState), CatalogWriteError> {
         let mut desired = self.desired.clone();
         let mut managed = self.managed.clone();
+
         match &write.change {
             CatalogChange::Apply { desired: new } | CatalogChange::Rollback { desired: new, .. } => {
                 desired.clone_from(new);
@@ -38,10 +39,9 @@ impl CatalogBody {
             CatalogChange::Drain { node, timeout_ms } => {
                 let is_discovered = self.require_node(node, discovered)?;
                 managed.drain(node, *timeout_ms, revision, write);
-                managed
-                    .nodes
-                    .entry(node.clone())
-                    .and_modify(|entry| entry.discovered = is_discovered);
+                if let Some(entry) = managed.nodes.get_mut(node) {
+                    entry.discovered = is_discovered;
+                }
             }
             CatalogChange::Undrain { node } => {
                 self.require_node(node, discovered)?;
@@ -59,10 +59,9 @@ impl CatalogBody {
                 let is_discovered = self.require_server(server, discovered)?;
                 let until_ms = duration_ms.map(|duration_ms| write.at_ms.saturating_add(duration_ms));
                 managed.blacklist(server, until_ms, reason, write);
-                managed
-                    .servers
-                    .entry(server.clone())
-                    .and_modify(|entry| entry.discovered = is_discovered);
+                if let Some(entry) = managed.servers.get_mut(server) {
+                    entry.discovered = is_discovered;
+                }
             }
             CatalogChange::TargetElectors(target) => managed.target_electors.clone_from(target),
             CatalogChange::Electors { .. }
@@ -74,6 +73,7 @@ impl CatalogBody {
             | CatalogChange::Alert(_)
             | CatalogChange::Silence(_) => {}
         }
+
         Ok((desired, managed))
     }
 
@@ -88,13 +88,13 @@ impl CatalogBody {
             id: id.to_string(),
         };
         let is_new = |id: &NodeId| resource::find_resource(&self.desired, &name(id)).is_none();
-        let mut nodes = catalog.nodes().map(|(_, node)| &node.id);
-        nodes
-            .find(|id| managed.started.contains_key(*id) && is_new(id))
-            .map_or(Ok(()), |id| {
-                let message = format!("the name \"{id}\" is already used by a node that the cluster started");
-                Err(CatalogWriteError::Conflict { message })
-            })
+
+        let mut ids = catalog.nodes().map(|(_, node)| &node.id);
+        if let Some(id) = ids.find(|id| managed.started.contains_key(*id) && is_new(id)) {
+            let message = format!("the name \"{id}\" is already used by a node that the cluster started");
+            return Err(CatalogWriteError::Conflict { message });
+        }
+        Ok(())
     }
 
     /// Checks that the catalog or resource that the write is about has not changed since the author read it.

@@ -49,20 +49,22 @@ pub fn read_catalog(desired: &Map<String, Value>, unknown: UnknownKeys) -> Resul
     let mut reader = DocumentReader::for_catalog(unknown, &SECTIONS);
     let root = DocumentTable::from_json(desired, &ValueOrigin::Catalog);
     let parts = reader.read(&root, ValueOrigin::Catalog, CatalogParts::read);
+
     // Other references are to sections in the files of peers.
     let is_within_catalog = |reference: &&Reference| matches!(reference.targets, ["pool" | "pool.node" | "server"]);
     for reference in reader.broken_references().iter().filter(is_within_catalog) {
         reader.report_reference(reference);
     }
+
     let catalog = parts.and_then(|mut parts| {
         warn_of_shared_values(&mut reader, &parts);
         warn_of_missing_nodes(&mut reader, &parts, &[], |table, _| table.covers_every_request());
-        parts
-            .routes
-            .iter_mut()
-            .for_each(|route| disable_if_incomplete(&mut reader, route));
+        for route in &mut parts.routes {
+            disable_if_incomplete(&mut reader, route);
+        }
         build_catalog(&mut reader, parts)
     });
+
     match catalog {
         Some(catalog) => Ok(ParsedCatalog {
             catalog,

@@ -17,17 +17,17 @@ pub fn warn_of_missing_nodes(
     with_source: &[&PoolName],
     is_covered: impl Fn(&Table, &PoolName) -> bool,
 ) {
-    let of_routes: BTreeSet<&PoolName> = parts.routes.iter().flat_map(|route| route.then.pools()).collect();
+    let routed_pools: BTreeSet<&PoolName> = parts.routes.iter().flat_map(|route| route.then.pools()).collect();
     let table = LazyCell::new(|| Table::of(&parts.routes));
     // A region that is named in `scaling` needs no nodes, because scaling starts the first one.
     let is_started = |scaling: &Scaling| scaling.enabled && scaling.regions.is_some();
     let gets_nodes = |pool: &Pool| pool.scaling.as_ref().is_some_and(is_started) || with_source.contains(&&pool.name);
-    for pool in parts
-        .pools
-        .iter()
-        .filter(|pool| pool.nodes.is_empty() && !gets_nodes(pool))
-    {
-        if of_routes.contains(&pool.name) || !is_covered(&table, &pool.name) {
+
+    for pool in &parts.pools {
+        if !pool.nodes.is_empty() || gets_nodes(pool) {
+            continue;
+        }
+        if routed_pools.contains(&pool.name) || !is_covered(&table, &pool.name) {
             reader.warn(&format!("pool \"{}\"", pool.name), NO_NODES);
         }
     }
@@ -60,10 +60,12 @@ pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) 
             reader.warn(&format!("pool \"{}\" sticky.name", pool.name), message);
         }
     }
+
     let mut places: BTreeMap<(&str, String), &RegionName> = BTreeMap::new();
     for region in &parts.regions {
         let countries = region.countries.iter().map(|code| ("countries", code.to_string()));
-        for (key, code) in countries.chain(region.continents.iter().map(|code| ("continents", code.to_string()))) {
+        let continents = region.continents.iter().map(|code| ("continents", code.to_string()));
+        for (key, code) in countries.chain(continents) {
             let first = *places.entry((key, code.clone())).or_insert(&region.name);
             if *first != region.name {
                 let message = format!(
@@ -74,6 +76,7 @@ pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) 
             }
         }
     }
+
     warn_of_misspelled_regions(reader, parts);
 }
 
@@ -83,6 +86,7 @@ fn warn_of_misspelled_regions(reader: &mut DocumentReader, parts: &CatalogParts)
         .pools
         .iter()
         .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
+    // In reverse, so that the map keeps the first node of each region.
     let used: BTreeMap<_, _> = nodes
         .rev()
         .filter_map(|(pool, node)| Some((node.region.as_ref()?, (pool, node))))
@@ -93,11 +97,13 @@ fn warn_of_misspelled_regions(reader: &mut DocumentReader, parts: &CatalogParts)
         .filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref())
         .flatten()
         .collect();
+
     let declared: BTreeSet<&RegionName> = parts.regions.iter().map(|region| &region.name).collect();
     let unused: Vec<_> = declared
         .iter()
         .filter(|name| !used.contains_key(*name) && !scaled.contains(*name))
         .collect();
+
     for (region, (pool, node)) in used.iter().filter(|(region, _)| !declared.contains(*region)) {
         let Some(meant) = unused
             .iter()
@@ -119,13 +125,14 @@ fn is_misspelling(name: &str, other: &str) -> bool {
         bytes.sort_unstable();
         bytes
     };
+
     let (longer, shorter) = if name.len() > other.len() {
         (name, other)
     } else {
         (other, name)
     };
-    let lacks_letter = |(at, letter): (usize, char)| {
-        letter.is_ascii_alphabetic() && longer[..at] == shorter[..at] && longer[at + 1..] == shorter[at..]
+    let lacks_letter = |(index, letter): (usize, char)| {
+        letter.is_ascii_alphabetic() && longer[..index] == shorter[..index] && longer[index + 1..] == shorter[index..]
     };
     sort(name) == sort(other) || (longer.len() == shorter.len() + 1 && longer.char_indices().any(lacks_letter))
 }
