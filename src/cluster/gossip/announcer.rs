@@ -94,24 +94,29 @@ impl Announcer {
             };
         }
         self.check_at = now + self.check_interval;
+
         let view = view.load();
         let (reports, has_other_nodes) = self.changed_reports(&view, now);
         has_changes |= has_other_nodes || !reports.is_empty();
-        reports
-            .iter()
-            .for_each(|(node, report)| publisher.set_report(*node, report.as_ref()));
+        for (node, report) in &reports {
+            publisher.set_report(*node, report.as_ref());
+        }
+
         if view.own_checks_ran_at() != self.swept {
-            (self.swept, has_changes) = (view.own_checks_ran_at(), true);
+            self.swept = view.own_checks_ran_at();
+            has_changes = true;
             publisher.record_checks_on_schedule();
         }
         if self.load_at <= now {
-            (self.load_at, has_changes) = (now + LOAD_INTERVAL, true);
+            self.load_at = now + LOAD_INTERVAL;
+            has_changes = true;
             publisher.set_load(active_requests(&view));
         }
         if self.demand_at <= now {
             self.demand_at = now + DEMAND_INTERVAL;
             has_changes |= publisher.set_demand(view.demand());
         }
+
         Announced {
             has_changes,
             has_other_nodes,
@@ -126,54 +131,55 @@ impl Announcer {
             has_changes = true;
             publisher.set_containers(containers);
         }
+
         let before = Arc::clone(&self.speeds);
         if follow(&mut self.speeds, speeds) {
             has_changes = true;
-            for node in before
-                .keys()
-                .chain(speeds.keys())
-                .filter(|node| before.get(node) != speeds.get(node))
-            {
-                publisher.set_speed(*node, speeds.get(node).copied());
+            for node in before.keys().chain(speeds.keys()) {
+                if before.get(node) != speeds.get(node) {
+                    publisher.set_speed(*node, speeds.get(node).copied());
+                }
             }
         }
+
         has_changes
     }
 
     /// Returns the reports about nodes that have changed, and whether the view has other nodes.
     fn changed_reports(&mut self, view: &Arc<View>, now: Instant) -> (Vec<ChangedReport>, bool) {
-        let mut reports = Vec::new();
-        let all = self.full_check_at <= now;
-        if all {
+        let is_full_check_due = self.full_check_at <= now;
+        if is_full_check_due {
             self.full_check_at = now + FULL_CHECK_INTERVAL;
         }
+
+        let mut reports = Vec::new();
         let seen = self.seen.replace(Arc::clone(view));
-        let is_of_another = seen
+        let has_other_nodes = seen
             .as_ref()
             .is_some_and(|seen| !view.has_same_catalog_and_instances_as(seen));
-        let all = all || is_of_another;
-        if is_of_another {
+        if has_other_nodes {
             self.withdraw_removed_nodes(view, &mut reports);
         }
-        let before = seen
-            .iter()
-            .flat_map(|seen| seen.pools())
-            .map(Some)
-            .chain(std::iter::repeat(None));
-        for (pool, before) in view.pools().zip(before) {
-            if !all && before.is_some_and(|before| Arc::ptr_eq(pool, before)) {
+
+        let checks_all_nodes = is_full_check_due || has_other_nodes;
+        let mut seen_pools = seen.iter().flat_map(|seen| seen.pools());
+        for pool in view.pools() {
+            let before = if checks_all_nodes { None } else { seen_pools.next() };
+            if before.is_some_and(|before| Arc::ptr_eq(pool, before)) {
                 continue;
             }
-            for node in changed_nodes(pool, before.filter(|_| !all)) {
+            for node in changed_nodes(pool, before) {
                 let report = (node.node.admin != AdminState::Disabled).then(|| node.own_report());
                 for key in node.keys() {
-                    if self.announced.insert(key, report) != Some(report) {
+                    let previous = self.announced.insert(key, report);
+                    if previous != Some(report) {
                         reports.push((key, report));
                     }
                 }
             }
         }
-        (reports, is_of_another)
+
+        (reports, has_other_nodes)
     }
 
     /// Withdraws the published reports on nodes that the catalog no longer has.
@@ -186,6 +192,7 @@ impl Announcer {
             .filter(|node| !stay.contains(node))
             .copied()
             .collect();
+
         // The order may depend only on the views. Otherwise simulations would not be repeatable.
         gone.sort_unstable();
         for node in gone {

@@ -51,6 +51,7 @@ impl OwnConnections {
         if !self.is_changed || nodes_max == 0 {
             return None;
         }
+
         let count = |node: &NodeKey| self.counts.get(node).copied().unwrap_or_default();
         let nodes = self
             .counts
@@ -60,6 +61,7 @@ impl OwnConnections {
         let mut differences: Vec<(u32, NodeKey)> = differences.filter(|(difference, _)| *difference > 0).collect();
         differences.sort_unstable_by_key(|(difference, node)| (Reverse(*difference), *node));
         self.is_changed = !differences.is_empty();
+
         let changed: Vec<NodeKey> = differences.into_iter().take(nodes_max).map(|(_, node)| node).collect();
         let page = self.sent.write_page(&changed, count)?;
         allowance.spend(&page.1);

@@ -53,6 +53,7 @@ impl Figures {
             .and_then(|cpu| u16::try_from(cpu).ok())
             .unwrap_or(0);
         let memory = encode_hundredths(report.usage.memory_mb).unwrap_or(0);
+
         if cpu == 0 && memory == 0 && latency_us < ROUNDED_LATENCY_US_MAX {
             return Self::default();
         }
@@ -66,28 +67,31 @@ impl Figures {
     /// Replaces rounded values with exact ones. Exact values that are not newer may be outdated, because the page with
     /// the new ones has not been sent yet. So those that are far from the rounded ones are ignored.
     pub(super) fn replace_rounded_values(self, report: &mut NodeHealthReport, is_newer: bool) {
-        let exact = |figure: u32| figure.checked_sub(1).map(|hundredths| f64::from(hundredths) / 100.0);
-        let near = |exact: f64, rounded: f64, most: f64| is_newer || (exact - rounded).abs() <= most;
-        let latency = (self.latency_us > 0).then(|| Duration::from_micros(self.latency_us.into()));
-        report.latency = report.latency.map(|rounded| {
-            let most = (rounded.as_secs_f64() * NEAR).max(0.001);
-            latency
-                .filter(|exact| near(exact.as_secs_f64(), rounded.as_secs_f64(), most))
-                .unwrap_or(rounded)
-        });
+        let is_plausible = |exact: f64, rounded: f64, tolerance: f64| is_newer || (exact - rounded).abs() <= tolerance;
+
+        if let Some(rounded) = report.latency
+            && self.latency_us > 0
+        {
+            let exact = Duration::from_micros(self.latency_us.into());
+            let tolerance = (rounded.as_secs_f64() * NEAR).max(0.001);
+            if is_plausible(exact.as_secs_f64(), rounded.as_secs_f64(), tolerance) {
+                report.latency = Some(exact);
+            }
+        }
+
         let ResourceUsage { cpu_percent, memory_mb } = report.usage;
-        report.usage = ResourceUsage {
-            cpu_percent: cpu_percent.map(|rounded| {
-                exact(self.cpu.into())
-                    .filter(|exact| near(*exact, rounded, CPU_NEAR))
-                    .unwrap_or(rounded)
-            }),
-            memory_mb: memory_mb.map(|rounded| {
-                exact(self.memory)
-                    .filter(|exact| near(*exact, rounded, (rounded * NEAR).max(1.0)))
-                    .unwrap_or(rounded)
-            }),
-        };
+        if let Some(rounded) = cpu_percent
+            && let Some(exact) = decode_hundredths(self.cpu.into())
+            && is_plausible(exact, rounded, CPU_NEAR)
+        {
+            report.usage.cpu_percent = Some(exact);
+        }
+        if let Some(rounded) = memory_mb
+            && let Some(exact) = decode_hundredths(self.memory)
+            && is_plausible(exact, rounded, (rounded * NEAR).max(1.0))
+        {
+            report.usage.memory_mb = Some(exact);
+        }
     }
 
     /// Returns whether the difference from the sent figures matters: 0.5 % of the memory usage, one percentage point of
@@ -109,6 +113,10 @@ impl Figures {
 )]
 fn encode_hundredths(value: Option<f64>) -> Option<u32> {
     value.map(|value| ((value * 100.0).round() as u32).saturating_add(1))
+}
+
+fn decode_hundredths(figure: u32) -> Option<f64> {
+    figure.checked_sub(1).map(|hundredths| f64::from(hundredths) / 100.0)
 }
 
 /// The figures that this peer sends.
@@ -147,12 +155,15 @@ impl OwnFigures {
         if self.changed.is_empty() || nodes_max == 0 {
             return None;
         }
+
         let behind = (self.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let waiting = self.changed.range(behind).chain(&self.changed);
         let changed: Vec<NodeKey> = waiting.take(nodes_max.min(self.changed.len())).copied().collect();
+
         let figures = |node: &NodeKey| self.nodes.get(node).copied().unwrap_or_default();
         let page = self.sent.write_page(&changed, figures)?;
         allowance.spend(&page.1);
+
         self.last = changed.last().copied();
         self.changed
             .retain(|node| figures(node).is_far_from(self.sent.get(*node)));

@@ -30,6 +30,7 @@ pub(super) fn encode(mut loads: Vec<(NodeKey, u32)>) -> Option<String> {
     loads.sort_unstable_by_key(|&(node, count)| (std::cmp::Reverse(encode_count(count)), node));
     loads.truncate(LOADS_PER_PEER_MAX);
     loads.sort_unstable_by_key(|(node, _)| *node);
+
     let mut bytes = vec![VERSION];
     for (node, count) in &loads {
         bytes.extend_from_slice(&node.to_bytes());
@@ -51,6 +52,7 @@ pub(super) fn decode(text: &str) -> Option<Vec<(NodeKey, u32)>> {
     if !rest.is_empty() || entries.len() > LOADS_PER_PEER_MAX {
         return None;
     }
+
     let entry =
         |&[a, b, c, d, e, f, count]: &[u8; ENTRY_BYTES]| (NodeKey::from_bytes([a, b, c, d, e, f]), decode_count(count));
     Some(entries.iter().map(entry).collect())
@@ -66,19 +68,28 @@ pub(super) fn replace_rounded_counts(
 ) -> Vec<(NodeKey, u32)> {
     let is_near = |exact: u32, rounded: u32| encode_count(exact).abs_diff(encode_count(rounded)) <= 1;
     let named = rounded.iter().map(|&(node, rounded)| match exact.get(node) {
-        Some((ConnectionCount(exact), at)) if at > version || is_near(exact, rounded) => (node, exact),
+        Some((ConnectionCount(exact), exact_version)) if exact_version > version || is_near(exact, rounded) => {
+            (node, exact)
+        }
         _ => (node, rounded),
     });
+
     // The rounded load names the busiest nodes. If it has room for more, every other node was almost idle.
-    let most = if rounded.len() < LOADS_PER_PEER_MAX {
+    let unnamed_max = if rounded.len() < LOADS_PER_PEER_MAX {
         COUNT_LEAST - 1
     } else {
         u32::MAX
     };
     let is_named = |node: &NodeKey| rounded.binary_search_by_key(node, |(named, _)| *named).is_ok();
     let unnamed = exact.iter().filter(|(node, _)| !is_named(node));
-    let unnamed =
-        unnamed.map(|(node, (ConnectionCount(count), at))| (node, if at > version { count } else { count.min(most) }));
+    let unnamed = unnamed.map(|(node, (ConnectionCount(count), exact_version))| {
+        if exact_version > version {
+            (node, count)
+        } else {
+            (node, count.min(unnamed_max))
+        }
+    });
+
     named.chain(unnamed).filter(|(_, count)| *count > 0).collect()
 }
 

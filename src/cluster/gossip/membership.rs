@@ -68,11 +68,14 @@ pub(super) struct Sighting {
 impl Sighting {
     /// Returns whether the two differ only in their heartbeats.
     fn differs_only_in_heartbeat(&self, other: &Self) -> bool {
-        let facts = |sighting: &Self| (sighting.incarnation, sighting.address, sighting.is_alive);
-        let plans = |sighting: &Self| (sighting.leaving, sighting.restarting, sighting.is_transient);
-        facts(self) == facts(other)
-            && plans(self) == plans(other)
-            && (&self.region, &self.election) == (&other.region, &other.election)
+        self.incarnation == other.incarnation
+            && self.address == other.address
+            && self.is_alive == other.is_alive
+            && self.leaving == other.leaving
+            && self.restarting == other.restarting
+            && self.is_transient == other.is_transient
+            && self.region == other.region
+            && self.election == other.election
     }
 }
 
@@ -179,7 +182,9 @@ impl OtherPeerStates {
         for peer in self.peers.values_mut() {
             // After a restart, gossip needs some time until it knows all peers again.
             let forgotten = now.saturating_duration_since(peer.last_sighted) > self.detection * FORGOTTEN_DETECTIONS;
-            peer.sighting.is_alive &= !forgotten;
+            if forgotten {
+                peer.sighting.is_alive = false;
+            }
         }
         self.update_states(now)
     }
@@ -195,7 +200,8 @@ impl OtherPeerStates {
     pub(super) fn update_link(&mut self, id: &PeerId, linked: LinkStatus, now: Instant) -> Vec<PeerStateChange> {
         if let Some(peer) = self.peers.get_mut(id) {
             // A failed dial is no second loss: heartbeats since the first loss still count.
-            if (peer.link, linked) != (Some(LinkStatus::Lost), LinkStatus::Failed) {
+            let is_same_loss = peer.link == Some(LinkStatus::Lost) && linked == LinkStatus::Failed;
+            if !is_same_loss {
                 peer.link_changed = now;
             }
             peer.link = Some(linked);
@@ -222,6 +228,7 @@ impl OtherPeerStates {
         if sighting.id == self.own {
             return;
         }
+
         if let Some(peer) = self.peers.get_mut(&sighting.id) {
             let restarted = peer.sighting.incarnation != sighting.incarnation;
             if restarted && peer.link != Some(LinkStatus::Up) {
@@ -232,17 +239,21 @@ impl OtherPeerStates {
                 peer.last_heartbeat = now;
             }
             self.changed |= !peer.sighting.differs_only_in_heartbeat(&sighting);
-            (peer.sighting, peer.last_sighted) = (sighting, now);
+            peer.sighting = sighting;
+            peer.last_sighted = now;
             return;
         }
+
         if !sighting.is_alive {
             // Another peer remembers a peer that died before this one started.
             return;
         }
-        if self.peers.len() >= PEERS_MAX - 1 && !self.evict_dead_peer() {
+        let has_room = self.peers.len() < PEERS_MAX - 1 || self.evict_dead_peer();
+        if !has_room {
             self.refused_total = self.refused_total.saturating_add(1);
             return;
         }
+
         let peer = KnownPeer {
             state: PeerState::Alive,
             last_heartbeat: now,
@@ -265,12 +276,15 @@ impl OtherPeerStates {
             .iter()
             .filter_map(|(id, peer)| Some((peer.dead_since?, id.clone())))
             .min();
-        oldest.is_some_and(|(_, id)| self.peers.remove(&id).is_some())
+        let Some((_, id)) = oldest else { return false };
+        self.peers.remove(&id);
+        true
     }
 
     fn update_states(&mut self, now: Instant) -> Vec<PeerStateChange> {
         let is_stalled =
             self.stalled_until.is_some_and(|until| now < until) || self.timer_late_after.is_some_and(|late| now > late);
+
         let mut changes = Vec::new();
         for (id, peer) in &mut self.peers {
             let (state, why) = peer.evaluate_state(is_stalled, self.detection, now);
@@ -285,15 +299,8 @@ impl OtherPeerStates {
             }
         }
         self.changed |= !changes.is_empty();
-        let shown = |of: &Sighting| {
-            if of.is_transient {
-                TRANSIENT_SHOWN_AFTER_DEATH
-            } else {
-                SHOWN_AFTER_DEATH
-            }
-        };
-        self.peers
-            .retain(|_, peer| peer.dead_since.is_none_or(|since| now < since + shown(&peer.sighting)));
+
+        self.peers.retain(|_, peer| peer.is_still_shown(now));
         changes
     }
 }
@@ -305,24 +312,35 @@ impl KnownPeer {
         self.sighting.leaving || (self.sighting.is_transient && has_closed)
     }
 
+    /// Returns false if the peer has been dead for so long that it leaves the list.
+    fn is_still_shown(&self, now: Instant) -> bool {
+        let shown_for = if self.sighting.is_transient {
+            TRANSIENT_SHOWN_AFTER_DEATH
+        } else {
+            SHOWN_AFTER_DEATH
+        };
+        self.dead_since.is_none_or(|since| now < since + shown_for)
+    }
+
     fn evaluate_state(&self, is_stalled: bool, detection: Duration, now: Instant) -> (PeerState, &'static str) {
-        let risen_since = self.last_heartbeat > self.link_changed;
-        if self.link == Some(LinkStatus::Closed) && !risen_since {
+        let is_heard_since_link_change = self.last_heartbeat > self.link_changed;
+        if self.link == Some(LinkStatus::Closed) && !is_heard_since_link_change {
             return (PeerState::Dead, "it shut down");
         }
-        let is_excused = is_stalled && self.state != PeerState::Dead;
+
         let within = |since: Instant, time: Duration| now.saturating_duration_since(since) < time;
-        let is_silent = !self.sighting.is_alive
-            && (self.state == PeerState::Dead || !within(self.last_heartbeat, detection.mul_f64(SILENT_DETECTION)));
+        let was_dead = self.state == PeerState::Dead;
+        let is_excused = is_stalled && !was_dead;
+        let is_heard_recently = within(self.last_heartbeat, detection.mul_f64(SILENT_DETECTION));
+        let is_silent = !self.sighting.is_alive && (was_dead || !is_heard_recently);
+
         if is_silent && !is_excused {
-            let is_link_active = self.link == Some(LinkStatus::Up)
-                && self
-                    .link_active_at
-                    .is_some_and(|at| within(at, detection.mul_f64(LINK_ACTIVE_DETECTION)));
-            if self.state != PeerState::Dead
-                && is_link_active
-                && within(self.last_heartbeat, detection * MISSING_HEARTBEATS_DETECTIONS)
-            {
+            let has_recent_data = self
+                .link_active_at
+                .is_some_and(|active_at| within(active_at, detection.mul_f64(LINK_ACTIVE_DETECTION)));
+            let is_link_active = self.link == Some(LinkStatus::Up) && has_recent_data;
+            let may_miss_heartbeats = within(self.last_heartbeat, detection * MISSING_HEARTBEATS_DETECTIONS);
+            if !was_dead && is_link_active && may_miss_heartbeats {
                 return (
                     PeerState::Suspect,
                     "its heartbeats stopped, but its link is still active",
@@ -330,8 +348,9 @@ impl KnownPeer {
             }
             return (PeerState::Dead, "its heartbeats stopped");
         }
+
         match self.link {
-            Some(LinkStatus::Failed) if risen_since => (PeerState::Suspect, "only others reach it"),
+            Some(LinkStatus::Failed) if is_heard_since_link_change => (PeerState::Suspect, "only others reach it"),
             // A dial also times out if this peer is paused during the handshake.
             Some(LinkStatus::Failed) if !is_excused => (PeerState::Dead, "its link broke and it cannot be dialed"),
             Some(LinkStatus::Lost | LinkStatus::Failed) => (PeerState::Suspect, "its link broke"),

@@ -121,17 +121,16 @@ impl ObservationPages {
     /// Sets the report about a node; `None`: this peer no longer observes it. Without a vote or an ejection, nothing is
     /// published about the node: few of many peers observe it.
     pub(super) fn set_report(&mut self, node: NodeKey, report: Option<&NodeHealthReport>) {
-        let Some(entry) = report
-            .filter(|report| report.vote.is_some() || report.ejected)
-            .map(EncodedNode::from_report)
-        else {
+        let Some(report) = report.filter(|report| report.vote.is_some() || report.ejected) else {
             if self.nodes.remove(&node).is_some() {
                 self.mark_page_changed(node, PageChange::Votes);
             }
             return;
         };
+
+        let entry = EncodedNode::from_report(report);
         let change = match self.nodes.get(&node) {
-            Some(previous) if (previous.flags, previous.replication) != (entry.flags, entry.replication) => {
+            Some(previous) if previous.flags != entry.flags || previous.replication != entry.replication => {
                 PageChange::Votes
             }
             Some(previous) if previous.measures.are_far_from(entry.measures) => PageChange::Measures,
@@ -140,6 +139,7 @@ impl ObservationPages {
             None if self.nodes.len() >= NODES_MAX * 2 => return,
             None => PageChange::Votes,
         };
+
         self.nodes.insert(node, entry);
         self.mark_page_changed(node, change);
         self.add_pages_if_full(node);
@@ -157,8 +157,10 @@ impl ObservationPages {
                 PageChange::Measures if self.sent_at[slot].is_some_and(waits) => continue,
                 PageChange::Measures | PageChange::Votes => self.changed[slot] = PageChange::Nothing,
             }
+
             let text = self.encode_page(page);
-            let was_sent = std::mem::replace(&mut self.sent_at[slot], text.is_some().then_some(now)).is_some();
+            let was_sent = self.sent_at[slot].is_some();
+            self.sent_at[slot] = text.is_some().then_some(now);
             if text.is_some() || was_sent {
                 changes.push((page, text));
             }
@@ -226,6 +228,7 @@ impl EncodedNode {
         };
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
         let flags = vote | flag(report.reached_before, REACHED_BEFORE) | flag(report.ejected, EJECTED);
+
         let measures = EncodedMeasurements {
             latency: encode_latency(report.latency),
             cpu: report.usage.cpu_percent.map_or(0, encode_cpu),
@@ -234,6 +237,7 @@ impl EncodedNode {
                 .memory_mb
                 .map_or(0, |mb| encode_logarithmic(mb, MEMORY_LEAST_MB, LATENCY_STEP, u8::MAX)),
         };
+
         let replication = report.replication.map(|replication| match replication.role {
             PostgresRole::Primary => (PRIMARY, replication.timeline),
             PostgresRole::Replica { lag_ms } => {
@@ -243,6 +247,7 @@ impl EncodedNode {
                 (lag, replication.timeline)
             }
         });
+
         Self {
             flags,
             measures,
@@ -252,14 +257,15 @@ impl EncodedNode {
 
     fn write(self, bytes: &mut Vec<u8>) {
         let EncodedMeasurements { latency, cpu, memory } = self.measures;
-        let has_usage = (cpu, memory) != (0, 0);
+        let has_usage = cpu != 0 || memory != 0;
         let mut flags = self.flags;
-        flags |= if has_usage { SAYS_USAGE } else { 0 };
-        flags |= if self.replication.is_some() {
-            SAYS_REPLICATION
-        } else {
-            0
-        };
+        if has_usage {
+            flags |= SAYS_USAGE;
+        }
+        if self.replication.is_some() {
+            flags |= SAYS_REPLICATION;
+        }
+
         bytes.extend_from_slice(&[flags, latency]);
         if has_usage {
             bytes.extend_from_slice(&[cpu, memory]);
@@ -273,30 +279,32 @@ impl EncodedNode {
     /// Parses an entry and removes it from the front of `bytes`; `None` if it is incomplete.
     fn read(bytes: &mut &[u8]) -> Option<(NodeKey, Self)> {
         let (&[a, b, c, d, e, f, flags, latency], mut rest) = bytes.split_first_chunk::<ENTRY_BYTES>()?;
+
         let mut measures = EncodedMeasurements {
             latency,
             ..EncodedMeasurements::default()
         };
         if flags & SAYS_USAGE != 0 {
             let (&[cpu, memory], behind) = rest.split_first_chunk::<USAGE_BYTES>()?;
-            (measures.cpu, measures.memory, rest) = (cpu, memory, behind);
+            measures.cpu = cpu;
+            measures.memory = memory;
+            rest = behind;
         }
+
         let mut replication = None;
         if flags & SAYS_REPLICATION != 0 {
             let (&[role, timeline @ ..], behind) = rest.split_first_chunk::<REPLICATION_BYTES>()?;
             replication = Some((role, u32::from_be_bytes(timeline)));
             rest = behind;
         }
+
         *bytes = rest;
-        let flags = flags & !(SAYS_USAGE | SAYS_REPLICATION);
-        Some((
-            NodeKey::from_bytes([a, b, c, d, e, f]),
-            Self {
-                flags,
-                measures,
-                replication,
-            },
-        ))
+        let entry = Self {
+            flags: flags & !(SAYS_USAGE | SAYS_REPLICATION),
+            measures,
+            replication,
+        };
+        Some((NodeKey::from_bytes([a, b, c, d, e, f]), entry))
     }
 
     fn to_report(self) -> NodeHealthReport {
@@ -306,6 +314,7 @@ impl EncodedNode {
             3 => Some(Health::Down),
             _ => None,
         };
+
         NodeHealthReport {
             vote,
             reached_before: self.flags & REACHED_BEFORE != 0,
@@ -346,7 +355,9 @@ pub(super) fn decode_page(text: &str) -> Result<Vec<(NodeKey, NodeHealthReport)>
     if version != VERSION {
         return Err(PageError::Version(version));
     }
-    let (mut rest, mut nodes) = (entries, Vec::new());
+
+    let mut rest = entries;
+    let mut nodes = Vec::new();
     while !rest.is_empty() {
         match EncodedNode::read(&mut rest) {
             Some((node, entry)) if nodes.len() < OBSERVATIONS_PER_PAGE_MAX => nodes.push((node, entry.to_report())),

@@ -37,17 +37,17 @@ impl PeerFacts {
                 return Some(self.description_in_words.is_some());
             }
             keys::CATALOG => {
-                let revision = text.parse().ok().and_then(Revision::new);
-                self.catalog = revision.or(self.catalog);
-                return Some(revision.is_some());
-            }
-            keys::PUBLIC => {
-                let addresses = if text.is_empty() {
-                    Some(Vec::new())
-                } else {
-                    public_addresses::decode(text)
+                let Some(revision) = text.parse().ok().and_then(Revision::new) else {
+                    return Some(false);
                 };
-                return Some(addresses.map(|addresses| self.public_addresses = addresses).is_some());
+                self.catalog = Some(revision);
+            }
+            keys::PUBLIC if text.is_empty() => self.public_addresses = Vec::new(),
+            keys::PUBLIC => {
+                let Some(addresses) = public_addresses::decode(text) else {
+                    return Some(false);
+                };
+                self.public_addresses = addresses;
             }
             _ => return None,
         }

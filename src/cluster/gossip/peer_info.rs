@@ -62,12 +62,14 @@ pub struct ElectionReport {
 
 impl fmt::Display for ElectionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.memory == BallotMemory::Whole {
-            "complete"
-        } else {
-            "lost"
-        })?;
-        self.leader.as_ref().map_or(Ok(()), |leader| write!(f, " {leader}"))
+        match self.memory {
+            BallotMemory::Whole => f.write_str("complete")?,
+            BallotMemory::Lost => f.write_str("lost")?,
+        }
+        if let Some(leader) = &self.leader {
+            write!(f, " {leader}")?;
+        }
+        Ok(())
     }
 }
 

@@ -24,18 +24,19 @@ impl PeerLevels {
     #[must_use]
     pub fn updated(&self, rows: &[PeerRow], electors: Option<&Electors>) -> Self {
         // After a start, the electors are not known for a moment.
-        let is_elector = |id: &PeerId| electors.is_none_or(|electors| electors.contains(id));
-        let of_electors = self
-            .0
-            .iter()
-            .filter(|(id, _)| is_elector(id))
-            .map(|(id, seen)| (id.clone(), *seen));
-        let of_rows = rows.iter().filter_map(|row| {
-            let level = row.level.or_else(|| Some(self.0.get(&row.id)?.level))?;
+        let mut levels = self.0.clone();
+        if let Some(electors) = electors {
+            levels.retain(|id, _| electors.contains(id));
+        }
+
+        for row in rows {
+            let Some(level) = row.level.or_else(|| self.get(&row.id)) else {
+                continue;
+            };
             let is_shut_down = row.state == PeerState::Dead && row.leaving && !row.restarting;
-            Some((row.id.clone(), LastSeen { level, is_shut_down }))
-        });
-        Self(of_electors.chain(of_rows).collect())
+            levels.insert(row.id.clone(), LastSeen { level, is_shut_down });
+        }
+        Self(levels)
     }
 
     /// Returns the peers that are known to be below a level. A peer that is down counts, unless it was shut down.
@@ -60,20 +61,11 @@ impl PeerLevels {
 /// Restores the levels that an earlier process has seen.
 impl FromIterator<(PeerId, CatalogLevel)> for PeerLevels {
     fn from_iter<I: IntoIterator<Item = (PeerId, CatalogLevel)>>(levels: I) -> Self {
-        Self(
-            levels
-                .into_iter()
-                .map(|(id, level)| {
-                    (
-                        id,
-                        LastSeen {
-                            level,
-                            is_shut_down: false,
-                        },
-                    )
-                })
-                .collect(),
-        )
+        let running = |level| LastSeen {
+            level,
+            is_shut_down: false,
+        };
+        Self(levels.into_iter().map(|(id, level)| (id, running(level))).collect())
     }
 }
 

@@ -74,45 +74,86 @@ impl PeerReadState {
             *self = Self::new(id.clone());
             update.events.push(Event::Forgotten { observer: peer.clone() });
         }
+
         self.last_gc_version = state.last_gc_version();
         let repeats_events = std::mem::take(&mut self.repeats_events);
         let last_version = std::mem::replace(&mut self.max_version, state.max_version());
         if self.max_version == last_version && !repeats_events {
             return 0;
         }
-        let all = || state.key_values_including_deleted().take(GOSSIP_KEYS_PER_PEER_MAX);
-        let changed = || all().filter(|(_, value)| value.version > last_version);
-        let mut unreadable = u64::from(
-            state
-                .key_values_including_deleted()
-                .nth(GOSSIP_KEYS_PER_PEER_MAX)
-                .is_some(),
-        );
+
+        let has_too_many_keys = state
+            .key_values_including_deleted()
+            .nth(GOSSIP_KEYS_PER_PEER_MAX)
+            .is_some();
+        let mut unreadable = u64::from(has_too_many_keys);
+        unreadable += self.read_observations(peer, state, last_version, repeats_events, update);
+        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_version) {
+            let is_valid = self.read_value(peer, key, value, update, at);
+            unreadable += u64::from(!is_valid);
+        }
+
+        self.report_load(peer, repeats_events, update, at);
+        unreadable
+    }
+
+    /// Reads the pages about the health of nodes that have changed since `last_version`, or all observations with
+    /// `repeats_events`. Returns the number of pages that could not be read.
+    fn read_observations(
+        &mut self,
+        peer: &PeerId,
+        state: &NodeState,
+        last_version: u64,
+        repeats_events: bool,
+        update: &mut GossipUpdate,
+    ) -> u64 {
+        let mut unreadable = 0;
+
         // Read the exact figures first, because they refine the values on the other pages.
         let mut refined: BTreeSet<NodeKey> = BTreeSet::new();
-        for (page, value) in changed().filter_map(|(key, value)| Some((keys::parse_figures_key(key)?, value))) {
-            unreadable += u64::from(!self.figures.read_page(page, text_of(value), value.version));
+        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_version) {
+            let Some(page) = keys::parse_figures_key(key) else {
+                continue;
+            };
+            let is_valid = self.figures.read_page(page, text_of(value), value.version);
+            unreadable += u64::from(!is_valid);
             refined.extend(self.figures.page_nodes(page));
         }
-        let is_new = |value: &VersionedValue| value.version > last_version || repeats_events;
-        let read = all().filter(|(_, value)| is_new(value) || !refined.is_empty());
-        for (page, value) in read.filter_map(|(key, value)| Some((keys::parse_observation_page_key(key)?, value))) {
-            let nodes = self.decode_page(peer, page, value);
-            unreadable += u64::from(nodes.is_none());
+
+        for (key, value) in readable_values(state) {
+            let is_new = value.version > last_version || repeats_events;
+            if !is_new && refined.is_empty() {
+                continue;
+            }
+            let Some(page) = keys::parse_observation_page_key(key) else {
+                continue;
+            };
+            let Some(nodes) = self.decode_page(peer, page, value) else {
+                unreadable += 1;
+                continue;
+            };
+
             // Each event costs a comparison with the view.
-            let nodes = nodes.filter(|nodes| is_new(value) || nodes.iter().any(|(node, _)| refined.contains(node)));
-            update.events.extend(nodes.map(|nodes| Event::Heard {
-                observer: peer.clone(),
-                page,
-                nodes,
-            }));
+            if is_new || nodes.iter().any(|(node, _)| refined.contains(node)) {
+                update.events.push(Event::Heard {
+                    observer: peer.clone(),
+                    page,
+                    nodes,
+                });
+            }
         }
-        for (key, value) in changed() {
-            unreadable += u64::from(!self.read_value(peer, key, value, update, at));
-        }
+        unreadable
+    }
+
+    /// Adds an event with the load of the peer, if that differs from the last event.
+    fn report_load(&mut self, peer: &PeerId, repeats_events: bool, update: &mut GossipUpdate, at: Instant) {
         let loads = load::replace_rounded_counts(&self.load, self.load_version, &self.connections);
-        let had_no_load = self.reported_load.is_none() && !repeats_events;
-        if self.reported_load.as_ref() != Some(&loads) && !(had_no_load && loads.is_empty()) {
+        let is_new = match &self.reported_load {
+            Some(reported) => *reported != loads,
+            None => repeats_events || !loads.is_empty(),
+        };
+
+        if is_new {
             self.reported_load = Some(loads.clone());
             update.events.push(Event::Load {
                 observer: peer.clone(),
@@ -120,7 +161,6 @@ impl PeerReadState {
                 in_flight: loads,
             });
         }
-        unreadable
     }
 
     /// Reads a changed value that is not about the health of nodes. Returns false if it is invalid.
@@ -132,74 +172,81 @@ impl PeerReadState {
         update: &mut GossipUpdate,
         at: Instant,
     ) -> bool {
-        let GossipUpdate {
-            events,
-            speeds,
-            containers,
-            ..
-        } = update;
-        let (deleted, text) = (value.is_deleted(), text_of(value));
+        let is_deleted = value.is_deleted();
+        let text = text_of(value);
+
         match key {
-            keys::SWEEP => {
-                events.push(Event::Swept {
-                    observer: peer.clone(),
-                    at,
-                });
-                true
-            }
+            keys::SWEEP => update.events.push(Event::Swept {
+                observer: peer.clone(),
+                at,
+            }),
             keys::LOAD => {
                 self.load_version = value.version;
-                let loads = if deleted { Some(Vec::new()) } else { load::decode(text) };
-                loads.map(|loads| self.load = loads).is_some()
+                let loads = if is_deleted {
+                    Some(Vec::new())
+                } else {
+                    load::decode(text)
+                };
+                let Some(loads) = loads else { return false };
+                self.load = loads;
             }
             keys::DEMAND => {
-                let demand = if deleted {
+                let demand = if is_deleted {
                     Some(RequestRates::default())
                 } else {
                     request_rates::decode(text)
                 };
-                demand
-                    .map(|demand| {
-                        events.push(Event::Demand {
-                            observer: peer.clone(),
-                            at,
-                            demand,
-                        })
-                    })
-                    .is_some()
+                let Some(demand) = demand else { return false };
+                update.events.push(Event::Demand {
+                    observer: peer.clone(),
+                    at,
+                    demand,
+                });
             }
-            _ => {
-                if let Some(is_valid) = self.facts.read(key, text) {
-                    return is_valid;
-                }
-                if let Some(page) = keys::parse_connections_key(key) {
-                    return self.connections.read_page(page, text, value.version);
-                }
-                if let Some(nodes) = reported_containers::parse_if_container_list(key, text) {
-                    return nodes
-                        .map(|nodes| containers.push((peer.clone(), key.to_owned(), nodes)))
-                        .is_some();
-                }
-                let Some(page) = keys::parse_speed_key(key) else {
-                    // Ignore keys of later versions.
-                    return true;
-                };
-                let results = if deleted {
-                    Some(Vec::new())
-                } else {
-                    speed_test_pages::decode_page(text)
-                };
-                results
-                    .map(|nodes| {
-                        speeds.push(SpeedPage {
-                            observer: peer.clone(),
-                            page,
-                            nodes,
-                        })
-                    })
-                    .is_some()
-            }
+            _ => return self.read_other_value(peer, key, value, update),
         }
+        true
+    }
+
+    /// Reads a fact about the peer, a list of containers, or a page of connection counts or speed test results. Returns
+    /// false if it is invalid.
+    fn read_other_value(
+        &mut self,
+        peer: &PeerId,
+        key: &str,
+        value: &VersionedValue,
+        update: &mut GossipUpdate,
+    ) -> bool {
+        let text = text_of(value);
+        if let Some(is_valid) = self.facts.read(key, text) {
+            return is_valid;
+        }
+        if let Some(page) = keys::parse_connections_key(key) {
+            return self.connections.read_page(page, text, value.version);
+        }
+
+        if let Some(list) = reported_containers::parse_if_container_list(key, text) {
+            let Some(nodes) = list else { return false };
+            update.containers.push((peer.clone(), key.to_owned(), nodes));
+            return true;
+        }
+
+        let Some(page) = keys::parse_speed_key(key) else {
+            // Ignore keys of later versions.
+            return true;
+        };
+        let results = if value.is_deleted() {
+            Some(Vec::new())
+        } else {
+            speed_test_pages::decode_page(text)
+        };
+        let Some(nodes) = results else { return false };
+        update.speeds.push(SpeedPage {
+            observer: peer.clone(),
+            page,
+            nodes,
+        });
+        true
     }
 
     /// Decodes a page of observations, and replaces rounded values with exact ones.
@@ -212,6 +259,7 @@ impl PeerReadState {
         if value.is_deleted() {
             return Some(Vec::new());
         }
+
         match observation_pages::decode_page(&value.value) {
             Ok(mut nodes) => {
                 for (node, report) in &mut nodes {
@@ -227,6 +275,11 @@ impl PeerReadState {
             }
         }
     }
+}
+
+/// Returns the keys and values of a peer up to their limit, including deleted ones.
+fn readable_values(state: &NodeState) -> impl Iterator<Item = (&str, &VersionedValue)> {
+    state.key_values_including_deleted().take(GOSSIP_KEYS_PER_PEER_MAX)
 }
 
 /// Returns the text of a value; empty if it was deleted.

@@ -92,11 +92,12 @@ impl Publisher {
         let mut description = PeerDescription::new(self.setup);
         description.guards_checks = report.carry_policy.guards_checks;
 
-        self.set_text(keys::ABOUT, Some(description.to_json()))
-            | self.set_text(keys::CATALOG, served.map(|revision| revision.to_string()))
-            | self.set_text(keys::ELECTION, report.election.as_ref().map(ToString::to_string))
-            | self.set_text(keys::RESTARTING, report.is_restarting.then(|| true.to_string()))
-            | self.set_text(keys::LEAVING, report.is_leaving.then(|| true.to_string()))
+        let mut has_changed = self.set_text(keys::ABOUT, Some(description.to_json()));
+        has_changed |= self.set_text(keys::CATALOG, served.map(|revision| revision.to_string()));
+        has_changed |= self.set_text(keys::ELECTION, report.election.as_ref().map(ToString::to_string));
+        has_changed |= self.set_text(keys::RESTARTING, report.is_restarting.then(|| true.to_string()));
+        has_changed |= self.set_text(keys::LEAVING, report.is_leaving.then(|| true.to_string()));
+        has_changed
     }
 
     /// Returns the values that are one text, each with its key.
@@ -110,7 +111,9 @@ impl Publisher {
     fn set_text(&mut self, key: &'static str, text: Option<String>) -> bool {
         let is_changed = self.texts.get(key).and_then(Option::as_ref) != text.as_ref();
         self.texts.insert(key, text);
-        self.changed.extend(is_changed.then_some(key));
+        if is_changed {
+            self.changed.insert(key);
+        }
         is_changed
     }
 
@@ -134,6 +137,7 @@ impl Publisher {
                 None => state.delete(&key),
             }
         }
+
         self.containers.write_changes(state);
         for key in std::mem::take(&mut self.changed) {
             match &self.texts[key] {
@@ -141,6 +145,7 @@ impl Publisher {
                 None => state.delete(key),
             }
         }
+
         self.budget.refill(readers, now);
         if let Some((page, text)) = self.figures.take_page(&mut self.budget.measurements) {
             state.set(keys::figures_key(page), text);

@@ -98,14 +98,14 @@ impl GossipReader {
             .foreign
             .iter()
             .any(|id| is_same(id) && id.generation_id > link.incarnation);
+        if !is_foreign {
+            return false;
+        }
+
         // If the clock was set back, the incarnation of a new process is lower. Then the one that appeared last counts.
-        let latest = || {
-            self.order
-                .iter()
-                .filter(|(id, _)| is_same(id))
-                .max_by_key(|(_, (order, _))| *order)
-        };
-        is_foreign && latest().is_some_and(|(id, _)| self.foreign.contains(id))
+        let incarnations = self.order.iter().filter(|(id, _)| is_same(id));
+        let latest = incarnations.max_by_key(|(_, (order, _))| *order);
+        latest.is_some_and(|(id, _)| self.foreign.contains(id))
     }
 
     /// Returns whether a transient peer has said goodbye.
@@ -138,7 +138,9 @@ impl GossipReader {
 
     /// Marks reports about nodes and their load to be read again.
     pub(super) fn mark_for_reread(&mut self) {
-        self.peers.values_mut().for_each(PeerReadState::mark_for_reread);
+        for peer in self.peers.values_mut() {
+            peer.mark_for_reread();
+        }
     }
 
     /// Reads the state. `live` has the incarnations that are alive according to phi.
@@ -149,41 +151,10 @@ impl GossipReader {
         live: &BTreeSet<ChitchatId>,
         now: Instant,
     ) -> GossipUpdate {
-        self.order.retain(|id, _| states.contains_key(id));
-        for id in states.keys() {
-            if !self.order.contains_key(id) {
-                let peer = id.node_id.parse().ok().filter(|_| id.node_id != own.node_id);
-                self.order.insert(id.clone(), (self.next, peer));
-                self.next += 1;
-            }
-        }
-        self.foreign.retain(|id| states.contains_key(id));
-        if let Some(own) = &self.cluster {
-            let is_foreign = |state: &NodeState| state.get(keys::CLUSTER).is_some_and(|cluster| cluster != own);
-            self.foreign.extend(
-                states
-                    .iter()
-                    .filter(|(_, state)| is_foreign(state))
-                    .map(|(id, _)| id.clone()),
-            );
-        }
-        let mut chosen: BTreeMap<PeerId, &ChitchatId> = BTreeMap::new();
-        for id in states.keys().filter(|id| !self.foreign.contains(*id)) {
-            let Some((_, Some(peer))) = self.order.get(id) else {
-                continue;
-            };
-            // The heartbeats of a new process can arrive before its values.
-            let rank = |id: &ChitchatId| {
-                (
-                    states[id].max_version() > 0,
-                    live.contains(id),
-                    self.order.get(id).map(|(order, _)| *order),
-                )
-            };
-            if chosen.get(peer).is_none_or(|other| rank(other) < rank(id)) {
-                chosen.insert(peer.clone(), id);
-            }
-        }
+        self.record_order(own, states);
+        self.record_foreign(states);
+        let chosen = self.choose_incarnations(states, live);
+
         let has_departed = |state: &NodeState| state.contains_key(keys::LEAVING) && is_transient(state);
         let (departed, mut chosen): (Vec<_>, Vec<_>) =
             chosen.into_iter().partition(|(_, id)| has_departed(&states[*id]));
@@ -191,9 +162,11 @@ impl GossipReader {
             .into_iter()
             .map(|(peer, id)| (peer, id.gossip_advertise_addr))
             .collect();
+
         // Invented names must not displace known peers, nor dead peers living ones.
         chosen.sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
         chosen.truncate(PEERS_MAX - 1);
+
         let mut update = GossipUpdate {
             sightings: Vec::new(),
             events: Vec::new(),
@@ -201,6 +174,75 @@ impl GossipReader {
             containers: Vec::new(),
         };
         let staying: BTreeSet<&PeerId> = chosen.iter().map(|(peer, _)| peer).collect();
+        self.forget_other_peers(&staying, &mut update);
+
+        for (peer, id) in chosen {
+            let Some(state) = states.get(id) else { continue };
+            let read = self
+                .peers
+                .entry(peer.clone())
+                .or_insert_with(|| PeerReadState::new(id.clone()));
+            let unreadable = read.read_changes(&peer, id, state, &mut update, now);
+            self.unreadable_values_total = self.unreadable_values_total.saturating_add(unreadable);
+            update.sightings.push(read_sighting(peer, id, state, live.contains(id)));
+        }
+        update
+    }
+
+    /// Numbers the new incarnations in the order of their appearance, and forgets those that are gone.
+    fn record_order(&mut self, own: &ChitchatId, states: &BTreeMap<ChitchatId, NodeState>) {
+        self.order.retain(|id, _| states.contains_key(id));
+        for id in states.keys() {
+            if !self.order.contains_key(id) {
+                let peer = if id.node_id == own.node_id {
+                    None
+                } else {
+                    id.node_id.parse().ok()
+                };
+                self.order.insert(id.clone(), (self.next, peer));
+                self.next += 1;
+            }
+        }
+    }
+
+    /// Records the incarnations that publish the id of another cluster.
+    fn record_foreign(&mut self, states: &BTreeMap<ChitchatId, NodeState>) {
+        self.foreign.retain(|id| states.contains_key(id));
+
+        let Some(own_cluster) = &self.cluster else { return };
+        for (id, state) in states {
+            if state.get(keys::CLUSTER).is_some_and(|cluster| cluster != own_cluster) {
+                self.foreign.insert(id.clone());
+            }
+        }
+    }
+
+    /// Chooses the incarnation to read for each other peer of this cluster.
+    fn choose_incarnations<'s>(
+        &self,
+        states: &'s BTreeMap<ChitchatId, NodeState>,
+        live: &BTreeSet<ChitchatId>,
+    ) -> BTreeMap<PeerId, &'s ChitchatId> {
+        let rank = |id: &ChitchatId| {
+            // The heartbeats of a new process can arrive before its values.
+            let has_values = states[id].max_version() > 0;
+            let order = self.order.get(id).map(|(order, _)| *order);
+            (has_values, live.contains(id), order)
+        };
+
+        let mut chosen: BTreeMap<PeerId, &ChitchatId> = BTreeMap::new();
+        for id in states.keys().filter(|id| !self.foreign.contains(*id)) {
+            let Some((_, Some(peer))) = self.order.get(id) else {
+                continue;
+            };
+            if chosen.get(peer).is_none_or(|other| rank(other) < rank(id)) {
+                chosen.insert(peer.clone(), id);
+            }
+        }
+        chosen
+    }
+
+    fn forget_other_peers(&mut self, staying: &BTreeSet<&PeerId>, update: &mut GossipUpdate) {
         let gone: Vec<PeerId> = self
             .peers
             .keys()
@@ -211,28 +253,21 @@ impl GossipReader {
             self.peers.remove(&peer);
             update.events.push(Event::Forgotten { observer: peer });
         }
-        for (peer, id) in chosen {
-            let Some(state) = states.get(id) else { continue };
-            let read = self
-                .peers
-                .entry(peer.clone())
-                .or_insert_with(|| PeerReadState::new(id.clone()));
-            let unreadable = read.read_changes(&peer, id, state, &mut update, now);
-            self.unreadable_values_total = self.unreadable_values_total.saturating_add(unreadable);
-            update.sightings.push(Sighting {
-                incarnation: id.generation_id,
-                address: id.gossip_advertise_addr,
-                region: state.get(keys::REGION).and_then(|region| region.parse().ok()),
-                is_alive: live.contains(id),
-                heartbeat: state.heartbeat().into(),
-                is_transient: is_transient(state),
-                leaving: state.contains_key(keys::LEAVING),
-                restarting: state.contains_key(keys::RESTARTING),
-                election: state.get(keys::ELECTION).and_then(ElectionReport::parse),
-                id: peer,
-            });
-        }
-        update
+    }
+}
+
+fn read_sighting(peer: PeerId, id: &ChitchatId, state: &NodeState, is_alive: bool) -> Sighting {
+    Sighting {
+        id: peer,
+        incarnation: id.generation_id,
+        address: id.gossip_advertise_addr,
+        region: state.get(keys::REGION).and_then(|region| region.parse().ok()),
+        is_alive,
+        heartbeat: state.heartbeat().into(),
+        is_transient: is_transient(state),
+        leaving: state.contains_key(keys::LEAVING),
+        restarting: state.contains_key(keys::RESTARTING),
+        election: state.get(keys::ELECTION).and_then(ElectionReport::parse),
     }
 }
 

@@ -41,13 +41,12 @@ impl ContainerReport {
 
     /// Returns the list with this key in gossip.
     fn list_mut(&mut self, key: &str) -> Option<&mut BTreeSet<NodeKey>> {
-        let position = Self::KEYS.iter().position(|of| *of == key)?;
-        let Self {
-            gone,
-            located,
-            unchanged,
-        } = self;
-        [gone, located, unchanged].into_iter().nth(position)
+        match key {
+            keys::STALE => Some(&mut self.gone),
+            keys::LOCATED => Some(&mut self.located),
+            keys::UNCHANGED => Some(&mut self.unchanged),
+            _ => None,
+        }
     }
 }
 
@@ -91,23 +90,21 @@ pub(super) struct OwnContainerReport {
 
 impl OwnContainerReport {
     pub(super) fn set(&mut self, report: &ContainerReport) {
-        for ((text, changed), nodes) in self.texts.iter_mut().zip(&mut self.changed).zip(report.lists()) {
-            let new = encode(nodes);
-            *changed |= *text != new;
-            *text = new;
+        for (index, nodes) in report.lists().into_iter().enumerate() {
+            let text = encode(nodes);
+            self.changed[index] |= self.texts[index] != text;
+            self.texts[index] = text;
         }
     }
 
     /// Writes the changed lists to the state of chitchat.
     pub(super) fn write_changes(&mut self, state: &mut NodeState) {
         let changed = std::mem::take(&mut self.changed);
-        for ((key, text), _) in ContainerReport::KEYS
-            .iter()
-            .zip(&self.texts)
-            .zip(changed)
-            .filter(|(_, changed)| *changed)
-        {
-            match text {
+        for (index, key) in ContainerReport::KEYS.iter().enumerate() {
+            if !changed[index] {
+                continue;
+            }
+            match &self.texts[index] {
                 Some(text) => state.set(*key, text),
                 None => state.delete(key),
             }
@@ -128,14 +125,15 @@ fn encode(nodes: &BTreeSet<NodeKey>) -> Option<String> {
 /// Returns the nodes of the list with this key in gossip, or `None` if it is the key of another value. The list itself
 /// is `None` if the text is invalid or of a later version. An empty text is a list that was deleted.
 pub(super) fn parse_if_container_list(key: &str, text: &str) -> Option<Option<BTreeSet<NodeKey>>> {
-    let nodes = || {
-        if text.is_empty() {
-            Some(BTreeSet::new())
-        } else {
-            decode(text)
-        }
+    if !ContainerReport::KEYS.contains(&key) {
+        return None;
+    }
+    let nodes = if text.is_empty() {
+        Some(BTreeSet::new())
+    } else {
+        decode(text)
     };
-    ContainerReport::KEYS.contains(&key).then(nodes)
+    Some(nodes)
 }
 
 /// Decodes a list of nodes from its text in gossip; `None` if the text is invalid or of a later version.

@@ -19,12 +19,15 @@ pub(super) fn encode(demand: RequestRates) -> Option<String> {
     by_region.sort_by(|(name, rate), (other, other_rate)| other_rate.total_cmp(rate).then_with(|| name.cmp(other)));
     by_region.truncate(DEMANDS_PER_PEER_MAX);
     by_region.sort_by(|(name, _), (other, _)| name.cmp(other));
+
     let entry = |name: &str, rate: f64| format!("{name}={}", rate.min(RATE_MAX));
     let mut entries: Vec<String> = by_region
         .iter()
         .map(|(name, rate)| entry(name.as_str(), *rate))
         .collect();
-    entries.extend((guests > 0.0).then(|| entry(GUESTS, guests)));
+    if guests > 0.0 {
+        entries.push(entry(GUESTS, guests));
+    }
     (!entries.is_empty()).then(|| entries.join(","))
 }
 
@@ -33,6 +36,7 @@ pub(super) fn decode(text: &str) -> Option<RequestRates> {
     if text.len() > GOSSIP_VALUE_BYTES_MAX {
         return None;
     }
+
     let mut demand = RequestRates::default();
     for entry in text.split(',') {
         let (name, rate) = entry.split_once('=')?;

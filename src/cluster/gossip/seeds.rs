@@ -64,6 +64,7 @@ impl HostNameSeeds {
         now: Instant,
     ) {
         let Some(record) = self.names.get_mut(name) else { return };
+
         match answer {
             Ok(resolved) => {
                 record.addresses = resolved

@@ -48,8 +48,11 @@ impl OwnSpeeds {
                 self.nodes.insert(node, speed);
             }
             Some(_) => return,
-            None if self.nodes.remove(&node).is_none() => return,
-            None => {}
+            None => {
+                if self.nodes.remove(&node).is_none() {
+                    return;
+                }
+            }
         }
         self.changed |= 1 << page_index(node);
     }
@@ -58,26 +61,35 @@ impl OwnSpeeds {
     pub(super) fn take_changes(&mut self) -> Vec<(u8, Option<String>)> {
         let changed = std::mem::take(&mut self.changed);
         let mut changes = Vec::new();
-        for page in (0..SPEED_PAGES).filter(|page| changed & 1 << page != 0) {
-            let on_page = self
-                .nodes
-                .iter()
-                .filter(|(node, _)| page_index(**node) == page)
-                .take(NODES_PER_PAGE_MAX);
-            let mut bytes = vec![VERSION];
-            on_page.for_each(|(node, speed)| encode_entry(&mut bytes, *node, *speed));
-            let text = (bytes.len() > 1).then(|| BASE64.encode(bytes));
-            let was_sent = self.sent & 1 << page != 0;
-            self.sent = if text.is_some() {
-                self.sent | 1 << page
+        for page in 0..SPEED_PAGES {
+            let page_bit = 1_u64 << page;
+            if changed & page_bit == 0 {
+                continue;
+            }
+
+            let text = self.encode_page(page);
+            let was_sent = self.sent & page_bit != 0;
+            if text.is_some() {
+                self.sent |= page_bit;
             } else {
-                self.sent & !(1 << page)
-            };
+                self.sent &= !page_bit;
+            }
+
             if text.is_some() || was_sent {
                 changes.push((page, text));
             }
         }
         changes
+    }
+
+    /// Returns the text of a page; `None` if it has no nodes.
+    fn encode_page(&self, page: u8) -> Option<String> {
+        let on_page = self.nodes.iter().filter(|(node, _)| page_index(**node) == page);
+        let mut bytes = vec![VERSION];
+        for (node, speed) in on_page.take(NODES_PER_PAGE_MAX) {
+            encode_entry(&mut bytes, *node, *speed);
+        }
+        (bytes.len() > 1).then(|| BASE64.encode(bytes))
     }
 }
 
@@ -96,8 +108,9 @@ impl PeerSpeeds {
         let page = page_index(node);
         let found = self.0.iter().filter_map(|(peer, pages)| {
             let page = pages.get(&page)?;
-            let at = page.binary_search_by_key(&node, |(node, _)| *node).ok()?;
-            Some((peer, page[at].1))
+            let index = page.binary_search_by_key(&node, |(node, _)| *node).ok()?;
+            let (_, speed) = page[index];
+            Some((peer, speed))
         });
         found.max_by_key(|(_, speed)| speed.at_s)
     }
@@ -133,12 +146,14 @@ fn encode_entry(bytes: &mut Vec<u8>, node: NodeKey, speed: NodeSpeed) {
         upload_mbps,
         reaches_endpoints,
     } = speed;
+
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
     let flags = flag(latency_ms.is_some(), LATENCY)
         | flag(download_mbps.is_some(), DOWNLOAD)
         | flag(upload_mbps.is_some(), UPLOAD)
         | flag(reaches_endpoints == Some(true), REACHES)
         | flag(reaches_endpoints == Some(false), REACHES_NOT);
+
     bytes.extend_from_slice(&node.to_bytes());
     bytes.push(flags);
     bytes.extend_from_slice(&at_s.to_be_bytes());
@@ -158,27 +173,36 @@ pub(super) fn decode_page(text: &str) -> Option<Vec<(NodeKey, NodeSpeed)>> {
     let (&VERSION, entries) = bytes.split_first()? else {
         return None;
     };
+
     let (entries, rest) = entries.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() || entries.len() > NODES_PER_PAGE_MAX {
         return None;
     }
-    let number = |entry: &[u8; ENTRY_BYTES], at: usize| {
-        u32::from_be_bytes([entry[at], entry[at + 1], entry[at + 2], entry[at + 3]])
+    Some(entries.iter().map(decode_entry).collect())
+}
+
+fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> (NodeKey, NodeSpeed) {
+    let [a, b, c, d, e, f, flags, ..] = *entry;
+    let has = |bit: u8| flags & bit != 0;
+    let number =
+        |offset: usize| u32::from_be_bytes([entry[offset], entry[offset + 1], entry[offset + 2], entry[offset + 3]]);
+    let thousandths = |offset: usize| f64::from(number(offset)) / 1e3;
+
+    let reaches_endpoints = if has(REACHES) {
+        Some(true)
+    } else if has(REACHES_NOT) {
+        Some(false)
+    } else {
+        None
     };
-    let entry = |entry: &[u8; ENTRY_BYTES]| {
-        let [a, b, c, d, e, f, flags, ..] = *entry;
-        let has = |bit: u8| flags & bit != 0;
-        let thousandths = |bit: u8, at: usize| has(bit).then(|| f64::from(number(entry, at)) / 1e3);
-        let speed = NodeSpeed {
-            at_s: number(entry, 7),
-            latency_ms: thousandths(LATENCY, 11),
-            download_mbps: thousandths(DOWNLOAD, 15),
-            upload_mbps: thousandths(UPLOAD, 19),
-            reaches_endpoints: has(REACHES).then_some(true).or(has(REACHES_NOT).then_some(false)),
-        };
-        (NodeKey::from_bytes([a, b, c, d, e, f]), speed)
+    let speed = NodeSpeed {
+        at_s: number(7),
+        latency_ms: has(LATENCY).then(|| thousandths(11)),
+        download_mbps: has(DOWNLOAD).then(|| thousandths(15)),
+        upload_mbps: has(UPLOAD).then(|| thousandths(19)),
+        reaches_endpoints,
     };
-    Some(entries.iter().map(entry).collect())
+    (NodeKey::from_bytes([a, b, c, d, e, f]), speed)
 }
 
 #[cfg(test)]

@@ -79,27 +79,27 @@ impl Transport for LinkTransport {
 #[async_trait]
 impl Socket for LinkSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let begins = matches!(message, ChitchatMessage::Syn { .. });
+        let is_response = !matches!(message, ChitchatMessage::Syn { .. });
         let now = sys::now();
-        if begins && self.deserted.load().contains(&to) {
-            return Ok(());
+        if !is_response {
+            if self.deserted.load().contains(&to) {
+                return Ok(());
+            }
+            let count_living = || self.guard.count_living(now, self.detection);
+            if !self.rounds.should_begin_exchange(now, count_living) {
+                return Ok(());
+            }
         }
-        if begins
-            && !self
-                .rounds
-                .should_begin_exchange(now, || self.guard.count_living(now, self.detection))
-        {
-            return Ok(());
-        }
+
         let mut bytes = Vec::new();
         message.serialize(&mut bytes);
-        if begins && !self.budget.try_spend(bytes.len(), now) {
+        if is_response {
+            self.budget.spend(bytes.len(), now);
+        } else if !self.budget.try_spend(bytes.len(), now) {
             self.counts.count_skipped_exchange();
             return Ok(());
         }
-        if !begins {
-            self.budget.spend(bytes.len(), now);
-        }
+
         self.counts.count_sent(bytes.len());
         self.link
             .send(MessageTarget::Address(to), Channel::Gossip, Bytes::from(bytes));
@@ -113,8 +113,9 @@ impl Socket for LinkSocket {
                 return std::future::pending().await;
             };
             self.counts.count_received(received.bytes.len());
-            let (from, bytes) = (&received.from, &received.bytes[..]);
-            let admitted = match self.guard.filter(from, received.address, bytes, sys::now()) {
+
+            let from = &received.from;
+            let admitted = match self.guard.filter(from, received.address, &received.bytes, sys::now()) {
                 Ok(admitted) => admitted,
                 Err(refused) => {
                     tracing::debug!(peer = %from, why = %refused, "Rejected a gossip message from another peer");
@@ -131,6 +132,7 @@ impl Socket for LinkSocket {
                     has sent too much data");
                 self.counts.count_removed_parts(admitted.left_out);
             }
+
             match ChitchatMessage::deserialize(&mut &admitted.bytes[..]) {
                 Ok(message) => return Ok((received.address, message)),
                 Err(error) => {

@@ -41,15 +41,18 @@ impl ValueBudget {
         if readers == 0 {
             return;
         }
+
         let readers = readers as f64;
         let total = BYTES_PER_SECOND * (READERS_FULL / readers).min(1.0);
         let half = (total / readers).max(BYTES_PER_SECOND_MIN) / 2.0;
         let most = half * BURST.as_secs_f64();
+
         let Some(before) = self.refilled_at.replace(now) else {
             self.connections.add_up_to(most, most);
             self.measurements.add_up_to(half * FIRST_BURST.as_secs_f64(), most);
             return;
         };
+
         let gained = half * now.saturating_duration_since(before).as_secs_f64();
         let unused = self.connections.add_up_to(gained, most);
         let unused = self.measurements.add_up_to(gained + unused, most);

@@ -69,37 +69,41 @@ impl<V: PageValue> SentPages<V> {
         self.writes += 1;
         let entries = written.iter().map(|(node, value)| (node.to_bytes(), *value)).collect();
         let record: PageRecord<V> = (self.writes, entries);
+
         self.latest.extend(nodes.into_iter().map(|node| (node, page)));
         self.pages.insert(page, written);
         let pages = &self.pages;
         self.latest
             .retain(|node, page| pages.get(page).is_some_and(|page| page.contains_key(node)));
+
         let body = write_record::<PAGE_BYTES_MAX>(&record).ok()?;
         Some((page, BASE64.encode([&[VERSION][..], &body].concat())))
     }
 
     /// Selects the page to write, and its nodes: the changed ones and, if no page is free, those of short pages.
     fn select_page(&self, changed: &[NodeKey], value: impl Fn(&NodeKey) -> V) -> Option<(u8, BTreeSet<NodeKey>)> {
+        // Each page, with the nodes that have to be repeated if it is replaced.
         let mut pages: Vec<(u8, Vec<NodeKey>)> = (0..V::PAGES).map(|page| (page, Vec::new())).collect();
         for (node, page) in &self.latest {
             // A node that has lost its value is repeated only while another page has an earlier value.
             if value(node) != V::default() || self.has_value_elsewhere(*node, *page) {
-                pages[usize::from(*page)].1.push(*node);
+                let (_, repeated) = &mut pages[usize::from(*page)];
+                repeated.push(*node);
             }
         }
-        let least = pages.iter().map(|(_, nodes)| nodes.len()).min()?;
-        let mut nodes: BTreeSet<NodeKey> = changed
-            .iter()
-            .take(V::NODES_PER_PAGE_MAX.saturating_sub(least))
-            .copied()
-            .collect();
+
+        let shortest = pages.iter().map(|(_, repeated)| repeated.len()).min()?;
+        let room = V::NODES_PER_PAGE_MAX.saturating_sub(shortest);
+        let mut nodes: BTreeSet<NodeKey> = changed.iter().take(room).copied().collect();
         if nodes.is_empty() {
             return None;
         }
-        pages
-            .iter_mut()
-            .for_each(|(_, repeated)| repeated.retain(|node| !nodes.contains(node)));
+
+        for (_, repeated) in &mut pages {
+            repeated.retain(|node| !nodes.contains(node));
+        }
         pages.sort_by_key(|(_, repeated)| repeated.len());
+
         let is_any_free = pages.first().is_some_and(|(_, repeated)| repeated.is_empty());
         let mut selected = None;
         for (page, repeated) in pages {
@@ -135,7 +139,10 @@ impl<V: PageValue> ReceivedPages<V> {
         self.pages.remove(&page);
         let nodes = decode_page(text);
         let is_valid = text.is_empty() || nodes.is_some();
-        self.pages.extend(nodes.map(|nodes| (page, (version, nodes))));
+        if let Some(nodes) = nodes {
+            self.pages.insert(page, (version, nodes));
+        }
+
         let mut pages: Vec<&(u64, Vec<(NodeKey, V)>)> = self.pages.values().collect();
         pages.sort_unstable_by_key(|(version, _)| *version);
         self.latest.clear();

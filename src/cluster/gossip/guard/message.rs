@@ -29,6 +29,9 @@ pub(super) const BLOCK_BYTES_MAX: usize = u16::MAX as usize;
 pub(super) const BLOCKS_END: u8 = 0;
 const BLOCK_PACKED: u8 = 1;
 pub(super) const BLOCK_PLAIN: u8 = 2;
+const OPERATION_NODE: u8 = 0;
+const OPERATION_VALUE: u8 = 1;
+const OPERATION_LAST_VERSION: u8 = 2;
 const STATUS_MAX: u8 = 2;
 
 const CUT: GossipMessageError = GossipMessageError::Malformed("it is incomplete");
@@ -122,6 +125,7 @@ impl<'a> MessageParser<'a> {
             if kind == BLOCKS_END {
                 return Ok(());
             }
+
             let length = usize::from(self.parse_u16()?);
             let block = self.take_bytes(length)?;
             let before = unpacked.len();
@@ -137,6 +141,7 @@ impl<'a> MessageParser<'a> {
                 }
                 _ => return Err(GossipMessageError::Malformed("one of its blocks has an unknown type")),
             }
+
             if unpacked.len() > GOSSIP_UNPACKED_BYTES_MAX {
                 return Err(GossipMessageError::Unpacked);
             }
@@ -148,28 +153,31 @@ impl<'a> MessageParser<'a> {
         const ORDER: GossipMessageError = GossipMessageError::Malformed("its operations are in an unexpected order");
         let mut operations: Vec<DeltaOperation<'a>> = Vec::new();
         let mut last_version = 0;
+
         while !self.0.is_empty() {
             let start = self.0;
             let before = operations.last().map(|operation| operation.kind);
             let kind = match self.parse_byte()? {
-                0 => {
+                OPERATION_NODE => {
                     let id = self.parse_id()?;
                     self.take_bytes(16)?;
                     last_version = 0;
                     OperationKind::Node(id)
                 }
-                1 => {
-                    let (key, value) = (self.parse_text()?, self.parse_text()?);
+                OPERATION_VALUE => {
+                    let key = self.parse_text()?;
+                    let value = self.parse_text()?;
                     let version = u64::from_le_bytes(self.parse_array()?);
-                    let is_known = self.parse_byte()? <= STATUS_MAX;
-                    if !is_known || version <= last_version || matches!(before, None | Some(OperationKind::LastVersion))
-                    {
+                    let status = self.parse_byte()?;
+
+                    let belongs_to_node = matches!(before, Some(OperationKind::Node(_) | OperationKind::Value { .. }));
+                    if status > STATUS_MAX || version <= last_version || !belongs_to_node {
                         return Err(ORDER);
                     }
                     last_version = version;
                     OperationKind::Value { key, value }
                 }
-                2 => {
+                OPERATION_LAST_VERSION => {
                     self.take_bytes(8)?;
                     // After a value with a later version, it would end the task of chitchat.
                     if !matches!(before, Some(OperationKind::Node(_))) {
@@ -183,6 +191,7 @@ impl<'a> MessageParser<'a> {
                     ));
                 }
             };
+
             operations.push(DeltaOperation {
                 bytes: self.parsed_since(start),
                 kind,
@@ -201,6 +210,7 @@ impl<'a> MessageParser<'a> {
         let start = self.0;
         let name = self.parse_text()?;
         self.take_bytes(8)?;
+
         let ip: IpAddr = match self.parse_byte()? {
             4 => Ipv4Addr::from(self.parse_array::<4>()?).into(),
             6 => Ipv6Addr::from(self.parse_array::<16>()?).into(),
@@ -211,6 +221,7 @@ impl<'a> MessageParser<'a> {
             }
         };
         let address = SocketAddr::new(ip, self.parse_u16()?);
+
         Ok(IncarnationId {
             bytes: self.parsed_since(start),
             name,

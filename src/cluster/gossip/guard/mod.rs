@@ -88,6 +88,13 @@ pub(super) struct FilteredMessage {
     pub(super) left_out: u64,
 }
 
+/// The sender of a message, as the link knows it.
+#[derive(Clone, Copy)]
+struct Sender<'a> {
+    id: &'a PeerId,
+    address: SocketAddr,
+}
+
 /// The filter, with a record of the accepted content: at least as much as chitchat keeps.
 pub(super) struct MessageFilter {
     cluster: String,
@@ -139,8 +146,11 @@ impl MessageFilter {
         now: Instant,
     ) -> Result<FilteredMessage, GossipMessageError> {
         self.remove_silent_ids(now);
+
         let mut unpacked = std::mem::take(&mut self.unpacked);
-        let admitted = self.filter_message((from, address), message, &mut unpacked, now);
+        let sender = Sender { id: from, address };
+        let admitted = self.filter_message(sender, message, &mut unpacked, now);
+
         // Release the memory that a very large message needed.
         unpacked.clear();
         unpacked.shrink_to(2 * BLOCK_BYTES_MAX);
@@ -158,7 +168,7 @@ impl MessageFilter {
 
     fn filter_message(
         &mut self,
-        from: (&PeerId, SocketAddr),
+        sender: Sender<'_>,
         message: &[u8],
         unpacked: &mut Vec<u8>,
         now: Instant,
@@ -170,6 +180,7 @@ impl MessageFilter {
             Kind::Ack => None,
             Kind::BadCluster => return Err(GossipMessageError::Cluster),
         };
+
         let mut operations = None;
         if kind == Kind::Syn {
             if rest.parse_text()? != self.cluster {
@@ -182,20 +193,14 @@ impl MessageFilter {
         if !rest.0.is_empty() {
             return Err(GossipMessageError::Malformed("it has extra bytes at the end"));
         }
+
         // Check everything before recording any of it.
-        let ids = lines.iter().flatten().map(|line| line.id);
-        let named = operations
-            .iter()
-            .flatten()
-            .filter_map(|operation| match operation.kind {
-                OperationKind::Node(id) => Some(id),
-                OperationKind::Value { .. } | OperationKind::LastVersion => None,
-            });
-        ids.chain(named).try_for_each(|id| self.check_id(&id))?;
-        operations
-            .iter()
-            .flatten()
-            .try_for_each(|operation| check_value(&operation.kind))?;
+        for line in lines.iter().flatten() {
+            self.check_id(&line.id)?;
+        }
+        if let Some(operations) = &operations {
+            self.check_delta(operations)?;
+        }
 
         let mut admitted = FilteredMessage {
             bytes: Vec::with_capacity(message.len()),
@@ -203,7 +208,7 @@ impl MessageFilter {
         };
         admitted.bytes.extend_from_slice(&message[..HEAD_BYTES]);
         if let Some(lines) = lines {
-            self.admit_digest(from, &lines, &mut admitted, now);
+            self.admit_digest(sender, &lines, &mut admitted, now);
         }
         if let Some(operations) = operations {
             self.admit_delta(&operations, &mut admitted);
@@ -213,53 +218,71 @@ impl MessageFilter {
         Ok(admitted)
     }
 
+    /// Validates all ids of a delta, and then all its values.
+    fn check_delta(&self, operations: &[DeltaOperation<'_>]) -> Result<(), GossipMessageError> {
+        for operation in operations {
+            if let OperationKind::Node(id) = &operation.kind {
+                self.check_id(id)?;
+            }
+        }
+        for operation in operations {
+            check_value(&operation.kind)?;
+        }
+        Ok(())
+    }
+
     /// Validates an id, unless it was accepted before.
     fn check_id(&self, id: &IncarnationId<'_>) -> Result<(), GossipMessageError> {
         if self.ids.contains_key(id.bytes) || id.bytes == self.own {
             return Ok(());
         }
         id.name.parse::<PeerId>().map_err(|_| GossipMessageError::Name)?;
-        AdvertisedAddress::new(id.address)
-            .map(drop)
-            .ok_or(GossipMessageError::Address(id.address))
+        AdvertisedAddress::new(id.address).ok_or(GossipMessageError::Address(id.address))?;
+        Ok(())
     }
 
     fn admit_digest(
         &mut self,
-        from: (&PeerId, SocketAddr),
+        sender: Sender<'_>,
         lines: &[DigestEntry<'_>],
         admitted: &mut FilteredMessage,
         now: Instant,
     ) {
-        let count_at = admitted.bytes.len();
+        // The number of entries comes first, but is known only at the end.
+        let count_offset = admitted.bytes.len();
         admitted.bytes.extend_from_slice(&[0; 2]);
+
         let mut count: u16 = 0;
         for line in lines {
-            if line.id.bytes == self.own || self.admit_id(from, line, now) {
+            if line.id.bytes == self.own || self.admit_id(sender, line, now) {
                 admitted.bytes.extend_from_slice(line.bytes);
                 count += 1;
             } else {
                 admitted.left_out += 1;
             }
         }
-        admitted.bytes[count_at..][..2].copy_from_slice(&count.to_le_bytes());
+
+        admitted.bytes[count_offset..][..2].copy_from_slice(&count.to_le_bytes());
     }
 
-    fn admit_id(&mut self, (from, address): (&PeerId, SocketAddr), line: &DigestEntry<'_>, now: Instant) -> bool {
+    fn admit_id(&mut self, sender: Sender<'_>, line: &DigestEntry<'_>, now: Instant) -> bool {
         let DigestEntry { id, heartbeat, .. } = *line;
         if let Some(accepted) = self.ids.get_mut(id.bytes) {
             if heartbeat > accepted.heartbeat {
-                (accepted.heartbeat, accepted.risen) = (heartbeat, now);
+                accepted.heartbeat = heartbeat;
+                accepted.risen = now;
             }
             return true;
         }
+
         if self.ids.len() >= INDIRECT_IDS_MAX {
-            let is_own_id = id.name == from.as_str() && id.address == address;
+            let is_sender = id.name == sender.id.as_str() && id.address == sender.address;
             let starts = || self.ids.values().filter(|accepted| *accepted.name == *id.name).count();
-            if !is_own_id || self.ids.len() >= GOSSIP_IDS_MAX || starts() >= STARTS_MAX {
+            if !is_sender || self.ids.len() >= GOSSIP_IDS_MAX || starts() >= STARTS_MAX {
                 return false;
             }
         }
+
         let accepted = AcceptedId {
             name: Box::from(id.name),
             heartbeat,
@@ -281,6 +304,7 @@ impl MessageFilter {
             let Some(accepted) = current_id.as_deref_mut() else {
                 continue;
             };
+
             let has_room = match *kind {
                 OperationKind::Node(_) | OperationKind::LastVersion => true,
                 OperationKind::Value { key, value } => {
@@ -293,11 +317,11 @@ impl MessageFilter {
                 admitted.left_out += 1;
             }
         }
+
         for block in plain.chunks(BLOCK_BYTES_MAX) {
+            let length = u16::try_from(block.len()).unwrap_or(u16::MAX);
             admitted.bytes.push(BLOCK_PLAIN);
-            admitted
-                .bytes
-                .extend_from_slice(&u16::try_from(block.len()).unwrap_or(u16::MAX).to_le_bytes());
+            admitted.bytes.extend_from_slice(&length.to_le_bytes());
             admitted.bytes.extend_from_slice(block);
         }
         admitted.bytes.push(BLOCKS_END);
@@ -308,15 +332,12 @@ impl MessageFilter {
             return;
         }
         self.forget_at = now + FORGET_EVERY;
-        let (remembered, held_bytes) = (self.remembered, &mut self.held_bytes);
+
         self.ids.retain(|_, accepted| {
-            let stays = now.saturating_duration_since(accepted.risen) < remembered;
+            let stays = now.saturating_duration_since(accepted.risen) < self.remembered;
             if !stays {
-                *held_bytes -= accepted
-                    .keys
-                    .iter()
-                    .map(|(key, longest)| key.len() + longest)
-                    .sum::<usize>();
+                let freed: usize = accepted.keys.iter().map(|(key, longest)| key.len() + longest).sum();
+                self.held_bytes -= freed;
             }
             stays
         });
@@ -337,6 +358,7 @@ impl AcceptedId {
         if more > GOSSIP_HELD_BYTES_MAX.saturating_sub(*held_bytes) {
             return false;
         }
+
         if more > 0 {
             *held_bytes += more;
             self.keys.insert(Box::from(key), length);
