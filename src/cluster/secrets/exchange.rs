@@ -105,15 +105,17 @@ impl Secrets {
 
     async fn deliver(&self, names: Vec<String>, saves: bool) -> Delivery {
         let state = self.context.state.load();
-        let send = |peer: PeerId| {
-            let (secrets, names) = (self.clone(), names.clone());
-            async move { (secrets.send(&peer, &names, saves).await, peer) }
-        };
-        let calls: JoinSet<_> = self.other_peers().into_iter().map(send).collect();
-        let own = (
-            Some(if saves { self.save().await } else { Ok(()) }),
-            self.context.own.id.clone(),
-        );
+        let mut calls = JoinSet::new();
+        for peer in self.other_peers() {
+            let secrets = self.clone();
+            let names = names.clone();
+            calls.spawn(async move {
+                let result = secrets.send(&peer, &names, saves).await;
+                (peer, result)
+            });
+        }
+        let own_result = if saves { self.save().await } else { Ok(()) };
+
         let electors = state
             .election
             .electors
@@ -124,11 +126,17 @@ impl Secrets {
             unreached,
             ..Delivery::default()
         };
-        for (result, peer) in calls.join_all().await.into_iter().chain([own]) {
+
+        let mut results = calls.join_all().await;
+        results.push((self.context.own.id.clone(), Some(own_result)));
+        for (peer, result) in results {
             delivery.unreached.remove(&peer);
             match result {
                 None => delivery.silent.push(peer),
-                Some(result) => delivery.unsaved.extend(result.err().map(|error| (peer, error))),
+                Some(Ok(())) => {}
+                Some(Err(error)) => {
+                    delivery.unsaved.insert(peer, error);
+                }
             }
         }
         delivery.unreached.extend(delivery.silent.iter().cloned());
@@ -148,12 +156,12 @@ impl Secrets {
             self.record_peer(from, Some(sender));
         }
         self.unpack(request.parcel);
-        let (table, both) = (self.table(), self.in_common_with(sender));
+
+        let table = self.table();
+        let common = self.in_common_with(sender);
+        let tables_differ = request.summary.is_some_and(|summary| summary != table.summary(common));
         SecretsResponse {
-            ranks: request
-                .summary
-                .filter(|summary| *summary != table.summary(both))
-                .map(|_| table.ranks(both)),
+            ranks: tables_differ.then(|| table.ranks(common)),
             parcel: self.pack(&request.wanted, sender),
             disk_error: if request.saves { self.save().await.err() } else { None },
         }
@@ -161,21 +169,29 @@ impl Secrets {
 
     pub(super) async fn keep_exchanging(self) {
         let mut states = self.context.state.subscribe();
-        let (mut turn, mut turn_at) = (0, sys::now() + EXCHANGE_INTERVAL);
+        let mut turn = 0;
+        let mut turn_at = sys::now() + EXCHANGE_INTERVAL;
+
         loop {
             let peers = self.other_peers();
             self.met.send_modify(|met| met.retain(|peer, _| peers.contains(peer)));
+
+            // New peers are due at once, and the others in turn.
             let mut due: Vec<PeerId> = peers
                 .iter()
                 .filter(|peer| self.is_kept_by(peer).is_none())
                 .cloned()
                 .collect();
             if turn_at <= sys::now() {
-                (turn, turn_at) = (turn + 1, sys::now() + EXCHANGE_INTERVAL);
-                due.extend(peers.get(turn % peers.len().max(1)).cloned());
+                turn += 1;
+                turn_at = sys::now() + EXCHANGE_INTERVAL;
+                if !peers.is_empty() {
+                    due.push(peers[turn % peers.len()].clone());
+                }
                 // This removes the expired entries.
                 self.merge(|_, _| Vec::new());
             }
+
             self.exchange_with_each(due).await;
             let _ = timeout_at(turn_at.into(), next_change(&mut states)).await;
         }
@@ -192,9 +208,12 @@ impl Secrets {
     }
 
     async fn exchange_with_each(&self, peers: Vec<PeerId>) {
-        let exchanges = peers.into_iter().map(|peer| (self.clone(), peer));
-        let exchanges = exchanges.map(|(secrets, peer)| async move { secrets.exchange_with(&peer).await });
-        exchanges.collect::<JoinSet<Option<Reader>>>().join_all().await;
+        let mut exchanges = JoinSet::new();
+        for peer in peers {
+            let secrets = self.clone();
+            exchanges.spawn(async move { secrets.exchange_with(&peer).await });
+        }
+        exchanges.join_all().await;
     }
 
     /// Exchanges the entries that differ with a peer, and returns its kind; `None`: it did not respond.
@@ -205,10 +224,11 @@ impl Secrets {
     }
 
     fn record_peer(&self, peer: &PeerId, reader: Option<Reader>) {
-        if self
-            .met
-            .send_if_modified(|met| met.insert(peer.clone(), reader) != Some(reader))
-        {
+        let is_changed = self.met.send_if_modified(|met| {
+            let previous = met.insert(peer.clone(), reader);
+            previous != Some(reader)
+        });
+        if is_changed {
             self.context.state.wake_parts();
         }
     }
@@ -226,51 +246,38 @@ impl Secrets {
     }
 
     async fn try_exchange_with(&self, peer: &PeerId) -> Option<Reader> {
-        let summary = Some(
-            self.table()
-                .summary(self.in_common_with(self.kind_of(peer).unwrap_or(self.own_kind()))),
-        );
-        let SecretsResponse { parcel, ranks, .. } = self
-            .call(
-                peer,
-                SecretsRequest {
-                    summary,
-                    ..self.request()
-                },
-            )
-            .await?;
-        let (reader, Some(theirs)) = (parcel.sender(), ranks) else {
-            return Some(parcel.sender());
+        let assumed_reader = self.kind_of(peer).unwrap_or(self.own_kind());
+        let summary = self.table().summary(self.in_common_with(assumed_reader));
+        let request = SecretsRequest {
+            summary: Some(summary),
+            ..self.request()
         };
-        let own = || self.table().ranks(self.in_common_with(reader));
-        let differing = |one: &BTreeMap<String, SecretRank>, other: &BTreeMap<String, SecretRank>| -> Vec<String> {
-            one.iter()
-                .filter(|(name, rank)| other.get(*name) != Some(rank))
-                .map(|(name, _)| name.clone())
-                .collect()
+        let response = self.call(peer, request).await?;
+        let reader = response.parcel.sender();
+        let Some(their_ranks) = response.ranks else {
+            // Both peers have the same entries.
+            return Some(reader);
         };
-        for wanted in differing(&theirs, &own()).chunks(ENTRIES_PER_MESSAGE) {
-            self.unpack(
-                self.call(
-                    peer,
-                    SecretsRequest {
-                        wanted: wanted.to_vec(),
-                        ..self.request()
-                    },
-                )
-                .await?
-                .parcel,
-            );
+
+        let own_ranks = || self.table().ranks(self.in_common_with(reader));
+        let to_fetch = differing_names(&their_ranks, &own_ranks());
+        for names in to_fetch.chunks(ENTRIES_PER_MESSAGE) {
+            let request = SecretsRequest {
+                wanted: names.to_vec(),
+                ..self.request()
+            };
+            let response = self.call(peer, request).await?;
+            self.unpack(response.parcel);
         }
-        for names in differing(&own(), &theirs).chunks(ENTRIES_PER_MESSAGE) {
-            self.call(
-                peer,
-                SecretsRequest {
-                    parcel: self.pack(names, reader),
-                    ..self.request()
-                },
-            )
-            .await?;
+
+        // The fetched entries may have changed the ranks of this peer.
+        let to_send = differing_names(&own_ranks(), &their_ranks);
+        for names in to_send.chunks(ENTRIES_PER_MESSAGE) {
+            let request = SecretsRequest {
+                parcel: self.pack(names, reader),
+                ..self.request()
+            };
+            self.call(peer, request).await?;
         }
         Some(reader)
     }
@@ -282,36 +289,43 @@ impl Secrets {
             Some(reader) => reader,
             None => self.exchange_with(peer).await?,
         };
-        let (mut messages, mut disk_error) = (names.chunks(ENTRIES_PER_MESSAGE).peekable(), None);
+
+        let mut messages = names.chunks(ENTRIES_PER_MESSAGE).peekable();
+        let mut disk_error = None;
         while let Some(names) = messages.next() {
-            let (parcel, saves) = (self.pack(names, reader), saves && messages.peek().is_none());
-            if !parcel.entries.is_empty() {
-                disk_error = self
-                    .call(
-                        peer,
-                        SecretsRequest {
-                            parcel,
-                            saves,
-                            ..self.request()
-                        },
-                    )
-                    .await?
-                    .disk_error;
+            let parcel = self.pack(names, reader);
+            if parcel.entries.is_empty() {
+                continue;
             }
+            let is_last = messages.peek().is_none();
+            let request = SecretsRequest {
+                parcel,
+                saves: saves && is_last,
+                ..self.request()
+            };
+            disk_error = self.call(peer, request).await?.disk_error;
         }
-        Some(disk_error.map_or(Ok(()), Err))
+
+        match disk_error {
+            Some(error) => Some(Err(error)),
+            None => Some(Ok(())),
+        }
     }
 
     /// Returns the entries with these names that a reader may have.
     fn pack(&self, names: &[String], reader: Reader) -> Parcel {
-        let (table, now) = (self.table(), read_clocks());
-        let read = names
-            .iter()
-            .take(ENTRIES_PER_MESSAGE)
-            .filter_map(|name| Some((name, table.read(name, reader, now)?)));
-        let (entries, times_left) = read
-            .map(|(name, (secret, left))| ((name.clone(), secret), left))
-            .unzip();
+        let table = self.table();
+        let now = read_clocks();
+
+        let mut entries = Vec::new();
+        let mut times_left = Vec::new();
+        for name in names.iter().take(ENTRIES_PER_MESSAGE) {
+            if let Some((secret, time_left)) = table.read(name, reader, now) {
+                entries.push((name.clone(), secret));
+                times_left.push(time_left);
+            }
+        }
+
         Parcel {
             keeps_secrets: self.is_kept_here(),
             knows_origins: true,
@@ -320,15 +334,9 @@ impl Secrets {
         }
     }
 
-    fn unpack(
-        &self,
-        Parcel {
-            entries, times_left, ..
-        }: Parcel,
-    ) {
-        let entries = entries
-            .into_iter()
-            .zip(times_left.into_iter().chain(std::iter::repeat(Duration::ZERO)));
+    fn unpack(&self, parcel: Parcel) {
+        let times_left = parcel.times_left.into_iter().chain(std::iter::repeat(Duration::ZERO));
+        let entries = parcel.entries.into_iter().zip(times_left);
         self.merge(|_, _| entries.map(|((name, secret), left)| (name, secret, left)).collect());
     }
 
@@ -343,6 +351,15 @@ impl Secrets {
     async fn call(&self, peer: &PeerId, request: SecretsRequest) -> Option<SecretsResponse> {
         self.context.call(peer, request, RESPONSE_TIMEOUT).await
     }
+}
+
+/// Returns the names in `ranks` that have another rank in `other`, or none.
+fn differing_names(ranks: &BTreeMap<String, SecretRank>, other: &BTreeMap<String, SecretRank>) -> Vec<String> {
+    ranks
+        .iter()
+        .filter(|(name, rank)| other.get(*name) != Some(rank))
+        .map(|(name, _)| name.clone())
+        .collect()
 }
 
 #[cfg(test)]

@@ -45,21 +45,29 @@ pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
     if data_folder.is_none() {
         return SavedSecrets::default();
     }
+
     let folder = data_folder.path().join(FOLDER);
-    let is_closed = fs::read_dir(&folder).is_err_and(|error| error.kind() != ErrorKind::NotFound);
-    let mut unreadable = Vec::from_iter(is_closed.then(|| folder.clone()));
-    let entries = saved_names(&folder).filter_map(|name| {
-        let bytes = file(&folder, &name).read().ok().flatten().map(Zeroizing::new);
+    let mut unreadable = Vec::new();
+    if fs::read_dir(&folder).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+        unreadable.push(folder.clone());
+    }
+
+    let mut entries = Vec::new();
+    for name in saved_names(&folder) {
+        let file = file(&folder, &name);
+        let bytes = file.read().ok().flatten().map(Zeroizing::new);
         // The error of the parser could quote the secret.
         let secret = bytes.and_then(|bytes| serde_json::from_slice::<Secret>(&bytes).ok());
-        if secret.is_none() {
-            tracing::warn!(file = %file(&folder, &name).path().display(), "Cannot read a shared secret");
-            unreadable.push(file(&folder, &name).path().to_owned());
+        if let Some(secret) = secret {
+            entries.push((name, secret, KEPT_AFTER_START));
+        } else {
+            tracing::warn!(file = %file.path().display(), "Cannot read a shared secret");
+            unreadable.push(file.path().to_owned());
         }
-        Some((name, secret?, KEPT_AFTER_START))
-    });
+    }
+
     let table = SecretTable::default()
-        .merged(entries.collect(), read_clocks())
+        .merged(entries, read_clocks())
         .unwrap_or_default();
     SavedSecrets {
         table: Arc::new(table),
@@ -74,13 +82,20 @@ impl Secrets {
         let Some(folder) = self.folder.clone() else {
             return Ok(());
         };
+
         let secrets = self.clone();
-        let write_current = move |saved: &mut Arc<SecretTable>| {
+        let write_current = move |saved: &mut Arc<SecretTable>| -> Result<(), DurableError> {
             let table = secrets.table();
-            write(&folder, saved, &table).map(|()| *saved = table)
+            write(&folder, saved, &table)?;
+            *saved = table;
+            Ok(())
         };
         let result = write_in_turn(&self.saved, write_current).await;
-        if let (None, Err(error)) = (self.disk_error.send_replace(result.clone().err()), &result) {
+
+        let previous_error = self.disk_error.send_replace(result.clone().err());
+        if previous_error.is_none()
+            && let Err(error) = &result
+        {
             tracing::warn!(
                 error,
                 "Cannot save users and certificates. After a restart, this peer needs another one."
@@ -98,9 +113,9 @@ impl Secrets {
         let mut tables = self.subscribe();
         loop {
             if self.save().await.is_ok() {
-                next_change(&mut tables).await
+                next_change(&mut tables).await;
             } else {
-                sleep(WRITE_AGAIN_AFTER).await
+                sleep(WRITE_AGAIN_AFTER).await;
             }
         }
     }
@@ -112,20 +127,21 @@ fn write(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Resul
         // A file that stays is deleted after the next start.
         let _ = fs::remove_file(file(&folder.path().join(FOLDER), name).path());
     }
-    let changed = table
-        .with_prefix("")
-        .filter(|(name, of)| of.scope != SecretScope::Memory && saved.get(name) != Some(of));
-    let files = changed.map(|(name, secret)| (file(&folder.create_subfolder(FOLDER), name), encode(secret)));
-    DurableFile::replace_all(&files.collect::<Vec<_>>())
+
+    let mut files = Vec::new();
+    for (name, secret) in table.with_prefix("") {
+        if secret.scope != SecretScope::Memory && saved.get(name) != Some(secret) {
+            files.push((file(&folder.create_subfolder(FOLDER), name), encode(secret)));
+        }
+    }
+    DurableFile::replace_all(&files)
 }
 
 /// Returns the content of a file. It lacks a withheld value, which an earlier release would take for a removal.
 fn encode(secret: &Secret) -> Zeroizing<Vec<u8>> {
     let text = Zeroizing::new(serde_json::to_string(secret).unwrap_or_default());
-    Zeroizing::new(
-        text.replacen(r#""value":"","#, "", secret.withheld.iter().count())
-            .into_bytes(),
-    )
+    let values_to_remove = usize::from(secret.withheld.is_some());
+    Zeroizing::new(text.replacen(r#""value":"","#, "", values_to_remove).into_bytes())
 }
 
 fn saved_names(folder: &Path) -> impl Iterator<Item = String> + use<> {

@@ -110,24 +110,20 @@ impl Secrets {
     /// Returns whether a living peer keeps secrets; `None`: it has not been asked yet. Peers without listeners, those
     /// of earlier releases and those that do not respond keep none.
     pub fn is_kept_by(&self, peer: &PeerId) -> Option<bool> {
-        let of_other = || {
-            self.met
-                .borrow()
-                .get(peer)
-                .map(|kind| kind.is_some_and(|kind| kind.keeps_secrets))
-        };
         if *peer == self.context.own.id {
-            Some(self.is_kept_here())
-        } else {
-            of_other()
+            return Some(self.is_kept_here());
         }
+        let kind = *self.met.borrow().get(peer)?;
+        Some(kind.is_some_and(|kind| kind.keeps_secrets))
     }
 
     /// Returns the living peers that keep secrets, sorted by id; `None`: some have not been asked yet.
     pub fn keepers(&self) -> Option<Vec<PeerId>> {
         let mut keepers = Vec::new();
         for member in self.context.state.load().members.iter() {
-            keepers.extend(self.is_kept_by(&member.id)?.then(|| member.id.clone()));
+            if self.is_kept_by(&member.id)? {
+                keepers.push(member.id.clone());
+            }
         }
         keepers.sort_unstable();
         Some(keepers)
@@ -148,10 +144,11 @@ impl Secrets {
     /// Makes changes at this peer, and returns their names. Of several with the same name, the last one counts.
     fn write(&self, changes: Vec<SecretChange>) -> Vec<String> {
         let changes = BTreeMap::from_iter(changes.into_iter().map(|change| (change.name.clone(), change)));
-        let (names, own) = (changes.keys().cloned().collect(), (&self.context.own.id, self.writer));
+        let names = changes.keys().cloned().collect();
+
         self.merge(|table, now_ms| {
             let to_entry = |(name, change): (String, SecretChange)| {
-                let secret = Secret::from_change(change, table.get(&name), own, now_ms);
+                let secret = Secret::from_change(change, table.get(&name), &self.context.own.id, self.writer, now_ms);
                 (name, secret, Duration::ZERO)
             };
             changes.into_iter().map(to_entry).collect()
@@ -164,13 +161,20 @@ impl Secrets {
         let own = self.own_kind();
         let is_changed = self.table.send_if_modified(|current| {
             let now = read_clocks();
-            let entries = entries(current, now.1).into_iter();
-            let entries = entries.filter_map(|(name, of, left)| own.read(&name, &of).map(|of| (name, of, left)));
-            current
-                .merged(entries.collect(), now)
-                .map(|table| *current = Arc::new(table))
-                .is_some()
+            let mut permitted = Vec::new();
+            for (name, secret, time_left) in entries(current, now.wall_ms) {
+                if let Some(secret) = own.read(&name, &secret) {
+                    permitted.push((name, secret, time_left));
+                }
+            }
+
+            let Some(table) = current.merged(permitted, now) else {
+                return false;
+            };
+            *current = Arc::new(table);
+            true
         });
+
         if is_changed {
             self.context.state.wake_parts();
         }
@@ -178,5 +182,8 @@ impl Secrets {
 }
 
 fn read_clocks() -> Clocks {
-    (sys::now(), sys::wall_now_ms())
+    Clocks {
+        monotonic: sys::now(),
+        wall_ms: sys::wall_now_ms(),
+    }
 }

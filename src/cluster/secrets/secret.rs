@@ -108,7 +108,8 @@ impl Secret {
     pub(super) fn from_change(
         change: SecretChange,
         known: Option<&Self>,
-        (peer, writer): (&PeerId, u64),
+        peer: &PeerId,
+        writer: u64,
         at_ms: u64,
     ) -> Self {
         let SecretChange {
@@ -118,35 +119,15 @@ impl Secret {
             precedence,
             ..
         } = change;
-        let version = at_ms
-            .max(precedence)
-            .max(known.map_or(0, |known| known.version.saturating_add(1)));
-        let replaced = || {
-            known
-                .into_iter()
-                .flat_map(Self::changes)
-                .filter_map(|change| change.origin.as_ref())
-        };
-        let mut seen: Vec<(u64, u64)> = replaced()
-            .flat_map(|of| of.seen.clone())
-            .chain([(writer, version)])
-            .collect();
-        seen.extend(
-            known
-                .filter(|known| known.origin.is_none())
-                .map(|known| (EARLIER_RELEASE, known.version)),
-        );
-        seen.sort_unstable_by_key(|entry| Reverse(*entry));
-        seen.dedup_by_key(|(id, _)| *id);
-        // The writers of the replaced changes stay in any case.
-        seen.sort_by_key(|&(id, of)| Reverse((id == writer || replaced().any(|change| change.writer == id), of)));
-        seen.truncate(WRITERS_MAX);
+        let version_min = known.map_or(0, |known| known.version.saturating_add(1));
+        let version = at_ms.max(precedence).max(version_min);
+
         let origin = Some(SecretOrigin {
             peer: peer.clone(),
             at_ms,
             precedence,
             writer,
-            seen,
+            seen: seen_versions(known, writer, version),
         });
         Self {
             version,
@@ -200,51 +181,70 @@ impl Secret {
 
     /// Returns the entry that has the changes of both. The order of merges does not matter.
     pub(super) fn merge(&self, other: &Self) -> Self {
+        let both_have_origin = self.origin.is_some() && other.origin.is_some();
+        if both_have_origin && let Some(merged) = Self::from_winner_and_losers(self.concurrent_changes(other)) {
+            return merged;
+        }
+
+        // One is from an earlier release. If both are the same change, the other one has its origin.
+        let order = |entry: &&Self| (entry.rank(), entry.origin.is_some(), entry.expires_ms);
+        max_by_key(other, self, order).with_value_from([self, other])
+    }
+
+    /// Returns the changes of both entries that no other change has seen, as many as fit in an entry. The winner comes
+    /// first.
+    fn concurrent_changes(&self, other: &Self) -> Vec<Self> {
         let mut all: Vec<(&SecretOrigin, &Self)> = self
             .changes()
             .chain(other.changes())
-            .filter_map(|of| Some((of.origin.as_ref()?, of)))
+            .filter_map(|change| Some((change.origin.as_ref()?, change)))
             .collect();
         all.sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
         all.dedup_by_key(|(origin, _)| origin.id());
-        let latest = all
-            .iter()
-            .filter(|(origin, _)| !all.iter().any(|(later, _)| later.has_seen(origin)));
+
+        let is_replaced = |origin: &SecretOrigin| all.iter().any(|(later, _)| later.has_seen(origin));
+        let latest = all.iter().filter(|(origin, _)| !is_replaced(origin));
+
+        let mut changes = Vec::new();
         let mut bytes = 0;
-        let mut changes = latest.take(CHANGES_MAX).map_while(|(origin, change)| {
+        for (origin, change) in latest.take(CHANGES_MAX) {
             let change = change.with_value_from([self, other]);
             bytes += change.value.len();
-            (bytes <= VALUE_BYTES_MAX).then(|| Self {
-                version: origin.id().1,
+            if bytes > VALUE_BYTES_MAX {
+                break;
+            }
+            let (_, version) = origin.id();
+            changes.push(Self {
+                version,
                 losers: Vec::new(),
                 ..change
-            })
-        });
-        let Some(winner) = changes
-            .next()
-            .filter(|_| self.origin.is_some() && other.origin.is_some())
-        else {
-            // One is from an earlier release. If both are the same change, the other one has its origin.
-            let order = |of: &&Self| (of.rank(), of.origin.is_some(), of.expires_ms);
-            return max_by_key(other, self, order).with_value_from([self, other]);
-        };
+            });
+        }
+        changes
+    }
+
+    /// Returns the entry in which the first change has won against the others; `None` without changes.
+    fn from_winner_and_losers(changes: Vec<Self>) -> Option<Self> {
+        let mut changes = changes.into_iter();
+        let winner = changes.next()?;
         let losers: Vec<Self> = changes.collect();
+
         let version = losers
             .iter()
             .map(|loser| loser.version.saturating_add(1))
             .fold(winner.version, u64::max);
-        Self {
+        Some(Self {
             version,
             losers,
             ..winner
-        }
+        })
     }
 
     /// Returns the change with its withheld value, if any change in these entries has the same one.
     fn with_value_from(&self, entries: [&Self; 2]) -> Self {
-        let has_value = |of: &&Self| {
+        let has_value = |change: &&Self| {
             self.withheld
-                .is_some_and(|hash| of.withheld.is_none() && of.rank().1 == hash)
+                .is_some_and(|hash| change.withheld.is_none() && change.rank().1 == hash)
         };
         let source = entries
             .into_iter()
@@ -257,6 +257,35 @@ impl Secret {
             ..self.clone()
         }
     }
+}
+
+/// Returns the latest version of each writer that a new change has seen. The change replaces `known`.
+fn seen_versions(known: Option<&Secret>, own_writer: u64, own_version: u64) -> Vec<(u64, u64)> {
+    let replaced: Vec<&SecretOrigin> = known
+        .into_iter()
+        .flat_map(Secret::changes)
+        .filter_map(|change| change.origin.as_ref())
+        .collect();
+
+    let mut seen = vec![(own_writer, own_version)];
+    for origin in &replaced {
+        seen.extend_from_slice(&origin.seen);
+    }
+    if let Some(known) = known
+        && known.origin.is_none()
+    {
+        seen.push((EARLIER_RELEASE, known.version));
+    }
+
+    // In descending order, so that the highest version of each writer stays.
+    seen.sort_unstable_by_key(|entry| Reverse(*entry));
+    seen.dedup_by_key(|(writer, _)| *writer);
+
+    // The writers of the replaced changes stay in any case.
+    let must_stay = |writer: u64| writer == own_writer || replaced.iter().any(|origin| origin.writer == writer);
+    seen.sort_by_key(|&(writer, version)| Reverse((must_stay(writer), version)));
+    seen.truncate(WRITERS_MAX);
+    seen
 }
 
 impl SecretOrigin {
@@ -273,8 +302,9 @@ impl SecretOrigin {
     }
 
     fn has_seen(&self, other: &Self) -> bool {
-        self.id() != other.id()
-            && self.latest_of(other.writer).max(self.latest_of(EARLIER_RELEASE)) >= Some(other.id().1)
+        let (writer, version) = other.id();
+        let seen_version = self.latest_of(writer).max(self.latest_of(EARLIER_RELEASE));
+        self.id() != other.id() && seen_version >= Some(version)
     }
 }
 
@@ -291,7 +321,7 @@ mod tests {
             precedence: value.is_empty().into(),
             ..change
         };
-        Secret::from_change(change, known, (&"peer".parse().unwrap(), writer), at_ms)
+        Secret::from_change(change, known, &"peer".parse().unwrap(), writer, at_ms)
     }
 
     fn values(secret: &Secret) -> Vec<&str> {

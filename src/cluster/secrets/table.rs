@@ -23,8 +23,13 @@ const NAME_BYTES_MAX: usize = 128;
 /// The version of an entry, and a hash that differs whenever a peer has to get it.
 pub(super) type SecretRank = (u64, ValueHash);
 
-/// The monotonic clock, and the wall clock in milliseconds since 1970.
-pub(super) type Clocks = (Instant, u64);
+/// The current time by two clocks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Clocks {
+    pub(super) monotonic: Instant,
+    /// The wall clock, in milliseconds since 1970.
+    pub(super) wall_ms: u64,
+}
 
 /// The kind of a peer that gets entries.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -54,20 +59,39 @@ impl Reader {
 #[derive(Debug)]
 struct Entry {
     secret: Secret,
-    /// The time at which the entry arrived, and the time that it had left then.
-    lifetime: (Instant, Duration),
+    arrived_at: Instant,
+    /// The time that the entry had left when it arrived.
+    lifetime: Duration,
     /// Its rank for each kind of reader.
     ranks: [OnceLock<Option<SecretRank>>; 4],
 }
 
 impl Entry {
     /// Returns the time that the entry has left by the clock that gives it more, so that no wrong clock ends it.
-    fn time_left(&self, (now, now_ms): Clocks) -> Duration {
-        let by_wall_clock = Duration::from_millis(self.secret.expires_ms.saturating_sub(now_ms));
-        self.lifetime
-            .1
-            .saturating_sub(now.saturating_duration_since(self.lifetime.0))
-            .max(by_wall_clock)
+    fn time_left(&self, now: Clocks) -> Duration {
+        let by_wall_clock = Duration::from_millis(self.secret.expires_ms.saturating_sub(now.wall_ms));
+        let age = now.monotonic.saturating_duration_since(self.arrived_at);
+        self.lifetime.saturating_sub(age).max(by_wall_clock)
+    }
+
+    /// Merges a new entry with the known one of the same name; `None` if that changes nothing.
+    fn merged_with(self, known: Option<&Self>, now: Clocks) -> Option<Self> {
+        let secret = match known {
+            Some(known) => known.secret.merge(&self.secret),
+            None => self.secret.clone(),
+        };
+        if known.is_some_and(|known| known.secret == secret) {
+            return None;
+        }
+
+        let both = known.into_iter().chain([&self]);
+        let winners = both.filter(|entry| entry.secret.expires_ms == secret.expires_ms);
+        let lifetime = winners.map(|entry| entry.time_left(now)).max().unwrap_or_default();
+        Some(Self {
+            secret,
+            lifetime,
+            ..self
+        })
     }
 }
 
@@ -105,13 +129,14 @@ impl SecretTable {
 
     /// Returns the rank of each entry that a reader may have.
     pub(super) fn ranks(&self, reader: Reader) -> BTreeMap<String, SecretRank> {
-        let rank = |secret: Secret| match reader.knows_origins {
-            true => (
-                secret.version,
-                ValueHash::of(&Zeroizing::new(serde_json::to_vec(&secret).unwrap_or_default())),
-            ),
-            false => secret.rank(),
+        let rank = |secret: Secret| {
+            if !reader.knows_origins {
+                return secret.rank();
+            }
+            let encoded = Zeroizing::new(serde_json::to_vec(&secret).unwrap_or_default());
+            (secret.version, ValueHash::of(&encoded))
         };
+
         let ranks = self.entries.iter().filter_map(|(name, entry)| {
             let rank = entry.ranks[reader.index()].get_or_init(|| reader.read(name, &entry.secret).map(rank));
             Some((name.clone(), (*rank)?))
@@ -138,56 +163,54 @@ impl SecretTable {
         if entries.is_empty() && !is_changed {
             return None;
         }
+
         let mut table = Self {
             entries: self.entries.clone(),
             ..Self::default()
         };
         table.entries.retain(|_, entry| !entry.time_left(now).is_zero());
+
         let mut room = table.room();
-        for (name, secret, left) in entries {
+        for (name, secret, lifetime) in entries {
             let new = Entry {
                 secret,
-                lifetime: (now.0, left),
+                arrived_at: now.monotonic,
+                lifetime,
                 ranks: Default::default(),
             };
             if !is_valid_name(&name) || new.secret.value.len() > VALUE_BYTES_MAX || new.time_left(now).is_zero() {
                 continue;
             }
+
             let known = table.entries.get(&name).map(Arc::as_ref);
-            let secret = known.map_or_else(|| new.secret.clone(), |known| known.secret.merge(&new.secret));
             let needs_room = known.is_none() && !name.starts_with(DEREGISTERED_PREFIX);
-            if known.is_some_and(|known| known.secret == secret) || needs_room && room == 0 {
+            if needs_room && room == 0 {
                 continue;
             }
-            let winners = known
-                .into_iter()
-                .chain([&new])
-                .filter(|of| of.secret.expires_ms == secret.expires_ms);
-            let lifetime = (
-                now.0,
-                winners.map(|entry| entry.time_left(now)).max().unwrap_or_default(),
-            );
-            table.entries.insert(
-                name,
-                Arc::new(Entry {
-                    secret,
-                    lifetime,
-                    ..new
-                }),
-            );
-            (room, is_changed) = (room - usize::from(needs_room), true);
+            let Some(merged) = new.merged_with(known, now) else {
+                continue;
+            };
+
+            table.entries.insert(name, Arc::new(merged));
+            room -= usize::from(needs_room);
+            is_changed = true;
         }
-        let mut deregistered: Vec<(u64, String)> = table
+
+        table.limit_deregistered();
+        is_changed.then_some(table)
+    }
+
+    /// Removes the ended registrations over their limit: those that expire first.
+    fn limit_deregistered(&mut self) {
+        let mut deregistered: Vec<(u64, String)> = self
             .with_prefix(DEREGISTERED_PREFIX)
-            .map(|(name, of)| (of.expires_ms, name.to_owned()))
+            .map(|(name, secret)| (secret.expires_ms, name.to_owned()))
             .collect();
         deregistered.sort_unstable();
-        deregistered
-            .iter()
-            .rev()
-            .skip(DISCOVERED_MAX)
-            .for_each(|(_, name)| drop(table.entries.remove(name)));
-        is_changed.then_some(table)
+
+        for (_, name) in deregistered.iter().rev().skip(DISCOVERED_MAX) {
+            self.entries.remove(name);
+        }
     }
 }
 
@@ -213,6 +236,10 @@ mod tests {
 
     use super::*;
 
+    fn clocks(monotonic: Instant, wall_ms: u64) -> Clocks {
+        Clocks { monotonic, wall_ms }
+    }
+
     /// Returns an entry of an earlier release.
     fn entry(name: &str, version: u64, expires_ms: u64, value: &str) -> (String, Secret, Duration) {
         let (value, scope) = (Arc::new(value.to_owned().into()), SecretScope::Saved);
@@ -232,7 +259,7 @@ mod tests {
     fn old_expired_and_invalid_entries_change_nothing() {
         let (now, long) = (sys::now(), "x".repeat(VALUE_BYTES_MAX + 1));
         let table = SecretTable::default()
-            .merged(vec![entry("a", 2, 9, "key")], (now, 0))
+            .merged(vec![entry("a", 2, 9, "key")], clocks(now, 0))
             .unwrap();
         for refused in [
             entry("a", 1, 9, ""),
@@ -240,7 +267,10 @@ mod tests {
             entry("../b", 1, 9, ""),
             entry("b", 1, 9, &long),
         ] {
-            assert!(table.merged(vec![refused.clone()], (now, 5)).is_none(), "{refused:?}");
+            assert!(
+                table.merged(vec![refused.clone()], clocks(now, 5)).is_none(),
+                "{refused:?}"
+            );
         }
         assert!(!format!("{:?}", table.get("a")).contains("key"));
     }
@@ -250,10 +280,10 @@ mod tests {
         let (start, (name, secret, _)) = (sys::now(), entry("a", 1, 9_000, "key"));
         // The clock of this peer is ahead of that of the sender.
         let table = SecretTable::default()
-            .merged(vec![(name, secret, Duration::from_secs(5))], (start, 50_000))
+            .merged(vec![(name, secret, Duration::from_secs(5))], clocks(start, 50_000))
             .unwrap();
         for (seconds, now_ms, has_ended) in [(4, 1_000_000, false), (60, 8_999, false), (5, 9_000, true)] {
-            let later = table.merged(Vec::new(), (start + Duration::from_secs(seconds), now_ms));
+            let later = table.merged(Vec::new(), clocks(start + Duration::from_secs(seconds), now_ms));
             assert_eq!(
                 later.is_some_and(|table| table.get("a").is_none()),
                 has_ended,
@@ -264,7 +294,7 @@ mod tests {
 
     #[test]
     fn ended_registrations_displace_only_each_other() {
-        let (now, numbers) = ((sys::now(), 0), 1..=ENTRIES_MAX as u64 + 1);
+        let (now, numbers) = (clocks(sys::now(), 0), 1..=ENTRIES_MAX as u64 + 1);
         let ended = numbers
             .clone()
             .map(|at| entry(&format!("{DEREGISTERED_PREFIX}{at}"), 1, at, ""))
@@ -283,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_witness_gets_no_value_and_an_earlier_release_nothing_that_it_would_misread() {
-        let now = (sys::now(), 0);
+        let now = clocks(sys::now(), 0);
         let (name, mut public, left) = entry("deregistered.a", 1, 9, "1");
         public.scope = SecretScope::Public;
         let entries = vec![
