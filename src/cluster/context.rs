@@ -68,6 +68,7 @@ impl PeerContext {
             sys::now(),
         );
         let (view_events, view_queue) = mpsc::channel(VIEW_EVENTS_MAX);
+
         let context = Self {
             failed_requests: FailedRequests::new(&state.load().applied.catalog),
             maintenance: MaintenanceCell::default(),
@@ -100,27 +101,26 @@ impl PeerContext {
         request: C,
         limit: Duration,
     ) -> impl Future<Output = Option<C::Response>> + Send + use<C> {
-        let (context, peer) = (self.clone(), peer.clone());
+        let context = self.clone();
+        let peer = peer.clone();
+
         async move {
             match context.link.as_ref()?.call(&peer, &request, limit).await {
                 Err(CallError::Link(PeerRequestError::NotLinked)) => {}
                 response => return response.ok(),
             }
+
             let is_living = living_peers(&context.state.load().peers).any(|id| *id == peer);
             if !is_living || !request.query().ok()?.may_be_relayed() {
                 return None;
             }
-            context
-                .call_any(
-                    &Relayed {
-                        from: &context.own.id,
-                        to: &peer,
-                        request: &request,
-                    },
-                    limit,
-                )
-                .await?
-                .ok()
+
+            let relayed = Relayed {
+                from: &context.own.id,
+                to: &peer,
+                request: &request,
+            };
+            context.call_any(&relayed, limit).await?.ok()
         }
     }
 
@@ -131,8 +131,10 @@ impl PeerContext {
         limit: Duration,
     ) -> Option<Result<C::Response, CallError>> {
         let link = self.link.as_ref()?;
+
         // Gossip notices a partition before the link does. A request that is sent into one has an unknown outcome.
-        let (mut peers, state) = (link.known().peers, self.state.load());
+        let mut peers = link.known().peers;
+        let state = self.state.load();
         let is_failing = |id: &PeerId| {
             state
                 .peers
@@ -140,6 +142,7 @@ impl PeerContext {
                 .any(|row| row.id == *id && row.state != PeerState::Alive)
         };
         peers.retain(|peer| peer.state == LinkState::Up && !is_failing(&peer.id));
+
         let first = Rng::new().below(peers.len().max(1));
         for peer in peers.iter().cycle().skip(first).take(FORWARDERS_MAX.min(peers.len())) {
             match link.call(&peer.id, request, limit).await {
@@ -190,6 +193,7 @@ impl PeerContext {
     ) -> Responses<C::Response> {
         let rows = Arc::clone(&self.state.load().peers);
         let mut calls = self.call_each(request, living_peers(&rows).filter(|peer| is_asked(peer)), limit);
+
         let mut all: Vec<_> = missing_peers(&rows)
             .filter(|peer| is_asked(peer))
             .map(|id| (id.clone(), None))
@@ -198,20 +202,20 @@ impl PeerContext {
             all.push((self.own.id.clone(), own_response.await));
         }
         while let Some(called) = calls.join_next().await {
-            all.extend(called);
+            let Ok(response) = called else { continue };
+            all.push(response);
         }
+
         all.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        let missing = all
-            .iter()
-            .filter(|(_, response)| response.is_none())
-            .map(|(peer, _)| peer.clone())
-            .collect();
-        (
-            all.into_iter()
-                .filter_map(|(peer, response)| Some((peer, response?)))
-                .collect(),
-            missing,
-        )
+        let mut responses = Vec::new();
+        let mut missing = Vec::new();
+        for (peer, response) in all {
+            match response {
+                Some(response) => responses.push((peer, response)),
+                None => missing.push(peer),
+            }
+        }
+        (responses, missing)
     }
 }
 

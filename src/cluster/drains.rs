@@ -117,6 +117,7 @@ pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
         loop {
             let drains = drains_with_deadline(&context.view);
             reported.retain(|entry, _| drains.iter().any(|(_, key, begun)| (*key, *begun) == *entry));
+
             let mut calls_by_node = Vec::new();
             for (node, key, begun) in &drains {
                 let peers_reported = reported.entry((*key, *begun)).or_default();
@@ -130,21 +131,24 @@ pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
                 let calls = context.call_each(&DrainStateRequest(node.clone()), peers, RESPONSE_TIMEOUT);
                 calls_by_node.push((*key, *begun, calls));
             }
+
             for (node, begun, mut calls) in calls_by_node {
                 while let Some(called) = calls.join_next().await {
-                    let Ok((peer, Some(Some(seen)))) = called else { continue };
-                    if seen.begun != begun {
+                    let Ok((peer, Some(Some(status)))) = called else {
+                        continue;
+                    };
+                    if status.begun != begun {
                         continue;
                     }
                     reported.entry((node, begun)).or_default().insert(peer);
-                    let since = sys::now().checked_sub(Duration::from_millis(seen.passed_ms));
-                    let Some(since) = since else { continue };
-                    let _ = context
-                        .view_events
-                        .send(view::Event::DrainKnown { node, begun, since })
-                        .await;
+
+                    if let Some(since) = sys::now().checked_sub(Duration::from_millis(status.passed_ms)) {
+                        let event = view::Event::DrainKnown { node, begun, since };
+                        let _ = context.view_events.send(event).await;
+                    }
                 }
             }
+
             let pause = if drains.is_empty() {
                 Duration::MAX
             } else {

@@ -38,11 +38,7 @@ impl PeerContext {
     pub async fn rebalance(&self, scope: &RebalanceScope) -> (u32, Vec<PeerId>) {
         let here = async { Some(self.rebalance_local(scope).await) };
         let (closed, missing) = self.call_all(scope, |_| true, RESPONSE_TIMEOUT, here).await;
-        (
-            closed
-                .into_iter()
-                .fold(0, |sum: u32, (_, closed)| sum.saturating_add(closed)),
-            missing,
-        )
+        let total = closed.into_iter().map(|(_, count)| count).fold(0, u32::saturating_add);
+        (total, missing)
     }
 }

@@ -30,13 +30,16 @@ impl SavedFile {
         if folder.is_none() {
             return T::default();
         }
-        let read = self.file(folder).read().map_err(|error| error.to_string());
-        let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|error| error.to_string());
-        read.and_then(|bytes| bytes.map_or(Ok(T::default()), parse))
-            .unwrap_or_else(|error| {
-                tracing::warn!(error, "Cannot read {} in the data folder. {}", self.name, self.if_lost);
-                T::default()
-            })
+
+        let value = match self.file(folder).read() {
+            Ok(Some(bytes)) => serde_json::from_slice::<T>(&bytes).map_err(|error| error.to_string()),
+            Ok(None) => Ok(T::default()),
+            Err(error) => Err(error.to_string()),
+        };
+        value.unwrap_or_else(|error| {
+            tracing::warn!(error, "Cannot read {} in the data folder. {}", self.name, self.if_lost);
+            T::default()
+        })
     }
 
     /// Returns the time of the last write, in milliseconds since 1970. Blocks.
@@ -74,7 +77,8 @@ impl SavedFile {
 
     /// Replaces the file unless it has the same content. Blocks.
     fn write(self, folder: &DataFolder, value: &impl Serialize) -> Result<(), DurableError> {
-        let (file, text) = (self.file(folder), serde_json::to_vec(value).unwrap_or_default());
+        let file = self.file(folder);
+        let text = serde_json::to_vec(value).unwrap_or_default();
         if file.read().is_ok_and(|saved| saved.as_ref() == Some(&text)) {
             Ok(())
         } else {
@@ -99,7 +103,10 @@ impl<T: Serialize + Send + Sync + 'static> FileWriter<T> {
         if self.folder.is_none() || self.value.has_changed().is_ok_and(|has_changed| !has_changed) {
             return Ok(());
         }
-        let (file, folder, value) = (self.file, self.folder.clone(), self.value.clone());
+
+        let file = self.file;
+        let folder = self.folder.clone();
+        let value = self.value.clone();
         let current = move || Arc::clone(&value.borrow());
         write_in_turn(&self.turn, move |()| file.write(&folder, &*current())).await
     }
@@ -107,16 +114,21 @@ impl<T: Serialize + Send + Sync + 'static> FileWriter<T> {
     /// Returns a child with this name that writes the file whenever the value changes.
     pub fn child(self: Arc<Self>, name: &str) -> ChildSpec {
         ChildSpec::task(name, self, |writer| async move {
-            let (file, mut value, mut is_failing) = (writer.file, writer.value.clone(), false);
+            let file = writer.file;
+            let mut value = writer.value.clone();
+            let mut is_failing = false;
+
             loop {
                 if !is_failing {
                     next_change(&mut value).await;
                 }
+
                 let error = writer.save().await.err();
-                if let Some(error) = error.as_ref().filter(|_| !is_failing) {
+                if !is_failing && let Some(error) = &error {
                     tracing::warn!(%error, "Cannot save {} for the next start. {}", file.name, file.if_lost);
                 }
                 is_failing = error.is_some();
+
                 sleep(if is_failing { WRITE_AGAIN_AFTER } else { file.pause }).await;
             }
         })

@@ -73,13 +73,18 @@ impl State {
     /// Applies a catalog, and adds the discovered parts to it.
     pub(crate) fn apply_catalog(&mut self, applied: AppliedCatalog) {
         self.agreed = Arc::clone(&applied.catalog);
-        let whole = self.discovered.add_to(&self.agreed, applied.managed());
-        let whole = whole
+
+        // Each of the two steps returns `None` if it has nothing to change.
+        let with_discovered = self.discovered.add_to(&self.agreed, applied.managed());
+        let for_this_peer = with_discovered
             .as_ref()
             .unwrap_or(&self.agreed)
-            .for_peer(self.members.own())
-            .or(whole);
-        let whole = whole.map_or_else(|| Arc::clone(&self.agreed), Arc::new);
+            .for_peer(self.members.own());
+        let whole = match for_this_peer.or(with_discovered) {
+            Some(catalog) => Arc::new(catalog),
+            None => Arc::clone(&self.agreed),
+        };
+
         // Most revisions change only alerts or plans, and the other parts then have nothing to do.
         let catalog = if whole == self.applied.catalog {
             Arc::clone(&self.applied.catalog)
@@ -104,12 +109,8 @@ impl State {
 
     /// Returns whether a pool exists only because programs have registered in it.
     pub fn is_made_by_programs(&self, pool: &PoolName) -> bool {
-        self.agreed.pool(pool).is_none()
-            && self
-                .discovered
-                .routes
-                .iter()
-                .all(|of| of.then.pools().all(|of| of != pool))
+        let mut routed_pools = self.discovered.routes.iter().flat_map(|route| route.then.pools());
+        self.agreed.pool(pool).is_none() && routed_pools.all(|routed| routed != pool)
     }
 
     /// Returns the guard for the connections that the catalog makes this peer open.
@@ -182,6 +183,7 @@ impl StateCell {
             speeds: Arc::default(),
             containers: Arc::default(),
         };
+
         state.apply_catalog(applied);
         Self(watch::Sender::new(Arc::new(state)))
     }

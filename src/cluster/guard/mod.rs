@@ -71,6 +71,7 @@ impl ConnectionGuard {
             if !is_container && !self.discovered.own_services.contains(&node.id) {
                 continue;
             }
+
             // A container may have another port for checks. Other ports of this machine belong to other programs.
             if node.address.port == address.port() || (is_container && !sys::is_local_address(address.ip())) {
                 return true;

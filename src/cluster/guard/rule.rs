@@ -56,6 +56,7 @@ impl CarryRule {
             .strip_prefix('[')
             .and_then(|range| range.strip_suffix(']'))
             .unwrap_or(range);
+
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
         let ports: RangeInclusive<u16> = first.parse().ok()?..=last.parse().ok()?;
         if ports.is_empty() || ports.contains(&0) {
