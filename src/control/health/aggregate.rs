@@ -36,12 +36,14 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         .any(|part| part.check.critical && part.observation.vote.is_none());
     let worst = parts.iter().filter_map(CheckObservation::vote).max();
     let vote = worst.filter(|worst| *worst == Health::Down || !is_awaited);
+
     if let [only] = &mut parts[..] {
         return Observation {
             vote,
             ..std::mem::take(&mut only.observation)
         };
     }
+
     let has_vote = |part: &&CheckObservation<'_>| part.vote() == vote;
     // A check that has run has a more useful text than one that has not.
     let speaker = parts.iter().filter(has_vote).find(|part| part.has_current_result());
@@ -50,6 +52,7 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         Some(_) => format!("{}: {}", speaker.check.name, speaker.observation.last_result),
         None => speaker.observation.last_result.clone(),
     });
+
     let observed = || parts.iter().map(|part| &part.observation);
     Observation {
         vote,
@@ -74,20 +77,17 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
 /// are up.
 pub(super) fn combine_machines(machines: &[Observation]) -> Observation {
     let count = |vote| machines.iter().filter(|machine| machine.vote == Some(vote)).count();
-    let (up, degraded, down) = (count(Health::Up), count(Health::Degraded), count(Health::Down));
+    let up = count(Health::Up);
+    let degraded = count(Health::Degraded);
+    let down = count(Health::Down);
     let vote = match (up + degraded, degraded + down) {
         (0, 0) => None,
         (0, _) => Some(Health::Down),
         (_, 0) => Some(Health::Up),
         _ => Some(Health::Degraded),
     };
+
     let worst = machines.iter().max_by_key(|machine| machine.vote);
-    let most = |of: fn(&ResourceUsage) -> Option<f64>| {
-        machines
-            .iter()
-            .filter_map(|machine| of(&machine.usage))
-            .max_by(f64::total_cmp)
-    };
     let last_result = worst.map_or_else(String::new, |worst| match worst.vote {
         None => worst.last_result.clone(),
         Some(_) => format!(
@@ -97,13 +97,20 @@ pub(super) fn combine_machines(machines: &[Observation]) -> Observation {
             worst.last_result
         ),
     });
+
+    let highest = |measure: fn(&ResourceUsage) -> Option<f64>| {
+        machines
+            .iter()
+            .filter_map(|machine| measure(&machine.usage))
+            .max_by(f64::total_cmp)
+    };
     Observation {
         vote,
         reached_before: machines.iter().any(|machine| machine.reached_before),
         latency: machines.iter().filter_map(|machine| machine.latency).min(),
         usage: ResourceUsage {
-            cpu_percent: most(|usage| usage.cpu_percent),
-            memory_mb: most(|usage| usage.memory_mb),
+            cpu_percent: highest(|usage| usage.cpu_percent),
+            memory_mb: highest(|usage| usage.memory_mb),
         },
         // Each server has a role of its own.
         replication: None,

@@ -22,7 +22,7 @@ pub enum CheckBackend {
 impl CheckBackend {
     pub(super) async fn run_check(&self, target: &CheckTarget, check: &Check) -> ProbeReport {
         match self {
-            Self::Nodes(means) => means.run_check(target, check).await,
+            Self::Nodes(checker) => checker.run_check(target, check).await,
             Self::World(world) => world.ask(target, check).await,
         }
     }
@@ -63,6 +63,7 @@ pub(super) async fn try_addresses_in_order(request: CheckRequest, backend: Check
             ..(*request.check).clone()
         };
         let report = backend.run_check(target, &check).await;
+
         match grade_report(&report) {
             Ok(condition) => {
                 let text = report.to_string();
@@ -89,6 +90,7 @@ pub(super) async fn try_addresses_in_order(request: CheckRequest, backend: Check
             Err(_) => failures.push(report),
         }
     }
+
     CheckResult {
         began,
         finding: combine_failures(failures),
@@ -131,6 +133,7 @@ fn combine_failures(failures: Vec<ProbeReport>) -> Finding {
         CheckFailure::OtherServer => 3,
         CheckFailure::Ours => 4,
     };
+
     // `max_by_key` returns the last of equal elements. Reversed, that is the first address, which is the one that
     // people know.
     match failures.into_iter().rev().max_by_key(rank) {

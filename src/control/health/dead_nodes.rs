@@ -53,10 +53,13 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
                     }
                 }
             }
+
             drop(now_view);
             sleep(SEARCH_INTERVAL).await;
             while let Some(ended) = tasks.try_join_next() {
-                ended.iter().for_each(|node| _ = watched.remove(node));
+                if let Ok(node) = ended {
+                    watched.remove(&node);
+                }
             }
         }
     })
@@ -102,6 +105,7 @@ async fn responds(node: &NodeView) -> bool {
         };
         return poll_fn(|cx| stream.poll_connected(cx)).await != Err(CarryError::Unreachable);
     }
+
     for address in &node.addresses {
         match timeout(CONNECT_TIMEOUT, sys::connect_to_node(&node.node.address.host, *address)).await {
             Err(_) => {}

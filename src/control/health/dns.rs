@@ -79,7 +79,8 @@ impl NameEntry {
     /// Takes the last known addresses from before the start of this peer. Returns false if there are none.
     fn restore_addresses(&mut self, saved: &SavedHostAddresses) -> bool {
         let (addresses, instances) = saved.find(&self.query);
-        (self.addresses, self.instances) = (addresses.to_vec(), instances.to_vec());
+        self.addresses = addresses.to_vec();
+        self.instances = instances.to_vec();
         !self.has_no_address()
     }
 }
@@ -130,14 +131,16 @@ impl NameSchedule {
     /// Gives names their addresses from before the start of this peer if no name server has responded for a moment.
     /// Returns the numbers of these names.
     pub(super) fn restore_unresolved(&mut self, now: Instant) -> Vec<usize> {
-        let Self { names, saved, .. } = self;
-        let restored = names.iter_mut().enumerate().filter_map(|(number, name)| {
-            let name = name.as_mut()?;
+        let mut restored = Vec::new();
+        for (number, name) in self.names.iter_mut().enumerate() {
+            let Some(name) = name else { continue };
             // Until the first response, `valid_until` is the time when the name was added.
             let is_overdue = now.saturating_duration_since(name.valid_until) >= RESTORED_AFTER;
-            (is_overdue && name.has_no_address() && name.restore_addresses(saved)).then_some(number)
-        });
-        restored.collect()
+            if is_overdue && name.has_no_address() && name.restore_addresses(&self.saved) {
+                restored.push(number);
+            }
+        }
+        restored
     }
 
     /// Returns the number of a name. A new name is due at once. `saved`: its addresses from before a restart; empty
@@ -150,6 +153,7 @@ impl NameSchedule {
             }
             return number;
         }
+
         let new = Some(NameEntry {
             query: query.clone(),
             addresses: saved,
@@ -168,6 +172,7 @@ impl NameSchedule {
                 self.names.len() - 1
             }
         };
+
         self.schedule.grow(self.names.len());
         self.numbers.insert(query.clone(), number);
         self.schedule.set_due_time(number, now);
@@ -260,6 +265,7 @@ impl NameSchedule {
             self.free.push(index);
             return AddressChange::Kept;
         };
+
         let why = match lookup.map(|resolved| name.add_missing_addresses(resolved)) {
             Ok((resolved, _)) if resolved.addresses.is_empty() && resolved.instances.is_empty() => {
                 "no host in its SRV records has an address".to_owned()
@@ -278,14 +284,17 @@ impl NameSchedule {
                     name.valid_until
                 };
                 self.schedule.set_due_time(index, name.valid_until.min(again_by));
-                if (&resolved.addresses, &resolved.instances) == (&name.addresses, &name.instances) {
+
+                if resolved.addresses == name.addresses && resolved.instances == name.instances {
                     return AddressChange::Kept;
                 }
-                (name.addresses, name.instances) = (resolved.addresses, resolved.instances);
+                name.addresses = resolved.addresses;
+                name.instances = resolved.instances;
                 return AddressChange::Moved;
             }
             Err(error) => error.to_string(),
         };
+
         self.schedule.set_due_time(index, now + AGAIN_AFTER_FAILURE);
         if !name.has_no_address() {
             return AddressChange::Kept;
@@ -323,9 +332,11 @@ impl NameEntry {
         let mut add_known = |addresses: &mut Vec<IpAddr>, known: &[IpAddr]| {
             is_incomplete |= machines::add_missing_family(addresses, known) || addresses.iter().all(IpAddr::is_ipv6);
         };
+
         if partial_hosts.contains(&self.query.name) {
             add_known(addresses, &self.addresses);
         }
+
         for instance in instances.iter_mut() {
             let known = self.instances.iter().find(|known| known.host == instance.host);
             let known: &[IpAddr] = known.map_or(&[], |known| &known.addresses);
@@ -335,6 +346,7 @@ impl NameEntry {
                 instance.addresses = known.to_vec();
             }
         }
+
         instances.retain(|instance| !instance.addresses.is_empty());
         (resolved, is_incomplete)
     }
@@ -345,7 +357,8 @@ impl NameEntry {
         let lacks_family = !addresses.is_empty()
             && machines::has_both_families(&self.addresses)
             && !machines::has_both_families(addresses);
-        !std::mem::replace(&mut self.lacks_family, lacks_family) && lacks_family
+        let lacked_family = std::mem::replace(&mut self.lacks_family, lacks_family);
+        lacks_family && !lacked_family
     }
 }
 

@@ -36,13 +36,13 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
                 let view = cell.load();
                 let groups = far_nodes(&view);
                 let tested: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
-                let others = view
-                    .pools()
-                    .flat_map(|pool| pool.instances.iter())
-                    .filter(|node| !tested.contains(&node.key));
-                others
-                    .filter(|node| !node.node.is_carried)
-                    .for_each(|node| node.live.set_lacks_path(false));
+
+                for node in view.pools().flat_map(|pool| pool.instances.iter()) {
+                    if !tested.contains(&node.key) && !node.node.is_carried {
+                        node.live.set_lacks_path(false);
+                    }
+                }
+
                 let mut tests = JoinSet::new();
                 // A region that is new or back is tested at once.
                 let is_due = |nodes: &Vec<Arc<NodeView>>| {
@@ -73,11 +73,8 @@ fn far_nodes(view: &View) -> Vec<Vec<Arc<NodeView>>> {
             .current()
             .filter(|node| node.is_usable() && !node.node.is_carried);
         for node in direct.filter(|node| node.observation.vote.is_none()) {
-            if let Some(region) = node
-                .node
-                .region
-                .as_ref()
-                .filter(|region| *region != view.regions().own())
+            if let Some(region) = &node.node.region
+                && region != view.regions().own()
             {
                 groups
                     .entry((&pool.pool.name, region))
@@ -107,5 +104,8 @@ async fn test_nodes(checker: ManualChecker, view: Arc<View>, nodes: Vec<Arc<Node
             break;
         }
     }
-    nodes.iter().for_each(|node| node.live.set_lacks_path(!is_reached));
+
+    for node in &nodes {
+        node.live.set_lacks_path(!is_reached);
+    }
 }

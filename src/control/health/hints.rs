@@ -50,6 +50,7 @@ impl HintQueue {
         {
             return false;
         }
+
         self.last.insert(node, now);
         self.gathered.push(node);
         if is_silent {
@@ -80,6 +81,7 @@ impl HintQueue {
         if self.send_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
+
         self.send_at = None;
         self.last.retain(|_, last| now.saturating_duration_since(*last) < PAUSE);
         let silent = std::mem::take(&mut self.silent);
@@ -93,19 +95,19 @@ impl HintQueue {
                     .push((node.clone(), silent.contains(&number)));
             }
         }
-        let messages = |(to, nodes): (PeerId, Vec<(NodeId, bool)>)| {
-            let part = |part: &[(NodeId, bool)]| Hint {
-                to: to.clone(),
-                nodes: part.iter().map(|(node, _)| node.clone()).collect(),
-                silent: part
-                    .iter()
-                    .filter(|(_, is_silent)| *is_silent)
-                    .map(|(node, _)| node.clone())
-                    .collect(),
-            };
-            nodes.chunks(HINT_NODES_MAX).map(part).collect::<Vec<Hint>>()
-        };
-        by_peer.into_iter().flat_map(messages).collect()
+
+        let mut hints = Vec::new();
+        for (peer, nodes) in by_peer {
+            for chunk in nodes.chunks(HINT_NODES_MAX) {
+                let silent_nodes = chunk.iter().filter(|(_, is_silent)| *is_silent);
+                hints.push(Hint {
+                    to: peer.clone(),
+                    nodes: chunk.iter().map(|(node, _)| node.clone()).collect(),
+                    silent: silent_nodes.map(|(node, _)| node.clone()).collect(),
+                });
+            }
+        }
+        hints
     }
 }
 

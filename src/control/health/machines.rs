@@ -23,6 +23,7 @@ pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Ve
     if !has_several_of_a_family(ips) {
         return vec![machine(ips)];
     }
+
     let has_both = has_both_families(ips);
     let counts = |ip: &&IpAddr| !has_both || ip.is_ipv6() == uses_ipv6;
     ips.iter().filter(counts).map(|ip| machine(&[*ip])).collect()
@@ -38,7 +39,7 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
         .max()
         .unwrap_or_default()
         .max(Weight::MAX);
-    let mut known = HashSet::new();
+
     let machines = instances.iter().flat_map(|instance| {
         let scaled = u32::from(instance.weight) * u32::from(Weight::MAX) / u32::from(heaviest);
         // A weight of 0 means hardly any requests, but some.
@@ -56,6 +57,8 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
             ..machine
         })
     });
+
+    let mut known = HashSet::new();
     let machines = machines.filter(|machine| known.insert(machine.addresses.iter().min().copied()));
     // Each host can have as many addresses as a name, but the view uses only this number.
     machines.take(ADDRESSES_PER_NODE_MAX).collect()

@@ -167,13 +167,15 @@ impl ManualChecker {
         let mut left_out = jobs.len().saturating_sub(CHECKS_MAX);
         let mut waiting = jobs.into_iter().take(CHECKS_MAX).enumerate();
         let until = sys::now() + TOTAL_TIMEOUT;
-        let (mut running, mut done) = (JoinSet::new(), Vec::new());
+
+        let mut running = JoinSet::new();
+        let mut done = Vec::new();
         loop {
             while running.len() < AT_ONCE_MAX
-                && let Some((at, job)) = waiting.next()
+                && let Some((position, job)) = waiting.next()
             {
-                let by = self.clone();
-                running.spawn(async move { (at, by.check_node(&job).await) });
+                let checker = self.clone();
+                running.spawn(async move { (position, checker.check_node(&job).await) });
             }
             match timeout_at(until.into(), running.join_next()).await {
                 Ok(Some(Ok(rows))) => done.push(rows),
@@ -185,7 +187,8 @@ impl ManualChecker {
                 }
             }
         }
-        done.sort_unstable_by_key(|(at, _)| *at);
+
+        done.sort_unstable_by_key(|(position, _)| *position);
         ManualCheckReport {
             items: done.into_iter().flat_map(|(_, rows)| rows).collect(),
             left_out,
@@ -207,6 +210,7 @@ impl ManualChecker {
             }
             _ => (address.literal().iter().map(SocketAddr::ip).collect(), None),
         };
+
         let mut rows = Vec::new();
         for ip in ips.into_iter().take(ADDRESSES_MAX) {
             let target = job.check_target(ip);
@@ -235,11 +239,10 @@ fn select_checks(view: &View, filter: &NodeFilter) -> Vec<ManualCheck> {
                     .unwrap_or_default();
                 let node = &instance.node;
                 for check in pool.pool.checks_of(node) {
-                    let (pool, addresses) = (Arc::clone(&pool.pool), addresses.clone());
                     jobs.push(ManualCheck {
-                        pool,
+                        pool: Arc::clone(&pool.pool),
                         node: node.clone(),
-                        addresses,
+                        addresses: addresses.clone(),
                         check,
                     });
                 }
@@ -263,8 +266,9 @@ impl ManualCheck {
 
     fn make_result(&self, address: SocketAddr, resolve_ms: Option<f64>, report: &ProbeReport) -> ManualCheckResult {
         let before_answer = report.connect.unwrap_or_default() + report.tls.unwrap_or_default();
+        let is_tcp = self.node.address.host.socket_path().is_none();
         ManualCheckResult {
-            address: Some(address).filter(|_| self.node.address.host.socket_path().is_none()),
+            address: is_tcp.then_some(address),
             found: self.health_from_report(report),
             connect_ms: report.connect.map(to_ms),
             tls_ms: report.tls.map(to_ms),

@@ -85,6 +85,7 @@ impl NodeChecker {
                     self.processes.record_self_report(&target.node, now);
                     return report;
                 }
+
                 let is_asked_where_it_serves = check.port.is_none() && report.outcome.is_ok();
                 if is_asked_where_it_serves && !self.processes.has_recent_self_report(&target.node, now) {
                     return ProbeReport {
@@ -117,7 +118,8 @@ impl NodeChecker {
                 "this peer has no [[command]] named \"{name}\""
             ))),
             Some(program) => {
-                let (ip, port) = (target.address.ip().to_string(), target.address.port().to_string());
+                let ip = target.address.ip().to_string();
+                let port = target.address.port().to_string();
                 let node = [
                     ("EVENKEEL_NODE", target.node.as_str()),
                     ("EVENKEEL_HOST", &ip),
@@ -127,6 +129,7 @@ impl NodeChecker {
                 Program { timeout, ..program }.run_with(Vec::new(), &node).await
             }
         };
+
         let outcome = match ended {
             // The command waits for a node that does not respond.
             Err(CommandError::TimedOut(_)) => Err(ProbeError::TimedOut(ProbePhase::Answer)),
@@ -158,6 +161,7 @@ impl NodeChecker {
     async fn check_container(&self, driver: &DriverName, target: &CheckTarget, within: Duration) -> ProbeReport {
         let began = sys::now();
         let container = timeout(within, self.containers.of_node(driver.clone(), target.node.clone())).await;
+
         let mut usage = ResourceUsage::default();
         let outcome = match container {
             Err(_) => Err(ProbeError::Own(
@@ -174,21 +178,21 @@ impl NodeChecker {
                     .location
                     .as_ref()
                     .and_then(|location| location.find_new_address(target.address, false));
-                match container.is_healthy {
-                    _ if moved.is_some() => {
-                        let now = moved.map(|now| now.to_string()).unwrap_or_default();
+                match (moved, container.is_healthy) {
+                    (Some(now), _) => {
                         let before = target.address;
                         Err(ProbeError::Unwell(format!(
                             "its container is now at {now}; another container may be at {before}"
                         )))
                     }
-                    Some(true) => Ok(ProbeSuccess::Well("healthy".to_owned())),
-                    Some(false) => Err(ProbeError::Unwell("unhealthy, or not healthy yet".to_owned())),
+                    (None, Some(true)) => Ok(ProbeSuccess::Well("healthy".to_owned())),
+                    (None, Some(false)) => Err(ProbeError::Unwell("unhealthy, or not healthy yet".to_owned())),
                     // The image of the container has no health check.
-                    None => Ok(ProbeSuccess::Well("running".to_owned())),
+                    (None, None) => Ok(ProbeSuccess::Well("running".to_owned())),
                 }
             }
         };
+
         ProbeReport {
             usage,
             ..ProbeReport::of(outcome, sys::now() - began)

@@ -45,6 +45,7 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
                 detectors.retain(|pool, _| now_view.pool(pool).is_some());
                 traffic.retain(|pool, _| now_view.pool(pool).is_some());
                 hanging.retain(|node| now_view.node_by_key(*node).is_some());
+
                 for pool in now_view.pools() {
                     let has_outliers = detectors
                         .get(&pool.pool.name)
@@ -57,6 +58,7 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
                         let _ = view_events.send(share).await;
                     }
                 }
+
                 drop(now_view);
                 sleep(CHECK_INTERVAL).await;
             }
@@ -69,12 +71,14 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
 fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bool {
     let (in_flight, slots_taken) = pool.live.in_flight_and_slots_taken();
     if let Some(seen) = traffic.get_mut(&pool.pool.name)
-        && (in_flight, slots_taken) == (0, seen.slots_taken)
+        && in_flight == 0
+        && slots_taken == seen.slots_taken
         && Arc::ptr_eq(&seen.pool, &pool.pool)
     {
         seen.quiet_checks = seen.quiet_checks.saturating_add(1);
         return seen.quiet_checks > QUIET_CHECKS;
     }
+
     let seen = SeenTraffic {
         pool: Arc::clone(&pool.pool),
         slots_taken,
@@ -92,7 +96,9 @@ fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: In
         if !pool.pool.avoid_silent_nodes || node.live.is_probe_overdue(now) {
             node.live.end_hang();
         }
-        let (id, address) = (&node.node.id, node.instance_address().map(tracing::field::display));
+
+        let id = &node.node.id;
+        let address = node.instance_address().map(tracing::field::display);
         if node.live.is_hanging() {
             has_hanging_nodes = true;
             if hanging.insert(node.key) {
@@ -130,6 +136,7 @@ fn update_excluded_nodes(
             })
             .collect();
     }
+
     let finished = pool
         .instances
         .iter()
@@ -141,30 +148,19 @@ fn update_excluded_nodes(
     {
         return Vec::new();
     }
-    let figures: Vec<NodeStats<'_>> = (pool.instances.iter())
-        .map(|node| {
-            let (finished, failed) = node.live.counts.finished_and_failed_requests();
-            NodeStats {
-                node: node.key,
-                region: view.region_of(&node.node),
-                finished,
-                failed,
-                response_time: node.live.response_time(),
-                is_in_use: node.is_usable() && !node.is_out_of_reach(),
-                is_backup: node.node.backup,
-                is_suspect: node.live.is_suspect() || node.live.is_hanging(),
-            }
-        })
-        .collect();
+
+    let figures = collect_node_stats(pool, view);
     let now = sys::now();
     let shares = detectors
         .entry(name.clone())
         .or_default()
         .update(&figures, is_busy(pool), now);
+
     let mut changed = Vec::new();
     for (node, given) in pool.instances.iter().zip(shares) {
         if node.live.set_excluded(given.excluded_until.is_some()) {
-            let (id, address) = (&node.node.id, node.instance_address().map(tracing::field::display));
+            let id = &node.node.id;
+            let address = node.instance_address().map(tracing::field::display);
             match given.excluded_until {
                 Some(until) => tracing::warn!(
                     node = %id, address, pool = %name, seconds = until.saturating_duration_since(now).as_secs(),
@@ -176,6 +172,7 @@ fn update_excluded_nodes(
                 }
             }
         }
+
         // Another weight would move clients to other nodes.
         let is_by_hash = pool.pool.strategy_in(view.region_of(&node.node)).is_by_hash();
         let share = if is_by_hash { 1.0 } else { given.share };
@@ -184,6 +181,24 @@ fn update_excluded_nodes(
         }
     }
     changed
+}
+
+/// Returns the figures by which the nodes of a pool are compared, in the order of its instances.
+fn collect_node_stats<'v>(pool: &'v PoolView, view: &'v view::View) -> Vec<NodeStats<'v>> {
+    let stats = pool.instances.iter().map(|node| {
+        let (finished, failed) = node.live.counts.finished_and_failed_requests();
+        NodeStats {
+            node: node.key,
+            region: view.region_of(&node.node),
+            finished,
+            failed,
+            response_time: node.live.response_time(),
+            is_in_use: node.is_usable() && !node.is_out_of_reach(),
+            is_backup: node.node.backup,
+            is_suspect: node.live.is_suspect() || node.live.is_hanging(),
+        }
+    });
+    stats.collect()
 }
 
 /// Returns true if the nodes of a pool that are not excluded have almost no free connections, or if requests are
@@ -197,6 +212,7 @@ fn is_busy(pool: &PoolView) -> bool {
             (in_use + u64::from(node.live.limited_slots()), places + u64::from(limit))
         })
     };
+
     let (in_use, places) = match connections(false) {
         (_, 0) => connections(true),
         main => main,

@@ -33,6 +33,7 @@ impl Lag {
             }
             PostgresRole::Replica { lag_ms } => lag_ms,
         };
+
         if lag_ms == Some(0) {
             self.in_sync_at = Some(now);
         }
@@ -80,13 +81,14 @@ impl PrimaryLog {
                 state
             }
             PostgresRole::Replica { lag_ms } => {
-                let lacks = self.positions.iter().find(|(_, written)| *written > position);
-                let lacks = lacks
-                    .zip(self.latest)
-                    .map(|((at, _), latest)| to_ms(latest.saturating_duration_since(*at)));
+                let oldest_missing = self.positions.iter().find(|(_, written)| *written > position);
+                let missing_for_ms = match (oldest_missing, self.latest) {
+                    (Some((written_at, _)), Some(latest)) => to_ms(latest.saturating_duration_since(*written_at)),
+                    _ => 0,
+                };
                 ReplicationState {
                     role: PostgresRole::Replica {
-                        lag_ms: lag_ms.map(|lag| lag.max(lacks.unwrap_or(0))),
+                        lag_ms: lag_ms.map(|lag| lag.max(missing_for_ms)),
                     },
                     ..state
                 }
@@ -114,11 +116,14 @@ impl PrimaryLog {
                 ..Self::default()
             };
         }
+
         self.latest = Some(now);
         if self.positions.back().is_some_and(|(_, written)| *written >= position) {
             return;
         }
+
         if self.positions.len() == POSITIONS_MAX {
+            // Dropping every other position keeps the oldest one.
             let mut is_kept = false;
             self.positions.retain(|_| {
                 is_kept = !is_kept;

@@ -22,41 +22,43 @@ impl ReportedRoles {
         let mut news = Vec::new();
         self.primaries.retain(|pool, _| view.pool(pool).is_some());
         self.rivals.retain(|pool, _| view.pool(pool).is_some());
-        for of in view.pools() {
-            let (pool, timeline) = (&of.pool.name, of.timeline().unwrap_or_default());
-            if let Some(primary) = of.primary() {
+
+        for pool_view in view.pools() {
+            let pool = &pool_view.pool.name;
+            let timeline = pool_view.timeline().unwrap_or_default();
+            if let Some(primary) = pool_view.primary() {
                 let node = &primary.node.id;
-                let before = self
-                    .primaries
-                    .insert(pool.clone(), node.clone())
-                    .filter(|before| before != node);
-                news.extend(before.map(|before| {
-                    let id = format!("primary-{pool}-{timeline}-{node}");
-                    (
-                        id,
-                        EventKind::PrimaryChanged {
-                            pool: pool.clone(),
-                            node: node.clone(),
-                            timeline,
-                            before,
-                        },
-                    )
-                }));
+                let before = self.primaries.insert(pool.clone(), node.clone());
+                if let Some(before) = before
+                    && before != *node
+                {
+                    let event = EventKind::PrimaryChanged {
+                        pool: pool.clone(),
+                        node: node.clone(),
+                        timeline,
+                        before,
+                    };
+                    news.push((format!("primary-{pool}-{timeline}-{node}"), event));
+                }
             }
-            let rivals: Vec<NodeId> = of.rival_primaries().iter().map(|node| node.node.id.clone()).collect();
+
+            let rivals: Vec<NodeId> = pool_view
+                .rival_primaries()
+                .iter()
+                .map(|node| node.node.id.clone())
+                .collect();
             if rivals.is_empty() {
                 self.rivals.remove(pool);
-            } else if self.rivals.insert(pool.clone(), rivals.clone()).as_ref() != Some(&rivals) {
+            } else if self.rivals.get(pool) != Some(&rivals) {
+                self.rivals.insert(pool.clone(), rivals.clone());
                 let names: Vec<&str> = rivals.iter().map(NodeId::as_str).collect();
                 let id = format!("rivals-{pool}-{timeline}-{}", names.join("-"));
-                news.push((
-                    id,
-                    EventKind::PrimariesRival {
-                        pool: pool.clone(),
-                        nodes: rivals,
-                        timeline,
-                    },
-                ));
+                let event = EventKind::PrimariesRival {
+                    pool: pool.clone(),
+                    nodes: rivals,
+                    timeline,
+                };
+                news.push((id, event));
             }
         }
         news
@@ -69,7 +71,8 @@ pub fn role_changes_child(context: &PeerContext) -> ChildSpec {
         "database-roles",
         context.clone(),
         |PeerContext { own, view, events, .. }| async move {
-            let (mut roles, mut reported) = (view.roles(), ReportedRoles::default());
+            let mut roles = view.roles();
+            let mut reported = ReportedRoles::default();
             loop {
                 roles.borrow_and_update();
                 for (id, happened) in reported.find_role_changes(&view.load()) {

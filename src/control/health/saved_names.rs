@@ -35,9 +35,11 @@ impl SavedHostAddresses {
 
     /// Returns the saved addresses or instances of a node's host name. Both are empty if none were saved.
     pub(super) fn find(&self, query: &NameQuery) -> (&[IpAddr], &[ServiceInstance]) {
-        let hosts = self.hosts.get(&query.name).filter(|_| !query.is_service);
-        let services = self.services.get(&query.name).filter(|_| query.is_service);
-        (hosts.map_or(&[], Vec::as_slice), services.map_or(&[], Vec::as_slice))
+        if query.is_service {
+            (&[], self.services.get(&query.name).map_or(&[], Vec::as_slice))
+        } else {
+            (self.hosts.get(&query.name).map_or(&[], Vec::as_slice), &[])
+        }
     }
 }
 

@@ -54,10 +54,15 @@ impl HealthMonitor {
     pub(super) fn update_address_problem(&mut self, index: usize, now: Instant) {
         let node = &mut self.nodes[index];
         // A host name is resolved regularly, and leads to running containers.
-        let problem = self.address_problems.get(&node.key).filter(|_| node.name.is_none());
+        let problem = if node.name.is_some() {
+            None
+        } else {
+            self.address_problems.get(&node.key)
+        };
         if node.is_gone || problem == node.address_problem.as_ref() {
             return;
         }
+
         node.addresses_changed |= problem.is_some() != node.address_problem.is_some();
         node.address_problem = problem.cloned();
         for number in node.checks.clone() {
@@ -85,7 +90,9 @@ impl HealthMonitor {
 impl MonitoredNode {
     /// Replaces a successful result if the node has such a problem, because another server may have responded.
     pub(super) fn correct_finding(&self, result: &mut Finding) {
-        if let Some(problem) = self.address_problem.as_ref().filter(|_| result.result.is_ok()) {
+        if result.result.is_ok()
+            && let Some(problem) = &self.address_problem
+        {
             *result = problem_finding(problem);
         }
     }

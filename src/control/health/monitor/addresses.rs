@@ -27,6 +27,7 @@ impl HealthMonitor {
     ) -> bool {
         let is_resolved = lookup.is_ok();
         let change = self.names.apply_result(number, lookup, now);
+
         let nodes = std::mem::take(&mut self.named[number]);
         for &index in &nodes {
             let is_settled = self.settle_claims(index, number, is_resolved, now);
@@ -39,6 +40,7 @@ impl HealthMonitor {
                 }
             }
         }
+
         if nodes.iter().any(|&index| self.nodes[index].has_open_claim()) {
             self.names.resolve_soon(number, now);
         }
@@ -74,39 +76,41 @@ impl HealthMonitor {
     pub(super) fn set_addresses(&mut self, index: usize, ips: &[IpAddr], now: Instant) {
         let former = self.find_addresses_to_keep(index, ips, now);
         let node = &mut self.nodes[index];
-        let was_somewhere = !node.addresses.is_empty() || !node.claims.is_empty();
+        let had_address = !node.addresses.is_empty() || !node.claims.is_empty();
         node.claims.retain(|claim| ips.contains(&claim.address.ip()));
+
         let found: Vec<SocketAddr> = ips.iter().map(|ip| SocketAddr::new(*ip, node.address.port)).collect();
         let mut addresses: Vec<SocketAddr> = found
             .iter()
             .copied()
-            .filter(|at| !node.has_lost_address_to_other_node(*at))
+            .filter(|address| !node.has_lost_address_to_other_node(*address))
             .collect();
         if addresses.is_empty() {
             // If the node had lost all of its addresses before, it is already down.
             if !node.addresses.is_empty() {
-                (node.addresses, node.former) = (found, None);
+                node.addresses = found;
+                node.former = None;
                 self.remove_lost_addresses(index, now);
             }
             return;
         }
+
         let is_new = |address: &SocketAddr| {
             !node.addresses.contains(address) && node.claims.iter().all(|claim| claim.address != *address)
         };
         let new: Vec<SocketAddr> = addresses.iter().copied().filter(is_new).collect();
         // The address that responded last stays the first, so that traffic does not move each time a DNS server
         // shuffles its response.
-        if let Some(position) = node
-            .addresses
-            .first()
-            .and_then(|first| addresses.iter().position(|next| next == first))
+        if let Some(first) = node.addresses.first()
+            && let Some(position) = addresses.iter().position(|address| address == first)
         {
             addresses[..=position].rotate_right(1);
         }
+
         let is_elsewhere = self.replace_addresses(index, addresses, former);
         self.restart_checks(index, is_elsewhere, now);
         self.queue_observation(index);
-        self.contest_addresses(index, &new, was_somewhere, now);
+        self.contest_addresses(index, &new, had_address, now);
     }
 
     /// Checks a node at once after its addresses have changed. `is_elsewhere`: none of its earlier ones is left.
@@ -128,7 +132,8 @@ impl HealthMonitor {
     /// Takes down a node that has no address, and stops its checks until it has one.
     pub(super) fn clear_addresses_and_mark_down(&mut self, index: usize, why: &str, now: Instant) {
         let node = &mut self.nodes[index];
-        (node.addresses, node.former) = (Vec::new(), None);
+        node.addresses = Vec::new();
+        node.former = None;
         node.addresses_changed = true;
         for &number in &node.checks {
             let checked = &mut self.checks[number];

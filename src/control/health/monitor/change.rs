@@ -46,24 +46,9 @@ impl HealthMonitor {
         is_known: impl Fn(&NodeId) -> bool,
         now: Instant,
     ) {
-        let addresses: HashMap<&NodeId, &Node> = catalog
-            .nodes()
-            .map(|(_, node)| (&node.id, node))
-            .filter(|(_, node)| node.admin != AdminState::Disabled)
-            .collect();
-        let is_same = |node: &Node, known: &MonitoredNode| {
-            node.address == known.address && node.is_carried == known.observed.is_carried
-        };
-        let mut gone: Vec<usize> = (self.numbers.iter())
-            .filter(|(id, index)| {
-                addresses
-                    .get(id)
-                    .is_none_or(|node| !is_same(node, &self.nodes[**index]))
-            })
-            .map(|(_, index)| *index)
-            .collect();
-        gone.sort_unstable();
+        let gone = self.find_gone_nodes(catalog);
         self.remove_nodes(&gone);
+
         let mut disabled = HashSet::new();
         for pool in catalog.pools() {
             for node in &pool.nodes {
@@ -78,10 +63,33 @@ impl HealthMonitor {
                 }
             }
         }
+
         self.disabled.retain(|key, _| disabled.contains(key));
         self.unsent_disabled.retain(|key| disabled.contains(key));
         self.written.retain(|pool, _| catalog.pool(pool).is_some());
         self.count_first_round_checks();
+    }
+
+    /// Returns the numbers of the nodes that a catalog lacks, disables, or reaches in another way.
+    fn find_gone_nodes(&self, catalog: &Catalog) -> Vec<usize> {
+        let enabled: HashMap<&NodeId, &Node> = catalog
+            .nodes()
+            .map(|(_, node)| (&node.id, node))
+            .filter(|(_, node)| node.admin != AdminState::Disabled)
+            .collect();
+
+        let mut gone = Vec::new();
+        for (id, &index) in &self.numbers {
+            let known = &self.nodes[index];
+            let is_same = enabled
+                .get(id)
+                .is_some_and(|node| node.address == known.address && node.is_carried == known.observed.is_carried);
+            if !is_same {
+                gone.push(index);
+            }
+        }
+        gone.sort_unstable();
+        gone
     }
 
     /// Sends every state again that differs from the one in the view. A view drops outputs for nodes that it does not
@@ -89,9 +97,13 @@ impl HealthMonitor {
     pub(in crate::health) fn resend_outdated_states(&mut self, published: &HashMap<NodeKey, SavedNodeState>) {
         for index in 0..self.nodes.len() {
             let node = &self.nodes[index];
-            let Some(published) = published.get(&node.key).filter(|_| !node.is_gone) else {
+            if node.is_gone {
+                continue;
+            }
+            let Some(published) = published.get(&node.key) else {
                 continue;
             };
+
             let has_moved = if node.is_group() {
                 !self.has_same_machines(index, &published.machines)
             } else {
@@ -102,6 +114,7 @@ impl HealthMonitor {
                 self.queue_observation(index);
             }
         }
+
         for key in self.disabled.keys() {
             if published
                 .get(key)
@@ -123,6 +136,7 @@ impl HealthMonitor {
         let observed = ObservedNode::new(node, pool.observe);
         let index = self.insert_node(MonitoredNode::new(&node.id, &pool.name, observed, node.address.clone()));
         self.numbers.insert(node.id.clone(), index);
+
         let saved_addresses = if saved.machines.is_empty() {
             saved.addresses
         } else {
@@ -131,13 +145,16 @@ impl HealthMonitor {
         let (name, addresses) = self.register_host_name(index, node, saved_addresses, now);
         let watched = &mut self.nodes[index];
         watched.addresses_changed = name.is_some() && !is_resumed && !addresses.is_empty();
-        (watched.name, watched.addresses) = (name, addresses);
+        watched.name = name;
+        watched.addresses = addresses;
+
         self.add_checks(index, checks_with_transport(node, pool), &saved.observation, now);
         self.queue_observation(index);
         if saved.machines.is_empty() && self.nodes[index].addresses.is_empty() {
             // The name may have been resolved for another node already.
             self.apply_dns_response(index, now);
         }
+
         self.restore_machines(index, &saved.machines, now);
         self.update_address_problem(index, now);
         if let Some(address) = node.fixed_address() {
@@ -167,6 +184,7 @@ impl HealthMonitor {
     ) {
         let is_observed = self.nodes[index].observed.is_observed_here(&self.members);
         let has_address = !self.nodes[index].addresses.is_empty();
+
         for (check, transport) in checks {
             let mut machine = CheckState::from_observation(&check, saved, now);
             machine.set_observing(is_observed);
@@ -188,11 +206,13 @@ impl HealthMonitor {
                 finished: None,
                 checked_addresses: Vec::new(),
             };
+
             // Even if other peers check the node, traffic from this peer needs its address.
             if !checked.runs_regularly() && has_address {
                 checked.round = FirstRoundStatus::Done;
             }
             let is_due = checked.machine.needs_checks(now);
+
             let number = match self.free_checks.pop() {
                 Some(number) => {
                     self.checks[number] = checked;
@@ -205,6 +225,7 @@ impl HealthMonitor {
             };
             self.schedule.grow(self.checks.len());
             self.nodes[index].checks.push(number);
+
             if is_due {
                 self.schedule_check(number, now);
             }
@@ -232,9 +253,13 @@ impl HealthMonitor {
         saved: Vec<SocketAddr>,
         now: Instant,
     ) -> (Option<usize>, Vec<SocketAddr>) {
-        let (Host::Name(name), None) = (&node.address.host, node.fixed_address()) else {
-            return (None, node.fixed_address().into_iter().collect());
+        if let Some(address) = node.fixed_address() {
+            return (None, vec![address]);
+        }
+        let Host::Name(name) = &node.address.host else {
+            return (None, Vec::new());
         };
+
         let mut ips: Vec<IpAddr> = saved.iter().map(SocketAddr::ip).collect();
         ips.sort_unstable();
         let number = self.names.register(&NameQuery::new(name, &node.address), ips, now);
@@ -246,18 +271,17 @@ impl HealthMonitor {
     }
 
     /// Removes nodes, with the machines behind their host names.
-    pub(super) fn remove_nodes(&mut self, gone: &[usize]) {
-        let machines = gone.iter().flat_map(|&index| {
+    pub(super) fn remove_nodes(&mut self, nodes: &[usize]) {
+        let mut gone: Vec<usize> = Vec::new();
+        for &index in nodes {
             let node = &mut self.nodes[index];
-            std::mem::take(&mut node.machines)
-                .into_iter()
-                .chain(node.expansion.family.candidate.take())
-        });
-        let gone: Vec<usize> = machines
-            .collect::<Vec<_>>()
-            .into_iter()
-            .chain(gone.iter().copied())
-            .collect();
+            gone.extend(std::mem::take(&mut node.machines));
+            if let Some(candidate) = node.expansion.family.candidate.take() {
+                gone.push(candidate);
+            }
+        }
+        gone.extend_from_slice(nodes);
+
         for &index in &gone {
             let node = &mut self.nodes[index];
             node.is_gone = true;
@@ -268,7 +292,7 @@ impl HealthMonitor {
                 self.numbers.remove(&node.id);
             }
             if let Some(number) = node.name {
-                self.named[number].retain(|of| *of != index);
+                self.named[number].retain(|other| *other != index);
                 if self.named[number].is_empty() {
                     self.names.remove_name(number);
                 }
@@ -277,6 +301,7 @@ impl HealthMonitor {
             self.remove_checks(index);
             self.free.push(index);
         }
+
         let gone: HashSet<usize> = gone.into_iter().collect();
         self.unsent.retain(|index| !gone.contains(index));
     }
@@ -292,10 +317,12 @@ impl HealthMonitor {
     ) {
         self.nodes[index].pool.clone_from(&pool.name);
         self.end_address_family_trial(index);
+
         let checks = pool.checks_of(settings);
         let numbers = self.nodes[index].checks.clone();
         let ports_now = numbers.iter().map(|&number| self.checks[number].check.port);
-        if ports_now.eq(checks.iter().map(|check| check.port)) {
+        let has_same_ports = ports_now.eq(checks.iter().map(|check| check.port));
+        if has_same_ports {
             for (number, check) in numbers.into_iter().zip(checks) {
                 self.apply_check_settings(number, settings, pool, check, now);
             }
@@ -308,6 +335,7 @@ impl HealthMonitor {
             }
             self.queue_observation(index);
         }
+
         let node = &mut self.nodes[index];
         let observed = ObservedNode {
             key: node.observed.key,
@@ -317,6 +345,7 @@ impl HealthMonitor {
             node.observed = observed;
             self.update_observing(index, is_known, now);
         }
+
         for machine in self.nodes[index].machines.clone() {
             let settings = self.nodes[machine].to_instance().settings(settings);
             self.apply_node_settings(machine, &settings, pool, is_known, now);
@@ -335,6 +364,7 @@ impl HealthMonitor {
                 self.schedule_check(number, now);
             }
         }
+
         let checked = &mut self.checks[number];
         let index = checked.node;
         if *checked.check != *check {
@@ -344,6 +374,7 @@ impl HealthMonitor {
             checked.machine.apply_settings(&check);
             checked.check = check;
             let needs_checks = checked.machine.needs_checks(now);
+
             if has_other_kind {
                 // The result of the earlier type of check says nothing about the new one.
                 checked.checked_addresses.clear();
@@ -358,6 +389,7 @@ impl HealthMonitor {
             }
             self.queue_observation(index);
         }
+
         let checked = &mut self.checks[number];
         if checked.round == FirstRoundStatus::Open
             && !checked.runs_regularly()

@@ -62,23 +62,19 @@ impl HealthMonitor {
         if addresses.is_empty() {
             return;
         }
-        let own = self.nodes[index].name;
-        let by_name = self.named.iter().enumerate().filter(|(number, _)| Some(*number) != own);
-        let other_nodes = by_name.flat_map(|(number, nodes)| nodes.iter().map(move |&other| (number, other)));
-        let is_at = |other: usize| {
-            self.nodes[other]
-                .addresses
-                .iter()
-                .any(|address| addresses.contains(address))
-        };
-        let other_nodes: Vec<(usize, usize)> = other_nodes.filter(|(_, other)| is_at(*other)).collect();
-        for (number, other) in other_nodes {
+
+        for (number, other) in self.find_rivals(index, addresses) {
             let takes_over = has_moved && self.nodes[other].pool == self.nodes[index].pool;
             let is_lost = takes_over || self.names.is_expired(number, now);
             if !is_lost && self.names.was_resolved_recently(number, now) {
                 continue;
             }
-            let valid_until = self.names.valid_until(number).filter(|_| takes_over);
+
+            let valid_until = if takes_over {
+                self.names.valid_until(number)
+            } else {
+                None
+            };
             let claim = |address: SocketAddr| AddressClaim {
                 address,
                 by: self.nodes[index].id.to_string(),
@@ -91,15 +87,36 @@ impl HealthMonitor {
                 .copied()
                 .filter(|address| addresses.contains(address));
             let claims: Vec<AddressClaim> = shared.map(claim).collect();
+
             let node = &mut self.nodes[other];
             node.claims
                 .retain(|existing| claims.iter().all(|claim| claim.address != existing.address));
             node.claims.extend(claims);
+
             self.names.resolve_now(number, now);
             if is_lost {
                 self.remove_lost_addresses(other, now);
             }
         }
+    }
+
+    /// Finds the nodes with another host name that have one of these addresses. Returns the number of the name and of
+    /// the node for each.
+    fn find_rivals(&self, index: usize, addresses: &[SocketAddr]) -> Vec<(usize, usize)> {
+        let own_name = self.nodes[index].name;
+        let mut rivals = Vec::new();
+        for (name, nodes) in self.named.iter().enumerate() {
+            if Some(name) == own_name {
+                continue;
+            }
+            for &other in nodes {
+                let other_addresses = &self.nodes[other].addresses;
+                if other_addresses.iter().any(|address| addresses.contains(address)) {
+                    rivals.push((name, other));
+                }
+            }
+        }
+        rivals
     }
 
     /// Decides who has the contested addresses after a DNS query for the name of a node. Returns whether the
@@ -132,10 +149,12 @@ impl HealthMonitor {
             return;
         }
         if !left.is_empty() {
-            (node.addresses, node.addresses_changed) = (left, true);
+            node.addresses = left;
+            node.addresses_changed = true;
             self.queue_observation(index);
             return;
         }
+
         let lost = node.claims.iter().find(|claim| claim.state == State::Lost);
         let why = lost.map_or_else(String::new, |claim| {
             format!(

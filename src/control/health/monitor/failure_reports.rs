@@ -39,15 +39,17 @@ impl HealthMonitor {
         let node = &self.nodes[index];
         let number = node.checks[0];
         let checked = &mut self.checks[number];
-        let ask = checked.machine.mark_suspected(cause);
+        let needs_check = checked.machine.mark_suspected(cause);
+
         // If this peer was late itself, the suspicion may be its own fault. Other peers get a hint only if a check
         // confirms it.
-        if ask && !self.members.is_alone() && !self.punctuality.was_late_since(now) {
+        if needs_check && !self.members.is_alone() && !self.punctuality.was_late_since(now) {
             self.hints.add_hint(index, cause == SuspicionCause::Silent, now);
         }
+
         if self.schedule.is_in_progress(number) {
             checked.suspected_meanwhile = true;
-        } else if ask && !node.addresses.is_empty() {
+        } else if needs_check && !node.addresses.is_empty() {
             self.schedule.bring_forward(number, checked.earliest_start(now));
         }
     }
@@ -75,23 +77,26 @@ impl HealthMonitor {
         if node.addresses.is_empty() {
             return;
         }
-        for (at, &number) in node.checks.iter().enumerate() {
+
+        for (position, &number) in node.checks.iter().enumerate() {
+            let is_first = position == 0;
             let checked = &mut self.checks[number];
             // If other peers observe the node, this peer needs to know only whether it can send requests there.
-            let is_observed = at == 0 || checked.machine.is_observing();
+            let is_observed = is_first || checked.machine.is_observing();
             if !is_observed || !checked.machine.needs_check_after_hint() {
                 continue;
             }
             if !self.schedule.is_in_progress(number) {
                 self.schedule.bring_forward(number, checked.earliest_start(now));
             }
-            note(checked, at == 0);
+            note(checked, is_first);
         }
     }
 
     /// Returns the hints that are due, each for one peer.
     pub(in crate::health) fn take_due_hints(&mut self, now: Instant) -> Vec<Hint> {
-        let (nodes, members) = (&self.nodes, &self.members);
+        let nodes = &self.nodes;
+        let members = &self.members;
         self.hints.take_due_hints(now, |index| {
             let node = &nodes[index];
             let other_peers = |all: &mut dyn Iterator<Item = &PeerId>| -> Vec<PeerId> {

@@ -39,14 +39,43 @@ pub(super) struct FamilyChoice {
     tried_at: Option<Instant>,
 }
 
+impl FamilyChoice {
+    /// Notes whether all machines in use are down.
+    fn set_silent(&mut self, is_silent: bool, now: Instant) {
+        if is_silent {
+            self.silent_since.get_or_insert(now);
+        } else {
+            self.silent_since = None;
+        }
+    }
+
+    /// Returns whether the other family should be tried. `was_reached`: a machine in use has ever responded.
+    fn wants_other_family(&self, was_reached: bool, now: Instant) -> bool {
+        let is_ipv4_reliable = has_elapsed(self.returned_at, UNRELIABLE_FOR, now);
+        if self.silent_since.is_some() {
+            self.uses_ipv6 || !was_reached || !is_ipv4_reliable || has_elapsed(self.silent_since, SILENT_MIN, now)
+        } else {
+            self.uses_ipv6 && is_ipv4_reliable
+        }
+    }
+}
+
+/// Returns whether an event was at least `duration` ago, or never happened.
+fn has_elapsed(since: Option<Instant>, duration: Duration, now: Instant) -> bool {
+    since.is_none_or(|since| now.saturating_duration_since(since) >= duration)
+}
+
 impl HealthMonitor {
     /// Lets a node with a single machine keep the family over which it responds, when its name gets further addresses.
     /// `name`: the number of its host name.
     pub(super) fn keep_responding_address_family(&mut self, index: usize, name: usize) {
         let node = &self.nodes[index];
-        let is_single = !node.is_group() && self.names.has_unused_family(name);
+        if node.is_group() || !self.names.has_unused_family(name) {
+            return;
+        }
+
         // The address that responded last is the first.
-        let Some(is_ipv6) = node.addresses.first().filter(|_| is_single).map(SocketAddr::is_ipv6) else {
+        let Some(is_ipv6) = node.addresses.first().map(SocketAddr::is_ipv6) else {
             return;
         };
         if matches!(self.vote(index), Some(Health::Up | Health::Degraded)) {
@@ -67,19 +96,8 @@ impl HealthMonitor {
             }
             return;
         }
-        let node = &self.nodes[index];
-        let uses_ipv6 = node.expansion.family.uses_ipv6;
-        let machines = if node.is_group() {
-            node.machines.clone()
-        } else {
-            vec![index]
-        };
-        // After a change, the machines of the other family serve until one of this family responds.
-        let is_former = |number: &usize| {
-            let machine = &self.nodes[*number];
-            machine.is_missing_in_dns() && machine.addresses.iter().all(|address| address.is_ipv6() != uses_ipv6)
-        };
-        let (former, used): (Vec<usize>, Vec<usize>) = machines.iter().partition(|number| is_former(number));
+
+        let (former, used) = self.former_and_used_machines(index);
         let is_silent = !used.is_empty() && used.iter().all(|number| self.vote(*number) == Some(Health::Down));
         let was_reached = used
             .iter()
@@ -89,26 +107,17 @@ impl HealthMonitor {
             self.switch_address_family(index, name, now);
             return;
         }
-        let is_past = |time: Option<Instant>, least: Duration| {
-            time.is_none_or(|time| now.saturating_duration_since(time) >= least)
-        };
+
         let family = &mut self.nodes[index].expansion.family;
-        family.silent_since = if is_silent {
-            family.silent_since.or(Some(now))
-        } else {
-            None
-        };
-        let is_reliable = is_past(family.returned_at, UNRELIABLE_FOR);
-        let is_wanted = if is_silent {
-            uses_ipv6 || !was_reached || !is_reliable || is_past(family.silent_since, SILENT_MIN)
-        } else {
-            uses_ipv6 && is_reliable
-        };
-        let (candidate, tried_at) = (family.candidate, family.tried_at);
-        if !is_wanted {
+        family.set_silent(is_silent, now);
+        let FamilyChoice {
+            candidate, tried_at, ..
+        } = *family;
+        if !family.wants_other_family(was_reached, now) {
             self.end_address_family_trial(index);
             return;
         }
+
         if let Some(candidate) = candidate {
             let observation = self.combined_observation(candidate);
             match observation.vote {
@@ -121,15 +130,34 @@ impl HealthMonitor {
                 _ => return,
             }
         }
-        if is_silent || is_past(tried_at, TRY_INTERVAL) {
+
+        if is_silent || has_elapsed(tried_at, TRY_INTERVAL, now) {
             self.start_address_family_trial(index, name, now);
         }
+    }
+
+    /// Splits the machines of a node into those of its former family and all others. After a change, the former ones
+    /// serve until one of the new family responds.
+    fn former_and_used_machines(&self, index: usize) -> (Vec<usize>, Vec<usize>) {
+        let node = &self.nodes[index];
+        let uses_ipv6 = node.expansion.family.uses_ipv6;
+        let machines = if node.is_group() {
+            node.machines.clone()
+        } else {
+            vec![index]
+        };
+
+        machines.into_iter().partition(|&number| {
+            let machine = &self.nodes[number];
+            machine.is_missing_in_dns() && machine.addresses.iter().all(|address| address.is_ipv6() != uses_ipv6)
+        })
     }
 
     fn switch_address_family(&mut self, index: usize, name: usize, now: Instant) {
         self.end_address_family_trial(index);
         let family = &mut self.nodes[index].expansion.family;
-        (family.uses_ipv6, family.silent_since) = (!family.uses_ipv6, None);
+        family.uses_ipv6 = !family.uses_ipv6;
+        family.silent_since = None;
         if !family.uses_ipv6 {
             family.returned_at = Some(now);
         }
@@ -139,22 +167,24 @@ impl HealthMonitor {
     /// Begins to check the next machine of the other family.
     fn start_address_family_trial(&mut self, node_index: usize, name: usize, now: Instant) {
         let node = &self.nodes[node_index];
-        let (
-            port,
-            FamilyChoice {
-                uses_ipv6, candidates, ..
-            },
-        ) = (node.address.port, node.expansion.family);
+        let port = node.address.port;
+        let FamilyChoice {
+            uses_ipv6, candidates, ..
+        } = node.expansion.family;
         let used = self.names.machines(name, port, uses_ipv6);
         let mut others = self.names.machines(name, port, !uses_ipv6);
         others.retain(|machine| !used.contains(machine));
-        let next = others
-            .get(candidates % others.len().max(1))
-            .filter(|_| self.machine_count < NODES_MAX);
-        let Some(machine) = next else { return };
+        if others.is_empty() || self.machine_count >= NODES_MAX {
+            return;
+        }
+
+        let machine = &others[candidates % others.len()];
         let candidate = self.insert_machine(node_index, machine, &Observation::default(), true, now);
         let family = &mut self.nodes[node_index].expansion.family;
-        (family.candidate, family.candidates, family.tried_at) = (candidate, candidates.wrapping_add(1), Some(now));
+        family.candidate = candidate;
+        family.candidates = candidates.wrapping_add(1);
+        family.tried_at = Some(now);
+
         let Some(candidate) = candidate else { return };
         self.observe_machine(self.nodes[candidate].key, now);
         for number in self.nodes[candidate].checks.clone() {

@@ -136,9 +136,9 @@ impl HealthMonitor {
             let is_ipv6 = |(machine, _): &(Instance, Observation)| machine.addresses.iter().all(SocketAddr::is_ipv6);
             self.nodes[index].expansion.family.uses_ipv6 = saved.iter().all(is_ipv6);
             self.suspend_checks(index);
-            saved
-                .iter()
-                .for_each(|(machine, observation)| self.add_machine(index, machine, observation, now));
+            for (machine, observation) in saved {
+                self.add_machine(index, machine, observation, now);
+            }
         }
     }
 
@@ -146,6 +146,7 @@ impl HealthMonitor {
         if !self.nodes[index].is_group() {
             self.split_into_machines(index, now);
         }
+
         let node = &self.nodes[index];
         let keys: Vec<NodeKey> = machines
             .iter()
@@ -162,6 +163,7 @@ impl HealthMonitor {
                 None => self.add_machine(index, machine, &Observation::default(), now),
             }
         }
+
         for known in self.nodes[index].machines.clone() {
             let known = &mut self.nodes[known];
             if !keys.contains(&known.key)
@@ -170,6 +172,7 @@ impl HealthMonitor {
                 state.missing_since.get_or_insert(now);
             }
         }
+
         self.nodes[index].addresses_changed = true;
         self.queue_observation(index);
         self.remove_missing_machines(index, now);
@@ -196,33 +199,32 @@ impl HealthMonitor {
     /// Turns a node into a single machine if its host name leads to one, and the node has no other one left.
     fn merge_last_machine(&mut self, index: usize, now: Instant) {
         let node = &self.nodes[index];
-        let ([last], Some(number)) = (&node.machines[..], node.name) else {
-            return;
-        };
-        let last = *last;
+        let [last] = node.machines[..] else { return };
+        let Some(number) = node.name else { return };
+
         let found = self
             .names
             .machines(number, node.address.port, node.expansion.family.uses_ipv6);
         let [Instance { addresses, rank: None }] = &found[..] else {
             return;
         };
-        if !self.nodes[last]
-            .addresses
-            .iter()
-            .any(|address| addresses.contains(address))
-        {
+        let last_addresses = &self.nodes[last].addresses;
+        if !last_addresses.iter().any(|address| addresses.contains(address)) {
             return;
         }
+
         let observation = self.combined_observation(last);
         self.nodes[index].addresses = self.nodes[last].addresses.clone();
         self.nodes[index].machines.clear();
         self.remove_nodes(&[last]);
+
         let is_observed = self.nodes[index].observed.is_observed_here(&self.members);
         for number in self.nodes[index].checks.clone() {
             let checked = &mut self.checks[number];
             checked.machine = CheckState::from_observation(&checked.check, &observation, now);
             checked.machine.set_observing(is_observed);
         }
+
         let ips: Vec<_> = addresses.iter().map(SocketAddr::ip).collect();
         self.set_addresses(index, &ips, now);
     }
@@ -232,7 +234,9 @@ impl HealthMonitor {
         for &number in &self.nodes[index].checks {
             let checked = &mut self.checks[number];
             checked.record_first_result();
-            (checked.hinted, checked.hinted_silent, checked.exchange_broke) = (false, false, false);
+            checked.hinted = false;
+            checked.hinted_silent = false;
+            checked.exchange_broke = false;
             self.schedule.clear_due_time(number);
         }
         self.queue_observation(index);
@@ -244,8 +248,9 @@ impl HealthMonitor {
             tracing::warn!(node = %node.id, "An address of a host name is not used: {NODES_MAX} are in use");
             return;
         }
-        let number = self.insert_machine(index, machine, saved, false, now);
-        self.nodes[index].machines.extend(number);
+        if let Some(number) = self.insert_machine(index, machine, saved, false, now) {
+            self.nodes[index].machines.push(number);
+        }
     }
 
     /// Creates a machine of a node, and begins to check it. Returns its number; `None` if it exists already.
@@ -262,6 +267,7 @@ impl HealthMonitor {
         if self.keys.contains_key(&key) {
             return None;
         }
+
         let checks = node.checks.iter().map(|&number| &self.checks[number]);
         let checks = checks
             .map(|checked| (Arc::clone(&checked.check), checked.transport.clone()))
@@ -286,6 +292,7 @@ impl HealthMonitor {
                 machine.address(&node.address),
             )
         };
+
         let number = self.insert_node(added);
         self.machine_count += 1;
         self.add_checks(number, checks, saved, now);
@@ -302,23 +309,22 @@ impl HealthMonitor {
             node.addresses.clone_from(&machine.addresses);
         }
         if let Some(state) = &mut node.expansion.machine {
-            (state.rank, state.missing_since) = (machine.rank, None);
+            state.rank = machine.rank;
+            state.missing_since = None;
         }
     }
 
     /// Removes the machines that DNS responses lack, as soon as another one is up.
     pub(super) fn remove_missing_machines(&mut self, index: usize, now: Instant) {
         let missing_since = |number: &usize| {
-            self.nodes[*number]
-                .expansion
-                .machine
-                .as_ref()
-                .and_then(|machine| machine.missing_since)
+            let machine = self.nodes[*number].expansion.machine.as_ref()?;
+            machine.missing_since
         };
         let machines = &self.nodes[index].machines;
         if machines.iter().all(|number| missing_since(number).is_none()) {
             return;
         }
+
         let is_up = |number: &usize| matches!(self.vote(*number), Some(Health::Up | Health::Degraded));
         let is_replaced = machines
             .iter()
@@ -332,6 +338,7 @@ impl HealthMonitor {
                     || self.vote(**number) == Some(Health::Down)
             })
         });
+
         if !gone.is_empty() {
             self.nodes[index].machines = left;
             self.nodes[index].addresses_changed = true;
@@ -347,7 +354,9 @@ impl HealthMonitor {
     pub(super) fn review_machines(&mut self, now: Instant) {
         for index in 0..self.nodes.len() {
             let node = &self.nodes[index];
-            if let Some(name) = node.name.filter(|_| !node.is_gone) {
+            if !node.is_gone
+                && let Some(name) = node.name
+            {
                 self.remove_missing_machines(index, now);
                 self.review_former_addresses(index, now);
                 self.update_address_family(index, name, now);

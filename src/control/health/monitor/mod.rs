@@ -194,8 +194,8 @@ impl HealthMonitor {
 
     /// Returns the time at which something is due; `None`: only an event can change that.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        let ask = self.schedule.next_due().map(|next| next.max(self.begin));
-        [ask, self.names.next_due(), self.hints.next_due()]
+        let next_check = self.schedule.next_due().map(|next| next.max(self.begin));
+        [next_check, self.names.next_due(), self.hints.next_due()]
             .into_iter()
             .flatten()
             .min()
@@ -221,6 +221,7 @@ impl HealthMonitor {
         let node = &self.nodes[index];
         let observing = node.observed.is_observed_here(&self.members);
         let has_address = !node.addresses.is_empty();
+
         let mut changes = false;
         for &number in &node.checks {
             let checked = &mut self.checks[number];
@@ -230,9 +231,9 @@ impl HealthMonitor {
             changes = true;
             if observing && checked.machine.needs_checks(now) {
                 let spread = if is_known(&node.id) { self.rng.fraction() } else { 0.0 };
-                let at = now + checked.check.interval.mul_f64(spread);
+                let due = now + checked.check.interval.mul_f64(spread);
                 if has_address {
-                    self.schedule.bring_forward(number, at);
+                    self.schedule.bring_forward(number, due);
                 }
             } else if !observing {
                 if checked.round != FirstRoundStatus::Done && has_address {
@@ -244,6 +245,7 @@ impl HealthMonitor {
                 }
             }
         }
+
         if changes {
             self.queue_observation(index);
         }
@@ -265,24 +267,23 @@ impl HealthMonitor {
         if now < self.begin {
             return None;
         }
+
         let number = loop {
             let number = self.schedule.take_due(now)?;
             let checked = &mut self.checks[number];
             let node = &self.nodes[checked.node];
-            checked.suspected_meanwhile = false;
-            checked.exchange_broke = false;
-            checked.is_for_hint = std::mem::take(&mut checked.hinted);
-            checked.is_for_silence = std::mem::take(&mut checked.hinted_silent);
-            checked.checked_addresses = node.addresses_to_check();
-            let Some(problem) = node.address_problem.clone() else {
-                break number;
-            };
-            self.finish_without_connecting(number, &problem, now);
+            checked.begin(node.addresses_to_check());
+            match node.address_problem.clone() {
+                Some(problem) => self.finish_without_connecting(number, &problem, now),
+                None => break number,
+            }
         };
+
         let checked = &mut self.checks[number];
         let is_silent = checked.machine.is_silent() || checked.is_for_silence;
         checked.is_for_response = is_silent && !checked.check.needs_response();
         let check = checked.effective_check();
+
         let node = &self.nodes[checked.node];
         let target = |address: &SocketAddr| CheckTarget {
             node: node.id.clone(),
@@ -304,113 +305,152 @@ impl HealthMonitor {
     pub(super) fn on_check_result(
         &mut self,
         number: usize,
-        mut check_result: CheckResult,
+        check_result: CheckResult,
         now: Instant,
     ) -> Option<(NodeKey, SuspicionChange)> {
-        if check_result.finding.result.is_err() && self.punctuality.was_late_since(check_result.began) {
-            check_result.finding.result = Err(CheckFailure::Ours);
-            check_result.finding.text = format!(
-                "not counted, because this peer itself was delayed: {}",
-                check_result.finding.text
-            );
+        let CheckResult {
+            began,
+            mut finding,
+            responding,
+        } = check_result;
+        if finding.result.is_err() && self.punctuality.was_late_since(began) {
+            finding.result = Err(CheckFailure::Ours);
+            finding.text = format!("not counted, because this peer itself was delayed: {}", finding.text);
         }
+
         self.schedule.finish(number);
         let checked = &mut self.checks[number];
         if checked.is_gone {
             self.free_checks.push(number);
             return None;
         }
+
         let index = checked.node;
-        let node = &mut self.nodes[index];
-        node.correct_finding(&mut check_result.finding);
+        let node = &self.nodes[index];
+        node.correct_finding(&mut finding);
         checked.finished = Some(now);
-        if !checked
+        let is_current = checked
             .checked_addresses
             .iter()
-            .any(|address| node.addresses.contains(address))
-        {
+            .any(|address| node.addresses.contains(address));
+        if !is_current {
             // The node has moved, or the check has changed. The new check runs as soon as there is an address.
             return None;
         }
-        let is_soft_failure = check_result.finding.result == Err(CheckFailure::Soft);
-        let is_silent = checked.is_for_silence && is_soft_failure;
-        if is_silent || checked.is_for_response && is_soft_failure {
-            // The node is only suspected. To be down, it has to fail its own check with the usual timeout.
-            check_result.finding.result = Err(CheckFailure::Ours);
-        }
-        let reason = checked.reason();
-        let is_news_if_bad = checked.machine.would_failure_be_news() && checked.check.critical;
-        // If few nodes are down, all peers check them often.
-        let is_news_if_good = checked.machine.would_success_be_news() && self.outage.is_limiting();
-        let before = DatabaseStatus::from_check_state(&checked.machine);
-        if let (Some(replication), Some(position)) =
-            (&mut check_result.finding.replication, check_result.finding.log_position)
-        {
-            *replication =
-                self.written
-                    .entry(node.pool.clone())
-                    .or_default()
-                    .raise_reported_lag(*replication, position, now);
-        }
-        let mut changed = checked.machine.apply_finding(&check_result.finding, reason, now);
-        if is_silent {
-            checked.machine.note_silence();
-        }
-        if is_soft_failure && reason.suspicion && checked.machine.is_silent() {
-            changed = Some(if is_silent {
-                SuspicionChange::Silent
-            } else {
-                SuspicionChange::Confirmed
-            });
-        }
-        let is_news = match check_result.finding.result {
-            Ok(_) => is_news_if_good,
-            Err(_) => is_news_if_bad || changed == Some(SuspicionChange::Raised),
-        };
-        match check_result.finding.result {
-            Err(CheckFailure::Ours) => {}
-            Err(CheckFailure::Forbidden) => checked.record_first_result(),
-            // The peer that sent the hint has told the other peers too.
-            _ if is_news && !reason.hint && !self.members.is_alone() => {
-                self.hints.add_hint(index, false, now);
-                checked.record_first_result();
-            }
-            _ => checked.record_first_result(),
-        }
+
+        let key = node.key;
         let is_main_check = node.checks[0] == number;
-        let responding = check_result
-            .responding
-            .and_then(|position| checked.checked_addresses.get(position));
-        if let Some(position) = responding.and_then(|good| node.addresses.iter().position(|address| address == good))
-            && position > 0
-            && is_main_check
-        {
-            node.addresses[..=position].rotate_right(1);
-            node.addresses_changed = true;
+        let is_silent = checked.is_for_silence && finding.result == Err(CheckFailure::Soft);
+        let status_before = DatabaseStatus::from_check_state(&checked.machine);
+
+        self.correct_replication_lag(index, &mut finding, now);
+        let suspicion = self.record_finding(number, finding, is_silent, now);
+        if is_main_check && let Some(responding) = responding {
+            self.prefer_responding_address(number, responding);
         }
-        let changed = changed.filter(|_| is_main_check).map(|suspicion| (node.key, suspicion));
-        self.handle_status_change(number, before, now);
-        let checked = &mut self.checks[number];
-        if checked.machine.is_suspected() && checked.suspected_meanwhile {
-            self.schedule_check(number, now);
-        } else if let Some(wait) = checked
-            .machine
-            .next_check_interval(&mut self.outage, now, &mut self.rng)
-        {
-            let at = (check_result.began + wait).max(now + wait.min(PAUSE_MIN));
-            self.schedule_check(number, if wait < BATCHED_FROM { at } else { self.batch_before(at) });
-        }
-        let checked = &self.checks[number];
-        if checked.hinted || checked.exchange_broke || is_silent {
-            // The check that has just ended began before the failure that others saw, or had a short timeout.
-            self.schedule.bring_forward(number, checked.earliest_start(now));
-        }
+        self.handle_status_change(number, status_before, now);
+        self.schedule_next_check(number, began, is_silent, now);
+
         self.queue_observation(index);
         match &self.nodes[index].expansion.machine {
             Some(machine) => self.remove_missing_machines(machine.of, now),
             None => self.review_former_addresses(index, now),
         }
-        changed
+
+        if is_main_check { Some((key, suspicion?)) } else { None }
+    }
+
+    /// Compares the log position of a database with those of its primary, and corrects the lag that it reports.
+    fn correct_replication_lag(&mut self, index: usize, finding: &mut Finding, now: Instant) {
+        if let Some(replication) = &mut finding.replication
+            && let Some(position) = finding.log_position
+        {
+            let primary_log = self.written.entry(self.nodes[index].pool.clone()).or_default();
+            *replication = primary_log.raise_reported_lag(*replication, position, now);
+        }
+    }
+
+    /// Applies a finding to the vote of a check, and gives other peers a hint if it is news to them. `is_silent`: the
+    /// node responds to no request of another peer, and has failed the quick check that followed.
+    fn record_finding(
+        &mut self,
+        number: usize,
+        mut finding: Finding,
+        is_silent: bool,
+        now: Instant,
+    ) -> Option<SuspicionChange> {
+        let checked = &mut self.checks[number];
+        let is_soft_failure = finding.result == Err(CheckFailure::Soft);
+        if is_silent || (checked.is_for_response && is_soft_failure) {
+            // The node is only suspected. To be down, it has to fail its own check with the usual timeout.
+            finding.result = Err(CheckFailure::Ours);
+        }
+
+        let reason = checked.reason();
+        let is_news_if_bad = checked.machine.would_failure_be_news() && checked.check.critical;
+        // If few nodes are down, all peers check them often.
+        let is_news_if_good = checked.machine.would_success_be_news() && self.outage.is_limiting();
+
+        let mut suspicion = checked.machine.apply_finding(&finding, reason, now);
+        if is_silent {
+            checked.machine.note_silence();
+        }
+        if is_soft_failure && reason.suspicion && checked.machine.is_silent() {
+            suspicion = Some(if is_silent {
+                SuspicionChange::Silent
+            } else {
+                SuspicionChange::Confirmed
+            });
+        }
+        if finding.result != Err(CheckFailure::Ours) {
+            checked.record_first_result();
+        }
+
+        let is_news = match finding.result {
+            Ok(_) => is_news_if_good,
+            Err(CheckFailure::Ours | CheckFailure::Forbidden) => false,
+            Err(_) => is_news_if_bad || suspicion == Some(SuspicionChange::Raised),
+        };
+        // The peer that sent the hint has told the other peers too.
+        if is_news && !reason.hint && !self.members.is_alone() {
+            self.hints.add_hint(checked.node, false, now);
+        }
+        suspicion
+    }
+
+    /// Makes the address that passed a check the first of its node. `responding`: its index among the checked ones.
+    fn prefer_responding_address(&mut self, number: usize, responding: usize) {
+        let checked = &self.checks[number];
+        let node = &mut self.nodes[checked.node];
+        if let Some(passed) = checked.checked_addresses.get(responding)
+            && let Some(position) = node.addresses.iter().position(|address| address == passed)
+            && position > 0
+        {
+            node.addresses[..=position].rotate_right(1);
+            node.addresses_changed = true;
+        }
+    }
+
+    /// Schedules the next run of a check that has just ended.
+    fn schedule_next_check(&mut self, number: usize, began: Instant, is_silent: bool, now: Instant) {
+        let checked = &mut self.checks[number];
+        let state = &mut checked.machine;
+        if state.is_suspected() && checked.suspected_meanwhile {
+            self.schedule_check(number, now);
+        } else if let Some(interval) = state.next_check_interval(&mut self.outage, now, &mut self.rng) {
+            let earliest = now + interval.min(PAUSE_MIN);
+            let mut due = (began + interval).max(earliest);
+            if interval >= BATCHED_FROM {
+                due = self.batch_before(due);
+            }
+            self.schedule_check(number, due);
+        }
+
+        let checked = &self.checks[number];
+        if checked.hinted || checked.exchange_broke || is_silent {
+            // The check that has just ended began before the failure that others saw, or had a short timeout.
+            self.schedule.bring_forward(number, checked.earliest_start(now));
+        }
     }
 
     /// Handles a check that ended without a result, which says nothing about the node.

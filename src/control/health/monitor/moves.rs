@@ -31,26 +31,32 @@ impl HealthMonitor {
     /// at once, or has one of these addresses already.
     pub(super) fn find_addresses_to_keep(&self, index: usize, ips: &[IpAddr], now: Instant) -> Option<FormerAddresses> {
         let node = &self.nodes[index];
-        let before = || FormerAddresses {
-            addresses: node.addresses.clone(),
-            since: now,
-        };
-        let former = node.former.clone().unwrap_or_else(before);
-        let is_contested = |address: &SocketAddr| node.claims.iter().any(|claim| claim.address == *address);
-        let has_to_leave = |address: &SocketAddr| !ips.contains(&address.ip()) && !is_contested(address);
-        let is_of_other = |other: &MonitoredNode| {
-            let is_new = |address: &SocketAddr| address.port() == node.address.port && ips.contains(&address.ip());
-            !other.is_gone && other.pool == node.pool && other.id != node.id && other.addresses.iter().any(is_new)
-        };
         let is_serving = match self.vote(index) {
             Some(vote) => vote != Health::Down,
             None => !node.observed.is_observed_here(&self.members),
         };
-        let stays = is_serving
-            && !former.addresses.is_empty()
-            && former.addresses.iter().all(has_to_leave)
-            && !self.nodes.iter().any(is_of_other);
-        stays.then_some(former)
+        let former = node.former.clone().unwrap_or_else(|| FormerAddresses {
+            addresses: node.addresses.clone(),
+            since: now,
+        });
+        if !is_serving || former.addresses.is_empty() {
+            return None;
+        }
+
+        for address in &former.addresses {
+            let is_contested = node.claims.iter().any(|claim| claim.address == *address);
+            if ips.contains(&address.ip()) || is_contested {
+                return None;
+            }
+        }
+
+        let is_new = |address: &SocketAddr| address.port() == node.address.port && ips.contains(&address.ip());
+        let has_changed_places = self
+            .nodes
+            .iter()
+            .filter(|other| !other.is_gone && other.pool == node.pool && other.id != node.id)
+            .any(|other| other.addresses.iter().any(is_new));
+        if has_changed_places { None } else { Some(former) }
     }
 
     /// Replaces the addresses of a node that is a single machine. Returns whether none of its earlier ones is left.
@@ -64,11 +70,12 @@ impl HealthMonitor {
         let node = &mut self.nodes[index];
         if let Some(former) = &former {
             // Without checks, this peer cannot find out which one serves, so connections try the new one first.
-            let at = if is_observed { 0 } else { addresses.len() };
-            addresses.splice(at..at, former.addresses.iter().copied());
+            let position = if is_observed { 0 } else { addresses.len() };
+            addresses.splice(position..position, former.addresses.iter().copied());
         }
         let is_elsewhere = !addresses.iter().any(|address| node.addresses.contains(address));
-        (node.addresses, node.former) = (addresses, former);
+        node.addresses = addresses;
+        node.former = former;
         node.addresses_changed = true;
         is_elsewhere
     }
@@ -77,6 +84,7 @@ impl HealthMonitor {
     pub(super) fn review_former_addresses(&mut self, index: usize, now: Instant) {
         let node = &self.nodes[index];
         let Some(former) = &node.former else { return };
+
         let lasts = missing_address_lifetime(node.observed.is_observed_here(&self.members));
         let is_over = now.saturating_duration_since(former.since) >= lasts;
         // The address that responded last is the first.
@@ -86,12 +94,14 @@ impl HealthMonitor {
             .is_some_and(|first| !former.addresses.contains(first));
         let vote = self.vote(index);
         let has_moved = is_at_new && matches!(vote, Some(Health::Up | Health::Degraded));
+
         if !has_moved && !is_over && vote != Some(Health::Down) {
             if vote.is_some() {
                 self.schedule.bring_forward(node.checks[0], now + CHECK_INTERVAL);
             }
             return;
         }
+
         let node = &mut self.nodes[index];
         let Some(former) = node.former.take() else { return };
         node.addresses.retain(|address| !former.addresses.contains(address));

@@ -62,6 +62,15 @@ pub(super) enum FirstRoundStatus {
 }
 
 impl NodeCheck {
+    /// Notes that a check of these addresses begins, which covers all failures that were reported so far.
+    pub(super) fn begin(&mut self, addresses: Vec<SocketAddr>) {
+        self.suspected_meanwhile = false;
+        self.exchange_broke = false;
+        self.is_for_hint = std::mem::take(&mut self.hinted);
+        self.is_for_silence = std::mem::take(&mut self.hinted_silent);
+        self.checked_addresses = addresses;
+    }
+
     /// Returns why the current or last check ran.
     pub(super) fn reason(&self) -> CheckReason {
         CheckReason {
@@ -75,21 +84,21 @@ impl NodeCheck {
         if !self.is_for_response && !self.is_for_silence {
             return Arc::clone(&self.check);
         }
-        let check = if self.is_for_response {
+
+        let mut check = if self.is_for_response {
             self.check.to_response_check()
         } else {
             (*self.check).clone()
         };
-        let timeout = match self.machine.latency().filter(|_| self.is_for_silence) {
+        if self.is_for_silence
+            && let Some(latency) = self.machine.latency()
+        {
             // The addresses share the timeout.
-            Some(latency) => latency
-                .saturating_mul(RESPONSE_TIMES)
-                .max(RESPONSE_MIN)
-                .saturating_mul(u32::try_from(self.checked_addresses.len()).unwrap_or(u32::MAX))
-                .min(check.timeout),
-            None => check.timeout,
-        };
-        Arc::new(Check { timeout, ..check })
+            let per_address = latency.saturating_mul(RESPONSE_TIMES).max(RESPONSE_MIN);
+            let address_count = u32::try_from(self.checked_addresses.len()).unwrap_or(u32::MAX);
+            check.timeout = per_address.saturating_mul(address_count).min(check.timeout);
+        }
+        Arc::new(check)
     }
 
     /// Returns the earliest time at which the check may run again.

@@ -26,6 +26,7 @@ impl HealthMonitor {
             // A sweep follows all results that it vouches for.
             return self.swept.take().map(|at| Event::OwnSwept { at });
         };
+
         let node = &mut self.nodes[index];
         let key = node.key;
         // The addresses come before the observation, so that no requests are sent to an address that is not known to
@@ -43,6 +44,7 @@ impl HealthMonitor {
                 Event::Instances { node: key, instances }
             });
         }
+
         self.unsent.pop_front();
         node.observation_changed = false;
         for &number in &node.checks {

@@ -48,13 +48,15 @@ impl HealthMonitor {
         if is_promotion && !checked.is_for_hint && !self.members.is_alone() {
             self.hints.add_hint(checked.node, false, now);
         }
+
         if previous.is_failing == after.is_failing || !after.role.is_some_and(|(is_primary, _)| is_primary) {
             return;
         }
-        let (node, pool) = (checked.node, self.nodes[checked.node].pool.clone());
+        let node = checked.node;
+        let pool = self.nodes[node].pool.clone();
         for other in 0..self.checks.len() {
-            let of = self.checks[other].node;
-            if of != node && self.is_database_check(other) && self.nodes[of].pool == pool {
+            let other_node = self.checks[other].node;
+            if other_node != node && self.is_database_check(other) && self.nodes[other_node].pool == pool {
                 self.expedite_check(other, after.is_failing.then_some(now), now);
             }
         }

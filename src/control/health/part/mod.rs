@@ -15,7 +15,7 @@ use evenkeel_cluster::wire::{FailureHint, SilenceHint};
 use evenkeel_core::model::bounds::ADDRESSES_PER_NODE_MAX;
 use evenkeel_core::model::{Catalog, Check, Health, Members, NodeId, NodeKey, TrafficFailure, Verdict};
 use evenkeel_core::sys::{self, NameError, NameResolver, ResolvedName, Rng};
-use evenkeel_core::view::{NodeView, PoolView, ViewCell};
+use evenkeel_core::view::{NodeView, View, ViewCell};
 use evenkeel_driver::AddressProblem;
 use tokio::sync::{mpsc, watch};
 
@@ -92,13 +92,18 @@ impl Part for HealthChecks {
     type Event = Event;
 
     async fn start(context: PeerContext, mut setup: HealthSetup) -> Result<Self, String> {
-        let (state, now) = (context.state.load(), sys::now());
-        let (members, catalog) = (Arc::clone(&state.members), Arc::clone(&state.applied.catalog));
+        let state = context.state.load();
+        let now = sys::now();
+        let members = Arc::clone(&state.members);
+        let catalog = Arc::clone(&state.applied.catalog);
+
         // The first step reads all of these. A container may have returned to its address while this part was down.
-        let (mut view_catalog, mut roles) = (context.view.catalogs(), context.view.roles());
+        let mut view_catalog = context.view.catalogs();
+        let mut roles = context.view.roles();
         view_catalog.mark_changed();
         roles.mark_changed();
         setup.address_problems.mark_changed();
+
         let saved = saved_node_states(&context.view);
         let mut monitor = HealthMonitor::new(
             &catalog,
@@ -109,6 +114,7 @@ impl Part for HealthChecks {
             now,
         );
         monitor.set_saved_names(Arc::clone(&setup.saved_names.borrow()));
+
         Ok(Self {
             context,
             setup,
@@ -128,20 +134,20 @@ impl Part for HealthChecks {
 
     fn on_wake(&mut self, step: &mut Step<Event>) {
         self.note_lateness(step.now);
-        let (cell, now) = (&self.context.view, step.now);
-        let is_known = || {
-            let view = cell.load();
-            move |id: &NodeId| {
-                view.node(id)
-                    .is_some_and(|(_, node)| node.state.verdict != Verdict::Unknown)
-            }
-        };
+        let cell = &self.context.view;
+        let now = step.now;
+
         if follow(&mut self.members, &step.state.members) {
-            self.monitor.set_members(Arc::clone(&self.members), is_known(), now);
+            let view = cell.load();
+            self.monitor
+                .set_members(Arc::clone(&self.members), |id| has_verdict(&view, id), now);
         }
         if follow(&mut self.catalog, &step.state.applied.catalog) {
-            self.monitor.apply_catalog(&self.catalog, is_known(), now);
+            let view = cell.load();
+            self.monitor
+                .apply_catalog(&self.catalog, |id| has_verdict(&view, id), now);
         }
+
         if let Some(problems) = take_change(&mut self.setup.address_problems) {
             self.monitor.set_address_problems(problems, now);
         }
@@ -157,15 +163,23 @@ impl Part for HealthChecks {
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
         self.note_lateness(step.now);
-        let (monitor, now) = (&mut self.monitor, step.now);
+        let monitor = &mut self.monitor;
+        let now = step.now;
+
         match event {
             Event::Traffic(TrafficFailure::Hard(node)) => monitor.on_suspicion(node, SuspicionCause::Gone, now),
             Event::Traffic(TrafficFailure::Silent(node)) => monitor.on_suspicion(node, SuspicionCause::Silent, now),
             Event::Traffic(TrafficFailure::Soft(node)) => monitor.on_broken_exchange(node, now),
-            Event::Hint(message) => match read_hint(&message) {
-                (nodes, true) => nodes.iter().for_each(|node| monitor.on_silence_hint(node, now)),
-                (nodes, false) => nodes.iter().for_each(|node| monitor.on_hint(node, now)),
-            },
+            Event::Hint(message) => {
+                let (nodes, are_silent) = read_hint(&message);
+                for node in &nodes {
+                    if are_silent {
+                        monitor.on_silence_hint(node, now);
+                    } else {
+                        monitor.on_hint(node, now);
+                    }
+                }
+            }
             Event::Checked(index, Ok(result)) => {
                 if let Some((node, suspicion)) = monitor.on_check_result(index, result, now) {
                     self.apply_suspicion(node, suspicion, now);
@@ -198,43 +212,31 @@ impl Part for HealthChecks {
         let now = step.now;
         self.note_lateness(now);
         let is_young = now.saturating_duration_since(self.started) < YOUNG;
-        if now.saturating_duration_since(self.swept) >= if is_young { SWEEP_EVERY_YOUNG } else { SWEEP_EVERY } {
+        let sweep_interval = if is_young { SWEEP_EVERY_YOUNG } else { SWEEP_EVERY };
+        if now.saturating_duration_since(self.swept) >= sweep_interval {
             self.swept = now;
             self.run_periodic_tasks(now);
         }
+
         for hint in self.monitor.take_due_hints(now) {
-            self.context.link.iter().for_each(|link| send_hint(&**link, &hint));
-        }
-        let mut view = None;
-        while let Some(due) = self.monitor.take_due_check(now) {
-            let view = view.get_or_insert_with(|| self.context.view.load());
-            let node = due.targets.first().and_then(|target| view.node(&target.node));
-            if let Some((_, node)) = node.filter(|(_, node)| node.node.is_carried) {
-                let (context, node) = (self.context.clone(), Arc::clone(node));
-                step.spawn(async move {
-                    Event::Checked(due.index, Ok(check_at_carrier(&context, &node, &due.check).await))
-                });
-                continue;
+            if let Some(link) = &self.context.link {
+                send_hint(&**link, &hint);
             }
-            let backend = self.setup.backend.clone();
-            step.spawn(async { Event::Checked(due.index, catch_panic(try_addresses_in_order(due, backend)).await) });
         }
-        while let Some((number, query)) = self.monitor.take_due_name(now) {
-            let names = self.names.clone();
-            step.spawn(async move {
-                let lookup = catch_panic(resolve_name(&names, &query)).await;
-                Event::Resolved(number, query, lookup)
-            });
-        }
+        self.start_due_checks(step);
+        self.start_due_lookups(step);
+
         while self.monitor.has_output()
             && let Ok(place) = self.context.view_events.try_reserve()
             && let Some(output) = self.monitor.take_output()
         {
             place.send(output);
         }
+
         if !step.state.is_checked && self.monitor.is_first_round_done() {
             self.context.state.update(|state| state.is_checked = true);
         }
+
         let next = if self.monitor.has_output() {
             Some(now)
         } else {
@@ -246,6 +248,11 @@ impl Part for HealthChecks {
     }
 }
 
+fn has_verdict(view: &View, id: &NodeId) -> bool {
+    view.node(id)
+        .is_some_and(|(_, node)| node.state.verdict != Verdict::Unknown)
+}
+
 /// Returns the value of a channel if it has changed since the last call.
 fn take_change<T: Clone>(channel: &mut watch::Receiver<T>) -> Option<T> {
     let value = channel.borrow_and_update();
@@ -253,6 +260,37 @@ fn take_change<T: Clone>(channel: &mut watch::Receiver<T>) -> Option<T> {
 }
 
 impl HealthChecks {
+    fn start_due_checks(&mut self, step: &mut Step<Event>) {
+        let mut view = None;
+        while let Some(due) = self.monitor.take_due_check(step.now) {
+            let view = view.get_or_insert_with(|| self.context.view.load());
+            let node = due.targets.first().and_then(|target| view.node(&target.node));
+            if let Some((_, node)) = node
+                && node.node.is_carried
+            {
+                let context = self.context.clone();
+                let node = Arc::clone(node);
+                step.spawn(async move {
+                    Event::Checked(due.index, Ok(check_at_carrier(&context, &node, &due.check).await))
+                });
+                continue;
+            }
+
+            let backend = self.setup.backend.clone();
+            step.spawn(async { Event::Checked(due.index, catch_panic(try_addresses_in_order(due, backend)).await) });
+        }
+    }
+
+    fn start_due_lookups(&mut self, step: &mut Step<Event>) {
+        while let Some((number, query)) = self.monitor.take_due_name(step.now) {
+            let names = self.names.clone();
+            step.spawn(async move {
+                let lookup = catch_panic(resolve_name(&names, &query)).await;
+                Event::Resolved(number, query, lookup)
+            });
+        }
+    }
+
     /// Notes if this peer has stalled, so that checks which timed out meanwhile do not count against their nodes.
     fn note_lateness(&mut self, now: Instant) {
         let scheduled = std::mem::replace(&mut self.scheduled, now);
@@ -274,6 +312,7 @@ impl HealthChecks {
                 .saved_names
                 .send_replace(Arc::new(self.monitor.names_to_save()));
         }
+
         let view = self.context.view.load();
         for node in view.pools().flat_map(|pool| pool.instances.iter()) {
             if node.live.is_suspect() && !self.monitor.is_suspected(node.key) {
@@ -306,39 +345,33 @@ const CALL_TIME: Duration = Duration::from_secs(3);
 /// Lets the peer that would carry the next connection to a node run a check of it.
 async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check) -> CheckResult {
     let began = sys::now();
-    let mut rows = Vec::new();
+    let mut rows: Vec<ManualCheckResult> = Vec::new();
     // The peers of its region check a node that is down often, and report when it returns.
-    if let Some(path) = node.live.best_path().filter(|_| node.state.verdict != Verdict::Down) {
+    if let Some(path) = node.live.best_path()
+        && node.state.verdict != Verdict::Down
+    {
         let filter = NodeFilter {
             node: Some(node.node.id.clone()),
             ..NodeFilter::default()
         };
-        let report = context.call(path.peer(), filter, check.timeout + CALL_TIME).await;
-        rows.extend(
-            report
-                .into_iter()
-                .flat_map(|report| report.items)
-                .filter(|row| row.check == check.name),
-        );
+        if let Some(report) = context.call(path.peer(), filter, check.timeout + CALL_TIME).await {
+            rows = report.items;
+        }
     }
+
     let best = rows
         .into_iter()
-        .filter(|row| row.found.is_some())
+        .filter(|row| row.check == check.name && row.found.is_some())
         .min_by_key(|row| row.found == Some(Health::Down));
     let finding = match best {
-        Some(ManualCheckResult {
-            found: Some(Health::Down),
-            connect_ms,
-            result,
-            ..
-        }) => Finding::new(
-            Err(if connect_ms.is_some() {
+        Some(row) if row.found == Some(Health::Down) => {
+            let failure = if row.connect_ms.is_some() {
                 CheckFailure::Soft
             } else {
                 CheckFailure::Hard
-            }),
-            result,
-        ),
+            };
+            Finding::new(Err(failure), row.result)
+        }
         Some(row) => Finding {
             connect: Some(Duration::ZERO),
             ..Finding::new(Ok(Health::Up), row.result)
@@ -367,12 +400,16 @@ fn send_hint(link: &dyn Link, Hint { to, nodes, silent }: &Hint) {
 
 /// Returns the nodes in the hint of another peer, and whether they accept requests but respond to none.
 fn read_hint(ReceivedMessage { from, bytes, .. }: &ReceivedMessage) -> (Vec<NodeId>, bool) {
-    let silent = SilenceHint::decode(bytes).map(|hint| (hint.nodes().to_vec(), true));
-    let read = silent.or_else(|_| FailureHint::decode(bytes).map(|hint| (hint.nodes().to_vec(), false)));
-    read.inspect_err(
-        |error| tracing::debug!(peer = %from, %error, "Cannot decode a health check hint from another peer"),
-    )
-    .unwrap_or_default()
+    if let Ok(hint) = SilenceHint::decode(bytes) {
+        return (hint.nodes().to_vec(), true);
+    }
+    match FailureHint::decode(bytes) {
+        Ok(hint) => (hint.nodes().to_vec(), false),
+        Err(error) => {
+            tracing::debug!(peer = %from, %error, "Cannot decode a health check hint from another peer");
+            (Vec::new(), false)
+        }
+    }
 }
 
 /// Time that a starting peer waits to find other peers, with which it shares the health checks of nodes. It allows some
@@ -397,18 +434,17 @@ pub struct HealthSetup {
 impl HealthSetup {
     /// Creates the setup of a peer that knows no containers and no addresses of host names yet.
     pub fn new(context: &PeerContext, backend: CheckBackend, rng: Rng) -> Self {
-        let start_by = sys::now()
-            + if context.link.is_some() {
-                COMPANY_WAIT_MAX
-            } else {
-                Duration::ZERO
-            };
-        let (saved_names, address_problems) = (watch::Sender::default(), watch::channel(Arc::default()).1);
+        let mut start_by = sys::now();
+        if context.link.is_some() {
+            start_by += COMPANY_WAIT_MAX;
+        }
+
+        let (_, address_problems) = watch::channel(Arc::default());
         Self {
             address_problems,
             start_by,
             rng,
-            saved_names,
+            saved_names: watch::Sender::default(),
             backend,
         }
     }
@@ -417,25 +453,23 @@ impl HealthSetup {
 /// Returns the observation and the addresses that the view has of each node.
 fn saved_node_states(view: &ViewCell) -> HashMap<NodeKey, SavedNodeState> {
     let view = view.load();
-    let of_pool = |pool: &PoolView| {
-        let states = pool.instances.with_nodes().iter().map(|node| {
-            let machines = pool.instances.behind(node);
-            let machines = machines
-                .filter_map(|of| Some((of.to_instance()?, of.observation.clone())))
+    let mut states = HashMap::new();
+    for pool in view.pools() {
+        for node in pool.instances.with_nodes() {
+            let machines = pool
+                .instances
+                .behind(node)
+                .filter_map(|machine| Some((machine.to_instance()?, machine.observation.clone())))
                 .collect();
-            let (observation, addresses) = (node.observation.clone(), node.addresses.clone());
-            (
-                node.key,
-                SavedNodeState {
-                    observation,
-                    addresses,
-                    machines,
-                },
-            )
-        });
-        states.collect::<Vec<_>>()
-    };
-    view.pools().flat_map(|pool| of_pool(pool)).collect()
+            let state = SavedNodeState {
+                observation: node.observation.clone(),
+                addresses: node.addresses.clone(),
+                machines,
+            };
+            states.insert(node.key, state);
+        }
+    }
+    states
 }
 
 impl HealthChecks {
@@ -445,7 +479,9 @@ impl HealthChecks {
         let Some((pool, node)) = view.node_by_key(node) else {
             return;
         };
-        let (id, name) = (&node.node.id, &pool.pool.name);
+
+        let id = &node.node.id;
+        let name = &pool.pool.name;
         let address = node.instance_address().map(tracing::field::display);
         match suspicion {
             SuspicionChange::Disproved | SuspicionChange::Reconnected => {

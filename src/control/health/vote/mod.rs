@@ -205,6 +205,7 @@ impl CheckState {
         if saved.vote.is_none() && saved.checks_total == 0 {
             return fresh;
         }
+
         // Without regular checks, nothing would discover that a degraded node has recovered.
         let vote = saved.vote.filter(|vote| fresh.periodic || *vote != Health::Degraded);
         let mut state = Self {
@@ -227,38 +228,37 @@ impl CheckState {
     /// Forgets the values that a check of this type never measures. They would soon be outdated, and hide those that
     /// another check of the node reports.
     fn forget_values_of_other_checks(&mut self, check: &Check) {
-        self.latency = self.latency.filter(|_| check.kind.connects());
-        self.replication = self.replication.filter(|_| check.lag_max().is_some());
+        if !check.kind.connects() {
+            self.latency = None;
+        }
+        if check.lag_max().is_none() {
+            self.replication = None;
+        }
     }
 
     /// Applies a changed check. The results are kept, unless the change turns regular checks on or off.
     pub(super) fn apply_settings(&mut self, check: &Check) {
         let periodic = check.kind != CheckKind::None;
         if periodic == self.periodic {
-            (self.interval, self.rise, self.fall) = (check.interval, check.rise, check.fall);
+            self.interval = check.interval;
+            self.rise = check.rise;
+            self.fall = check.fall;
             self.lag_max = check.lag_max();
             self.forget_values_of_other_checks(check);
             return;
         }
-        let new = Self {
+
+        *self = Self {
             observing: self.observing,
             suspected: self.suspected,
+            reached_before: self.reached_before,
+            checks_total: self.checks_total,
+            checks_failed: self.checks_failed,
             ..Self::new(check)
         };
-        let vote = new.vote.filter(|_| self.observing);
-        let Self {
-            reached_before,
-            checks_total,
-            checks_failed,
-            ..
-        } = *self;
-        *self = Self {
-            vote,
-            reached_before,
-            checks_total,
-            checks_failed,
-            ..new
-        };
+        if !self.observing {
+            self.vote = None;
+        }
     }
 
     /// Records that traffic suspects the node. Returns whether a check should follow at once; a node that is down is
@@ -362,27 +362,33 @@ impl CheckState {
         self.is_cut_off |= self.is_suspected() && finding.connect.is_none_or(|time| time >= RECONNECTED);
         self.inconclusive = finding.result == Err(CheckFailure::Ours);
         self.is_forbidden = finding.result == Err(CheckFailure::Forbidden);
-        let raised = match finding.result {
-            Err(CheckFailure::Ours) => return None,
+
+        match finding.result {
+            Err(CheckFailure::Ours) => None,
             Err(CheckFailure::Forbidden) => {
                 self.withdraw_vote();
                 // No check of this peer could ever end a suspicion, so the votes of the others decide.
-                return self.suspected.take().map(|_| SuspicionChange::Disproved);
+                self.suspected.take().map(|_| SuspicionChange::Disproved)
             }
             Ok(condition) => {
                 self.usage = finding.usage;
                 let grade = self.update_replication(finding.replication, now).unwrap_or(condition);
                 self.apply_success(grade, finding.connect);
-                false
+                if reason.suspicion {
+                    self.disprove_suspicion()
+                } else {
+                    None
+                }
             }
-            Err(fault) => self.apply_failure(fault, reason.hint, now),
-        };
-        if raised {
-            return Some(SuspicionChange::Raised);
+            Err(fault) => {
+                let is_newly_suspected = self.apply_failure(fault, reason.hint, now);
+                is_newly_suspected.then_some(SuspicionChange::Raised)
+            }
         }
-        if finding.result.is_err() || !reason.suspicion {
-            return None;
-        }
+    }
+
+    /// Ends the suspicion after a good result; `None`: the node was not suspected.
+    fn disprove_suspicion(&mut self) -> Option<SuspicionChange> {
         self.suspected.take()?;
         let was_cut_off = std::mem::take(&mut self.is_cut_off);
         Some(if was_cut_off {
@@ -403,7 +409,8 @@ impl CheckState {
     pub(super) fn clear_measurements(&mut self) {
         self.reached_before = false;
         self.latency = None;
-        (self.usage, self.replication) = (ResourceUsage::default(), None);
+        self.usage = ResourceUsage::default();
+        self.replication = None;
     }
 
     /// Returns whether the node needs further checks.
@@ -435,20 +442,15 @@ impl CheckState {
             } else {
                 "observed by other peers".to_owned()
             };
-            let Self {
-                reached_before,
-                checks_total,
-                checks_failed,
-                ..
-            } = *self;
             return Observation {
-                reached_before,
-                checks_total,
-                checks_failed,
+                reached_before: self.reached_before,
+                checks_total: self.checks_total,
+                checks_failed: self.checks_failed,
                 last_result,
                 ..Observation::default()
             };
         }
+
         // Without regular checks, nothing renews the values from the time of a failure.
         let usage = if self.periodic {
             self.usage
@@ -458,7 +460,7 @@ impl CheckState {
         Observation {
             vote: self.vote,
             reached_before: self.reached_before,
-            latency: self.latency.filter(|_| self.periodic),
+            latency: if self.periodic { self.latency } else { None },
             usage,
             replication: self.replication,
             last_result: self.last_result.clone(),
@@ -473,9 +475,7 @@ impl CheckState {
         // A server without free connections does not report its state, and keeps the last one.
         let replication = self.lag.lower_reported_lag(reported?, now);
         self.replication = Some(replication);
-        self.lag_max
-            .filter(|most| replication_lag::exceeds_lag(replication, *most))
-            .map(|_| Health::Degraded)
+        replication_lag::exceeds_lag(replication, self.lag_max?).then_some(Health::Degraded)
     }
 
     /// Forgets the results of earlier checks, which nothing would renew.
@@ -498,16 +498,19 @@ impl CheckState {
                     .map_or(sample, |old| (old * (AVERAGE_SHARE - 1) + sample) / AVERAGE_SHARE),
             );
         }
+
         if !self.observing {
             self.down_since = None;
             return;
         }
+
         // The first good result brings a node up at once: there is no evidence against it yet.
         let enough = self.vote.is_none() || self.streak >= i32::from(self.rise.get());
         if enough && !matches!(self.vote, Some(Health::Up | Health::Degraded)) {
             self.vote = Some(grade);
             self.down_since = None;
         }
+
         // Changes between up and degraded follow the same rule as those between up and down: `fall` equal results in
         // a row make the state worse, `rise` make it better.
         match (self.vote, grade) {
@@ -535,16 +538,22 @@ impl CheckState {
         self.extend_streak(-1);
         self.checks_failed = self.checks_failed.saturating_add(1);
         self.lag.reset();
-        (self.condition, self.alike) = (None, 0);
-        // Two peers could not connect, one after the other.
-        let gone = hinted && fault == CheckFailure::Hard;
+        self.condition = None;
+        self.alike = 0;
+
         if !self.observing {
             // The node was checked because some traffic or another peer saw it fail. The check of this peer is the
             // second sign.
             self.down_since.get_or_insert(now);
-            return matches!(fault, CheckFailure::Hard | CheckFailure::OtherServer)
-                && self.suspected.replace(SuspicionCause::Gone).is_none();
+            if !matches!(fault, CheckFailure::Hard | CheckFailure::OtherServer) {
+                return false;
+            }
+            let earlier_suspicion = self.suspected.replace(SuspicionCause::Gone);
+            return earlier_suspicion.is_none();
         }
+
+        // Two peers could not connect, one after the other.
+        let gone = hinted && fault == CheckFailure::Hard;
         // A node that was never up has no good results to outweigh this: one refused connection takes it down.
         let known_dead = self.vote.is_none() && fault == CheckFailure::Hard;
         let is_other = fault == CheckFailure::OtherServer;
@@ -597,6 +606,7 @@ impl CheckState {
         if self.inconclusive {
             return Some(CHANGING.min(self.interval));
         }
+
         let expected_back = self.streak > 0
             || self
                 .down_since
