@@ -39,7 +39,8 @@ impl Machine {
         facts: &Facts<'a>,
         now: Instant,
     ) -> Vec<(&'a Pool, &'a Node, PlanReason)> {
-        let (mut watched, mut due) = (BTreeSet::new(), Vec::new());
+        let mut watched = BTreeSet::new();
+        let mut due = Vec::new();
         let planned: BTreeSet<&NodeId> = facts.managed.intents.values().map(|intent| &intent.node).collect();
         for pool in facts.catalog.pools() {
             let Some(failover) = &pool.failover else { continue };
@@ -47,13 +48,16 @@ impl Machine {
                 let Some(node_facts) = facts.nodes.get(&node.id) else {
                     continue;
                 };
+
                 let watch = self.watches.entry(node.id.clone()).or_default();
                 // A move that is rolled back does not restart the timers.
                 if !planned.contains(&node.id) {
                     watch.set_server(node.server.as_ref());
                 }
                 let problem = watch.find_move_reason(node_facts, failover, now);
-                due.extend(leave_reason(node, facts).or(problem).map(|reason| (pool, node, reason)));
+                if let Some(reason) = leave_reason(node, facts).or(problem) {
+                    due.push((pool, node, reason));
+                }
                 if !watch.has_no_active_trigger() {
                     watched.insert(node.id.clone());
                 }
@@ -66,10 +70,12 @@ impl Machine {
 
 /// Returns the reason why a node has to leave its server, if users have put the server in another region.
 fn leave_reason(node: &Node, facts: &Facts<'_>) -> Option<PlanReason> {
-    let (wanted, server) = (
-        node.wanted_region.as_ref().filter(|_| facts.is_checked)?,
-        node.server.as_ref()?,
-    );
+    if !facts.is_checked {
+        return None;
+    }
+
+    let wanted = node.wanted_region.as_ref()?;
+    let server = node.server.as_ref()?;
     let region = facts.region_of(node);
     let evidence = format!("server \"{server}\" is in region \"{region}\", and the node in region \"{wanted}\"");
     Some(PlanReason::new(SERVER_REGION, evidence))

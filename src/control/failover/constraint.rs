@@ -1,6 +1,6 @@
 //! Checks plans against constraints. Each constraint is a row of one table.
 
-use evenkeel_cluster::catalog::{FailedMove, Intent, NodeContainer};
+use evenkeel_cluster::catalog::{FailedMove, Intent};
 use evenkeel_core::model::{
     AdminState, AlertCondition, DriverName, FailoverPolicy, NodeId, PeerId, PlanKind, PlanOutcome, Pool, RegionName,
     Verdict,
@@ -134,7 +134,9 @@ const ROWS: [Constraint; 16] = [
         check: |proposal, facts| {
             // A driver stops the node before it starts it elsewhere. A slow node is better than none, but one without
             // CPU time or memory soon fails.
-            proposal.driver.filter(|_| proposal.trigger == REMEDY)?;
+            if proposal.driver.is_none() || proposal.trigger != REMEDY {
+                return None;
+            }
             let id = proposal.node.filter(|id| !is_overloaded(id, facts))?;
             is_only_usable_node(id, proposal.pool, proposal.region, facts).then(|| {
                 format!(
@@ -209,7 +211,8 @@ const ROWS: [Constraint; 16] = [
         plans: &[PlanKind::Start],
         scope: ConstraintScope::All,
         check: |proposal, facts| {
-            let (driver, region) = (proposal.driver?, proposal.region);
+            let driver = proposal.driver?;
+            let region = proposal.region;
             // The traffic of the node would leave from the machine of its peer.
             let mut executors = facts
                 .executors
@@ -230,7 +233,8 @@ const ROWS: [Constraint; 16] = [
         plans: &[PlanKind::Move, PlanKind::Stop],
         scope: ConstraintScope::All,
         check: |proposal, facts| {
-            let (driver, node) = (proposal.driver?, proposal.node?);
+            let driver = proposal.driver?;
+            let node = proposal.node?;
             let owner = find_unavailable_owner(node, driver, facts)?;
             // If the owner is gone and the node is down, another peer may take the node over. If the node were up, it
             // would run twice.
@@ -255,12 +259,11 @@ const ROWS: [Constraint; 16] = [
         scope: ConstraintScope::Automatic,
         check: |proposal, facts| {
             // A node that is down does not help when the traffic returns, and may have to make room for another one.
-            let shift = facts
-                .managed
-                .shifts
-                .get(proposal.region)
-                .filter(|_| proposal.trigger != VERDICT_DOWN)?;
+            if proposal.trigger == VERDICT_DOWN {
+                return None;
+            }
             let region = proposal.region;
+            let shift = facts.managed.shifts.get(region)?;
             Some(format!(
                 "traffic of region \"{region}\" is shifted to other regions ({}), and its nodes are needed when it \
                     returns",
@@ -290,7 +293,8 @@ const ROWS: [Constraint; 16] = [
         scope: ConstraintScope::All,
         check: |proposal, facts| {
             let scaling = proposal.pool.scaling.as_ref()?;
-            let (least, count) = (scaling.min_nodes, count_nodes_in_region(proposal, facts));
+            let least = scaling.min_nodes;
+            let count = count_nodes_in_region(proposal, facts);
             // In other regions, a pool needs none of the nodes that were started earlier.
             let is_scaled = scaled_regions(proposal.pool, scaling, facts).contains(proposal.region);
             // Another node starts in place of one that is down.
@@ -327,23 +331,24 @@ const ROWS: [Constraint; 16] = [
 
 /// Returns the first constraint that a requested plan violates.
 pub(super) fn find_violation(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> Option<ConstraintViolation> {
-    let applicable = ROWS.iter().filter(|row| {
-        row.plans.contains(&proposal.plan)
-            && match row.scope {
-                ConstraintScope::All => true,
-                ConstraintScope::Unforced => proposal.trigger != FORCED,
-                ConstraintScope::Automatic => ![FORCED, REMEDY].contains(&proposal.trigger),
-                ConstraintScope::Limited => !proposal.ignores_limits,
-            }
-    });
-    applicable
-        .filter_map(|row| {
-            Some(ConstraintViolation {
+    for row in &ROWS {
+        let is_in_scope = match row.scope {
+            ConstraintScope::All => true,
+            ConstraintScope::Unforced => proposal.trigger != FORCED,
+            ConstraintScope::Automatic => ![FORCED, REMEDY].contains(&proposal.trigger),
+            ConstraintScope::Limited => !proposal.ignores_limits,
+        };
+        if is_in_scope
+            && row.plans.contains(&proposal.plan)
+            && let Some(reason) = (row.check)(proposal, facts)
+        {
+            return Some(ConstraintViolation {
                 constraint: row.name,
-                reason: (row.check)(proposal, facts)?,
-            })
-        })
-        .next()
+                reason,
+            });
+        }
+    }
+    None
 }
 
 fn failover_policy(proposal: &PlanProposal<'_>) -> FailoverPolicy {
@@ -391,7 +396,7 @@ fn is_overloaded(id: &NodeId, facts: &Facts<'_>) -> bool {
         .any(|managed| {
             let is_about_load =
                 [AlertCondition::Cpu, AlertCondition::Memory].contains(&managed.alert.subject.condition);
-            is_about_load && managed.alert.of.iter().any(|of| of == id.as_str())
+            is_about_load && managed.alert.of.iter().any(|name| name == id.as_str())
         })
 }
 
@@ -410,10 +415,12 @@ fn count_nodes_in_region(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> u32 
     let pool = facts.catalog.pool(&proposal.pool.name);
     let nodes = pool.map(|pool| &pool.nodes[..]).unwrap_or_default();
     let count = pool.map_or(0, |pool| proposal.lost.count_remaining(pool, proposal.region, facts));
+
     // A node that is being started counts too, even if the outcome of its plan is unknown.
     let is_coming = |intent: &&Intent| {
         intent.plan == PlanKind::Start
-            && (&intent.pool, &intent.region) == (&proposal.pool.name, proposal.region)
+            && intent.pool == proposal.pool.name
+            && intent.region == *proposal.region
             && nodes.iter().all(|node| node.id != intent.node)
     };
     let coming = facts.managed.intents.values().filter(is_coming).count();
@@ -423,6 +430,20 @@ fn count_nodes_in_region(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> u32 
 /// Returns the peer whose driver runs a node: the one that the last plan used, or else any peer whose driver has the
 /// node. After a machine was replaced and has returned, its driver may still have a copy of the node.
 pub(super) fn find_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) -> Option<PeerId> {
+    let has_node = |executor: &ExecutorFacts| executor.drivers.get(driver).is_some_and(|nodes| nodes.contains(id));
+    let recorded = find_recorded_owner(id, driver, facts);
+    if let Some(peer) = &recorded
+        && facts.executors.get(peer).is_some_and(has_node)
+    {
+        return recorded;
+    }
+
+    let found = facts.executors.iter().find(|(_, executor)| has_node(executor));
+    found.map(|(peer, _)| peer.clone()).or(recorded)
+}
+
+/// Returns the peer that has moved, started or located a node, according to the catalog.
+fn find_recorded_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) -> Option<PeerId> {
     // If users have changed the address since the move, the move does not count any more. A node whose pool was removed
     // still runs where the move has left it.
     let is_at = |address: &str| {
@@ -431,32 +452,21 @@ pub(super) fn find_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) ->
             .is_none_or(|(_, node)| node.address.to_string() == address)
     };
     let moved = facts.managed.nodes.get(id).and_then(|managed| managed.moved.as_ref());
-    let moved = moved.filter(|moved| is_at(&moved.address));
-    let started = || facts.managed.started.get(id).map(|started| started.executor.clone());
-    // The peer may have located a node that no plan has touched.
-    let is_recorded = |record: &&NodeContainer| record.driver == *driver && is_at(&record.address);
-    let located = || {
-        facts
-            .managed
-            .containers
-            .get(id)
-            .filter(is_recorded)
-            .map(|record| record.executor.clone())
-    };
-    let planned = moved
-        .and_then(|moved| moved.executor.clone())
-        .or_else(started)
-        .or_else(located);
-    let has_node = |executor: &ExecutorFacts| executor.drivers.get(driver).is_some_and(|nodes| nodes.contains(id));
-    if planned
-        .as_ref()
-        .and_then(|peer| facts.executors.get(peer))
-        .is_some_and(has_node)
+    if let Some(moved) = moved
+        && is_at(&moved.address)
+        && moved.executor.is_some()
     {
-        return planned;
+        return moved.executor.clone();
     }
-    let found = facts.executors.iter().find(|(_, executor)| has_node(executor));
-    found.map(|(peer, _)| peer.clone()).or(planned)
+
+    if let Some(started) = facts.managed.started.get(id) {
+        return Some(started.executor.clone());
+    }
+
+    // The peer may have located a node that no plan has touched.
+    let record = facts.managed.containers.get(id)?;
+    let is_current = record.driver == *driver && is_at(&record.address);
+    is_current.then(|| record.executor.clone())
 }
 
 /// Returns the error of a driver that does not work, with its peer.

@@ -45,20 +45,21 @@ impl Machine {
     pub(super) fn write_container_changes(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         let recent = self.containers.find_recent_plans(facts, now);
         let recorded = self.containers.find_record_changes(facts, now);
-        if self
-            .containers
-            .written_at
-            .is_some_and(|at| now.saturating_duration_since(at) < WRITE_AGAIN_AFTER)
+        if let Some(written_at) = self.containers.written_at
+            && now.saturating_duration_since(written_at) < WRITE_AGAIN_AFTER
         {
             return;
         }
+
         let relocated: Vec<ContainerAddressChange> = container_nodes(facts, &recent)
             .filter_map(|node| find_new_address(node, facts))
             .collect();
-        let write = match (relocated.is_empty(), recorded.is_empty()) {
-            (false, _) => FailoverWrite::Relocate(relocated),
-            (true, false) => FailoverWrite::Containers(recorded),
-            (true, true) => return,
+        let write = if !relocated.is_empty() {
+            FailoverWrite::Relocate(relocated)
+        } else if !recorded.is_empty() {
+            FailoverWrite::Containers(recorded)
+        } else {
+            return;
         };
         self.containers.written_at = Some(now);
         out.push(Output::Write(write));
@@ -82,43 +83,51 @@ impl ContainerTracker {
         recent
     }
 
-    /// Returns the records of containers to write: new ones, and `None` for those whose driver was removed from the
-    /// settings.
-    fn find_record_changes(&mut self, facts: &Facts<'_>, now: Instant) -> BTreeMap<NodeId, Option<NodeContainer>> {
+    /// Notes which containers the catalog has not recorded, and since when.
+    fn update_unrecorded(&mut self, facts: &Facts<'_>, now: Instant) {
         // After a plan, a container is recorded as soon as it is at the new address of its node. An outdated report
         // still has it at another one.
         let recent = BTreeSet::new();
-        let records = &facts.managed.containers;
         let mut unrecorded = BTreeMap::new();
-        for (node, container) in
-            container_nodes(facts, &recent).filter_map(|node| Some((node, find_unrecorded_container(node, facts)?)))
-        {
-            let before = self
-                .unrecorded
-                .remove(&node.id)
-                .filter(|(before, _)| *before == container);
-            unrecorded.insert(node.id.clone(), (container, before.map_or(now, |(_, since)| since)));
+        for node in container_nodes(facts, &recent) {
+            let Some(container) = find_unrecorded_container(node, facts) else {
+                continue;
+            };
+            let since = match self.unrecorded.remove(&node.id) {
+                Some((before, since)) if before == container => since,
+                _ => now,
+            };
+            unrecorded.insert(node.id.clone(), (container, since));
         }
         self.unrecorded = unrecorded;
+    }
 
+    /// Returns the records of containers to write: new ones, and `None` for those whose driver was removed from the
+    /// settings.
+    fn find_record_changes(&mut self, facts: &Facts<'_>, now: Instant) -> BTreeMap<NodeId, Option<NodeContainer>> {
+        self.update_unrecorded(facts, now);
+
+        let records = &facts.managed.containers;
         let outdated = records
             .iter()
             .filter(|(id, container)| is_record_outdated(id, container, facts));
         let mut changes: BTreeMap<NodeId, Option<NodeContainer>> = outdated.map(|(id, _)| (id.clone(), None)).collect();
         let mut counts: BTreeMap<&PeerId, usize> = BTreeMap::new();
-        records
-            .values()
-            .for_each(|container| *counts.entry(&container.executor).or_default() += 1);
+        for container in records.values() {
+            *counts.entry(&container.executor).or_default() += 1;
+        }
+
         for (id, (container, since)) in &self.unrecorded {
             let is_counted = records
                 .get(id)
                 .is_some_and(|before| before.executor == container.executor);
             let count = counts.entry(&container.executor).or_default();
             let has_room = is_counted || *count < LOCATED_CONTAINERS_MAX;
-            let is_shorter = records
+
+            let drops_former_peer = records
                 .get(id)
                 .is_some_and(|before| before.former.len() > container.former.len());
-            let lasts = if is_shorter {
+            let lasts = if drops_former_peer {
                 FORMER_RECORDED_FOR
             } else {
                 RECORDED_AFTER
@@ -165,26 +174,28 @@ fn find_unrecorded_container(node: &Node, facts: &Facts<'_>) -> Option<NodeConta
             .find(|(_, nodes)| nodes.contains(&node.id))
             .map(|(driver, _)| driver.clone())
     };
-    let locations = facts.locations.get(&node.id)?.iter();
-    let located = locations.filter(|(_, location)| location.is_reachable_at(address));
-    let located: Vec<NodeContainer> = located
-        .filter_map(|(peer, _)| {
-            let (driver, former) = (driver_of(peer)?, find_former_peers(&node.id, peer, facts));
-            Some(NodeContainer {
+
+    let mut located = Vec::new();
+    for (peer, location) in facts.locations.get(&node.id)? {
+        if location.is_reachable_at(address)
+            && let Some(driver) = driver_of(peer)
+        {
+            located.push(NodeContainer {
                 address: node.address.to_string(),
                 executor: peer.clone(),
                 driver,
-                former,
-            })
-        })
-        .collect();
+                former: find_former_peers(&node.id, peer, facts),
+            });
+        }
+    }
+
     // Several peers may reach the engine. The record changes only if its peer no longer locates the container.
     let is_recorded = facts
         .managed
         .containers
         .get(&node.id)
         .is_some_and(|record| located.contains(record));
-    located.into_iter().next().filter(|_| !is_recorded)
+    if is_recorded { None } else { located.into_iter().next() }
 }
 
 /// Returns whether a plan for a node is in progress or has just ended. The plan determines the node's address then, and
@@ -197,17 +208,20 @@ pub(super) fn had_recent_plan(node: &Node, recent: &BTreeSet<PlanId>, facts: &Fa
         attempts,
         ..
     } = facts.managed;
-    let is_new = |attempt: &&PlanAttempt| recent.contains(&attempt.id);
-    // Plans that are no longer listed may have ended as recently as the oldest listed one.
-    let is_list_too_short = || attempts.len() >= ATTEMPTS_MAX && attempts.first().as_ref().is_some_and(is_new);
-    let had_plan =
-        || started.contains_key(&node.id) || nodes.get(&node.id).is_some_and(|managed| !managed.moves_ms.is_empty());
-    intents.values().any(|intent| intent.node == node.id)
+    let is_recent = |attempt: &PlanAttempt| recent.contains(&attempt.id);
+    let is_in_progress = intents.values().any(|intent| intent.node == node.id);
+    if is_in_progress
         || attempts
             .iter()
-            .filter(is_new)
-            .any(|attempt| attempt.intent.node == node.id)
-        || (is_list_too_short() && had_plan())
+            .any(|attempt| is_recent(attempt) && attempt.intent.node == node.id)
+    {
+        return true;
+    }
+
+    // Plans that are no longer listed may have ended as recently as the oldest listed one.
+    let is_list_too_short = attempts.len() >= ATTEMPTS_MAX && attempts.first().is_some_and(is_recent);
+    let was_moved = nodes.get(&node.id).is_some_and(|managed| !managed.moves_ms.is_empty());
+    is_list_too_short && (was_moved || started.contains_key(&node.id))
 }
 
 fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressChange> {
@@ -220,30 +234,30 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
     if moved.is_some_and(|moved| moved.executor.is_none()) {
         return None;
     }
-    let (was_moved, old_address) = (moved.is_some(), node.address.literal()?);
+
+    let old_address = node.address.literal()?;
     let executor = match moved {
         Some(moved) => moved.executor.as_ref(),
         None => facts.managed.started.get(&node.id).map(|started| &started.executor),
     };
-    let all = facts.locations.get(&node.id)?;
+    let locations = facts.locations.get(&node.id)?;
     // Several peers may have a container of the node. One that a plan left behind does not count.
-    let all: Vec<_> = all
+    let locations: Vec<_> = locations
         .iter()
         .filter(|(peer, _)| executor.is_none_or(|executor| executor == peer))
         .collect();
     // If one of the containers is at the known address, the node has not moved.
-    if all.iter().any(|(_, location)| location.is_reachable_at(old_address)) {
+    if locations
+        .iter()
+        .any(|(_, location)| location.is_reachable_at(old_address))
+    {
         return None;
     }
+
     // Users may write any address, but an address from a driver, or at which a driver has located the container, always
     // belongs to the container. An address that now belongs to another node is wrong in any case.
-    let is_recorded = || {
-        facts
-            .managed
-            .containers
-            .get(&node.id)
-            .is_some_and(|record| record.is_at(&node.address))
-    };
+    let record = facts.managed.containers.get(&node.id);
+    let is_recorded = record.is_some_and(|record| record.is_at(&node.address));
     let is_taken = || {
         let mut others = facts
             .locations
@@ -252,13 +266,14 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
             .flat_map(|(_, all)| all);
         others.any(|(_, location)| location.networks.is_empty() && location.published.contains(&old_address))
     };
-    let is_given = was_moved || facts.managed.started.contains_key(&node.id) || is_recorded() || is_taken();
-    let mut moved = all
+    let is_given = moved.is_some() || facts.managed.started.contains_key(&node.id) || is_recorded || is_taken();
+
+    let (executor, new_address) = locations
         .iter()
-        .filter_map(|(peer, location)| Some((peer, location.find_new_address(old_address, is_given)?)));
-    let (executor, now) = moved.next()?;
+        .find_map(|(peer, location)| Some((peer, location.find_new_address(old_address, is_given)?)))?;
     let mut address = node.address.clone();
-    (address.host, address.port) = (Host::Ip(now.ip()), now.port());
+    address.host = Host::Ip(new_address.ip());
+    address.port = new_address.port();
     Some(ContainerAddressChange {
         node: node.id.clone(),
         from: node.address.to_string(),

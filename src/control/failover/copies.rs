@@ -36,6 +36,7 @@ impl Machine {
             if !was_moved_to(&container.executor, id, facts) {
                 continue;
             }
+
             // Just after a plan, the report of a peer may still have the container that the plan has replaced.
             let may_be_outdated = had_recent_plan(node, &recent, facts);
             for (peer, driver) in &container.former {
@@ -48,6 +49,7 @@ impl Machine {
                     self.stop_orders.insert(key, due_at);
                     continue;
                 }
+
                 let effect = Effect {
                     action: DriverAction::Stop,
                     // The order belongs to no plan. Its id is higher than those of all existing plans of the node, and
@@ -77,14 +79,13 @@ impl Machine {
 
 /// Returns the peers that may still run a node although a driver has moved it to this peer, each with its driver.
 pub(super) fn find_former_peers(id: &NodeId, executor: &PeerId, facts: &Facts<'_>) -> BTreeMap<PeerId, DriverName> {
-    let Some(record) = facts
-        .managed
-        .containers
-        .get(id)
-        .filter(|_| was_moved_to(executor, id, facts))
-    else {
+    if !was_moved_to(executor, id, facts) {
+        return BTreeMap::new();
+    }
+    let Some(record) = facts.managed.containers.get(id) else {
         return BTreeMap::new();
     };
+
     let mut former = record.former.clone();
     former.insert(record.executor.clone(), record.driver.clone());
     former.retain(|peer, driver| {

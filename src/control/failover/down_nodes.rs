@@ -71,9 +71,9 @@ impl DownNodes {
                 && (has_other_server(node, region, facts) || has_ended(node, pool, facts))
                 && !has_failed_to_stop(&node.id, facts)
         });
-        replaceable
-            .max_by_key(|(_, lasted)| *lasted)
-            .filter(|_| is_at_max_nodes(pool, region, lost, facts))
+        let longest_down = replaceable.max_by_key(|(_, lasted)| *lasted)?;
+
+        is_at_max_nodes(pool, region, lost, facts).then_some(longest_down)
     }
 
     /// Counts the nodes of a pool in a region whose containers have ended for good, and that failover cannot move.

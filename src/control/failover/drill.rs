@@ -21,21 +21,19 @@ impl ShiftTracker {
     /// Returns the next change of a drill to write: the end of the current one, or the start or omission of one that is
     /// due.
     pub(super) fn next_drill_change(&self, policy: &RegionFailoverPolicy, facts: &Facts<'_>) -> Option<DrillChange> {
-        let shifts = facts
-            .managed
-            .shifts
-            .iter()
-            .filter(|(_, shift)| shift.kind == ShiftKind::Drill);
-        let shifts = shifts.filter(|(name, _)| self.can_change_shift(name));
-        let mut ends = shifts.filter_map(|(name, shift)| self.find_drill_end(name, shift, policy, facts));
-        ends.next().or_else(|| {
-            let mut open = facts
-                .catalog
-                .regions()
-                .iter()
-                .filter(|region| self.can_change_shift(&region.name));
-            open.find_map(|region| find_due_drill(region, facts))
-        })
+        for (name, shift) in &facts.managed.shifts {
+            if shift.kind == ShiftKind::Drill
+                && self.can_change_shift(name)
+                && let Some(end) = self.find_drill_end(name, shift, policy, facts)
+            {
+                return Some(end);
+            }
+        }
+
+        let regions = facts.catalog.regions().iter();
+        regions
+            .filter(|region| self.can_change_shift(&region.name))
+            .find_map(|region| find_due_drill(region, facts))
     }
 
     fn find_drill_end(
@@ -51,6 +49,7 @@ impl ShiftTracker {
         let is_worse = has_more_errors(counted.elsewhere, counted.here, policy);
         let obstacle = drill_obstacle(name, shift.to.as_ref(), Some(shift.begun), facts)
             .or_else(|| is_worse.then(|| "the other regions had more errors".to_owned()));
+
         let (outcome, why) = match obstacle {
             Some(obstacle) => (DrillOutcome::Stopped, format!("{obstacle}; {counted}")),
             None if !is_over => return None,
@@ -60,6 +59,7 @@ impl ShiftTracker {
             ),
             None => (DrillOutcome::Passed, counted.to_string()),
         };
+
         let counts = DrillCounts {
             answers_here: counted.here.tries,
             errors_here: counted.here.errors,
@@ -81,16 +81,18 @@ fn find_due_drill(region: &Region, facts: &Facts<'_>) -> Option<DrillChange> {
     let scheduled = region.drill.as_ref()?;
     let now = jiff::Timestamp::from_millisecond(i64::try_from(facts.wall_now_ms).ok()?).ok()?;
     let scheduled_ms = u64::try_from(scheduled.at.last(now)?.as_millisecond()).ok()?;
+
     let last = facts.managed.drills.get(&region.name);
     if last.is_some_and(|drill| drill.ended.is_none()) {
         // A manual drill is still in progress.
         return None;
     }
-    let was_dealt_with = last.and_then(|drill| drill.scheduled_ms);
+    let last_scheduled_ms = last.and_then(|drill| drill.scheduled_ms);
     let late = Duration::from_millis(facts.wall_now_ms.saturating_sub(scheduled_ms));
-    if was_dealt_with >= Some(scheduled_ms) || late >= SKIPPED_WITHIN {
+    if last_scheduled_ms >= Some(scheduled_ms) || late >= SKIPPED_WITHIN {
         return None;
     }
+
     let Drill { percent, lasts, to } = &scheduled.drill;
     let obstacle = if facts.is_checked {
         drill_obstacle(&region.name, to.as_ref(), None, facts)
@@ -124,18 +126,16 @@ fn drill_obstacle(name: &RegionName, to: Option<&RegionName>, begun: Option<u64>
     if let Some((shifted, _)) = other_shift {
         return Some(format!("traffic of region \"{shifted}\" is already shifted"));
     }
-    if let Some(moving) = facts
-        .managed
-        .intents
-        .values()
-        .find(|intent| intent.plan == PlanKind::Move && intent.is_under_way())
-    {
+    let mut plans = facts.managed.intents.values();
+    if let Some(moving) = plans.find(|plan| plan.plan == PlanKind::Move && plan.is_under_way()) {
         return Some(format!("node \"{}\" is being moved", moving.node));
     }
+
     let is_weak = |name: &RegionName| facts.regions.get(name).is_none_or(|region| !is_healthy(*region));
     if let Some(weak) = std::iter::once(name).chain(to).find(|name| is_weak(name)) {
         return Some(format!("fewer than half of the nodes of region \"{weak}\" are usable"));
     }
+
     let mut other_regions = facts.regions.iter().filter(|(other, _)| *other != name).peekable();
     if other_regions.peek().is_none() {
         return Some("there is no other region".to_owned());

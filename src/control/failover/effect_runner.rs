@@ -11,7 +11,7 @@ use evenkeel_cluster::catalog::{CatalogChange, CatalogWriteError, ContainerAddre
 use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{
-    Check, CheckTarget, DriverName, Host, Node, NodeAddress, PeerId, Pool, PoolName, RegionName, ServerId, Term,
+    CheckTarget, DriverName, Host, Node, NodeAddress, PeerId, Pool, PoolName, RegionName, Server, Term,
 };
 use evenkeel_core::probe;
 use evenkeel_core::sys::NameResolver;
@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::handle::{FailoverHandle, OrderRequest};
-use super::output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod, ServerProbe};
+use super::output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod, ProbeResults, ServerProbe};
 
 /// Timeout for the response of an executor to an order. Executors respond before their work is done.
 const ORDER_LIMIT: Duration = Duration::from_secs(3);
@@ -59,69 +59,19 @@ impl EffectRunner {
                     found: self.probe_servers(probe, term).await,
                 })
             }
-            Output::Write(FailoverWrite::Plan { preparation, progress }) => {
-                let written = self.write_change(CatalogChange::Plan(progress), term).await;
-                Some(Input::Planned { preparation, written })
-            }
-            Output::Write(FailoverWrite::Progress { intent, progress }) => {
-                let written = self.write_change(CatalogChange::Plan(progress), term).await;
-                Some(Input::Progressed {
-                    intent,
-                    written: drop_revision(written),
-                })
-            }
-            Output::Write(FailoverWrite::Resolve {
-                ticket,
-                intent,
-                progress,
-            }) => {
-                let written = self.write_change(CatalogChange::Plan(progress), term).await.map(drop);
-                Some(Input::Resolved {
-                    ticket,
-                    intent,
-                    written,
-                })
-            }
-            Output::Write(FailoverWrite::Shift(shifting)) => Some(Input::Shifted {
-                written: drop_revision(self.write_change(CatalogChange::Shift(shifting), term).await),
-            }),
-            Output::Write(FailoverWrite::Drill(drilling)) => Some(Input::Shifted {
-                written: drop_revision(self.write_change(CatalogChange::Drill(drilling), term).await),
-            }),
-            Output::Write(FailoverWrite::Relocate(relocated)) => {
-                match self.write_change(CatalogChange::Relocate(relocated.clone()), term).await {
-                    Ok(_) => relocated.iter().for_each(|ContainerAddressChange { node, from, to, .. }| {
-                        tracing::warn!(%node, from, to, "The container of a node has a new address after a restart; \
-                            updated the node");
-                    }),
-                    // The next look finds it again.
-                    Err(why) => tracing::warn!(%why, "new addresses of containers are not written yet"),
-                }
-                None
-            }
-            Output::Write(FailoverWrite::Containers(containers)) => {
-                if let Err(why) = self.write_change(CatalogChange::Containers(containers), term).await {
-                    // The next evaluation repeats the write.
-                    tracing::debug!(%why, "The containers of nodes are not recorded yet");
-                }
-                None
-            }
+            Output::Write(write) => self.perform_write(write, term).await,
             Output::Ask {
                 executor,
                 driver,
                 effect,
             } => {
-                let (intent, action) = (effect.intent, effect.action);
-                let answer = self
-                    .send_order(
-                        &executor,
-                        ExecutorRequest::Act {
-                            driver,
-                            effect: Box::new(effect),
-                        },
-                        term,
-                    )
-                    .await;
+                let intent = effect.intent;
+                let action = effect.action;
+                let order = ExecutorRequest::Act {
+                    driver,
+                    effect: Box::new(effect),
+                };
+                let answer = self.send_order(&executor, order, term).await;
                 Some(Input::Answered { intent, action, answer })
             }
             Output::StopCopy {
@@ -129,7 +79,8 @@ impl EffectRunner {
                 driver,
                 effect,
             } => {
-                let (node, stopping) = (&effect.node.id, self.run_effect(&executor, &driver, &effect, term));
+                let node = &effect.node.id;
+                let stopping = self.run_effect(&executor, &driver, &effect, term);
                 match timeout(EFFECT_LIMIT, stopping).await {
                     Ok(Some(Ok(_))) => tracing::warn!(%node, peer = %executor, "Stopped the second copy of a node"),
                     Ok(Some(Err(why))) => {
@@ -169,6 +120,65 @@ impl EffectRunner {
         }
     }
 
+    /// Writes to the catalog. Returns the result, if the machine waits for it.
+    async fn perform_write(&self, write: FailoverWrite, term: Term) -> Option<Input> {
+        match write {
+            FailoverWrite::Plan { preparation, progress } => {
+                let written = self.write_change(CatalogChange::Plan(progress), term).await;
+                Some(Input::Planned { preparation, written })
+            }
+            FailoverWrite::Progress { intent, progress } => {
+                let written = drop_revision(self.write_change(CatalogChange::Plan(progress), term).await);
+                Some(Input::Progressed { intent, written })
+            }
+            FailoverWrite::Resolve {
+                ticket,
+                intent,
+                progress,
+            } => {
+                let written = self.write_change(CatalogChange::Plan(progress), term).await.map(drop);
+                Some(Input::Resolved {
+                    ticket,
+                    intent,
+                    written,
+                })
+            }
+            FailoverWrite::Shift(change) => Some(Input::Shifted {
+                written: drop_revision(self.write_change(CatalogChange::Shift(change), term).await),
+            }),
+            FailoverWrite::Drill(change) => Some(Input::Shifted {
+                written: drop_revision(self.write_change(CatalogChange::Drill(change), term).await),
+            }),
+            FailoverWrite::Relocate(relocated) => {
+                self.write_new_addresses(&relocated, term).await;
+                None
+            }
+            FailoverWrite::Containers(containers) => {
+                if let Err(why) = self.write_change(CatalogChange::Containers(containers), term).await {
+                    // The next evaluation repeats the write.
+                    tracing::debug!(%why, "The containers of nodes are not recorded yet");
+                }
+                None
+            }
+        }
+    }
+
+    async fn write_new_addresses(&self, relocated: &[ContainerAddressChange], term: Term) {
+        let change = CatalogChange::Relocate(relocated.to_vec());
+        if let Err(why) = self.write_change(change, term).await {
+            // The next evaluation repeats the write.
+            tracing::warn!(%why, "new addresses of containers are not written yet");
+            return;
+        }
+
+        for ContainerAddressChange { node, from, to, .. } in relocated {
+            tracing::warn!(
+                %node, from, to,
+                "The container of a node has a new address after a restart; updated the node"
+            );
+        }
+    }
+
     async fn write_change(&self, change: CatalogChange, term: Term) -> Result<u64, FailoverWriteError> {
         let summary = change.summary();
         self.handle
@@ -189,9 +199,10 @@ impl EffectRunner {
                         "Cannot save a change that failover made to the catalog"
                     );
                     let message = refused.to_string();
-                    match refused.is_retryable() {
-                        true => FailoverWriteError::Unavailable(message),
-                        false => FailoverWriteError::Refused(message),
+                    if refused.is_retryable() {
+                        FailoverWriteError::Unavailable(message)
+                    } else {
+                        FailoverWriteError::Refused(message)
                     }
                 }
             })
@@ -212,23 +223,17 @@ impl EffectRunner {
     }
 
     /// Probes servers. Returns the results, or the peer that was to probe them and did not respond.
-    async fn probe_servers(
-        &self,
-        probe: ServerProbe,
-        term: Term,
-    ) -> Result<Vec<(ServerId, Result<String, String>)>, PeerId> {
+    async fn probe_servers(&self, probe: ServerProbe, term: Term) -> ProbeResults {
         let ServerProbe { pool, servers, by, .. } = probe;
         match by {
             ProbeMethod::Check(addresses) => {
                 let mut checking = JoinSet::new();
                 for (server, address) in servers.into_iter().zip(addresses) {
-                    let (handle, check) = (
-                        self.handle.clone(),
-                        AddressCheck {
-                            pool: pool.clone(),
-                            address,
-                        },
-                    );
+                    let handle = self.handle.clone();
+                    let check = AddressCheck {
+                        pool: pool.clone(),
+                        address,
+                    };
                     checking.spawn(async move { (server.id, handle.check_in(&server.region, check).await) });
                 }
                 Ok(checking.join_all().await)
@@ -237,43 +242,55 @@ impl EffectRunner {
                 executor,
                 driver,
                 effects,
-            } => {
-                let places = Arc::new(Semaphore::new(PROBES_MAX));
-                let mut probing = JoinSet::new();
-                for (at, effect) in effects.into_iter().enumerate() {
-                    let (runner, places) = (self.clone(), Arc::clone(&places));
-                    let (executor, driver) = (executor.clone(), driver.clone());
-                    probing.spawn(async move {
-                        let _place = places.acquire().await;
-                        let probing = runner.run_effect(&executor, &driver, &effect, term);
-                        let answered = timeout(EFFECT_LIMIT, probing).await;
-                        (
-                            at,
-                            answered.unwrap_or_else(|_| Some(Err("the driver did not finish in time".to_owned()))),
-                        )
-                    });
-                }
-                let mut answers: Vec<Option<Result<String, String>>> = vec![None; servers.len()];
-                // The best server that responds is chosen, so the results of those behind it are not needed.
-                let is_known = |answers: &[Option<Result<String, String>>]| {
-                    let first = answers.iter().position(|answer| !matches!(answer, Some(Err(_))));
-                    first.is_none_or(|first| answers[first].is_some())
-                };
-                while !is_known(&answers)
-                    && let Some(answered) = probing.join_next().await
-                {
-                    match answered {
-                        Ok((_, None)) => return Err(executor),
-                        Ok((at, answer)) => answers[at] = answer,
-                        Err(_) => {}
-                    }
-                }
-                let found = servers.into_iter().zip(answers);
-                Ok(found
-                    .filter_map(|(server, answer)| Some((server.id, answer?)))
-                    .collect())
+            } => self.probe_with_driver(servers, executor, driver, effects, term).await,
+        }
+    }
+
+    /// Lets a driver probe servers until the best one that works is known. `effects`: the probe of each server.
+    async fn probe_with_driver(
+        &self,
+        servers: Vec<Server>,
+        executor: PeerId,
+        driver: DriverName,
+        effects: Vec<Effect>,
+        term: Term,
+    ) -> ProbeResults {
+        let places = Arc::new(Semaphore::new(PROBES_MAX));
+        let mut probing = JoinSet::new();
+        for (rank, effect) in effects.into_iter().enumerate() {
+            let runner = self.clone();
+            let places = Arc::clone(&places);
+            let executor = executor.clone();
+            let driver = driver.clone();
+            probing.spawn(async move {
+                let _place = places.acquire().await;
+                let probing = runner.run_effect(&executor, &driver, &effect, term);
+                let answered = timeout(EFFECT_LIMIT, probing).await;
+                let answer = answered.unwrap_or_else(|_| Some(Err("the driver did not finish in time".to_owned())));
+                (rank, answer)
+            });
+        }
+
+        let mut answers: Vec<Option<Result<String, String>>> = vec![None; servers.len()];
+        // The best server that responds is chosen, so the results of those behind it are not needed.
+        let is_known = |answers: &[Option<Result<String, String>>]| {
+            let best_not_failed = answers.iter().find(|answer| !matches!(answer, Some(Err(_))));
+            best_not_failed.is_none_or(Option::is_some)
+        };
+        while !is_known(&answers)
+            && let Some(answered) = probing.join_next().await
+        {
+            match answered {
+                Ok((_, None)) => return Err(executor),
+                Ok((rank, answer)) => answers[rank] = answer,
+                Err(_) => {}
             }
         }
+
+        let found = servers.into_iter().zip(answers);
+        Ok(found
+            .filter_map(|(server, answer)| Some((server.id, answer?)))
+            .collect())
     }
 
     /// Orders an effect that belongs to no plan, and waits for its result; `None`: the executor does not respond.
@@ -310,7 +327,10 @@ impl EffectRunner {
                 }
                 None => {
                     let is_leader = self.handle.catalog.confirm_leadership(term, AUTHORITY_LIMIT).await;
-                    return (!is_leader).then(|| Err("this peer may no longer be the leader".to_owned()));
+                    if is_leader {
+                        return None;
+                    }
+                    return Some(Err("this peer may no longer be the leader".to_owned()));
                 }
             }
         }
@@ -384,6 +404,7 @@ impl FailoverHandle {
         const ADDRESSES_MAX: usize = 2;
         let pool = self.context().view.load().pool(pool).map(|pool| Arc::clone(&pool.pool));
         let pool = pool.ok_or_else(|| "its pool no longer exists".to_owned())?;
+
         let ips = match &address.host {
             Host::Ip(ip) => vec![*ip],
             Host::Name(name) => {
@@ -394,6 +415,7 @@ impl FailoverHandle {
                     .addresses
             }
         };
+
         let mut failures = Vec::new();
         for ip in ips.into_iter().take(ADDRESSES_MAX) {
             match self
@@ -407,18 +429,27 @@ impl FailoverHandle {
         Err(failures.join("; "))
     }
 
-    async fn check_socket_address(&self, pool: &Pool, address: &NodeAddress, at: SocketAddr) -> Result<String, String> {
+    async fn check_socket_address(
+        &self,
+        pool: &Pool,
+        address: &NodeAddress,
+        resolved: SocketAddr,
+    ) -> Result<String, String> {
         // If nodes have a port of their own for the first check, the port of this node is unknown.
         let check_port = pool.nodes.iter().find_map(|node| node.check_port);
         let node = Node::new("probed".parse().map_err(|_| String::new())?, address.clone());
         let node = Node { check_port, ..node };
-        let is_known = |check: &Arc<Check>| check_port.is_none() || check.name != pool.checks.first().name;
-        let is_done = |check: &&Arc<Check>| check.critical && check.kind.connects() && is_known(check);
+
         let mut found = Vec::new();
-        for check in pool.checks_of(&node).iter().filter(is_done) {
+        for check in &pool.checks_of(&node) {
+            let is_port_known = check_port.is_none() || check.name != pool.checks.first().name;
+            if !check.critical || !check.kind.connects() || !is_port_known {
+                continue;
+            }
+
             let target = CheckTarget {
                 node: node.id.clone(),
-                address: check.target_address(at),
+                address: check.target_address(resolved),
                 transport: pool.transport_of(&node, check),
                 proxy_protocol: check.proxy_protocol,
                 host: address.host.clone(),

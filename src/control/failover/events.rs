@@ -15,23 +15,28 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
             happened,
         });
     };
+
+    record_plans(before, after, &mut record);
+    record_shifts(before, after, now_ms, &mut record);
+    record_drills(before, after, &mut record);
+
+    events.sort_by_key(|event| event.at_ms);
+    events
+}
+
+/// Records the new steps of all plans, and the plans that have ended.
+fn record_plans(before: &ManagedState, after: &ManagedState, record: &mut impl FnMut(String, u64, EventKind)) {
     for (id, intent) in &after.intents {
-        record_steps(*id, intent, before.intents.get(id), &mut record);
+        record_steps(*id, intent, before.intents.get(id), record);
     }
-    let last_attempt = before.attempts.last().map(|attempt| attempt.id);
-    // Plans of different regions may end in another order than they began.
-    let is_known = |id: PlanId| before.attempts.iter().any(|attempt| attempt.id == id);
-    for attempt in after
-        .attempts
-        .iter()
-        .filter(|attempt| last_attempt.is_none() || !is_known(attempt.id))
-    {
-        record_steps(
-            attempt.id,
-            &attempt.intent,
-            before.intents.get(&attempt.id),
-            &mut record,
-        );
+
+    for attempt in &after.attempts {
+        // Plans of different regions may end in another order than they began.
+        if before.attempts.iter().any(|known| known.id == attempt.id) {
+            continue;
+        }
+
+        record_steps(attempt.id, &attempt.intent, before.intents.get(&attempt.id), record);
         let ended = EventKind::PlanEnded {
             plan: plan_event(attempt.id, &attempt.intent),
             outcome: attempt.outcome,
@@ -41,12 +46,18 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
         };
         record(format!("{}-end", attempt.id), attempt.ended_ms, ended);
     }
+}
+
+/// Records the traffic shifts that have begun, changed or ended.
+fn record_shifts(
+    before: &ManagedState,
+    after: &ManagedState,
+    now_ms: u64,
+    record: &mut impl FnMut(String, u64, EventKind),
+) {
     for (region, shift) in &after.shifts {
-        match before
-            .shifts
-            .get(region)
-            .filter(|previous| previous.begun == shift.begun)
-        {
+        let previous = before.shifts.get(region);
+        match previous.filter(|previous| previous.begun == shift.begun) {
             None => {
                 let event = shift_event(region, shift);
                 record(
@@ -64,6 +75,7 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
             Some(_) => {}
         }
     }
+
     for (region, shift) in &before.shifts {
         // If another shift replaced this one, the event for its start is enough.
         if !after.shifts.contains_key(region) {
@@ -74,6 +86,10 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
             );
         }
     }
+}
+
+/// Records the drills that have ended.
+fn record_drills(before: &ManagedState, after: &ManagedState, record: &mut impl FnMut(String, u64, EventKind)) {
     for (region, drill) in &after.drills {
         let Some(end) = &drill.ended else { continue };
         if before
@@ -83,6 +99,7 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
         {
             continue;
         }
+
         let event = DrillEvent {
             region: region.clone(),
             outcome: end.outcome,
@@ -97,8 +114,6 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
             EventKind::DrillEnded(event),
         );
     }
-    events.sort_by_key(|event| event.at_ms);
-    events
 }
 
 /// Records an event for the start of a plan, and for each step since the last catalog.
@@ -109,8 +124,8 @@ fn record_steps(
     record: &mut impl FnMut(String, u64, EventKind),
 ) {
     let recorded = previous.map_or(0, |previous| previous.steps.len());
-    for (at, step_record) in intent.steps.iter().enumerate().skip(recorded) {
-        if at == 0 {
+    for (position, step_record) in intent.steps.iter().enumerate().skip(recorded) {
+        if position == 0 {
             record(
                 format!("{id}-begin"),
                 step_record.at_ms,
@@ -118,21 +133,21 @@ fn record_steps(
             );
             continue;
         }
-        let failure = intent
-            .failure
-            .clone()
-            .filter(|_| matches!(step_record.step, PlanStep::Undo | PlanStep::Abandoned));
-        let (node, region) = (intent.node.clone(), intent.region.clone());
+
+        let failure = match step_record.step {
+            PlanStep::Undo | PlanStep::Abandoned => intent.failure.clone(),
+            _ => None,
+        };
         let step = EventKind::PlanStep {
             intent: id,
-            node,
-            region,
+            node: intent.node.clone(),
+            region: intent.region.clone(),
             step: step_record.step,
             failure,
             term: step_record.term,
         };
         record(
-            format!("{id}-{at}-{}", step_record.step.name()),
+            format!("{id}-{position}-{}", step_record.step.name()),
             step_record.at_ms,
             step,
         );

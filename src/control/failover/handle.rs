@@ -102,6 +102,7 @@ impl FailoverHandle {
             ExecutorResponse::Described(described) => described,
             _ => DriverList::default(),
         };
+
         let view = self.context().view.load();
         let is_scaled = |pool: &PoolName| view.pool(pool).is_some_and(|pool| pool.pool.scaling.is_some());
         let mut requests = RequestCounts::new();
@@ -110,6 +111,7 @@ impl FailoverHandle {
                 requests.entry(pool).or_default().insert(region, traffic.tries);
             }
         }
+
         let regions = self.context().traffic.count_by_region(&view);
         PeerReport {
             executor,
@@ -129,12 +131,15 @@ impl FailoverHandle {
 
     /// Carries out an order of a leader. If the order has an outdated term, it is rejected and recorded as an event.
     pub async fn handle_order(&self, request: ExecutorRequest) -> ExecutorResponse {
-        let late = match &request {
+        let ordered_action = match &request {
             ExecutorRequest::Act { effect, .. } => Some((effect.node.id.clone(), effect.intent, effect.term.get())),
             ExecutorRequest::Describe | ExecutorRequest::Fence { .. } | ExecutorRequest::Measure { .. } => None,
         };
         let answer = self.executor.order(request).await;
-        if let (ExecutorResponse::Stale { term: highest, .. }, Some((node, intent, term))) = (&answer, late) {
+
+        if let ExecutorResponse::Stale { term: highest, .. } = &answer
+            && let Some((node, intent, term)) = ordered_action
+        {
             let highest = highest.get();
             let happened = EventKind::OrderRefused {
                 node,

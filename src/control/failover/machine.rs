@@ -16,6 +16,7 @@ use super::failed_probes::FailedProbes;
 use super::operation::{OperationError, OperationResponse};
 use super::output::{FailoverWriteError, Input, Output};
 use super::pending_plan::{PendingPlan, PlanRequest, plan_key};
+use super::plan_results::Rejection;
 use super::plan_steps::PlanExecution;
 use super::trigger::TriggerTimers;
 
@@ -74,29 +75,30 @@ impl Machine {
             constraints.retain(|_, refused| now.saturating_duration_since(*refused) < REPEATED_REJECTION_DELAY);
             !constraints.is_empty()
         });
+
         self.write_container_changes(facts, now, &mut out);
         self.stop_copies(facts, now, &mut out);
         self.continue_plans(facts, now, &mut out);
-        let late = self
-            .preparations
-            .iter()
-            .filter(|(_, preparation)| now.saturating_duration_since(preparation.began) >= PREPARATION_TIMEOUT);
-        let late: Vec<u64> = late.map(|(preparation, _)| *preparation).collect();
-        for preparation in late {
-            self.reject_pending_plan(
-                preparation,
-                "candidates",
-                "probing the servers timed out".to_owned(),
-                Vec::new(),
-                (facts, now),
-                &mut out,
-            );
-        }
+        self.reject_overdue_preparations(facts, now, &mut out);
+
         self.request_moves(facts, now, &mut out);
         self.scale_pools(facts, now, &mut out);
         self.stop_orphans(facts, now, &mut out);
         self.shift_traffic(facts, now, &mut out);
         out
+    }
+
+    fn reject_overdue_preparations(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
+        let overdue: Vec<u64> = self
+            .preparations
+            .iter()
+            .filter(|(_, pending)| now.saturating_duration_since(pending.began) >= PREPARATION_TIMEOUT)
+            .map(|(number, _)| *number)
+            .collect();
+        for number in overdue {
+            let rejection = Rejection::new("candidates", "probing the servers timed out".to_owned());
+            self.reject_pending_plan(number, rejection, facts, now, out);
+        }
     }
 
     /// Handles an input, such as the result of an earlier action, and returns the actions that follow from it.
@@ -127,8 +129,10 @@ impl Machine {
                 action,
                 answer,
             } => {
-                if let (Some(carrying), Some(intent)) = (self.carried.get_mut(&id), facts.managed.intents.get(&id)) {
-                    out.extend(carrying.on_executor_response(id, intent, (action, answer), facts, now));
+                if let Some(carrying) = self.carried.get_mut(&id)
+                    && let Some(intent) = facts.managed.intents.get(&id)
+                {
+                    out.extend(carrying.on_executor_response(id, intent, action, answer, facts, now));
                 }
             }
             Input::Drained { intent, left } => {
@@ -175,6 +179,7 @@ impl Machine {
             if is_delayed || self.has_plan_in(region, facts) {
                 continue;
             }
+
             let request = PlanRequest {
                 plan: PlanKind::Move,
                 node: Some(node),
@@ -216,11 +221,7 @@ impl Machine {
 
 fn operation_error(error: FailoverWriteError) -> OperationError {
     match error {
-        FailoverWriteError::Refused(reason) => OperationError::Against {
-            constraint: "catalog".to_owned(),
-            reason,
-            candidates: Vec::new(),
-        },
+        FailoverWriteError::Refused(reason) => OperationError::against("catalog", reason),
         FailoverWriteError::Unavailable(message) => OperationError::Unavailable { message },
         FailoverWriteError::Unknown => OperationError::OutcomeUnknown,
     }

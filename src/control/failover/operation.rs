@@ -138,6 +138,15 @@ pub enum OperationError {
 }
 
 impl OperationError {
+    /// Creates the error for a request that violates a constraint before any server is considered.
+    pub(super) fn against(constraint: &str, reason: String) -> Self {
+        Self::Against {
+            constraint: constraint.to_owned(),
+            reason,
+            candidates: Vec::new(),
+        }
+    }
+
     /// Returns whether the request was rejected only because another plan is in progress in its region.
     pub fn is_region_busy(&self) -> bool {
         matches!(self, Self::Against { constraint, .. } if constraint == ONE_PLAN_IN_A_REGION)

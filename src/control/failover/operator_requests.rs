@@ -3,15 +3,15 @@
 use std::time::Instant;
 
 use evenkeel_cluster::catalog::{PlanAttempt, PlanChange};
-use evenkeel_core::model::{FailoverMode, PlanKind, PlanOutcome, PlanStep};
+use evenkeel_core::model::{FailoverMode, PlanId, PlanKind, PlanOutcome, PlanStep};
 
 use super::constraint::{HOUR_MS, ONE_PLAN_IN_A_REGION, is_only_usable_node};
 use super::facts::{Facts, scaled_regions};
 use super::machine::Machine;
-use super::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
+use super::operation::{ManualOperation, OperationAction, OperationError};
 use super::output::{FailoverWrite, Output};
 use super::pending_plan::{PlanRequest, sanitize_text};
-use super::scale::scaling_request;
+use super::scale::{ManualScaling, scaling_request};
 use super::trigger::{FORCED, PlanReason, REMEDY};
 
 impl Machine {
@@ -32,12 +32,8 @@ impl Machine {
             Some(evidence) => PlanReason::new(REMEDY, evidence),
             None => PlanReason::new(FORCED, "requested by an operator".to_owned()),
         };
-        let mut not_found = |message: String| {
-            out.push(Output::Reply {
-                ticket,
-                answered: OperationResponse::Refused(OperationError::NotFound { message }),
-            });
-        };
+        let mut not_found = |message: String| out.push(Output::refusal(ticket, OperationError::NotFound { message }));
+
         match action {
             OperationAction::Move {
                 node: id,
@@ -70,54 +66,24 @@ impl Machine {
                 let Some(pool) = facts.catalog.pool(&pool) else {
                     return not_found(format!("there is no pool \"{pool}\""));
                 };
-                self.scale_manually((pool, &region), up, (ticket, by, reason), facts, now, out);
+                let request = ManualScaling {
+                    pool,
+                    region: &region,
+                    up,
+                    ticket,
+                    by,
+                    reason,
+                };
+                self.scale_manually(request, facts, now, out);
             }
             OperationAction::Wake { pool, region } => {
                 let Some(pool) = facts.catalog.pool(&pool) else {
                     return not_found(format!("there is no pool \"{pool}\""));
                 };
-                self.wake_pool((pool, &region), ticket, facts, now, out);
+                self.wake_pool(pool, &region, ticket, facts, now, out);
             }
             OperationAction::Forget { node } => self.forget_node(&node, ticket, by, facts, now, out),
-            OperationAction::Resolve { intent: id } => {
-                let Some(intent) = facts.managed.intents.get(&id) else {
-                    return not_found(format!("there is no running or abandoned plan {id}"));
-                };
-                let answers = intent
-                    .executor
-                    .as_ref()
-                    .is_none_or(|executor| facts.executors.contains_key(executor));
-                if intent.step != PlanStep::Abandoned && answers {
-                    let refused = OperationError::Against {
-                        constraint: "under_way".to_owned(),
-                        reason: format!("plan {id} is still running, at step {}", intent.step.name()),
-                        candidates: Vec::new(),
-                    };
-                    return out.push(Output::Reply {
-                        ticket,
-                        answered: OperationResponse::Refused(refused),
-                    });
-                }
-                let failure = Some(if by.is_empty() {
-                    "resolved".to_owned()
-                } else {
-                    format!("resolved by {by}")
-                });
-                let (from, outcome) = (intent.step, PlanOutcome::Resolved);
-                let progress = PlanChange::End {
-                    intent: id,
-                    from,
-                    outcome,
-                    address: None,
-                    failure,
-                    load: None,
-                };
-                out.push(Output::Write(FailoverWrite::Resolve {
-                    ticket,
-                    intent: id,
-                    progress,
-                }));
-            }
+            OperationAction::Resolve { intent } => out.push(resolve_plan(intent, ticket, &by, facts)),
         }
     }
 
@@ -139,40 +105,66 @@ impl Machine {
         };
         let scaling = pool.scaling.as_ref().filter(|scaling| scaling.enabled);
         let is_scaled = scaling.is_some_and(|scaling| scaled_regions(pool, scaling, facts).contains(region));
+
         match facts.managed.attempts.iter().rev().find(is_start) {
             Some(start) => {
                 let is_started = node.is_some_and(|node| facts.managed.started.contains_key(&node.id));
                 if is_started && start.outcome == PlanOutcome::Done {
-                    (request.plan, request.mode) = (PlanKind::Stop, Some(FailoverMode::Graceful));
+                    request.plan = PlanKind::Stop;
+                    request.mode = Some(FailoverMode::Graceful);
                 }
             }
             None if is_scaled && node.is_some_and(|node| is_only_usable_node(&node.id, pool, region, facts)) => {
-                let start = scaling_request(PlanKind::Start, None, pool, region, request.reason.clone());
-                self.request_plan(
-                    &PlanRequest {
-                        by: request.by.clone(),
-                        ..start
-                    },
-                    facts,
-                    now,
-                    out,
-                );
-                if let Some(ticket) = ticket.filter(|_| self.has_plan_in(region, facts)) {
-                    let (constraint, candidates) = (ONE_PLAN_IN_A_REGION.to_owned(), Vec::new());
+                let mut start = scaling_request(PlanKind::Start, None, pool, region, request.reason.clone());
+                start.by.clone_from(&request.by);
+                self.request_plan(&start, facts, now, out);
+
+                if let Some(ticket) = ticket
+                    && self.has_plan_in(region, facts)
+                {
                     let reason = format!("another node starts first in region \"{region}\"");
-                    let refused = OperationError::Against {
-                        constraint,
-                        reason,
-                        candidates,
-                    };
-                    return out.push(Output::Reply {
-                        ticket,
-                        answered: OperationResponse::Refused(refused),
-                    });
+                    let error = OperationError::against(ONE_PLAN_IN_A_REGION, reason);
+                    out.push(Output::refusal(ticket, error));
+                    return;
                 }
             }
             None => {}
         }
         self.request_plan(&request, facts, now, out);
     }
+}
+
+/// Returns the write that closes a plan for an operator, or the refusal if the plan can still go on.
+fn resolve_plan(id: PlanId, ticket: u64, by: &str, facts: &Facts<'_>) -> Output {
+    let Some(intent) = facts.managed.intents.get(&id) else {
+        let message = format!("there is no running or abandoned plan {id}");
+        return Output::refusal(ticket, OperationError::NotFound { message });
+    };
+    let executor_responds = intent
+        .executor
+        .as_ref()
+        .is_none_or(|executor| facts.executors.contains_key(executor));
+    if intent.step != PlanStep::Abandoned && executor_responds {
+        let reason = format!("plan {id} is still running, at step {}", intent.step.name());
+        return Output::refusal(ticket, OperationError::against("under_way", reason));
+    }
+
+    let failure = if by.is_empty() {
+        "resolved".to_owned()
+    } else {
+        format!("resolved by {by}")
+    };
+    let progress = PlanChange::End {
+        intent: id,
+        from: intent.step,
+        outcome: PlanOutcome::Resolved,
+        address: None,
+        failure: Some(failure),
+        load: None,
+    };
+    Output::Write(FailoverWrite::Resolve {
+        ticket,
+        intent: id,
+        progress,
+    })
 }

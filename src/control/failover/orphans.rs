@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use evenkeel_cluster::catalog::{PlanChange, StartedNode};
+use evenkeel_cluster::catalog::StartedNode;
 use evenkeel_core::model::{FailoverMode, NodeId, PeerId, PlanKind, PlanStep, Pool, RegionName, Verdict};
 
 use super::constraint::{ONE_PLAN_IN_A_REGION, find_owner, find_unavailable_owner};
 use super::down_nodes::has_failed_to_stop;
-use super::facts::{ExecutorFacts, Facts, scaled_regions};
+use super::facts::{Facts, scaled_regions};
 use super::machine::Machine;
-use super::operation::{OperationError, OperationResponse};
-use super::output::{FailoverWrite, Output};
+use super::operation::OperationError;
+use super::output::Output;
 use super::pending_plan::PendingPlan;
 use super::server_ranking::ServerRanking;
 use super::trigger::{FORGOTTEN, PlanReason};
@@ -25,8 +25,10 @@ struct StopPlan<'a> {
     executor: PeerId,
     reason: PlanReason,
     mode: Option<FailoverMode>,
-    /// Number of the operator's request, if any, and the name of the operator.
-    request: (Option<u64>, String),
+    /// Number of the operator's request, if any.
+    ticket: Option<u64>,
+    /// Name of the operator.
+    by: String,
 }
 
 impl Machine {
@@ -39,40 +41,41 @@ impl Machine {
             .filter(|(_, node)| facts.managed.started.contains_key(&node.id));
         let regions: BTreeMap<&NodeId, &RegionName> =
             nodes.map(|(_, node)| (&node.id, facts.region_of(node))).collect();
+
         for (id, started) in &facts.managed.started {
             let region = regions.get(id).copied().unwrap_or(&started.region);
-            let why = orphan_reason(started, region, facts);
-            let (Some(driver), Some(why)) = (&started.driver, why) else {
+            let Some(driver) = &started.driver else { continue };
+            let Some(why) = orphan_reason(started, region, facts) else {
                 continue;
             };
-            let has = |peer: &ExecutorFacts| peer.drivers.contains_key(driver);
+
             let executor = find_owner(id, driver, facts).unwrap_or_else(|| started.executor.clone());
             let is_planned = facts.managed.intents.values().any(|intent| intent.node == *id);
-            let is_there = facts.executors.get(&executor).is_some_and(has);
+            let has_driver = facts
+                .executors
+                .get(&executor)
+                .is_some_and(|peer| peer.drivers.contains_key(driver));
             if is_planned
-                || !is_there
+                || !has_driver
                 || self.has_plan_in(region, facts)
                 || self.is_retry_delayed(PlanKind::Stop, Some(id), &started.pool, region)
                 || has_failed_to_stop(id, facts)
             {
                 continue;
             }
+
             let reason = PlanReason::new("orphaned", format!("pool \"{}\" {why}", started.pool));
-            let (mode, request) = (None, (None, String::new()));
-            self.plan_stop(
-                StopPlan {
-                    node: id,
-                    started,
-                    region,
-                    executor,
-                    reason,
-                    mode,
-                    request,
-                },
-                facts,
-                now,
-                out,
-            );
+            let plan = StopPlan {
+                node: id,
+                started,
+                region,
+                executor,
+                reason,
+                mode: None,
+                ticket: None,
+                by: String::new(),
+            };
+            self.plan_stop(plan, facts, now, out);
         }
     }
 
@@ -86,19 +89,7 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let mut refuse = |refused| {
-            out.push(Output::Reply {
-                ticket,
-                answered: OperationResponse::Refused(refused),
-            })
-        };
-        let mut refuse_because = |constraint: &str, reason: String| {
-            refuse(OperationError::Against {
-                constraint: constraint.to_owned(),
-                reason,
-                candidates: Vec::new(),
-            });
-        };
+        let mut refuse = |error| out.push(Output::refusal(ticket, error));
         let Some(started) = facts.managed.started.get(id) else {
             return refuse(OperationError::NotFound {
                 message: format!("scaling has started no node \"{id}\""),
@@ -106,35 +97,30 @@ impl Machine {
         };
         let driver = started.driver.as_ref();
         let Some(executor) = driver.and_then(|driver| find_unavailable_owner(id, driver, facts)) else {
-            return refuse_because(
-                "started",
-                "the peer that started the node responds, and can stop it".to_owned(),
-            );
+            let reason = "the peer that started the node responds, and can stop it".to_owned();
+            return refuse(OperationError::against("started", reason));
         };
-        if !facts.nodes.get(id).is_none_or(|node| node.verdict == Verdict::Down) {
-            return refuse_because("started", "the node is not down".to_owned());
+        if facts.nodes.get(id).is_some_and(|node| node.verdict != Verdict::Down) {
+            return refuse(OperationError::against("started", "the node is not down".to_owned()));
         }
         if self.has_plan_in(&started.region, facts) {
             let reason = format!("another plan is running in region \"{}\"", started.region);
-            return refuse_because(ONE_PLAN_IN_A_REGION, reason);
+            return refuse(OperationError::against(ONE_PLAN_IN_A_REGION, reason));
         }
+
         let evidence = format!("its machine is gone for good, and so is peer \"{executor}\"");
         let reason = PlanReason::new(FORGOTTEN, evidence);
-        let (region, mode, request) = (&started.region, Some(FailoverMode::Immediate), (Some(ticket), by));
-        self.plan_stop(
-            StopPlan {
-                node: id,
-                started,
-                region,
-                executor,
-                reason,
-                mode,
-                request,
-            },
-            facts,
-            now,
-            out,
-        );
+        let plan = StopPlan {
+            node: id,
+            started,
+            region: &started.region,
+            executor,
+            reason,
+            mode: Some(FailoverMode::Immediate),
+            ticket: Some(ticket),
+            by,
+        };
+        self.plan_stop(plan, facts, now, out);
     }
 
     /// Writes a plan that stops a started node. Its pool may be gone.
@@ -146,7 +132,8 @@ impl Machine {
             executor,
             reason,
             mode,
-            request: (ticket, by),
+            ticket,
+            by,
         } = plan;
         self.last_preparation += 1;
         let mut pending = PendingPlan {
@@ -166,9 +153,11 @@ impl Machine {
             ranked: ServerRanking::default(),
             intent: None,
         };
-        let nowhere = Pool::new(started.pool.clone());
-        let (node, pool) = (facts.node(id).map(|(_, node)| node), facts.catalog.pool(&started.pool));
-        let mut intent = Box::new(pending.make_intent(node, pool.unwrap_or(&nowhere), None, Vec::new(), facts));
+
+        let empty_pool = Pool::new(started.pool.clone());
+        let pool = facts.catalog.pool(&started.pool).unwrap_or(&empty_pool);
+        let node = facts.node(id).map(|(_, node)| node);
+        let mut intent = pending.make_intent(node, pool, None, Vec::new(), facts);
         intent.node.clone_from(id);
         if node.is_none() {
             // The node may have been moved since its start.
@@ -176,19 +165,13 @@ impl Machine {
             let (address, server) = moved.map_or((&started.address, &started.server), |moved| {
                 (&moved.address, &moved.server)
             });
-            (intent.from_address, intent.from) = (Some(address.clone()), server.clone());
+            intent.from_address = Some(address.clone());
+            intent.from = server.clone();
             // It gets no requests, so it needs no drain.
             intent.step = PlanStep::Act;
         }
-        pending.intent = Some(intent.clone());
-        let progress = PlanChange::Plan {
-            intent,
-            term: facts.term.get(),
-        };
-        out.push(Output::Write(FailoverWrite::Plan {
-            preparation: self.last_preparation,
-            progress,
-        }));
+
+        out.push(pending.begin_write(self.last_preparation, intent, facts));
         self.preparations.insert(self.last_preparation, pending);
     }
 }

@@ -8,7 +8,7 @@ use evenkeel_core::model::{
 };
 use evenkeel_driver::{DriverAction, Effect, ExecutorResponse};
 
-use super::operation::{ManualOperation, OperationResponse};
+use super::operation::{ManualOperation, OperationError, OperationResponse};
 
 /// An action of the failover machine that the leader has to carry out. Each one leads to an [`Input`], except events,
 /// responses and stops of copies.
@@ -77,6 +77,16 @@ pub enum Output {
         /// Response that the operator gets.
         answered: OperationResponse,
     },
+}
+
+impl Output {
+    /// Creates the response that rejects the request of an operator.
+    pub(super) fn refusal(ticket: u64, error: OperationError) -> Self {
+        Self::Reply {
+            ticket,
+            answered: OperationResponse::Refused(error),
+        }
+    }
 }
 
 /// A change that failover writes to the catalog.

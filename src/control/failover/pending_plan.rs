@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::{Intent, JsonObject, ServerSnapshot};
+use evenkeel_cluster::catalog::{Intent, JsonObject, PlanChange, ServerSnapshot};
 use evenkeel_core::model::bounds::REASON_BYTES_MAX;
 use evenkeel_core::model::{
     DriverName, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanStep, Pool, PoolName, RegionName,
@@ -12,7 +12,7 @@ use evenkeel_driver::DriverAction;
 
 use super::constraint::find_owner;
 use super::facts::Facts;
-use super::output::{ProbeMethod, ServerProbe};
+use super::output::{FailoverWrite, Output, ProbeMethod, ServerProbe};
 use super::plan_steps::{drain_timeout_ms, effect_server, make_effect};
 use super::server_ranking::{ServerRanking, address_on_server};
 use super::trigger::PlanReason;
@@ -59,6 +59,29 @@ impl PendingPlan {
         plan_key(self.plan, self.node.as_ref(), &self.pool, &self.region)
     }
 
+    /// Notes that the plan is being written to the catalog, and returns that write.
+    pub(super) fn begin_write(&mut self, preparation: u64, intent: Intent, facts: &Facts<'_>) -> Output {
+        let intent = Box::new(intent);
+        self.intent = Some(intent.clone());
+        let progress = PlanChange::Plan {
+            intent,
+            term: facts.term.get(),
+        };
+        Output::Write(FailoverWrite::Plan { preparation, progress })
+    }
+
+    /// Returns the server on which a node runs.
+    fn find_current_server(&self, node: &Node, facts: &Facts<'_>) -> Option<ServerId> {
+        if node.server.is_some() || self.driver.is_some() {
+            return node.server.clone();
+        }
+
+        // Users need not write the server of a node. Without a driver, it is the one whose address the node has.
+        let mut servers = facts.catalog.servers().iter();
+        let server = servers.find(|server| address_on_server(&server.address, node, facts) == node.address)?;
+        Some(server.id.clone())
+    }
+
     /// Creates the plan that is written to the catalog.
     pub(super) fn make_intent(
         &self,
@@ -80,19 +103,15 @@ impl PendingPlan {
             (PlanKind::Start, Some(scaling)) => (0, scaling.verify_timeout),
             _ => (drain_timeout_ms(&failover, mode), failover.verify_timeout),
         };
+
         let server = to.and_then(|to| facts.catalog.server(to));
-        let then = |id: &ServerId| facts.catalog.server(id).map(ServerSnapshot::of);
         let address = match (&self.driver, server, node) {
             (None, Some(server), Some(node)) => Some(address_on_server(&server.address, node, facts).to_string()),
             _ => None,
         };
-        // Users need not write the server of a node. Without a driver, it is the one whose address the node has.
-        let find_server = |node: &Node| {
-            let mut servers = facts.catalog.servers().iter().filter(|_| self.driver.is_none());
-            let found = servers.find(|server| address_on_server(&server.address, node, facts) == node.address);
-            found.map(|server| server.id.clone())
-        };
-        let from = node.and_then(|node| node.server.clone().or_else(|| find_server(node)));
+        let from = node.and_then(|node| self.find_current_server(node, facts));
+        let snapshot = |id: &ServerId| facts.catalog.server(id).map(ServerSnapshot::of);
+
         let step = match (self.plan, mode, &self.driver) {
             (PlanKind::Move | PlanKind::Stop, FailoverMode::Graceful, _) => PlanStep::Drain,
             // Without a driver, the same write also moves the node.
@@ -111,8 +130,8 @@ impl PendingPlan {
             from: from.clone(),
             from_address: node.map(|node| node.address.to_string()),
             to: to.cloned(),
-            from_server: from.as_ref().and_then(&then),
-            to_server: to.and_then(&then),
+            from_server: from.as_ref().and_then(snapshot),
+            to_server: to.and_then(snapshot),
             written: None,
             step,
             address,
@@ -148,11 +167,12 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
     if request.plan == PlanKind::Stop && owner.is_some() {
         return owner;
     }
+
     let able = facts
         .executors
         .iter()
         .filter(|(_, executor)| executor.drivers.contains_key(driver));
-    let busy = |peer: &PeerId| {
+    let workload = |peer: &PeerId| {
         let started = facts.managed.started.iter();
         let started = started
             .filter(|(id, node)| facts.managed.locate_started_node(id, node).1 == peer)
@@ -165,9 +185,15 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
             .count();
         started + intents
     };
+
     let best = able.min_by_key(|(peer, executor)| {
         let is_elsewhere = (executor.is_outside(request.region), executor.region != *request.region);
-        (owner.as_ref() != Some(*peer), is_elsewhere, busy(peer), (*peer).clone())
+        (
+            owner.as_ref() != Some(*peer),
+            is_elsewhere,
+            workload(peer),
+            (*peer).clone(),
+        )
     });
     best.map(|(peer, _)| peer.clone())
 }
@@ -207,6 +233,7 @@ pub(super) fn make_probe(
         ),
         (_, _, None) => ProbeMethod::Check(Vec::new()),
     };
+
     ServerProbe {
         preparation: number,
         pool: pool.name.clone(),

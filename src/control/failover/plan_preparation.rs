@@ -2,17 +2,17 @@
 
 use std::time::Instant;
 
-use evenkeel_cluster::catalog::PlanChange;
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
-use evenkeel_core::model::{FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, ServerCandidate};
+use evenkeel_core::model::{FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, ServerCandidate, ServerId};
 
 use super::constraint::{
     ConstraintViolation, ONE_PLAN_IN_A_REGION, PlanProposal, find_owner, find_unavailable_owner, find_violation,
 };
 use super::facts::Facts;
 use super::machine::Machine;
-use super::output::{FailoverWrite, Output, ProbeResults};
+use super::output::{Output, ProbeResults};
 use super::pending_plan::{PendingPlan, PlanRequest, make_probe, plan_key, sanitize_text, select_executor};
+use super::plan_results::Rejection;
 use super::server_ranking::{PlacementRequest, ServerRanking, exclusion_reason, rank_servers};
 use super::started_nodes::find_stop_driver;
 
@@ -37,24 +37,11 @@ impl Machine {
             ignores_limits: request.ignores_limits,
             lost: &self.lost,
         };
-        let found = find_violation(&proposal, facts).or_else(|| {
-            let running = self
-                .preparations
-                .values()
-                .find(|pending| pending.region == *request.region)?;
-            let reason = format!(
-                "another plan ({}) is about to start in region \"{}\"",
-                running.plan.name(),
-                request.region
-            );
-            Some(ConstraintViolation {
-                constraint: ONE_PLAN_IN_A_REGION,
-                reason,
-            })
-        });
-        if let Some(ConstraintViolation { constraint, reason }) = found {
-            return self.reject_plan_request(request, constraint, reason, Vec::new(), (facts, now), out);
+        let violation = find_violation(&proposal, facts).or_else(|| self.find_competing_preparation(request));
+        if let Some(ConstraintViolation { constraint, reason }) = violation {
+            return self.reject_plan_request(request, Rejection::new(constraint, reason), facts, now, out);
         }
+
         let executor = by.driver().and_then(|driver| select_executor(driver, request, facts));
         let placement = PlacementRequest {
             node: request.node,
@@ -68,24 +55,17 @@ impl Machine {
             PlanKind::Move | PlanKind::Start => rank_servers(&placement, &self.failed_probes, facts),
             PlanKind::Stop | PlanKind::Unknown => ServerRanking::default(),
         };
+
         // In a region without servers, a new node needs none.
         let has_servers = !(ranked.best.is_empty() && ranked.excluded.is_empty());
         let needs_server = request.plan == PlanKind::Move || (request.plan == PlanKind::Start && has_servers);
         if needs_server && ranked.best.is_empty() {
             let node = request.node.map(|node| &node.id);
             self.delay_retry(plan_key(request.plan, node, &request.pool.name, request.region), now);
-            let reason = match &request.to {
-                Some(to) if ranked.excluded.is_empty() => format!("there is no server \"{to}\""),
-                Some(to) => format!("server \"{to}\" cannot be used"),
-                None => {
-                    format!(
-                        "region \"{}\" has no other usable server; add a [[server]]",
-                        request.region
-                    )
-                }
-            };
-            return self.reject_plan_request(request, "candidates", reason, ranked.excluded, (facts, now), out);
+            let rejection = no_server_rejection(request, ranked.excluded);
+            return self.reject_plan_request(request, rejection, facts, now, out);
         }
+
         self.last_preparation += 1;
         let number = self.last_preparation;
         let mut pending = PendingPlan {
@@ -105,53 +85,41 @@ impl Machine {
             ranked,
             intent: None,
         };
-        match needs_server {
-            true => {
-                let most = request
-                    .pool
-                    .failover
-                    .as_ref()
-                    .map_or(FailoverPolicy::default().candidates, |failover| failover.candidates);
-                let most = usize::try_from(most).unwrap_or(usize::MAX);
-                let rest = pending.ranked.best.split_off(most.min(pending.ranked.best.len()));
-                let not_probed = rest.into_iter().map(|server| ServerCandidate {
-                    server: server.id,
-                    found: "not probed".to_owned(),
-                });
-                let listed = pending.ranked.best.len() + pending.ranked.excluded.len();
-                pending
-                    .ranked
-                    .excluded
-                    .extend(not_probed.take(CANDIDATES_TOLD_MAX.saturating_sub(listed)));
-                out.push(Output::Probe(make_probe(
-                    number,
-                    request.node,
-                    request.pool,
-                    &pending,
-                    facts,
-                )));
-            }
-            false => {
-                let intent = Box::new(pending.make_intent(request.node, request.pool, None, Vec::new(), facts));
-                pending.intent = Some(intent.clone());
-                let progress = PlanChange::Plan {
-                    intent,
-                    term: facts.term.get(),
-                };
-                out.push(Output::Write(FailoverWrite::Plan {
-                    preparation: number,
-                    progress,
-                }));
-            }
+
+        if needs_server {
+            limit_probed_servers(&mut pending.ranked, request.pool);
+            let probe = make_probe(number, request.node, request.pool, &pending, facts);
+            out.push(Output::Probe(probe));
+        } else {
+            let intent = pending.make_intent(request.node, request.pool, None, Vec::new(), facts);
+            out.push(pending.begin_write(number, intent, facts));
         }
         self.preparations.insert(number, pending);
+    }
+
+    /// Returns a violation if another plan is being prepared in the region of a request.
+    fn find_competing_preparation(&self, request: &PlanRequest<'_>) -> Option<ConstraintViolation> {
+        let other = self
+            .preparations
+            .values()
+            .find(|pending| pending.region == *request.region)?;
+        let reason = format!(
+            "another plan ({}) is about to start in region \"{}\"",
+            other.plan.name(),
+            request.region
+        );
+        Some(ConstraintViolation {
+            constraint: ONE_PLAN_IN_A_REGION,
+            reason,
+        })
     }
 
     /// Requests a plan again that another peer has to prepare now.
     fn prepare_again(
         &mut self,
         number: u64,
-        (node, pool): (Option<&Node>, &Pool),
+        node: Option<&Node>,
+        pool: &Pool,
         facts: &Facts<'_>,
         now: Instant,
         out: &mut Vec<Output>,
@@ -198,36 +166,30 @@ impl Machine {
         for (server, found) in found.iter().flatten() {
             self.failed_probes.record_result(server, found.is_ok(), now);
         }
-        let Some(pending) = self
-            .preparations
-            .get(&number)
-            .filter(|pending| pending.intent.is_none())
-        else {
-            return;
+
+        let pending = match self.preparations.get(&number) {
+            Some(pending) if pending.intent.is_none() => pending,
+            _ => return,
         };
-        let node = pending.node.as_ref().map(|id| facts.node(id));
-        let (Some(pool), false) = (facts.catalog.pool(&pending.pool), node == Some(None)) else {
-            return self.reject_pending_plan(
-                number,
-                "gone",
-                "the node no longer exists".to_owned(),
-                Vec::new(),
-                (facts, now),
-                out,
-            );
+        let node = pending
+            .node
+            .as_ref()
+            .and_then(|id| facts.node(id))
+            .map(|(_, node)| node);
+        let is_node_gone = pending.node.is_some() && node.is_none();
+        let pool = match facts.catalog.pool(&pending.pool) {
+            Some(pool) if !is_node_gone => pool,
+            _ => {
+                let rejection = Rejection::new("gone", "the node no longer exists".to_owned());
+                return self.reject_pending_plan(number, rejection, facts, now, out);
+            }
         };
-        let node = node.flatten().map(|(_, node)| node);
         // The peer that runs the node may respond again, and no other one may move the node then.
-        let has_owner = |(node, driver): (&Node, _)| {
-            let owner = find_owner(&node.id, driver, facts).filter(|owner| pending.executor.as_ref() != Some(owner));
-            owner.is_some() && find_unavailable_owner(&node.id, driver, facts).is_none()
+        let found = match found {
+            Ok(found) if !has_other_owner(pending, facts) => found,
+            _ => return self.prepare_again(number, node, pool, facts, now, out),
         };
-        let Some(found) = found
-            .ok()
-            .filter(|_| !node.zip(pending.driver.as_ref()).is_some_and(has_owner))
-        else {
-            return self.prepare_again(number, (node, pool), facts, now, out);
-        };
+
         let by = pending
             .driver
             .clone()
@@ -242,38 +204,7 @@ impl Machine {
             only: None,
             reason: &pending.reason,
         };
-        let mut candidates = Vec::new();
-        let mut chosen = None;
-        for server in &pending.ranked.best {
-            let found = found.iter().find(|(id, _)| *id == server.id).map(|(_, found)| found);
-            // The probes took time, so the servers are checked again.
-            let excluded = exclusion_reason(server, &placement, facts).or_else(|| {
-                // The probe says nothing about another address, and the server may be in another region now.
-                let is_changed = facts.catalog.server(&server.id) != Some(server);
-                is_changed.then(|| "it was changed in the catalog during its probe".to_owned())
-            });
-            let (is_well, words) = match (excluded, found) {
-                (Some(why), _) => (false, why),
-                (None, Some(Ok(words))) => (true, sanitize_text(words)),
-                (None, Some(Err(words))) => (false, sanitize_text(words)),
-                // The answers of servers behind the best one are not waited for.
-                (None, None) => (
-                    false,
-                    "its probe was not finished, because a better server had responded".to_owned(),
-                ),
-            };
-            let is_chosen = is_well && chosen.is_none();
-            let words = if is_chosen { format!("chosen: {words}") } else { words };
-            candidates.push(ServerCandidate {
-                server: server.id.clone(),
-                found: words,
-            });
-            if is_chosen {
-                chosen = Some(server.id.clone());
-            }
-        }
-        candidates.extend(pending.ranked.excluded.iter().cloned());
-        candidates.truncate(CANDIDATES_TOLD_MAX);
+        let (chosen, candidates) = choose_server(&pending.ranked, &found, &placement, facts);
         let Some(to) = chosen else {
             let reason = if found.iter().any(|(_, found)| found.is_ok()) {
                 "the server that responded cannot be used any more"
@@ -284,8 +215,14 @@ impl Machine {
             };
             let key = pending.plan_key();
             self.delay_retry(key, now);
-            return self.reject_pending_plan(number, "candidates", reason.to_owned(), candidates, (facts, now), out);
+            let rejection = Rejection {
+                constraint: "candidates",
+                reason: reason.to_owned(),
+                candidates,
+            };
+            return self.reject_pending_plan(number, rejection, facts, now, out);
         };
+
         let proposal = PlanProposal {
             plan: pending.plan,
             node: node.map(|node| &node.id),
@@ -297,21 +234,101 @@ impl Machine {
             lost: &self.lost,
         };
         if let Some(ConstraintViolation { constraint, reason }) = find_violation(&proposal, facts) {
-            return self.reject_pending_plan(number, constraint, reason, candidates, (facts, now), out);
+            let rejection = Rejection {
+                constraint,
+                reason,
+                candidates,
+            };
+            return self.reject_pending_plan(number, rejection, facts, now, out);
         }
-        let intent = Box::new(pending.make_intent(node, pool, Some(&to), candidates, facts));
+
+        let intent = pending.make_intent(node, pool, Some(&to), candidates, facts);
         if let Some(pending) = self.preparations.get_mut(&number) {
-            pending.intent = Some(intent.clone());
+            out.push(pending.begin_write(number, intent, facts));
         }
-        let progress = PlanChange::Plan {
-            intent,
-            term: facts.term.get(),
-        };
-        out.push(Output::Write(FailoverWrite::Plan {
-            preparation: number,
-            progress,
-        }));
     }
+}
+
+/// Explains why no server is left to probe for a request.
+fn no_server_rejection(request: &PlanRequest<'_>, excluded: Vec<ServerCandidate>) -> Rejection {
+    let reason = match &request.to {
+        Some(to) if excluded.is_empty() => format!("there is no server \"{to}\""),
+        Some(to) => format!("server \"{to}\" cannot be used"),
+        None => format!(
+            "region \"{}\" has no other usable server; add a [[server]]",
+            request.region
+        ),
+    };
+    Rejection {
+        constraint: "candidates",
+        reason,
+        candidates: excluded,
+    }
+}
+
+/// Keeps as many of the best servers as the pool probes at most, and lists the others as excluded.
+fn limit_probed_servers(ranked: &mut ServerRanking, pool: &Pool) {
+    let most = pool
+        .failover
+        .as_ref()
+        .map_or(FailoverPolicy::default().candidates, |failover| failover.candidates);
+    let most = usize::try_from(most).unwrap_or(usize::MAX);
+    let rest = ranked.best.split_off(most.min(ranked.best.len()));
+
+    let room = CANDIDATES_TOLD_MAX.saturating_sub(ranked.best.len() + ranked.excluded.len());
+    for server in rest.into_iter().take(room) {
+        ranked.excluded.push(ServerCandidate {
+            server: server.id,
+            found: "not probed".to_owned(),
+        });
+    }
+}
+
+/// Returns whether an available peer runs the node of a plan, and is not the executor of the plan.
+fn has_other_owner(pending: &PendingPlan, facts: &Facts<'_>) -> bool {
+    let Some(node) = &pending.node else { return false };
+    let Some(driver) = &pending.driver else { return false };
+    let owner = find_owner(node, driver, facts);
+    owner.is_some() && owner != pending.executor && find_unavailable_owner(node, driver, facts).is_none()
+}
+
+/// Returns the best server that has passed its probe and can still be used, and the finding for each server.
+fn choose_server(
+    ranked: &ServerRanking,
+    probes: &[(ServerId, Result<String, String>)],
+    placement: &PlacementRequest<'_>,
+    facts: &Facts<'_>,
+) -> (Option<ServerId>, Vec<ServerCandidate>) {
+    let mut candidates = Vec::new();
+    let mut chosen = None;
+    for server in &ranked.best {
+        let probe = probes.iter().find(|(id, _)| *id == server.id).map(|(_, result)| result);
+        // The probes took time, so the servers are checked again.
+        let excluded = exclusion_reason(server, placement, facts).or_else(|| {
+            // The probe says nothing about another address, and the server may be in another region now.
+            let is_changed = facts.catalog.server(&server.id) != Some(server);
+            is_changed.then(|| "it was changed in the catalog during its probe".to_owned())
+        });
+
+        let found = match (excluded, probe) {
+            (Some(why), _) => why,
+            (None, Some(Ok(text))) if chosen.is_none() => {
+                chosen = Some(server.id.clone());
+                format!("chosen: {}", sanitize_text(text))
+            }
+            (None, Some(Ok(text) | Err(text))) => sanitize_text(text),
+            // The answers of servers behind the best one are not waited for.
+            (None, None) => "its probe was not finished, because a better server had responded".to_owned(),
+        };
+        candidates.push(ServerCandidate {
+            server: server.id.clone(),
+            found,
+        });
+    }
+
+    candidates.extend(ranked.excluded.iter().cloned());
+    candidates.truncate(CANDIDATES_TOLD_MAX);
+    (chosen, candidates)
 }
 
 /// Returns the driver that carries out a requested plan; [`FailoverDriver::Static`] if the plan only changes the

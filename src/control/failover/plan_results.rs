@@ -13,6 +13,25 @@ use super::output::{FailoverWrite, FailoverWriteError, Output};
 use super::pending_plan::{PendingPlan, PlanRequest, plan_key};
 use super::trigger::{LOAD_HIGH, REMEDY};
 
+/// The reason why a plan is not carried out.
+pub(super) struct Rejection {
+    pub(super) constraint: &'static str,
+    pub(super) reason: String,
+    /// Servers that were considered for the node, each with the finding.
+    pub(super) candidates: Vec<ServerCandidate>,
+}
+
+impl Rejection {
+    /// Creates a rejection that lists no servers.
+    pub(super) fn new(constraint: &'static str, reason: String) -> Self {
+        Self {
+            constraint,
+            reason,
+            candidates: Vec::new(),
+        }
+    }
+}
+
 impl Machine {
     /// Handles the result of writing a new plan to the catalog.
     pub(super) fn on_plan_written(
@@ -31,7 +50,9 @@ impl Machine {
                 self.recorded_violations.remove(&pending.plan_key());
                 let id = PlanId::of_revision(revision);
                 let planned = facts.managed.intents.get(&id);
-                if let (Some(ticket), Some(intent)) = (pending.ticket, pending.intent) {
+                if let Some(ticket) = pending.ticket
+                    && let Some(intent) = pending.intent
+                {
                     let node = planned.map_or_else(|| intent.node.clone(), |planned| planned.node.clone());
                     let answered = OperationResponse::Planned {
                         intent: id,
@@ -47,21 +68,23 @@ impl Machine {
                 if let Some(key) = key {
                     self.delay_retry(key, now);
                 }
-                self.reject_pending_plan(number, "catalog", why, Vec::new(), (facts, now), out);
+                self.reject_pending_plan(number, Rejection::new("catalog", why), facts, now, out);
             }
             Err(FailoverWriteError::Unavailable(message)) => {
                 let Some(pending) = self.preparations.remove(&number) else {
                     return;
                 };
                 self.delay_retry(pending.plan_key(), now);
-                let answered = OperationResponse::Refused(OperationError::Unavailable { message });
-                out.extend(pending.ticket.map(|ticket| Output::Reply { ticket, answered }));
+                if let Some(ticket) = pending.ticket {
+                    out.push(Output::refusal(ticket, OperationError::Unavailable { message }));
+                }
             }
             Err(FailoverWriteError::Unknown) => {
                 // If the plan was written after all, it is carried out like any other.
                 let ticket = self.preparations.remove(&number).and_then(|pending| pending.ticket);
-                let answered = OperationResponse::Refused(OperationError::OutcomeUnknown);
-                out.extend(ticket.map(|ticket| Output::Reply { ticket, answered }));
+                if let Some(ticket) = ticket {
+                    out.push(Output::refusal(ticket, OperationError::OutcomeUnknown));
+                }
             }
         }
     }
@@ -70,50 +93,39 @@ impl Machine {
     pub(super) fn reject_pending_plan(
         &mut self,
         number: u64,
-        constraint: &'static str,
-        reason: String,
-        candidates: Vec<ServerCandidate>,
-        (facts, now): (&Facts<'_>, Instant),
+        rejection: Rejection,
+        facts: &Facts<'_>,
+        now: Instant,
         out: &mut Vec<Output>,
     ) {
         let Some(pending) = self.preparations.remove(&number) else {
             return;
         };
+
         let key = pending.plan_key();
-        let PendingPlan {
-            plan,
-            node,
-            pool,
-            region,
-            reason: why,
-            by,
-            ticket,
-            ..
-        } = pending;
         let refused = EventKind::PlanRefused {
-            plan,
-            node,
-            pool,
-            region,
-            trigger: why.trigger.to_owned(),
-            evidence: why.evidence,
-            by,
-            constraint: constraint.to_owned(),
-            reason,
-            candidates,
+            plan: pending.plan,
+            node: pending.node,
+            pool: pending.pool,
+            region: pending.region,
+            trigger: pending.reason.trigger.to_owned(),
+            evidence: pending.reason.evidence,
+            by: pending.by,
+            constraint: rejection.constraint.to_owned(),
+            reason: rejection.reason,
+            candidates: rejection.candidates,
             term: facts.term.get(),
         };
-        self.report_rejection(key, ticket, refused, now, out);
+        self.report_rejection(key, pending.ticket, refused, now, out);
     }
 
     /// Reports why a requested plan is not prepared.
     pub(super) fn reject_plan_request(
         &mut self,
         request: &PlanRequest<'_>,
-        constraint: &'static str,
-        reason: String,
-        candidates: Vec<ServerCandidate>,
-        (facts, now): (&Facts<'_>, Instant),
+        rejection: Rejection,
+        facts: &Facts<'_>,
+        now: Instant,
         out: &mut Vec<Output>,
     ) {
         let node = request.node.map(|node| node.id.clone());
@@ -126,9 +138,9 @@ impl Machine {
             trigger: request.reason.trigger.to_owned(),
             evidence: request.reason.evidence.clone(),
             by: request.by.clone(),
-            constraint: constraint.to_owned(),
-            reason,
-            candidates,
+            constraint: rejection.constraint.to_owned(),
+            reason: rejection.reason,
+            candidates: rejection.candidates,
             term: facts.term.get(),
         };
         self.report_rejection(key, request.ticket, refused, now, out);
@@ -154,24 +166,21 @@ impl Machine {
         else {
             return;
         };
-        if let Some(ticket) = ticket {
+
+        let is_repeated = if let Some(ticket) = ticket {
+            let error = OperationError::Against {
+                constraint: constraint.clone(),
+                reason: reason.clone(),
+                candidates: candidates.clone(),
+            };
+            out.push(Output::refusal(ticket, error));
             // The remedy of an alert is requested again until the other plan has ended.
-            let is_repeated = trigger == REMEDY && constraint == ONE_PLAN_IN_A_REGION;
-            let (constraint, reason, candidates) = (constraint.clone(), reason.clone(), candidates.clone());
-            let answered = OperationResponse::Refused(OperationError::Against {
-                constraint,
-                reason,
-                candidates,
-            });
-            out.push(Output::Reply { ticket, answered });
-            out.extend((!is_repeated).then_some(Output::Tell(refused)));
-        } else if self
-            .recorded_violations
-            .entry(key)
-            .or_default()
-            .insert(constraint.clone(), now)
-            .is_none()
-        {
+            trigger == REMEDY && constraint == ONE_PLAN_IN_A_REGION
+        } else {
+            let violations = self.recorded_violations.entry(key).or_default();
+            violations.insert(constraint.clone(), now).is_some()
+        };
+        if !is_repeated {
             out.push(Output::Tell(refused));
         }
     }
@@ -191,13 +200,13 @@ impl Machine {
         else {
             return;
         };
-        let Some(pool) = facts
-            .catalog
-            .pool(&intent.pool)
-            .filter(|_| intent.plan == PlanKind::Start)
-        else {
+        if intent.plan != PlanKind::Start {
+            return;
+        }
+        let Some(pool) = facts.catalog.pool(&intent.pool) else {
             return;
         };
+
         // The others may have no load at all if the node was started only to have enough of them.
         let ended = self
             .scaling

@@ -69,7 +69,7 @@ pub(super) struct PlanExecution {
     /// Time since which a cleanup step has failed.
     failing_since: Option<Instant>,
     /// True if the step began in an earlier term, and the executor has not responded to this leader yet.
-    was_met: bool,
+    awaits_first_response: bool,
     /// True if the executor may have begun the action of this step: an earlier leader requested it, or this leader
     /// did and does not know the result.
     may_have_begun: bool,
@@ -97,7 +97,7 @@ impl PlanExecution {
             gone_since: None,
             is_drained: false,
             failing_since: None,
-            was_met: is_of_earlier,
+            awaits_first_response: is_of_earlier,
             may_have_begun: is_of_earlier,
             has_lost_fence: false,
             challenge: None,
@@ -113,12 +113,14 @@ impl PlanExecution {
                 ..Self::new(intent, now, facts, now)
             };
         }
+
         if self.is_waiting || now < self.not_before {
             return None;
         }
         if let Some(progress) = self.to_write.clone() {
             return Some(self.wait_for_result_of(Output::Write(FailoverWrite::Progress { intent: id, progress })));
         }
+
         match intent.step {
             PlanStep::Drain => self.run_drain_step(id, intent, facts, now),
             PlanStep::Act => self.run_act_step(id, intent, facts, now),
@@ -149,18 +151,15 @@ impl PlanExecution {
         address: Option<String>,
         failure: Option<String>,
     ) -> Option<Output> {
-        let (from, term) = (self.step, facts.term.get());
-        self.write_progress(
-            id,
-            PlanChange::Step {
-                intent: id,
-                from,
-                to,
-                address,
-                failure,
-                term,
-            },
-        )
+        let change = PlanChange::Step {
+            intent: id,
+            from: self.step,
+            to,
+            address,
+            failure,
+            term: facts.term.get(),
+        };
+        self.write_progress(id, change)
     }
 
     fn end_plan(
@@ -189,41 +188,22 @@ impl PlanExecution {
 
     /// Ends the plan after its changes were undone. The node may have a new address.
     fn end_rolled_back_plan(&mut self, id: PlanId, intent: &Intent, address: Option<String>) -> Option<Output> {
-        let (from, outcome, failure) = (self.step, PlanOutcome::RolledBack, intent.failure.clone());
-        self.write_progress(
-            id,
-            PlanChange::End {
-                intent: id,
-                from,
-                outcome,
-                address,
-                failure,
-                load: None,
-            },
-        )
+        let change = PlanChange::End {
+            intent: id,
+            from: self.step,
+            outcome: PlanOutcome::RolledBack,
+            address,
+            failure: intent.failure.clone(),
+            load: None,
+        };
+        self.write_progress(id, change)
     }
 
     fn run_drain_step(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
-        let node = facts.nodes.get(&intent.node);
-        let is_well_again = intent.trigger == VERDICT_DOWN && node.is_some_and(NodeFacts::is_up);
-        let why = if facts.node(&intent.node).is_none() {
-            Some("the node was removed from the catalog".to_owned())
-        } else if is_well_again {
-            Some("the node is up again".to_owned())
-        } else {
-            // Meanwhile, users may have excluded the server, or put the server or the node in another region.
-            let region = facts.node(&intent.node).and_then(|(_, node)| node.target_region());
-            let is_allowed = |server: &Server| {
-                region.is_none_or(|region| server.region == *region)
-                    && !facts.managed.is_blacklisted(&server.id, facts.wall_now_ms)
-            };
-            let to = intent.to.as_ref().filter(|_| intent.plan == PlanKind::Move);
-            to.filter(|to| !facts.catalog.server(to).is_some_and(is_allowed))
-                .map(|to| format!("server \"{to}\" was blacklisted, removed, or is in another region than the node"))
-        };
-        if why.is_some() {
-            return self.end_plan(id, intent, PlanOutcome::Cancelled, why);
+        if let Some(why) = find_cancel_reason(intent, facts) {
+            return self.end_plan(id, intent, PlanOutcome::Cancelled, Some(why));
         }
+
         let is_over = now.saturating_duration_since(self.entered) >= Duration::from_millis(intent.drain_timeout_ms);
         if self.is_drained || is_over {
             return match (&intent.driver, &intent.address) {
@@ -232,6 +212,7 @@ impl PlanExecution {
                 _ => self.enter_step(id, PlanStep::Act, facts, None, None),
             };
         }
+
         self.not_before = now + DRAIN_CHECK_INTERVAL;
         let node = intent.node.clone();
         Some(self.wait_for_result_of(Output::CountDrain { intent: id, node }))
@@ -253,14 +234,10 @@ impl PlanExecution {
     fn run_verify_step(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
         let address = intent.address.as_deref().and_then(|address| address.parse().ok());
         let Some(address) = address else {
-            return self.enter_step(
-                id,
-                PlanStep::Undo,
-                facts,
-                None,
-                Some("the new address of the node is not known".to_owned()),
-            );
+            let failure = "the new address of the node is not known".to_owned();
+            return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         };
+
         let node = facts.nodes.get(&intent.node).filter(|node| node.address == address);
         let is_up = node.is_some_and(|node| node.is_up() && node.has_address);
         // At a new address, all votes are from after the move. At the same address they may be older, so this peer
@@ -272,11 +249,16 @@ impl PlanExecution {
                 _ => self.end_plan(id, intent, PlanOutcome::Done, None),
             };
         }
+
         // After all peers were off, no health status and no container is known at first. That says nothing about the
         // node. A host name may take longer than `GONE_MAX` to resolve.
         let is_gone =
             facts.is_checked && node.is_some_and(|node| !node.has_address && node.address.literal().is_some());
-        self.gone_since = self.gone_since.filter(|_| is_gone).or(is_gone.then_some(now));
+        if is_gone {
+            self.gone_since.get_or_insert(now);
+        } else {
+            self.gone_since = None;
+        }
         if self
             .gone_since
             .is_some_and(|since| now.saturating_duration_since(since) >= GONE_MAX)
@@ -284,10 +266,14 @@ impl PlanExecution {
             let failure = format!("the container at {address} has exited");
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         }
+
         let limit = Duration::from_millis(intent.verify_timeout_ms);
         let is_over = now.saturating_duration_since(self.entered) >= limit;
         // The timeout may have ended while there was no leader, so this one checks the node at least once.
-        if let (true, Some(found)) = (is_over && facts.is_checked, &self.found) {
+        if is_over
+            && facts.is_checked
+            && let Some(found) = &self.found
+        {
             let verdict = node.map_or("unknown", |node| node.verdict.name());
             let failure = format!(
                 "the node was not up at {address} within {} s: {found}; its health status is {verdict}",
@@ -295,6 +281,7 @@ impl PlanExecution {
             );
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         }
+
         self.not_before = now + VERIFY_EVERY;
         let server = facts
             .catalog
@@ -319,12 +306,8 @@ impl PlanExecution {
         now: Instant,
     ) -> Option<Output> {
         let (Some(driver), Some(executor)) = (&intent.driver, &intent.executor) else {
-            return self.end_plan(
-                id,
-                intent,
-                PlanOutcome::Failed,
-                Some("the plan names no driver or no peer that runs it".to_owned()),
-            );
+            let failure = "the plan names no driver or no peer that runs it".to_owned();
+            return self.end_plan(id, intent, PlanOutcome::Failed, Some(failure));
         };
         if self
             .silent_since
@@ -336,16 +319,18 @@ impl PlanExecution {
                 .unwrap_or_else(|| format!("peer \"{executor}\" does not respond"));
             return self.enter_step(id, PlanStep::Abandoned, facts, None, Some(why));
         }
-        let (executor, node) = (executor.clone(), intent.node.clone());
+
+        let executor = executor.clone();
         if let Some(challenge) = self.challenge.take() {
             return Some(self.wait_for_result_of(Output::Fence {
                 executor,
                 intent: id,
                 action,
-                node,
+                node: intent.node.clone(),
                 challenge,
             }));
         }
+
         // An executor that still has its record knows this better than the leader.
         let again = self.has_lost_fence && self.may_have_begun;
         let effect = Effect {
@@ -364,12 +349,14 @@ impl PlanExecution {
     /// peer can move the node instead.
     fn try_resume(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
         self.not_before = now + ABANDONED_CHECK_INTERVAL;
-        let (driver, executor) = (intent.driver.as_ref()?, intent.executor.as_ref()?);
-        let has = facts
+        let driver = intent.driver.as_ref()?;
+        let executor = intent.executor.as_ref()?;
+
+        let is_executor_back = facts
             .executors
             .get(executor)
             .is_some_and(|executor| executor.drivers.contains_key(driver));
-        if !has {
+        if !is_executor_back {
             // A new leader may not have heard from the executor yet, so the plan ends at the next check at the
             // earliest.
             let was_silent = self.silent_since.replace(now).is_some();
@@ -379,6 +366,7 @@ impl PlanExecution {
             let why = format!("peer \"{executor}\" cannot continue the plan, and another peer can move the node");
             return self.end_plan(id, intent, PlanOutcome::Resolved, Some(why));
         }
+
         self.silent_since = None;
         let before = intent.last_active_step()?;
         let is_free = facts.managed.plan_in(&intent.region).is_none();
@@ -395,7 +383,8 @@ impl PlanExecution {
         &mut self,
         id: PlanId,
         intent: &Intent,
-        (action, answer): (DriverAction, Option<ExecutorResponse>),
+        action: DriverAction,
+        answer: Option<ExecutorResponse>,
         facts: &Facts<'_>,
         now: Instant,
     ) -> Option<Output> {
@@ -403,64 +392,24 @@ impl PlanExecution {
         if self.step != intent.step || !belongs_to_step(intent, action) {
             return None;
         }
-        if let Some(answer) = &answer
-            && !matches!(answer, ExecutorResponse::Unable { .. } | ExecutorResponse::Stale { .. })
-        {
-            self.was_met = false;
-        }
         let Some(answer) = answer else {
             self.may_have_begun = true;
             self.record_no_response(None, now);
             return None;
         };
+        if !matches!(answer, ExecutorResponse::Unable { .. } | ExecutorResponse::Stale { .. }) {
+            self.awaits_first_response = false;
+        }
+
         match answer {
             ExecutorResponse::Running => {
                 self.may_have_begun = true;
-                (self.silent_since, self.not_before) = (None, now + REQUEST_INTERVAL);
+                self.silent_since = None;
+                self.not_before = now + REQUEST_INTERVAL;
                 None
             }
-            ExecutorResponse::Done(done) => match (action, intent.plan) {
-                (DriverAction::Switch | DriverAction::Start, _) => {
-                    let address = done
-                        .address
-                        .map(|address| add_tls_if_used(address, action, intent, facts));
-                    let address = address.or_else(|| intent.from_address.clone());
-                    if address.is_none() {
-                        let why = "the driver started a node, but did not return its address; the driver must return \
-                            `address`";
-                        return self.enter_step(id, PlanStep::Undo, facts, None, Some(why.to_owned()));
-                    }
-                    self.enter_step(id, PlanStep::Verify, facts, address, None)
-                }
-                (DriverAction::Undo, _) => {
-                    let address = done
-                        .address
-                        .map(|address| add_tls_if_used(address, action, intent, facts));
-                    self.end_rolled_back_plan(id, intent, address)
-                }
-                _ => self.end_plan(id, intent, PlanOutcome::Done, None),
-            },
-            ExecutorResponse::Failed { why } => {
-                let is_given_up = |limit| {
-                    self.failing_since
-                        .is_some_and(|since| now.saturating_duration_since(since) >= limit)
-                };
-                match action {
-                    DriverAction::Switch | DriverAction::Start => {
-                        self.enter_step(id, PlanStep::Undo, facts, None, Some(why))
-                    }
-                    // The node is where it should be. An operator has to remove what is left behind.
-                    DriverAction::Finish if is_given_up(FINISH_MAX) => {
-                        self.end_plan(id, intent, PlanOutcome::Done, Some(why))
-                    }
-                    _ if is_given_up(SILENT_MAX) => self.end_plan(id, intent, PlanOutcome::Failed, Some(why)),
-                    // Cleanup has to succeed in the end: a container engine that restarts fails for a while.
-                    _ => {
-                        self.record_failed_cleanup(action, now);
-                        None
-                    }
-                }
-            }
+            ExecutorResponse::Done(done) => self.on_action_done(id, intent, action, done.address, facts),
+            ExecutorResponse::Failed { why } => self.on_action_failed(id, intent, action, why, facts, now),
             ExecutorResponse::NoFence { challenge } => {
                 self.challenge = Some(challenge);
                 self.silent_since = None;
@@ -489,6 +438,59 @@ impl PlanExecution {
         }
     }
 
+    /// Goes on after a driver has carried out an action. `address`: the address that it returned for the node.
+    fn on_action_done(
+        &mut self,
+        id: PlanId,
+        intent: &Intent,
+        action: DriverAction,
+        address: Option<String>,
+        facts: &Facts<'_>,
+    ) -> Option<Output> {
+        let address = address.map(|address| add_tls_if_used(address, action, intent, facts));
+        match action {
+            DriverAction::Switch | DriverAction::Start => {
+                let address = address.or_else(|| intent.from_address.clone());
+                if address.is_none() {
+                    let why = "the driver started a node, but did not return its address; the driver must return \
+                               `address`";
+                    return self.enter_step(id, PlanStep::Undo, facts, None, Some(why.to_owned()));
+                }
+                self.enter_step(id, PlanStep::Verify, facts, address, None)
+            }
+            DriverAction::Undo => self.end_rolled_back_plan(id, intent, address),
+            _ => self.end_plan(id, intent, PlanOutcome::Done, None),
+        }
+    }
+
+    /// Rolls back after a failed move or start. Other actions are retried for some time.
+    fn on_action_failed(
+        &mut self,
+        id: PlanId,
+        intent: &Intent,
+        action: DriverAction,
+        why: String,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> Option<Output> {
+        let failing_for = self
+            .failing_since
+            .map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
+        match action {
+            DriverAction::Switch | DriverAction::Start => self.enter_step(id, PlanStep::Undo, facts, None, Some(why)),
+            // The node is where it should be. An operator has to remove what is left behind.
+            DriverAction::Finish if failing_for >= FINISH_MAX => {
+                self.end_plan(id, intent, PlanOutcome::Done, Some(why))
+            }
+            _ if failing_for >= SILENT_MAX => self.end_plan(id, intent, PlanOutcome::Failed, Some(why)),
+            // Cleanup has to succeed in the end: a container engine that restarts fails for a while.
+            _ => {
+                self.record_failed_cleanup(action, now);
+                None
+            }
+        }
+    }
+
     fn record_failed_cleanup(&mut self, action: DriverAction, now: Instant) {
         // If this leader found the plan at this step, the cleanup has failed since the step began, as far as is known.
         let earliest = now.checked_sub(SILENT_MAX - CLEANUP_BY_LEADER_MIN);
@@ -499,14 +501,15 @@ impl PlanExecution {
             now
         };
         self.failing_since.get_or_insert(since);
-        (self.silent_since, self.not_before) = (None, now + RETRY_DELAY);
+        self.silent_since = None;
+        self.not_before = now + RETRY_DELAY;
     }
 
     fn record_no_response(&mut self, unable: Option<String>, now: Instant) {
         // If this leader found the plan at this step, the executor has been silent since the step began, as far as is
         // known.
         let earliest = now.checked_sub(SILENT_MAX - SILENT_TO_LEADER_MIN);
-        let since = if self.was_met {
+        let since = if self.awaits_first_response {
             self.entered.max(earliest.unwrap_or(now))
         } else {
             now
@@ -542,6 +545,27 @@ impl PlanExecution {
             self.not_before = now + REQUEST_INTERVAL;
         }
     }
+}
+
+/// Returns the reason why a plan must not go on after its drain, if there is one.
+fn find_cancel_reason(intent: &Intent, facts: &Facts<'_>) -> Option<String> {
+    let Some((_, node)) = facts.node(&intent.node) else {
+        return Some("the node was removed from the catalog".to_owned());
+    };
+    if intent.trigger == VERDICT_DOWN && facts.nodes.get(&intent.node).is_some_and(NodeFacts::is_up) {
+        return Some("the node is up again".to_owned());
+    }
+    if intent.plan != PlanKind::Move {
+        return None;
+    }
+
+    // Meanwhile, users may have excluded the server, or put the server or the node in another region.
+    let to = intent.to.as_ref()?;
+    let is_allowed = facts.catalog.server(to).is_some_and(|server| {
+        node.target_region().is_none_or(|region| server.region == *region)
+            && !facts.managed.is_blacklisted(&server.id, facts.wall_now_ms)
+    });
+    (!is_allowed).then(|| format!("server \"{to}\" was blacklisted, removed, or is in another region than the node"))
 }
 
 /// Returns whether failover would move the node of an abandoned plan again, with the driver of another peer, if the
@@ -600,6 +624,7 @@ fn add_tls_if_used(address: String, action: DriverAction, intent: &Intent, facts
     let Some(before) = before.or_else(of_pool).filter(|before| before.tls) else {
         return address;
     };
+
     if action == DriverAction::Undo && before.literal().is_none() {
         // The node is back, and its certificate is valid for its host name only.
         return before.to_string();
@@ -618,15 +643,18 @@ fn add_tls_if_used(address: String, action: DriverAction, intent: &Intent, facts
 
 /// Creates the request that asks a driver for an action of a plan.
 pub(super) fn make_effect(id: PlanId, intent: &Intent, action: DriverAction, facts: &Facts<'_>) -> Effect {
-    let server = |id: &Option<ServerId>, then: &Option<ServerSnapshot>| {
+    let server = |id: &Option<ServerId>, snapshot: &Option<ServerSnapshot>| {
         let id = id.as_ref()?;
-        let then = then.as_ref().map(|then| EffectServer {
-            id: id.clone(),
-            address: then.address.clone(),
-            labels: then.labels.clone(),
-        });
-        then.or_else(|| facts.catalog.server(id).map(effect_server))
+        match snapshot {
+            Some(snapshot) => Some(EffectServer {
+                id: id.clone(),
+                address: snapshot.address.clone(),
+                labels: snapshot.labels.clone(),
+            }),
+            None => facts.catalog.server(id).map(effect_server),
+        }
     };
+
     Effect {
         action,
         intent: id,

@@ -88,19 +88,17 @@ impl PoolLoads {
             .iter()
             .filter(|node| counts_for_scaling(node, region, facts) && node.id != *left_out);
         let count = nodes.filter(|node| is_usable(&node.id)).count();
-        let NodeLoad {
-            requests_per_s,
-            connections,
-        } = self
-            .0
-            .get(&(pool.name.clone(), region.clone()))
-            .filter(|_| count > 0)?
-            .average()?;
+        if count == 0 {
+            return None;
+        }
+
+        let history = self.0.get(&(pool.name.clone(), region.clone()))?;
+        let total = history.average()?;
         // Two decimal places: every peer must read the same number from the catalog.
         let share = |load: f64| (load / count as f64 * 100.0).round() / 100.0;
         Some(NodeLoad {
-            requests_per_s: requests_per_s.map(share),
-            connections: share(connections),
+            requests_per_s: total.requests_per_s.map(share),
+            connections: share(total.connections),
         })
     }
 
@@ -137,11 +135,13 @@ impl LoadHistory {
             requests,
             connection_seconds: before + connections * passed.as_secs_f64(),
         };
+
         if requests.is_some() && last.is_some_and(|last| last.requests.is_none()) {
             self.counters.clear();
         }
+
         // The latest counters are replaced until they are old enough to be kept.
-        let kept = self.counters.len().checked_sub(2).and_then(|at| self.counters.get(at));
+        let kept = self.counters.iter().nth_back(1);
         if kept.is_some_and(|kept| now.saturating_duration_since(kept.at) < period / COUNTERS_KEPT) {
             self.counters.pop_back();
         }
@@ -156,7 +156,8 @@ impl LoadHistory {
     }
 
     fn average(&self) -> Option<NodeLoad> {
-        let (first, last) = (self.counters.front()?, self.counters.back()?);
+        let first = self.counters.front()?;
+        let last = self.counters.back()?;
         let whole = last.average_since(first)?;
         let is_recent = |earlier: &&LoadCounters| last.at.saturating_duration_since(earlier.at) < RECENT;
         let recent = self.counters.iter().rev().find(|earlier| !is_recent(earlier));

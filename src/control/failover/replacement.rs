@@ -17,7 +17,8 @@ impl Machine {
     /// Starts a node of a pool. If a node that is down for good takes the last place, stops that one first.
     pub(super) fn start_node_or_make_room(
         &mut self,
-        (pool, region): (&Pool, &RegionName),
+        pool: &Pool,
+        region: &RegionName,
         evidence: String,
         facts: &Facts<'_>,
         now: Instant,
@@ -30,6 +31,7 @@ impl Machine {
         if replaceable.is_some_and(|(node, _)| self.is_stop_delayed(&node.id, pool, region, facts)) {
             return;
         }
+
         let request = match replaceable {
             Some((node, lasted)) => {
                 let evidence = format!(

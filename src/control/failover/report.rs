@@ -9,7 +9,7 @@ use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{AdminState, Members, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
 use evenkeel_core::report::{Counters, Traffic};
 use evenkeel_core::view::View;
-use evenkeel_driver::{ContainerAddresses, DriverList, DriverStatus, NodeUsage};
+use evenkeel_driver::{ContainerAddresses, DriverList, NodeUsage};
 use serde::{Deserialize, Serialize};
 
 use super::facts::{ExecutorFacts, NodeFacts, RegionFacts, RequestCounts};
@@ -93,14 +93,17 @@ pub(super) fn node_facts(
         .flat_map(|driver| &driver.nodes)
         .map(|usage| (&usage.node, usage))
         .collect();
+
     let has_plan = |pool: &Pool| managed.intents.values().any(|intent| intent.pool == pool.name);
     let pools = view
         .pools()
         .filter(|pool| pool.pool.failover.is_some() || pool.pool.scaling.is_some() || has_plan(&pool.pool));
-    let facts = pools
-        .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
-        .map(|(pool, node)| {
-            let (used, verdict) = (usage.get(&node.node.id), pool.cluster_verdict(node));
+
+    let mut nodes = BTreeMap::new();
+    for pool in pools {
+        for node in &pool.nodes {
+            let used = usage.get(&node.node.id);
+            let verdict = pool.cluster_verdict(node);
             let facts = NodeFacts {
                 address: node.node.address.clone(),
                 verdict,
@@ -119,9 +122,10 @@ pub(super) fn node_facts(
                     String::new()
                 },
             };
-            (node.node.id.clone(), facts)
-        });
-    facts.collect()
+            nodes.insert(node.node.id.clone(), facts);
+        }
+    }
+    nodes
 }
 
 pub(super) fn container_locations(
@@ -130,8 +134,10 @@ pub(super) fn container_locations(
     let mut locations: BTreeMap<NodeId, Vec<(PeerId, ContainerAddresses)>> = BTreeMap::new();
     for (peer, (_, report)) in reports {
         for node in report.executor.drivers.iter().flat_map(|driver| &driver.nodes) {
-            let at = node.location.clone().map(|location| (peer.clone(), location));
-            locations.entry(node.node.clone()).or_default().extend(at);
+            let node_locations = locations.entry(node.node.clone()).or_default();
+            if let Some(location) = &node.location {
+                node_locations.push((peer.clone(), location.clone()));
+            }
         }
     }
     locations
@@ -142,36 +148,35 @@ pub(super) fn executor_facts(
     reports: &BTreeMap<PeerId, (Instant, PeerReport)>,
     members: &Members,
 ) -> BTreeMap<PeerId, ExecutorFacts> {
-    let living = members
-        .iter()
-        .filter_map(|member| Some((member, reports.get(&member.id)?)));
-    let facts = living.map(|(member, (at, report))| {
-        let working = report.executor.drivers.iter().filter(|driver| driver.failing.is_none());
-        let drivers = working.map(|driver| {
-            let nodes: BTreeSet<NodeId> = driver.nodes.iter().map(|usage| usage.node.clone()).collect();
-            (driver.name.clone(), nodes)
-        });
-        let drivers_seen = report.executor.drivers.iter();
-        let failing = drivers_seen
-            .filter_map(|driver| Some((driver.name.clone(), driver.failing.clone()?)))
-            .collect();
-        let names_of = |has_property: fn(&DriverStatus) -> bool| {
-            let drivers = report.executor.drivers.iter().filter(|driver| has_property(driver));
-            drivers.map(|driver| driver.name.clone()).collect()
+    let mut executors = BTreeMap::new();
+    for member in members.iter() {
+        let Some((received_at, report)) = reports.get(&member.id) else {
+            continue;
         };
-        let facts = ExecutorFacts {
+        let healthy_since = report.region_healthy_for.and_then(|time| received_at.checked_sub(time));
+        let mut facts = ExecutorFacts {
             region: member.region.clone(),
-            region_healthy: report
-                .region_healthy_for
-                .and_then(|time| Some(at.checked_sub(time)?..*at)),
-            drivers: drivers.collect(),
-            failing,
-            cannot_locate: names_of(|driver| driver.cannot_locate),
-            ignoring_regions: names_of(|driver| driver.ignores_regions),
+            region_healthy: healthy_since.map(|since| since..*received_at),
+            ..ExecutorFacts::default()
         };
-        (member.id.clone(), facts)
-    });
-    facts.collect()
+
+        for driver in &report.executor.drivers {
+            if let Some(error) = &driver.failing {
+                facts.failing.insert(driver.name.clone(), error.clone());
+            } else {
+                let nodes: BTreeSet<NodeId> = driver.nodes.iter().map(|usage| usage.node.clone()).collect();
+                facts.drivers.insert(driver.name.clone(), nodes);
+            }
+            if driver.cannot_locate {
+                facts.cannot_locate.insert(driver.name.clone());
+            }
+            if driver.ignores_regions {
+                facts.ignoring_regions.insert(driver.name.clone());
+            }
+        }
+        executors.insert(member.id.clone(), facts);
+    }
+    executors
 }
 
 /// Traffic of all peers, each counted since this peer got their first report. Peers count from their own start, so only

@@ -15,7 +15,7 @@ use super::down_nodes::DownNodes;
 use super::facts::{Facts, NodeFacts, counts_for_scaling, scaled_regions};
 use super::lost_nodes::LostNodes;
 use super::machine::Machine;
-use super::operation::{OperationError, OperationResponse};
+use super::operation::OperationError;
 use super::output::Output;
 use super::pending_plan::PlanRequest;
 use super::pool_load::PoolLoads;
@@ -56,6 +56,17 @@ pub(super) struct ScaledPool<'a> {
     pub(super) count: u32,
     /// Number of these nodes whose containers have ended for good, and that failover cannot move.
     pub(super) ended: u32,
+}
+
+/// A request of an operator, or of an alert, to start or stop one node.
+pub(super) struct ManualScaling<'a> {
+    pub(super) pool: &'a Pool,
+    pub(super) region: &'a RegionName,
+    /// True to start a node, false to stop one.
+    pub(super) up: bool,
+    pub(super) ticket: u64,
+    pub(super) by: String,
+    pub(super) reason: PlanReason,
 }
 
 /// Scaling that the load of a pool in a region suggests.
@@ -119,6 +130,7 @@ impl ScalingTimers {
         let ScaledPool { pool, region, .. } = scaled;
         self.loads.record_load(pool, region, facts, now);
         let demand = self.demand(scaled, facts);
+
         let key = (pool.name.clone(), region.clone());
         let previous = self.low.remove(&key);
         let period = match &demand {
@@ -129,7 +141,9 @@ impl ScalingTimers {
             ScalingDemand::Unknown => previous.filter(|low| now.saturating_duration_since(low.seen) < MISSING_MAX),
             ScalingDemand::Less(_) | ScalingDemand::More(_) | ScalingDemand::Nothing => None,
         };
-        self.low.extend(period.map(|period| (key, period)));
+        if let Some(period) = period {
+            self.low.insert(key, period);
+        }
         (demand, period.map(|period| period.since))
     }
 
@@ -163,6 +177,7 @@ impl Machine {
             .down
             .update_down_nodes(self.failed_probes.servers(), facts, now);
         self.lost.update_lost_nodes(&self.scaling.down, facts, now);
+
         for (pool, region, scaling) in &all_scaled {
             let count = self.lost.count_remaining(pool, region, facts);
             let ended = self
@@ -176,6 +191,7 @@ impl Machine {
                 count,
                 ended,
             };
+
             let is_held = facts.managed.shifts.contains_key(region) || self.has_plan_in(region, facts);
             match self.scaling.evaluate_load(scaled, is_held, facts, now) {
                 (ScalingDemand::More(evidence), _) => {
@@ -183,7 +199,7 @@ impl Machine {
                     let is_cool = is_cooldown_over(pool, region, scaling.cooldown_out, &[PlanKind::Start], facts);
                     let is_resting = self.is_retry_delayed(PlanKind::Start, None, &pool.name, region);
                     if is_cool && !is_resting && !self.has_plan_in(region, facts) {
-                        self.start_node_or_make_room((pool, region), evidence, facts, now, out);
+                        self.start_node_or_make_room(pool, region, evidence, facts, now, out);
                     }
                 }
                 (ScalingDemand::Less(evidence), Some(since)) => {
@@ -204,57 +220,63 @@ impl Machine {
     /// Stops a node of a pool whose load has been low for long enough.
     fn stop_idle_node(
         &mut self,
-        ScaledPool {
-            pool,
-            region,
-            scaling,
-            count,
-            ..
-        }: ScaledPool<'_>,
+        scaled: ScaledPool<'_>,
         evidence: String,
         facts: &Facts<'_>,
         now: Instant,
         out: &mut Vec<Output>,
     ) {
+        let ScaledPool {
+            pool,
+            region,
+            scaling,
+            count,
+            ..
+        } = scaled;
         let plans = [PlanKind::Start, PlanKind::Stop];
         // At the minimum number of nodes nothing is requested, so nothing is rejected.
         let is_due = is_cooldown_over(pool, region, scaling.cooldown_in, &plans, facts) && count > scaling.min_nodes;
-        let node = select_node_to_stop(pool, region, facts).filter(|_| is_due);
-        let node = node.filter(|node| !self.is_stop_delayed(&node.id, pool, region, facts));
-        if let Some(node) = node {
-            let reason = if self.scaling.down.has_ended_for_good(node, pool, region, facts, now) {
-                // With this trigger, other nodes that have ended do not prevent the stop.
-                let evidence = format!("its container has ended, and the load is low: {evidence}");
-                PlanReason::new(VERDICT_DOWN, evidence)
-            } else {
-                PlanReason::new("load_low", evidence)
-            };
-            let request = scaling_request(PlanKind::Stop, Some(node), pool, region, reason);
-            self.request_plan(&request, facts, now, out);
+        if !is_due {
+            return;
         }
+        let Some(node) = select_node_to_stop(pool, region, facts) else {
+            return;
+        };
+        if self.is_stop_delayed(&node.id, pool, region, facts) {
+            return;
+        }
+
+        let reason = if self.scaling.down.has_ended_for_good(node, pool, region, facts, now) {
+            // With this trigger, other nodes that have ended do not prevent the stop.
+            let evidence = format!("its container has ended, and the load is low: {evidence}");
+            PlanReason::new(VERDICT_DOWN, evidence)
+        } else {
+            PlanReason::new("load_low", evidence)
+        };
+        let request = scaling_request(PlanKind::Stop, Some(node), pool, region, reason);
+        self.request_plan(&request, facts, now, out);
     }
 
     /// Starts or stops one node of a pool for an operator.
     pub(super) fn scale_manually(
         &mut self,
-        (pool, region): (&Pool, &RegionName),
-        up: bool,
-        (ticket, by, reason): (u64, String, PlanReason),
+        request: ManualScaling<'_>,
         facts: &Facts<'_>,
         now: Instant,
         out: &mut Vec<Output>,
     ) {
+        let ManualScaling {
+            pool,
+            region,
+            up,
+            ticket,
+            by,
+            reason,
+        } = request;
         let mut refuse = |constraint: &str, reason: String| {
-            let refused = OperationError::Against {
-                constraint: constraint.to_owned(),
-                reason,
-                candidates: Vec::new(),
-            };
-            out.push(Output::Reply {
-                ticket,
-                answered: OperationResponse::Refused(refused),
-            });
+            out.push(Output::refusal(ticket, OperationError::against(constraint, reason)));
         };
+
         let Some(scaling) = &pool.scaling else {
             let add = "add [pool.scaling] with a driver that starts nodes";
             let reason = format!("pool \"{}\" has no `scaling`; {add}", pool.name);
@@ -268,20 +290,22 @@ impl Machine {
             );
             return refuse("regions", reason);
         }
-        let node = select_node_to_stop(pool, region, facts);
-        if !up && node.is_none() {
+
+        let request = if up {
+            scaling_request(PlanKind::Start, None, pool, region, reason)
+        } else if let Some(node) = select_node_to_stop(pool, region, facts) {
+            scaling_request(PlanKind::Stop, Some(node), pool, region, reason)
+        } else {
             let reason = format!(
                 "pool \"{}\" has no node in region \"{region}\" that scaling started; other nodes are not stopped",
                 pool.name
             );
             return refuse("started", reason);
-        }
-        let plan = if up { PlanKind::Start } else { PlanKind::Stop };
-        let node = node.filter(|_| !up);
+        };
         let request = PlanRequest {
             by,
             ticket: Some(ticket),
-            ..scaling_request(plan, node, pool, region, reason)
+            ..request
         };
         self.request_plan(&request, facts, now, out);
     }
@@ -333,39 +357,46 @@ fn demand_by_load(forecast: &StopForecast<'_>, scaled: ScaledPool<'_>) -> Scalin
         let least = scaling.min_nodes;
         return ScalingDemand::More(format!("{ended} of {count} nodes have ended, and min_nodes is {least}"));
     }
+
     // Without usable nodes the load is unknown. A move or another region has to help.
-    let usable = forecast.usable.len() as f64;
     if forecast.usable.is_empty() {
         return ScalingDemand::Nothing;
     }
-    if let Some(target) = scaling.target {
-        let Some(mean) = forecast.current_mean(target.load) else {
-            return ScalingDemand::Unknown;
-        };
-        let part = mean / target.value;
-        let reason = |mean: f64| {
-            format!(
-                "{}: {mean:.1} per node, and the target is {}",
-                target.load.name(),
-                target.value
-            )
-        };
-        let needed = (usable * part).ceil();
-        return if part > 1.0 + TOLERANCE && needed > usable {
-            ScalingDemand::More(reason(mean))
-        } else if part < 1.0 - TOLERANCE && needed < usable {
-            ScalingDemand::Less(reason(mean))
-        } else {
-            ScalingDemand::Nothing
-        };
+    match scaling.target {
+        Some(target) => demand_by_target(forecast, target.load, target.value),
+        None => demand_by_thresholds(forecast, scaling),
     }
+}
+
+/// Returns the scaling that brings the mean load of the nodes closer to a target.
+fn demand_by_target(forecast: &StopForecast<'_>, load: LoadMetric, target: f64) -> ScalingDemand {
+    let Some(mean) = forecast.current_mean(load) else {
+        return ScalingDemand::Unknown;
+    };
+    let ratio = mean / target;
+    let usable = forecast.usable.len() as f64;
+    let needed = (usable * ratio).ceil();
+
+    let reason = || format!("{}: {mean:.1} per node, and the target is {target}", load.name());
+    if ratio > 1.0 + TOLERANCE && needed > usable {
+        ScalingDemand::More(reason())
+    } else if ratio < 1.0 - TOLERANCE && needed < usable {
+        ScalingDemand::Less(reason())
+    } else {
+        ScalingDemand::Nothing
+    }
+}
+
+/// Suggests another node if any metric is high, and one less if all of them are low.
+fn demand_by_thresholds(forecast: &StopForecast<'_>, scaling: &Scaling) -> ScalingDemand {
     let bands = [
         (LoadMetric::Connections, scaling.connections),
         (LoadMetric::Cpu, scaling.cpu),
         (LoadMetric::Memory, scaling.memory),
     ];
     let mut low = Vec::new();
-    let (mut is_low, mut is_known) = (true, true);
+    let mut is_low = true;
+    let mut is_known = true;
     for (load, band) in bands {
         let Some(LoadThresholds { up, down }) = band else {
             continue;
@@ -382,6 +413,7 @@ fn demand_by_load(forecast: &StopForecast<'_>, scaled: ScaledPool<'_>) -> Scalin
         is_low &= mean < down && !forecast.would_exceed(load, up);
         low.push(format!("{}: {mean:.1} per node, less than {down}", load.name()));
     }
+
     match (is_low, is_known) {
         (true, false) => ScalingDemand::Unknown,
         (true, true) if !low.is_empty() => ScalingDemand::Less(low.join(", ")),
@@ -414,6 +446,7 @@ pub(super) fn is_cooldown_over(
     let last_ms = ended
         .filter(|ended_ms| ended_ms.saturating_sub(facts.wall_now_ms) < DAY_MS)
         .max();
+
     // Each start that failed since the last successful one doubles the cooldown.
     let times = 1_u32 << failed_starts.min(FAILURES_COUNTED_MAX);
     let cooldown = match plans {
@@ -462,9 +495,10 @@ impl<'a> StopForecast<'a> {
     /// connections is unknown.
     fn mean_after_stop(&self, load: LoadMetric) -> Option<f64> {
         let remaining = self.remaining_nodes().count();
-        self.current_mean(load)
-            .filter(|_| remaining > 0)
-            .map(|mean| mean * self.usable.len() as f64 / remaining as f64)
+        if remaining == 0 {
+            return None;
+        }
+        Some(self.current_mean(load)? * self.usable.len() as f64 / remaining as f64)
     }
 
     /// Returns the load of the busiest remaining node, if the shares of the nodes stay the same.
@@ -500,16 +534,18 @@ impl<'a> StopForecast<'a> {
             (LoadMetric::Cpu, AlertCondition::Cpu, policy.limits.cpu_percent),
             (LoadMetric::Memory, AlertCondition::Memory, policy.limits.memory_mb),
         ];
-        let starts_node = |condition| policy.remedies.get(condition) == Some(&Remedy::Scale);
-        limits
-            .iter()
-            .filter(|(_, condition, _)| starts_node(condition))
-            .any(|(load, _, limit)| {
-                let highest = self.highest_after_stop(*load);
-                highest
-                    .zip(*limit)
-                    .is_some_and(|(highest, limit)| highest > limit * REACHED_MAX)
-            })
+
+        for (load, condition, limit) in limits {
+            if policy.remedies.get(&condition) == Some(&Remedy::Scale)
+                && let Some(limit) = limit
+                && self
+                    .highest_after_stop(load)
+                    .is_some_and(|highest| highest > limit * REACHED_MAX)
+            {
+                return true;
+            }
+        }
+        false
     }
 }
 
@@ -519,7 +555,7 @@ fn has_scaling_alert(pool: &Pool, region: &RegionName, facts: &Facts<'_>) -> boo
     let active = facts.managed.alerts.values().filter(|alert| alert.cleared_ms.is_none());
     active.map(|alert| &alert.alert.subject).any(|subject| {
         subject.pool.as_ref() == Some(&pool.name)
-            && subject.region.as_ref().is_none_or(|of| of == region)
+            && subject.region.as_ref().is_none_or(|affected| affected == region)
             && remedies.get(&subject.condition) == Some(&Remedy::Scale)
     })
 }

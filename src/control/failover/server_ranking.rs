@@ -61,12 +61,13 @@ pub(super) fn rank_servers(
     let mut ranked = ServerRanking::default();
     let mut best = Vec::new();
     let node_counts = count_nodes_by_server(facts);
-    for (at, server) in facts.catalog.servers().iter().enumerate() {
+    for (position, server) in facts.catalog.servers().iter().enumerate() {
         let is_named = placement.only.is_none_or(|only| *only == server.id);
         // Servers of other regions are not even listed as excluded.
         if !is_named || (server.region != *placement.region && placement.only.is_none()) {
             continue;
         }
+
         match exclusion_reason(server, placement, facts) {
             Some(found) if ranked.excluded.len() < CANDIDATES_TOLD_MAX => {
                 ranked.excluded.push(ServerCandidate {
@@ -80,10 +81,12 @@ pub(super) fn rank_servers(
                 let failed_at = failed_probes.failed_at(&server.id);
                 let is_last = failed_at.is_some() || has_failed_recently(failures, facts);
                 let nodes = node_counts.get(&server.id).copied().unwrap_or_default();
-                best.push(((is_last, failed_at, nodes, failures.count, at), server));
+                let rank = (is_last, failed_at, nodes, failures.count, position);
+                best.push((rank, server));
             }
         }
     }
+
     best.sort_by_key(|(rank, _)| *rank);
     ranked.best = best.into_iter().map(|(_, server)| server.clone()).collect();
     ranked
@@ -110,6 +113,7 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
             format!("blacklisted: {reason}")
         });
     }
+
     let node = placement.node?;
     if node.server.as_ref() == Some(&server.id) {
         return Some("the node is already on this server".to_owned());
@@ -117,6 +121,7 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
     if was_left_with_same_load(server, node, placement.reason, facts) {
         return Some("the node left it within the last day because of its load, which came along".to_owned());
     }
+
     if *placement.by == FailoverDriver::Static {
         let address = address_on_server(&server.address, node, facts);
         if address == node.address {
@@ -140,13 +145,14 @@ fn was_left_with_same_load(server: &Server, node: &Node, reason: &PlanReason, fa
     if !may_follow_node(reason.trigger) {
         return false;
     }
-    let is_move = |of: &&PlanAttempt| {
-        (of.intent.plan, &of.intent.node, of.outcome) == (PlanKind::Move, &node.id, PlanOutcome::Done)
+    let is_move = |attempt: &&PlanAttempt| {
+        attempt.intent.plan == PlanKind::Move && attempt.intent.node == node.id && attempt.outcome == PlanOutcome::Done
     };
     let moves = facts.managed.attempts.iter().filter(is_move);
     let Some(arrived_ms) = moves.clone().map(|attempt| attempt.ended_ms).max() else {
         return false;
     };
+
     let there_for = Duration::from_millis(facts.wall_now_ms.saturating_sub(arrived_ms));
     let is_left = |attempt: &PlanAttempt| {
         attempt.intent.from.as_ref() == Some(&server.id)

@@ -73,9 +73,10 @@ impl ShiftTracker {
 
     pub(super) fn on_shift_written(&mut self, written: &Result<(), String>, now: Instant) {
         let region = self.waiting.take();
-        if written.is_err() {
-            self.not_before
-                .extend(region.map(|region| (region, now + WRITE_AGAIN_AFTER)));
+        if written.is_err()
+            && let Some(region) = region
+        {
+            self.not_before.insert(region, now + WRITE_AGAIN_AFTER);
         }
     }
 }
@@ -89,54 +90,51 @@ impl Machine {
         for (name, shift) in &facts.managed.shifts {
             shifts.track_step(name, shift, facts, now);
         }
-        shifts.not_before.retain(|_, at| now < *at);
+
+        shifts.not_before.retain(|_, until| now < *until);
         if shifts.waiting.is_some() {
             return;
         }
         let policy = facts.catalog.region_failover_policy();
-        let shifted = facts
-            .managed
-            .shifts
-            .iter()
-            .filter(|(name, _)| shifts.can_change_shift(name));
-        let of_shifts = shifted.filter_map(|(name, shift)| shifts.next_shift_change(name, shift, policy, facts, now));
-        let of_lost = facts.regions.keys().filter(|name| shifts.can_change_shift(name));
-        let of_lost = of_lost.filter_map(|name| shifts.find_due_shift(name, policy, facts, now));
-        let drills = std::iter::once_with(|| shifts.next_drill_change(policy, facts)).flatten();
-        let mut next = of_shifts
-            .chain(of_lost)
-            .map(FailoverWrite::Shift)
-            .chain(drills.map(FailoverWrite::Drill));
-        if let Some(write) = next.next() {
-            drop(next);
-            shifts.waiting = match &write {
-                FailoverWrite::Shift(shifting) => Some(shifting.region().clone()),
-                FailoverWrite::Drill(drilling) => Some(drilling.region().clone()),
-                FailoverWrite::Plan { .. }
-                | FailoverWrite::Progress { .. }
-                | FailoverWrite::Resolve { .. }
-                | FailoverWrite::Relocate(_)
-                | FailoverWrite::Containers(_) => None,
-            };
-            out.push(Output::Write(write));
+        if let Some(change) = shifts.find_due_change(policy, facts, now) {
+            shifts.waiting = Some(change.region().clone());
+            out.push(Output::Write(FailoverWrite::Shift(change)));
+        } else if let Some(change) = shifts.next_drill_change(policy, facts) {
+            shifts.waiting = Some(change.region().clone());
+            out.push(Output::Write(FailoverWrite::Drill(change)));
         }
     }
 }
 
 impl ShiftTracker {
+    /// Returns a due change of an existing traffic shift, or else a new shift.
+    fn find_due_change(&self, policy: &RegionFailoverPolicy, facts: &Facts<'_>, now: Instant) -> Option<ShiftChange> {
+        for (name, shift) in &facts.managed.shifts {
+            if self.can_change_shift(name)
+                && let Some(change) = self.next_shift_change(name, shift, policy, facts, now)
+            {
+                return Some(change);
+            }
+        }
+
+        facts
+            .regions
+            .keys()
+            .filter(|name| self.can_change_shift(name))
+            .find_map(|name| self.find_due_shift(name, policy, facts, now))
+    }
+
     /// Returns whether a change to the traffic shift of a region may be written now.
     pub(super) fn can_change_shift(&self, name: &RegionName) -> bool {
         !self.not_before.contains_key(name)
     }
 
     fn track_step(&mut self, name: &RegionName, shift: &ManagedShift, facts: &Facts<'_>, now: Instant) {
-        let is_it = |step: &ShiftProgress| {
-            (step.shift_revision, step.stays_percent, step.is_returning)
-                == (shift.begun, shift.stays_percent, shift.is_returning)
-        };
         let counted = traffic_by_region(facts);
         if let Some(step) = self.steps.get_mut(name)
-            && is_it(step)
+            && step.shift_revision == shift.begun
+            && step.stays_percent == shift.stays_percent
+            && step.is_returning == shift.is_returning
         {
             // A region that gets its nodes back during the step may have had traffic before it.
             for (region, traffic) in counted {
@@ -144,28 +142,20 @@ impl ShiftTracker {
             }
             return;
         }
+
         // A shift that this leader sees for the first time may have been at its step for a while.
         let age = match self.steps.get(name) {
             Some(_) => Duration::ZERO,
             None => Duration::from_millis(facts.wall_now_ms.saturating_sub(shift.step_ms)),
         };
-        let ManagedShift {
-            begun: shift_revision,
-            stays_percent,
-            is_returning,
-            ..
-        } = *shift;
-        let entered = now.checked_sub(age).unwrap_or(now);
-        self.steps.insert(
-            name.clone(),
-            ShiftProgress {
-                shift_revision,
-                stays_percent,
-                is_returning,
-                entered,
-                counted,
-            },
-        );
+        let progress = ShiftProgress {
+            shift_revision: shift.begun,
+            stays_percent: shift.stays_percent,
+            is_returning: shift.is_returning,
+            entered: now.checked_sub(age).unwrap_or(now),
+            counted,
+        };
+        self.steps.insert(name.clone(), progress);
     }
 
     /// Returns the traffic of a shifted region and of the others since this leader first saw the current step of the
@@ -187,6 +177,7 @@ impl ShiftTracker {
                 _ => traffic.elsewhere += new,
             }
         }
+
         // Requests from before the step may fail during the step.
         for Traffic { tries, errors } in [&mut traffic.here, &mut traffic.elsewhere] {
             *errors = (*errors).min(*tries);
@@ -245,24 +236,15 @@ impl ShiftTracker {
         now: Instant,
     ) -> Option<ShiftChange> {
         let step = self.steps.get(name)?;
-        let turn = |stays: RetainedShare, is_returning: bool, why: Option<String>| ShiftChange::Turn {
-            region: name.clone(),
-            begun: shift.begun,
-            stays_percent: stays.percent(),
-            is_returning,
-            why,
-        };
-        let end = || ShiftChange::End {
-            region: name.clone(),
-            begun: Some(shift.begun),
-        };
+
         let is_over = shift.until_ms.is_some_and(|until_ms| until_ms <= facts.wall_now_ms);
         let mut nodes = facts.catalog.nodes().map(|(_, node)| node).filter(|node| !node.backup);
         let has_nodes = nodes.any(|node| facts.region_of(node) == name);
         if !has_nodes && (is_over || shift.kind == ShiftKind::Lost) {
             // No traffic can return step by step: the region has no nodes any more, or only backup nodes.
-            return Some(end());
+            return Some(end_shift(name, shift));
         }
+
         match shift.kind {
             // `drill.rs` ends drills, because the end includes a result.
             ShiftKind::Unknown | ShiftKind::Drill => return None,
@@ -272,47 +254,87 @@ impl ShiftTracker {
                     policy.enabled && shift.stays_percent > 0 && self.has_failed_for_long(name, policy, facts, now);
                 if is_lost {
                     let why = format!("none of its nodes was usable for {} s", policy.after.as_secs());
-                    return Some(turn(RetainedShare::NONE, false, Some(why)));
+                    return Some(withdraw_traffic(name, shift, why));
                 }
                 if !is_over {
                     return None;
                 }
             }
             ShiftKind::Lost if self.well_since.contains_key(name) && was_only_cut_off(name, shift, facts, now) => {
-                return Some(end());
+                return Some(end_shift(name, shift));
             }
             ShiftKind::Operator | ShiftKind::Lost => {}
         }
+
+        let time_at_step = now.saturating_duration_since(step.entered);
+        self.next_return_change(name, shift, time_at_step, policy, facts, now)
+    }
+
+    /// Returns traffic to a healthy region step by step, and takes it away again if the region fails meanwhile.
+    fn next_return_change(
+        &self,
+        name: &RegionName,
+        shift: &ManagedShift,
+        time_at_step: Duration,
+        policy: &RegionFailoverPolicy,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> Option<ShiftChange> {
         let well_for = self
             .well_since
             .get(name)
             .map(|since| now.saturating_duration_since(*since));
-        let further = RegionFailoverPolicy::STEPS
-            .into_iter()
-            .find(|stays| stays.percent() > shift.stays_percent);
         if !shift.is_returning {
             // If traffic was taken away because of errors, the region looked healthy the whole time. So the time at
             // this step counts too.
-            let held_for = now.saturating_duration_since(step.entered);
-            let is_due = well_for.is_some_and(|well_for| well_for.min(held_for) >= policy.stable);
-            return is_due.then(|| further.map_or_else(end, |stays| turn(stays, true, None)));
+            let is_due = well_for.is_some_and(|well_for| well_for.min(time_at_step) >= policy.stable);
+            return is_due.then(|| return_more_traffic(name, shift));
         }
+
         if well_for.is_none() {
-            return Some(turn(
-                RetainedShare::NONE,
-                false,
-                Some("its nodes failed again while its traffic returned".to_owned()),
-            ));
+            let why = "its nodes failed again while its traffic returned".to_owned();
+            return Some(withdraw_traffic(name, shift, why));
         }
         let counted = self.traffic_since_step(name, shift, facts)?;
         if has_more_errors(counted.here, counted.elsewhere, policy) {
             let why = format!("{counted}, at {} % of its traffic", shift.stays_percent);
-            return Some(turn(RetainedShare::NONE, false, Some(why)));
+            return Some(withdraw_traffic(name, shift, why));
         }
-        if now.saturating_duration_since(step.entered) < policy.step {
-            return None;
-        }
-        Some(further.map_or_else(end, |stays| turn(stays, true, None)))
+
+        (time_at_step >= policy.step).then(|| return_more_traffic(name, shift))
+    }
+}
+
+fn end_shift(region: &RegionName, shift: &ManagedShift) -> ShiftChange {
+    ShiftChange::End {
+        region: region.clone(),
+        begun: Some(shift.begun),
+    }
+}
+
+/// Returns the change that takes all traffic away from a shifted region.
+fn withdraw_traffic(region: &RegionName, shift: &ManagedShift, why: String) -> ShiftChange {
+    ShiftChange::Turn {
+        region: region.clone(),
+        begun: shift.begun,
+        stays_percent: RetainedShare::NONE.percent(),
+        is_returning: false,
+        why: Some(why),
+    }
+}
+
+/// Returns the change that gives a region the next larger share of its traffic, or ends the shift after the last one.
+fn return_more_traffic(region: &RegionName, shift: &ManagedShift) -> ShiftChange {
+    let mut shares = RegionFailoverPolicy::STEPS.into_iter();
+    match shares.find(|share| share.percent() > shift.stays_percent) {
+        Some(share) => ShiftChange::Turn {
+            region: region.clone(),
+            begun: shift.begun,
+            stays_percent: share.percent(),
+            is_returning: true,
+            why: None,
+        },
+        None => end_shift(region, shift),
     }
 }
 
@@ -335,7 +357,7 @@ fn was_only_cut_off(region: &RegionName, shift: &ManagedShift, facts: &Facts<'_>
         .executors
         .values()
         .filter(|peer| peer.region == *region)
-        .flat_map(|of| &of.region_healthy);
+        .flat_map(|peer| &peer.region_healthy);
     now.checked_sub(shifted_for)
         .is_some_and(|shifted_at| periods.any(|healthy| healthy.contains(&shifted_at)))
 }

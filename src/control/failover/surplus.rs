@@ -7,7 +7,6 @@ use evenkeel_core::model::{FailoverMode, PlanKind, Verdict};
 use super::facts::Facts;
 use super::machine::Machine;
 use super::output::Output;
-use super::pending_plan::PlanRequest;
 use super::scale::{ScaledPool, is_cooldown_over, scaling_request};
 use super::started_nodes::{is_stoppable, is_usable, started_nodes};
 use super::trigger::{PlanReason, SURPLUS, VERDICT_DOWN};
@@ -17,17 +16,19 @@ impl Machine {
     /// once, and any other one is drained after `cooldown_in`.
     pub(super) fn stop_surplus_node(
         &mut self,
-        ScaledPool {
-            pool, region, scaling, ..
-        }: ScaledPool<'_>,
+        scaled: ScaledPool<'_>,
         facts: &Facts<'_>,
         now: Instant,
         out: &mut Vec<Output>,
     ) {
+        let ScaledPool {
+            pool, region, scaling, ..
+        } = scaled;
         let count = self.lost.count_surely_remaining(pool, region, facts);
         if count <= scaling.max_nodes {
             return;
         }
+
         let stoppable = started_nodes(pool, region, facts).filter(|(node, _)| {
             !self.lost.contains(&node.id)
                 && is_stoppable(node, pool, facts)
@@ -36,6 +37,7 @@ impl Machine {
         let Some((node, _)) = stoppable.max_by_key(|(node, intent)| (!is_usable(node, facts), *intent)) else {
             return;
         };
+
         let is_down = facts
             .nodes
             .get(&node.id)
@@ -44,27 +46,19 @@ impl Machine {
         if !is_down && !is_cooldown_over(pool, region, scaling.cooldown_in, &plans, facts) {
             return;
         }
-        let reason = PlanReason::new(
-            if is_down { VERDICT_DOWN } else { SURPLUS },
-            format!(
-                "the pool has {count} nodes in the region, and max_nodes is {}",
-                scaling.max_nodes
-            ),
-        );
-        let mode = if is_down {
-            FailoverMode::Immediate
+
+        let (trigger, mode) = if is_down {
+            (VERDICT_DOWN, FailoverMode::Immediate)
         } else {
-            FailoverMode::Graceful
+            (SURPLUS, FailoverMode::Graceful)
         };
-        let request = scaling_request(PlanKind::Stop, Some(node), pool, region, reason);
-        self.request_plan(
-            &PlanRequest {
-                mode: Some(mode),
-                ..request
-            },
-            facts,
-            now,
-            out,
+        let evidence = format!(
+            "the pool has {count} nodes in the region, and max_nodes is {}",
+            scaling.max_nodes
         );
+        let reason = PlanReason::new(trigger, evidence);
+        let mut request = scaling_request(PlanKind::Stop, Some(node), pool, region, reason);
+        request.mode = Some(mode);
+        self.request_plan(&request, facts, now, out);
     }
 }

@@ -188,10 +188,11 @@ impl TriggerTimers {
                     continue;
                 }
             };
-            let TriggerTimer { since, seen: last } = timer.get_or_insert(TriggerTimer { since: now, seen: now });
-            *last = now;
+
+            let timer = timer.get_or_insert(TriggerTimer { since: now, seen: now });
+            timer.seen = now;
             let lasts = (row.lasts)(failover);
-            let duration = now.saturating_duration_since(*since);
+            let duration = now.saturating_duration_since(timer.since);
             if reason.is_none() && duration >= lasts {
                 let evidence = if lasts.is_zero() {
                     seen

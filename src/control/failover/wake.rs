@@ -7,9 +7,8 @@ use evenkeel_core::model::{PlanKind, Pool, RegionName};
 
 use super::facts::Facts;
 use super::machine::Machine;
-use super::operation::{OperationError, OperationResponse};
+use super::operation::OperationError;
 use super::output::Output;
-use super::pending_plan::PlanRequest;
 use super::scale::{is_cooldown_over, scaling_request};
 use super::trigger::PlanReason;
 
@@ -17,7 +16,8 @@ impl Machine {
     /// Starts the first node of a pool, in the `preferred` region if it is scaled there and not shifted.
     pub(super) fn wake_pool(
         &mut self,
-        (pool, preferred): (&Pool, &RegionName),
+        pool: &Pool,
+        preferred: &RegionName,
         ticket: u64,
         facts: &Facts<'_>,
         now: Instant,
@@ -28,6 +28,7 @@ impl Machine {
             .as_ref()
             .and_then(|scaling| scaling.regions.as_deref())
             .unwrap_or_default();
+
         // The cooldown between starts does not apply, but the pause after a failed one does.
         let may_start = |region: &&RegionName| {
             is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts)
@@ -35,28 +36,18 @@ impl Machine {
         };
         let rank = |region: &&RegionName| (facts.managed.shifts.contains_key(*region), *region != preferred);
         let is_waking = regions.iter().any(|region| self.has_plan_in(region, facts));
-        if let Some(region) = regions
-            .iter()
-            .filter(may_start)
-            .min_by_key(rank)
-            .filter(|_| pool.is_asleep() && !is_waking)
+
+        if pool.is_asleep()
+            && !is_waking
+            && let Some(region) = regions.iter().filter(may_start).min_by_key(rank)
         {
             let reason = PlanReason::new("request_waits", "a request waits, and the pool has no node".to_owned());
-            let request = scaling_request(PlanKind::Start, None, pool, region, reason);
-            return self.request_plan(
-                &PlanRequest {
-                    ticket: Some(ticket),
-                    ..request
-                },
-                facts,
-                now,
-                out,
-            );
+            let mut request = scaling_request(PlanKind::Start, None, pool, region, reason);
+            request.ticket = Some(ticket);
+            self.request_plan(&request, facts, now, out);
+        } else {
+            let message = format!("pool \"{}\" has a node, or has to wait for another plan", pool.name);
+            out.push(Output::refusal(ticket, OperationError::Unavailable { message }));
         }
-        let message = format!("pool \"{}\" has a node, or has to wait for another plan", pool.name);
-        out.push(Output::Reply {
-            ticket,
-            answered: OperationResponse::Refused(OperationError::Unavailable { message }),
-        });
     }
 }

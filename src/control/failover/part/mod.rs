@@ -92,7 +92,8 @@ impl Part for Failover {
     type Event = FailoverEvent;
 
     async fn start(context: PeerContext, runner: EffectRunner) -> Result<Self, String> {
-        let (applied, now) = (Arc::clone(&context.state.load().applied), sys::now());
+        let applied = Arc::clone(&context.state.load().applied);
+        let now = sys::now();
         Ok(Self {
             context,
             runner,
@@ -130,13 +131,13 @@ impl Part for Failover {
     }
 
     fn advance(&mut self, step: &mut FailoverStep) -> Option<Instant> {
-        let (state, now) = (Arc::clone(&step.state), step.now);
-        for request in self
-            .reports
-            .refresh(self.report_interval(&state), &state.members, &self.runner.handle, now)
-        {
+        let state = Arc::clone(&step.state);
+        let now = step.now;
+        let interval = self.report_interval(&state);
+        for request in self.reports.refresh(interval, &state.members, &self.runner.handle, now) {
             step.spawn(async { FailoverEvent::Reported(request.await) });
         }
+
         let Some(leading) = &mut self.leading else {
             self.update_timers(&state, now);
             return Some(self.follow_at);
@@ -145,6 +146,7 @@ impl Part for Failover {
         if is_due {
             leading.evaluate_at = now + EVALUATION_INTERVAL;
         }
+
         // Nothing is begun for an operator who has given up.
         leading
             .waiting
@@ -167,12 +169,14 @@ impl Failover {
         if self.leading.as_ref().map(|leading| leading.term) == term {
             return;
         }
+
         // Effects that have begun may go on; the next leader finds out. Operators that wait here get a response.
         if let Some(leading) = self.leading.take() {
             for (_, reply) in leading.tickets {
                 let _ = reply.send(OperationResponse::Refused(OperationError::OutcomeUnknown));
             }
         }
+
         self.machine = std::mem::take(&mut self.machine).keep_only_timers();
         self.leading = term.map(|term| LeaderContext {
             term,
@@ -188,7 +192,8 @@ impl Failover {
     fn on_catalog_applied(&mut self, before: &AppliedCatalog, now: Instant) {
         self.is_concerned = needs_leader(&self.applied);
         let nothing = ManagedState::default();
-        let [before, after] = [before, &self.applied].map(|applied| applied.managed().unwrap_or(&nothing));
+        let before = before.managed().unwrap_or(&nothing);
+        let after = self.applied.managed().unwrap_or(&nothing);
         for event in events_between(before, after, &self.context.own.id, sys::wall_now_ms()) {
             self.context.events.push(event);
         }
@@ -219,12 +224,16 @@ impl Failover {
     /// Returns the interval at which this peer requests the reports of all peers; `None`: it does not need them.
     fn report_interval(&self, state: &State) -> Option<Duration> {
         if self.leading.is_some() {
-            return Some(match (is_traffic_returning(&self.applied), self.has_work()) {
-                (true, _) => REPORT_RETURNING,
-                (false, true) => REPORT_INTERVAL,
-                (false, false) => REPORT_SELDOM,
-            });
+            let interval = if is_traffic_returning(&self.applied) {
+                REPORT_RETURNING
+            } else if self.has_work() {
+                REPORT_INTERVAL
+            } else {
+                REPORT_SELDOM
+            };
+            return Some(interval);
         }
+
         let is_elector = state
             .election
             .electors
@@ -253,6 +262,7 @@ impl Failover {
         if !self.has_work() {
             return;
         }
+
         if state
             .election
             .is_cut_off(&self.context.own.id, |peer| state.members.contains(peer), now)
@@ -287,14 +297,15 @@ impl Failover {
 
     /// Runs the machine with the current facts, and carries out its outputs.
     fn run_machine(&mut self, input: Option<Input>, step: &mut FailoverStep) {
-        let (state, now) = (Arc::clone(&step.state), step.now);
+        let state = Arc::clone(&step.state);
+        let now = step.now;
         if input.is_none() && (!self.has_work() || state.lags()) {
             return;
         }
+
         let view = self.context.view.load();
-        let (Some(facts), Some(leading)) = (self.facts(&state, &view), &mut self.leading) else {
-            return;
-        };
+        let Some(facts) = self.facts(&state, &view) else { return };
+        let Some(leading) = &mut self.leading else { return };
         let facts = Facts {
             term: leading.term,
             executors: executor_facts(&self.reports.latest, &state.members),
@@ -302,20 +313,22 @@ impl Failover {
             is_checked: view.is_settled(now.saturating_duration_since(leading.since)),
             ..facts
         };
+
         let mut outputs = Vec::new();
         if let Some(input) = input {
             outputs.extend(self.machine.on_input(input, &facts, now));
         }
         outputs.extend(self.machine.tick(&facts, now));
+
         for output in outputs {
             match output {
                 Output::Tell(happened) => {
                     self.rejections_recorded += 1;
-                    let (own, at_ms) = (self.context.own.id.clone(), facts.wall_now_ms);
+                    let own = self.context.own.id.clone();
                     let id = format!("{own}-{}-{}", facts.term, self.rejections_recorded);
                     self.context.events.push(Event {
                         id,
-                        at_ms,
+                        at_ms: facts.wall_now_ms,
                         peer: own,
                         happened,
                     });
@@ -365,7 +378,8 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 /// Returns the child that asks the leader to wake the pools for which requests wait at this peer.
 pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
     ChildSpec::task("wake-pools", handle.clone(), |handle| async move {
-        let (view, region) = (&handle.context().view, &handle.context().own.region);
+        let view = &handle.context().view;
+        let region = &handle.context().own.region;
         let mut catalogs = view.catalogs();
         loop {
             let asleep: Vec<_> = view
@@ -374,29 +388,31 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
                 .filter(|pool| pool.pool.is_asleep())
                 .cloned()
                 .collect();
+
             let mut requests = JoinSet::new();
-            for pool in asleep.iter().filter(|pool| pool.live.is_wanted.swap(false, Relaxed)) {
+            for pool in &asleep {
+                if !pool.live.is_wanted.swap(false, Relaxed) {
+                    continue;
+                }
                 let what = OperationAction::Wake {
                     pool: pool.pool.name.clone(),
                     region: region.clone(),
                 };
+                let operation = ManualOperation {
+                    what,
+                    by: String::new(),
+                    evidence: None,
+                };
                 let handle = handle.clone();
                 // After a refusal, the waiting requests ask again.
-                requests.spawn(async move {
-                    handle
-                        .operate(ManualOperation {
-                            what,
-                            by: String::new(),
-                            evidence: None,
-                        })
-                        .await
-                });
+                requests.spawn(async move { handle.operate(operation).await });
             }
             requests.join_all().await;
+
             if asleep.is_empty() {
-                next_change(&mut catalogs).await
+                next_change(&mut catalogs).await;
             } else {
-                sleep(WAKE_INTERVAL).await
+                sleep(WAKE_INTERVAL).await;
             }
         }
     })

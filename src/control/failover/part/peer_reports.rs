@@ -39,12 +39,11 @@ pub(super) struct PeerReports {
 
 impl PeerReports {
     pub(super) fn new(now: Instant) -> Self {
-        let (latest, tally, asked) = Default::default();
         Self {
-            latest,
-            tally,
+            latest: BTreeMap::new(),
+            tally: TrafficTally::default(),
             round: 0,
-            asked,
+            asked: BTreeSet::new(),
             awaited: 0,
             request_at: now,
         }
@@ -57,7 +56,9 @@ impl PeerReports {
 
     /// Requests the next reports at once, even if responses to earlier requests are missing.
     pub(super) fn request_now(&mut self, now: Instant) {
-        (self.round, self.awaited, self.request_at) = (self.round + 1, 0, now);
+        self.round += 1;
+        self.awaited = 0;
+        self.request_at = now;
         self.asked.clear();
     }
 
@@ -81,13 +82,19 @@ impl PeerReports {
             .retain(|_, (at, _)| now.saturating_duration_since(*at) < REPORT_COUNTS_FOR);
         self.tally.retain_peers(|peer| self.latest.contains_key(peer));
         self.asked.retain(|peer| members.contains(peer));
+
         let is_due = self.request_at <= now || !self.has_asked(members);
-        let Some(interval) = interval.filter(|_| is_due && self.awaited == 0) else {
+        if !is_due || self.awaited > 0 {
             return Vec::new();
-        };
-        (self.request_at, self.awaited) = (now + interval, members.iter().count());
+        }
+        let Some(interval) = interval else { return Vec::new() };
+
+        self.request_at = now + interval;
+        self.awaited = members.iter().count();
         let requests = members.iter().map(|member| {
-            let (handle, peer, round) = (handle.clone(), member.id.clone(), self.round);
+            let handle = handle.clone();
+            let peer = member.id.clone();
+            let round = self.round;
             async move {
                 ReportResponse {
                     round,
