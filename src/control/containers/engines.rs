@@ -3,7 +3,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::{PeerContext, living_peers};
@@ -52,12 +52,14 @@ impl ContainerMonitor for ContainerEngines {
             if let Some(usage) = own.as_slice().iter().find_map(|status| status.usage_of(&node)) {
                 return Ok(Some(usage));
             }
+
             let RemoteDrivers {
                 drivers: remote, peers, ..
             } = inner.remote_drivers(&driver, &node).await;
             if let Some(usage) = remote.iter().find_map(|status| status.usage_of(&node)) {
                 return Ok(Some(usage));
             }
+
             if own.is_none() && remote.is_empty() {
                 return Err(format!("no reachable peer has a driver {driver}"));
             }
@@ -100,6 +102,7 @@ impl ContainerEngines {
             node: node.clone(),
             measure,
         };
+
         let mut failed = None;
         match self.own.order(order.clone()).await {
             ExecutorResponse::Measured(Some(measured)) => return Ok(measured),
@@ -107,6 +110,7 @@ impl ContainerEngines {
             ExecutorResponse::Failed { why } => failed = Some(why),
             _ => {}
         }
+
         let mut calls = self.context.call_each(
             &OrderRequest(order),
             living_peers(&self.context.state.load().peers),
@@ -135,8 +139,12 @@ impl ContainerEngines {
         if record.executor == self.context.own.id || responded.contains(&record.executor) {
             return None;
         }
+
         let (pool, node) = applied.catalog.nodes().find(|(_, other)| other.id == *node)?;
-        let address = node.address.literal().filter(|_| record.is_at(&node.address))?;
+        if !record.is_at(&node.address) {
+            return None;
+        }
+        let address = node.address.literal()?;
         let is_of_driver = |kind: &CheckKind| matches!(kind, CheckKind::Docker(name) if name == driver);
         let check = pool.checks.iter().find(|check| is_of_driver(&check.kind))?;
         self.context
@@ -157,10 +165,11 @@ impl ContainerEngines {
         let Some(mut receiver) = self.query_remote_drivers() else {
             return RemoteDrivers::default();
         };
-        let has_it = |status: &DriverStatus| status.name == *driver && status.usage_of(node).is_some();
+        let has_node = |status: &DriverStatus| status.name == *driver && status.usage_of(node).is_some();
         let state = receiver
-            .wait_for(|received| received.all_since.is_some() || received.drivers.iter().any(has_it))
+            .wait_for(|received| received.all_since.is_some() || received.drivers.iter().any(has_node))
             .await;
+
         let received = state.map(|received| RemoteDrivers {
             drivers: received
                 .drivers
@@ -178,16 +187,19 @@ impl ContainerEngines {
     /// the first caller is gone.
     fn query_remote_drivers(&self) -> Option<watch::Receiver<RemoteDrivers>> {
         self.context.link.as_ref()?;
-        let mut cached = self.remote_drivers.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let mut cached = sys::lock(&self.remote_drivers);
         if let Some(receiver) = &*cached {
-            let is_new = match receiver.borrow().all_since {
-                Some(at) => sys::now().saturating_duration_since(at) < CACHE_LIFETIME,
+            let is_reusable = match receiver.borrow().all_since {
+                Some(completed_at) => sys::now().saturating_duration_since(completed_at) < CACHE_LIFETIME,
+                // Without its sender, the query never completes.
                 None => receiver.has_changed().is_ok(),
             };
-            if is_new {
+            if is_reusable {
                 return Some(receiver.clone());
             }
         }
+
         let mut calls = self.context.call_each(
             &ReportRequest,
             living_peers(&self.context.state.load().peers),

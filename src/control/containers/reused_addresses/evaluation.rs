@@ -53,7 +53,9 @@ pub(super) fn merge_reports<'r>(
         merged.located.extend(report.located.difference(&report.gone));
         merged.unchanged.extend(report.unchanged.difference(&report.gone));
     }
-    recent.for_each(|report| merged.gone.extend(&report.gone));
+    for report in recent {
+        merged.gone.extend(&report.gone);
+    }
     merged
 }
 
@@ -69,14 +71,17 @@ impl KnownContainers<'_> {
             memory.retain(|_| false);
             return AddressFindings::default();
         }
+
         let mut findings = AddressFindings::default();
-        let (mut recorded, mut located) = (BTreeSet::new(), Vec::new());
+        let mut recorded = BTreeSet::new();
+        let mut located = Vec::new();
         let polled = self.own.polled_nodes();
         for pool in view.pools() {
             // A check that compares the id of the node needs no driver.
             let is_identified = pool.pool.checks.identify_nodes();
             let Pool { failover, scaling, .. } = &*pool.pool;
             let has_driver = scaling.is_some() || failover.as_ref().is_some_and(|policy| policy.by.driver().is_some());
+
             // The address of a carried node means another machine here. Its carrier looks after it.
             for node in pool.nodes.iter().filter(|node| !node.node.is_carried) {
                 let Some(address) = node.node.address.literal() else {
@@ -84,13 +89,8 @@ impl KnownContainers<'_> {
                 };
                 let id = &node.node.id;
                 let connection = self.connections.take_history(node.key);
-                let mut has_moved = false;
-                if let Some(located_at) = self.own.located_at(id, address) {
-                    findings.watched.insert(node.key, address);
-                    // Whatever accepts connections now may be another node.
-                    has_moved = connection.refused_at.is_some_and(|refused| refused >= located_at);
-                    findings.is_location_outdated |= has_moved && connection.unbroken_since.is_some();
-                }
+                let has_moved = self.watch_for_move(node, address, &connection, &mut findings);
+
                 let is_located = self.own.is_located(id, address) && !has_moved;
                 // The driver has never seen the node, but another one at its address.
                 let is_taken = has_driver && polled.get(&address).is_some_and(|other| *other != id);
@@ -98,23 +98,29 @@ impl KnownContainers<'_> {
                     has_moved || is_taken || self.own.node_presence(id, address) == Some(ContainerPresence::Gone);
                 // For its own containers this peer ignores the reports of others, because the engines of two machines
                 // may assign the same addresses.
-                let is_gone = is_gone_here || !is_located && self.reported.gone.contains(&node.key);
+                let is_gone = is_gone_here || (!is_located && self.reported.gone.contains(&node.key));
                 if is_gone_here {
                     findings.report.gone.insert(node.key);
                 }
+
                 let record = self.recorded.get(id).filter(|record| record.is_at(&node.node.address));
                 if is_located {
                     // Other peers need the recorded ones, so they come first.
                     located.push((record.is_none(), node.key));
                 }
+
                 // A disabled node gets no requests. When it is enabled again, its container has to be located first.
                 let is_disabled = node.node.admin == AdminState::Disabled;
-                let Some(record) = record.filter(|_| !is_identified && !is_disabled) else {
-                    findings
-                        .problems
-                        .extend(is_gone.then_some((node.key, AddressProblem::ContainerGone)));
-                    continue;
+                let record = match record {
+                    Some(record) if !is_identified && !is_disabled => record,
+                    _ => {
+                        if is_gone {
+                            findings.problems.insert(node.key, AddressProblem::ContainerGone);
+                        }
+                        continue;
+                    }
                 };
+
                 recorded.insert(node.key);
                 let signs = self.signs_of(node, is_located, is_gone, connection);
                 let is_valid = memory.update_and_check_address(node.key, signs, now);
@@ -134,6 +140,7 @@ impl KnownContainers<'_> {
                 }
             }
         }
+
         memory.retain(|node| recorded.contains(node));
         located.sort_unstable();
         findings.report.located = located
@@ -142,6 +149,26 @@ impl KnownContainers<'_> {
             .map(|(_, node)| node)
             .collect();
         findings
+    }
+
+    /// Watches a node that a driver of this peer has located. Returns whether the node has refused a connection since,
+    /// so that it may have moved.
+    fn watch_for_move(
+        &self,
+        node: &NodeView,
+        address: SocketAddr,
+        connection: &ConnectionHistory,
+        findings: &mut AddressFindings,
+    ) -> bool {
+        let Some(located_at) = self.own.located_at(&node.node.id, address) else {
+            return false;
+        };
+        findings.watched.insert(node.key, address);
+
+        // Whatever accepts connections now may be another node.
+        let has_moved = connection.refused_at.is_some_and(|refused| refused >= located_at);
+        findings.is_location_outdated |= has_moved && connection.unbroken_since.is_some();
+        has_moved
     }
 
     /// Returns true if no peer knows a container of a node, as in most clusters. Then there is nothing to compare.
@@ -172,10 +199,12 @@ fn problem_of(record: &NodeContainer, is_gone: bool, is_awaited: bool) -> Addres
         executor: record.executor.clone(),
         driver: record.driver.clone(),
     };
-    match is_gone {
-        true => AddressProblem::ContainerGone,
-        false if is_awaited => AddressProblem::Awaited(driver()),
-        false => AddressProblem::Unconfirmed(driver()),
+    if is_gone {
+        AddressProblem::ContainerGone
+    } else if is_awaited {
+        AddressProblem::Awaited(driver())
+    } else {
+        AddressProblem::Unconfirmed(driver())
     }
 }
 

@@ -8,7 +8,7 @@
 mod evaluation;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::NodeContainer;
@@ -61,6 +61,7 @@ pub fn address_problems_child(
         memory: Arc::default(),
         started: sys::now(),
     };
+
     // No request and no check may use an address before the first comparison.
     let first = sources.mark_address_problems(
         &ContainerLocations::default(),
@@ -69,6 +70,7 @@ pub fn address_problems_child(
         &BTreeMap::new(),
     );
     let (problems, problems_seen) = watch::channel(Arc::new(first.problems));
+
     let child = ChildSpec::task(
         "container-addresses",
         (sources, problems),
@@ -93,7 +95,9 @@ impl AddressSources {
         connections: &RestartWatch,
         before: &BTreeMap<NodeKey, AddressProblem>,
     ) -> AddressFindings {
-        let (view, now, state) = (self.context.view.load(), sys::now(), self.context.state.load());
+        let view = self.context.view.load();
+        let now = sys::now();
+        let state = self.context.state.load();
         let known = KnownContainers {
             own,
             reported,
@@ -105,12 +109,14 @@ impl AddressSources {
             is_starting: now.saturating_duration_since(self.started) < START_TIME,
         };
         let findings = {
-            let mut memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut memory = sys::lock(&self.memory);
             known.find_address_problems(&view, &mut memory, now)
         };
+
         if findings.problems.is_empty() && before.is_empty() {
             return findings;
         }
+
         // New connections check this flag. It is set long before a new view removes the addresses of these nodes.
         for node in view.pools().flat_map(|pool| &pool.nodes) {
             let problem = findings.problems.get(&node.key);
@@ -128,18 +134,21 @@ async fn watch_address_problems(
     problems: &watch::Sender<AddressProblems>,
 ) {
     let PeerContext { view, state: cell, .. } = &sources.context;
-    let (mut states, mut catalogs_in_view) = (cell.subscribe(), view.catalogs());
+    let mut states = cell.subscribe();
+    let mut catalogs_in_view = view.catalogs();
     let mut connections = RestartWatch::default();
     let mut seen: BTreeMap<PeerId, Instant> = BTreeMap::new();
     loop {
         catalogs_in_view.borrow_and_update();
-        let (state, now) = (Arc::clone(&states.borrow_and_update()), sys::now());
-        let (living, reports) = (&state.members, &state.containers);
+        let state = Arc::clone(&states.borrow_and_update());
+        let now = sys::now();
+        let living = &state.members;
         seen.extend(living.iter().map(|member| (member.id.clone(), now)));
         seen.retain(|_, seen| now.saturating_duration_since(*seen) < REPORT_LIFETIME);
+
         let reports = merge_reports(
-            reports.reports_of(|peer| living.contains(peer)),
-            reports.reports_of(|peer| seen.contains_key(peer)),
+            state.containers.reports_of(|peer| living.contains(peer)),
+            state.containers.reports_of(|peer| seen.contains_key(peer)),
         );
         let own = Arc::clone(&containers.borrow_and_update());
         let before = Arc::clone(&problems.borrow());
@@ -150,6 +159,7 @@ async fn watch_address_problems(
             watched,
             is_location_outdated,
         } = findings;
+
         connections.set_nodes(&watched);
         if is_location_outdated {
             sources.executor.locate_nodes_soon();
@@ -161,6 +171,7 @@ async fn watch_address_problems(
         if report != *state.report.containers {
             cell.update(|state| state.report.containers = Arc::new(report));
         }
+
         tokio::select! {
             () = next_change(&mut containers) => {}
             () = next_change(&mut catalogs_in_view) => {}
