@@ -111,6 +111,7 @@ impl AllowedTargets {
         if self.networks.iter().any(|network| network.contains(ip)) {
             return Ok(());
         }
+
         match (AddressKind::from_ip(ip), purpose) {
             (AddressKind::Public, _) | (AddressKind::Private | AddressKind::Loopback, AddressOrigin::Node) => Ok(()),
             (AddressKind::Private, AddressOrigin::Literal | AddressOrigin::PrivateName) => Ok(()),
@@ -158,7 +159,8 @@ impl AllowedTargets {
 /// Returns true if a connection to `target` reaches the listener at `listens`. The function `is_here` returns true for
 /// addresses of this machine.
 pub(super) fn reaches_listener(target: SocketAddr, listens: SocketAddr, is_here: impl Fn(IpAddr) -> bool) -> bool {
-    let (ip, own) = (target.ip().to_canonical(), listens.ip().to_canonical());
+    let ip = target.ip().to_canonical();
+    let own = listens.ip().to_canonical();
     // A connection to the unspecified address reaches this machine.
     let is_met = ip == own || ip.is_unspecified() || (own.is_unspecified() && is_here(ip));
     target.port() == listens.port() && is_met

@@ -24,37 +24,35 @@ const OTHERS_MAX: usize = 2;
 /// Returns the speed tests that this peer runs regularly. `peers_every` is the interval for tests of links to other
 /// peers.
 pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> Vec<RegularTest> {
-    let members = view.members();
-    let own = &members.own().id;
-    let of_nodes = view.pools().flat_map(|pool| {
-        let every = pool
-            .pool
-            .speed_test
-            .as_ref()
-            .and_then(|testing| Some((testing.every?, testing.from)));
-        let nodes = every
-            .into_iter()
-            .flat_map(|every| pool.nodes.iter().map(move |node| (every, node)));
-        nodes.filter(|((_, from), node)| {
-            let is_one = || select_measuring_peer(view, &pool.pool, node) == own;
-            node.node.admin != AdminState::Disabled
-                && !node.node.is_carried
-                && (*from == SpeedTestPeers::Every || is_one())
-        })
-    });
-    let of_nodes = of_nodes.map(|((every, _), node)| RegularTest {
-        subject: TestTarget::Node(node.node.id.clone()),
-        placement: Some(placement_key(node)),
-        every,
-    });
-    let to_peers = peers_every.into_iter().flat_map(|every| {
-        select_link_peers(view, own).into_iter().map(move |peer| RegularTest {
-            subject: TestTarget::Peer(peer.clone()),
-            placement: None,
-            every,
-        })
-    });
-    of_nodes.chain(to_peers).collect()
+    let own = &view.members().own().id;
+    let mut tests = Vec::new();
+    for pool in view.pools() {
+        let Some(testing) = &pool.pool.speed_test else { continue };
+        let Some(every) = testing.every else { continue };
+        for node in &pool.nodes {
+            if node.node.admin == AdminState::Disabled || node.node.is_carried {
+                continue;
+            }
+            if testing.from == SpeedTestPeers::Every || select_measuring_peer(view, &pool.pool, node) == own {
+                tests.push(RegularTest {
+                    subject: TestTarget::Node(node.node.id.clone()),
+                    placement: Some(placement_key(node)),
+                    every,
+                });
+            }
+        }
+    }
+
+    if let Some(every) = peers_every {
+        for peer in select_link_peers(view, own) {
+            tests.push(RegularTest {
+                subject: TestTarget::Peer(peer.clone()),
+                placement: None,
+                every,
+            });
+        }
+    }
+    tests
 }
 
 /// Returns the peer that runs the speed tests of a node if its pool wants only one peer to do so. It stays the same
@@ -107,22 +105,22 @@ pub(super) fn plan_node_test(
             "this peer does not connect to node {id} by itself; a peer of its region has to test it"
         ));
     }
+
     // `max_connections` applies to each peer separately.
-    let busy = u64::from(view.highest_in_flight_at_one_peer(node)) * 100;
+    let in_flight = u64::from(view.highest_in_flight_at_one_peer(node));
     let most = u64::from(node.node.max_connections.get());
-    if busy > BUSY_PERCENT * most {
+    if in_flight * 100 > BUSY_PERCENT * most {
         return Err(format!(
-            "node {id} is busy with {} of {}; nodes are not tested above {BUSY_PERCENT} %",
-            busy / 100,
+            "node {id} is busy with {in_flight} of {}; nodes are not tested above {BUSY_PERCENT} %",
             format_count(most, "connection")
         ));
     }
+
     let testing = pool.pool.speed_test.clone().unwrap_or_default();
-    let reached = |node: &NodeView| {
-        let at = *node.addresses.first().filter(|_| !node.node.is_carried)?;
+    let endpoint_of = |node: &NodeView| {
         Some(NodeEndpoint {
             address: node.node.address.clone(),
-            at,
+            at: *node.addresses.first()?,
             transport: pool.pool.transport(&node.node),
         })
     };
@@ -130,7 +128,8 @@ pub(super) fn plan_node_test(
     let other_nodes = pool
         .nodes
         .iter()
-        .filter(|other| is_through && other.node.id != *id && other.is_usable());
+        .filter(|other| is_through && other.node.id != *id && other.is_usable() && !other.node.is_carried);
+
     let plan = NodeTestPlan {
         id: test,
         own: own.clone(),
@@ -140,11 +139,11 @@ pub(super) fn plan_node_test(
             server: node.node.server.clone(),
         },
         region: view.region_of(&node.node).clone(),
-        node: reached(node).ok_or_else(|| format!("the host name of node {id} has no IP address"))?,
+        node: endpoint_of(node).ok_or_else(|| format!("the host name of node {id} has no IP address"))?,
         size: size.unwrap_or(testing.size),
         testing,
         other_nodes: other_nodes
-            .filter_map(|other| reached(other))
+            .filter_map(|other| endpoint_of(other))
             .take(OTHERS_MAX)
             .collect(),
     };

@@ -71,6 +71,7 @@ impl CongestionController {
         if self.left == 0 || now < self.not_before || self.is_window_full() {
             return None;
         }
+
         // Timers are a millisecond or two late, so a few parts may be sent at once to catch up.
         self.not_before = (self.not_before + PAUSE_MIN).max(now.checked_sub(3 * PAUSE_MIN).unwrap_or(now));
         self.left -= 1;
@@ -88,6 +89,7 @@ impl CongestionController {
         let took = now.saturating_duration_since(sent);
         let soonest = self.soonest.map_or(took, |soonest| soonest.min(took));
         self.soonest = Some(soonest);
+
         // While the window doubles, the parts that are already in flight make the queue twice as long.
         let queue_max = if self.is_new { QUEUE_MAX / 2 } else { QUEUE_MAX };
         if took <= soonest + queue_max {
@@ -101,6 +103,7 @@ impl CongestionController {
             self.shrank = Some(now);
             self.window = (self.window * 0.85).max(1.0);
         }
+
         self.meter.add(PART_BYTES, now);
     }
 

@@ -101,13 +101,10 @@ impl ConnectionPath {
             }
             Self::HttpProxy(proxy) => {
                 let mut stream = proxy.connect(deadline).await?;
-                match with_deadline(
-                    deadline,
-                    TestConnectError::Target,
-                    time_http_tunnel(&mut stream, target, proxy.login.as_ref()),
-                )
-                .await?
-                {
+                let tunnel = time_http_tunnel(&mut stream, target, proxy.login.as_ref());
+                let opened = with_deadline(deadline, TestConnectError::Target, tunnel).await?;
+
+                match opened {
                     Ok(latency) => Ok(TestConnection {
                         stream,
                         latency,
@@ -131,18 +128,11 @@ impl ConnectionPath {
             }
             Self::Socks5(proxy) => {
                 let mut stream = proxy.connect(deadline).await?;
-                with_deadline(
-                    deadline,
-                    TestConnectError::Node,
-                    authenticate_socks5(&mut stream, proxy.login.as_ref()),
-                )
-                .await?;
-                let latency = with_deadline(
-                    deadline,
-                    TestConnectError::Target,
-                    time_socks5_connect(&mut stream, target),
-                )
-                .await?;
+                let login = authenticate_socks5(&mut stream, proxy.login.as_ref());
+                with_deadline(deadline, TestConnectError::Node, login).await?;
+
+                let connecting = time_socks5_connect(&mut stream, target);
+                let latency = with_deadline(deadline, TestConnectError::Target, connecting).await?;
                 Ok(TestConnection {
                     stream,
                     latency,
@@ -212,7 +202,7 @@ async fn time_http_tunnel(
 /// Connects to the target through a SOCKS5 proxy, and returns the time that this took.
 async fn time_socks5_connect(stream: &mut BoxedStream, target: SocketAddr) -> io::Result<Duration> {
     let began = sys::now();
-    Err(io::Error::other(match connect_socks5(stream, &target.into()).await? {
+    let failure = match connect_socks5(stream, &target.into()).await? {
         socks::SUCCEEDED => return Ok(sys::now().saturating_duration_since(began)),
         socks::NOT_ALLOWED => "the proxy does not allow this connection",
         socks::NETWORK_UNREACHABLE => "the proxy cannot reach the network",
@@ -220,7 +210,8 @@ async fn time_socks5_connect(stream: &mut BoxedStream, target: SocketAddr) -> io
         socks::REFUSED => "connection refused",
         socks::TIMED_OUT => "the proxy got no response from the host in time",
         _ => "the proxy failed to connect",
-    }))
+    };
+    Err(io::Error::other(failure))
 }
 
 #[cfg(test)]

@@ -57,9 +57,11 @@ impl SpeedHandle {
     /// `node`, these are the results of that node; otherwise, the newest result of each node and of the path between
     /// each two peers.
     pub async fn all_results(&self, node: Option<NodeId>) -> (Vec<SpeedTestResult>, Vec<PeerId>) {
-        let (context, request) = (self.catalog.context(), SpeedTestRequest::Results { node });
+        let context = self.catalog.context();
+        let request = SpeedTestRequest::Results { node };
         let here = self.request_locally(self.own().clone(), request.clone());
         let (responses, missing) = context.call_all(&request, |_| true, ANSWER_LIMIT, here).await;
+
         let results = responses
             .into_iter()
             .filter_map(|(_, response)| response.into_results())
@@ -106,6 +108,7 @@ impl SpeedHandle {
             let selected = spawn_blocking(move || results.results_for_peers(node.as_ref()));
             return selected.await.ok().map(SpeedTestResponse::Results);
         }
+
         let (reply, answer) = oneshot::channel();
         let exchange = async {
             self.requests

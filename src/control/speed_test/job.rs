@@ -92,11 +92,10 @@ impl SpeedTestJob {
                     view.members().iter().map(|peer| &peer.id).collect()
                 }
             };
-            parts.extend(
-                peers
-                    .into_iter()
-                    .map(|peer| (peer.clone(), TestTarget::Node(id.clone()))),
-            );
+
+            for peer in peers {
+                parts.push((peer.clone(), TestTarget::Node(id.clone())));
+            }
         }
         Self { parts, size }
     }
@@ -132,10 +131,13 @@ impl SpeedHandle {
         for (peer, subject) in job.parts {
             of_peers.entry(peer).or_default().push(subject);
         }
+
         // Dropping this future also cancels these tasks.
         let mut running = JoinSet::new();
         for (peer, subjects) in of_peers {
-            let (handle, events, size) = (self.clone(), events.clone(), job.size);
+            let handle = self.clone();
+            let events = events.clone();
+            let size = job.size;
             running.spawn(async move {
                 for subject in subjects {
                     let outcome = handle.run_test_on_peer(&peer, &subject, size, &events).await;
@@ -164,17 +166,28 @@ impl SpeedHandle {
         size: Option<SpeedTestSize>,
         events: &mpsc::Sender<SpeedTestEvent>,
     ) -> Result<Box<SpeedTestResult>, String> {
-        let silent = || format!("peer {peer} does not respond");
         let id = format!("{}-{}-{:08x}", self.own(), sys::wall_now_ms(), Rng::new().bits() >> 32);
+        self.enqueue_test_on_peer(peer, &id, subject, size).await?;
+        self.follow_test_on_peer(peer, &id, subject, events).await
+    }
+
+    /// Asks a peer to run a speed test, and asks again for a while if its queue is full.
+    async fn enqueue_test_on_peer(
+        &self,
+        peer: &PeerId,
+        id: &str,
+        subject: &TestTarget,
+        size: Option<SpeedTestSize>,
+    ) -> Result<(), String> {
         let mut attempts = 0;
         loop {
             let run = SpeedTestRequest::Run {
-                id: id.clone(),
+                id: id.to_owned(),
                 subject: subject.clone(),
                 size,
             };
             match self.send_request(peer, run).await {
-                Some(SpeedTestResponse::Noted) => break,
+                Some(SpeedTestResponse::Noted) => return Ok(()),
                 Some(SpeedTestResponse::Full) if attempts < FULL_MAX => {
                     attempts += 1;
                     sleep(FULL_PAUSE).await;
@@ -184,15 +197,23 @@ impl SpeedHandle {
                         "too many speed tests are waiting on peer {peer}; try again later"
                     ));
                 }
-                _ => return Err(silent()),
+                _ => return Err(no_response_from(peer)),
             }
         }
+    }
+
+    /// Polls the progress of a speed test until it ends, and sends it to `events`.
+    async fn follow_test_on_peer(
+        &self,
+        peer: &PeerId,
+        id: &str,
+        subject: &TestTarget,
+        events: &mpsc::Sender<SpeedTestEvent>,
+    ) -> Result<Box<SpeedTestResult>, String> {
         let mut last_response = sys::now();
         loop {
-            match self
-                .send_request(peer, SpeedTestRequest::Follow { id: id.clone() })
-                .await
-            {
+            let follow = SpeedTestRequest::Follow { id: id.to_owned() };
+            match self.send_request(peer, follow).await {
                 Some(SpeedTestResponse::Goes { progress, behind }) => {
                     last_response = sys::now();
                     let goes = SpeedTestEvent::Goes {
@@ -212,10 +233,16 @@ impl SpeedHandle {
                     return Err(format!("peer {peer} was restarted during the test; try again"));
                 }
                 // By now, the peer has canceled the test, because it received no request for the progress.
-                _ if sys::now().saturating_duration_since(last_response) > FOLLOWED_WITHIN => return Err(silent()),
+                _ if sys::now().saturating_duration_since(last_response) > FOLLOWED_WITHIN => {
+                    return Err(no_response_from(peer));
+                }
                 _ => {}
             }
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+fn no_response_from(peer: &PeerId) -> String {
+    format!("peer {peer} does not respond")
 }

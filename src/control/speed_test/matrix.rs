@@ -33,15 +33,16 @@ pub fn compute_region_links(newest: &[SpeedTestResult]) -> Vec<RegionLink> {
             .or_default()
             .push(result);
     }
+
     let between = regions.into_iter().map(|((from, to), results)| {
-        let of = |number: fn(&SpeedTestResult) -> Option<f64>| {
+        let mean_of = |number: fn(&SpeedTestResult) -> Option<f64>| {
             mean(&results.iter().filter_map(|result| number(result)).collect::<Vec<_>>())
         };
         RegionLink {
             from: from.clone(),
             to: to.clone(),
-            round_trip_ms: of(|result| result.latency_ms),
-            mbps: of(|result| result.upload_mbps),
+            round_trip_ms: mean_of(|result| result.latency_ms),
+            mbps: mean_of(|result| result.upload_mbps),
             ways: results.len(),
             at_ms: results.iter().map(|result| result.at_ms).min().unwrap_or_default(),
         }

@@ -63,7 +63,8 @@ pub(super) async fn run_link_test(
     echoes: &mut mpsc::Receiver<PartReceipt>,
     progress: &ProgressSender,
 ) -> SpeedTestResult {
-    let (began, at_ms) = (sys::now(), sys::wall_now_ms());
+    let began = sys::now();
+    let at_ms = sys::wall_now_ms();
     let deadline = began + LIMIT;
     let mut rng = Rng::new();
     let filler = (0..PART_BYTES / 8).flat_map(|_| rng.bits().to_ne_bytes()).collect();
@@ -74,13 +75,16 @@ pub(super) async fn run_link_test(
         filler,
         echoes,
     };
+
     progress.send_progress(SpeedTestStage::Latency, 0, 0);
     let round_trip = link_test.measure_round_trip().await;
     let mut failure = None;
-    let (mut bytes, mut mbps) = (0, None);
+    let mut bytes = 0;
+    let mut mbps = None;
     if round_trip.is_some() {
         let congestion = link_test.send_parts(plan.size.bytes(), deadline, progress).await;
-        (bytes, mbps) = (congestion.received_bytes(), congestion.mbps());
+        bytes = congestion.received_bytes();
+        mbps = congestion.mbps();
         if congestion.lost_parts() > 0 || !congestion.is_over() {
             failure = Some(incomplete_upload_reason(congestion.lost_parts()));
         }
@@ -91,6 +95,7 @@ pub(super) async fn run_link_test(
                 .to_owned(),
         );
     }
+
     let found = match round_trip {
         Some(round_trip) => LatencyResult::LatencyMs(to_ms(round_trip)),
         None => LatencyResult::Failed("no response".to_owned()),

@@ -91,13 +91,14 @@ impl TestQueue {
     /// Adds a speed test to the queue. `is_followed` is true if a client requests it. Returns false if the queue is
     /// full or already has this test.
     pub(super) fn enqueue_test(&mut self, request: TestRequest, is_followed: bool, now: Instant) -> bool {
-        let is_there = |entry: &QueuedTest| {
+        let is_duplicate = |entry: &QueuedTest| {
             entry.request.id == request.id || (!is_followed && entry.request.subject == request.subject)
         };
         let running = self.current.iter().map(|(entry, _)| entry);
-        if self.waiting.len() >= LINE_MAX || self.waiting.iter().chain(running).any(is_there) {
+        if self.waiting.len() >= LINE_MAX || self.waiting.iter().chain(running).any(is_duplicate) {
             return false;
         }
+
         let entry = QueuedTest {
             request,
             followed: is_followed.then_some(now),
@@ -106,7 +107,7 @@ impl TestQueue {
             behind: None,
         };
         // Requested tests go before scheduled ones.
-        let at = if is_followed {
+        let position = if is_followed {
             self.waiting
                 .iter()
                 .position(|entry| entry.followed.is_none())
@@ -114,7 +115,7 @@ impl TestQueue {
         } else {
             self.waiting.len()
         };
-        self.waiting.insert(at, entry);
+        self.waiting.insert(position, entry);
         true
     }
 
@@ -122,16 +123,32 @@ impl TestQueue {
     /// followed.
     pub(super) fn next_action(&mut self, now: Instant) -> Option<QueueAction> {
         self.over
-            .retain(|(_, at, _)| now.saturating_duration_since(*at) < OVER_FOR);
+            .retain(|(_, ended_at, _)| now.saturating_duration_since(*ended_at) < OVER_FOR);
         self.waiting.retain(|entry| !entry.is_abandoned(now));
-        let (late, waiting): (VecDeque<QueuedTest>, VecDeque<QueuedTest>) =
-            std::mem::take(&mut self.waiting).into_iter().partition(|entry| {
-                entry
-                    .refused
-                    .is_some_and(|at| now.saturating_duration_since(at) > SLOT_WAIT_MAX)
-            });
-        self.waiting = waiting;
-        for entry in late {
+        self.fail_overdue_tests(now);
+
+        if let Some((entry, status)) = &self.current {
+            return (entry.is_abandoned(now) && *status == SlotStatus::Running).then_some(QueueAction::End);
+        }
+
+        let position = self.waiting.iter().position(|entry| entry.not_before <= now)?;
+        let entry = self.waiting.remove(position)?;
+        let subject = entry.request.subject.clone();
+        self.current = Some((entry, SlotStatus::Asking));
+        Some(QueueAction::Take(subject))
+    }
+
+    /// Ends the tests that have waited too long for their slot.
+    fn fail_overdue_tests(&mut self, now: Instant) {
+        for entry in std::mem::take(&mut self.waiting) {
+            let is_overdue = entry
+                .refused
+                .is_some_and(|refused_at| now.saturating_duration_since(refused_at) > SLOT_WAIT_MAX);
+            if !is_overdue {
+                self.waiting.push_back(entry);
+                continue;
+            }
+
             let why = match &entry.behind {
                 Some(peer) => {
                     format!("peer {peer} did not finish its test of the same target in time; try again later")
@@ -143,14 +160,6 @@ impl TestQueue {
             }
             self.keep_result(entry, Err(why), now);
         }
-        if let Some((entry, stands)) = &self.current {
-            return (entry.is_abandoned(now) && *stands == SlotStatus::Running).then_some(QueueAction::End);
-        }
-        let at = self.waiting.iter().position(|entry| entry.not_before <= now)?;
-        let entry = self.waiting.remove(at)?;
-        let subject = entry.request.subject.clone();
-        self.current = Some((entry, SlotStatus::Asking));
-        Some(QueueAction::Take(subject))
     }
 
     /// Returns the targets of scheduled speed tests that got no slot in time since the last call.
@@ -161,7 +170,7 @@ impl TestQueue {
     /// Handles the leader's response to the request for a slot. Returns the speed test to start if the slot was
     /// granted.
     pub(super) fn handle_slot_response(&mut self, slot: &SlotResponse, now: Instant) -> Option<TestRequest> {
-        let (mut entry, _) = self.current.take_if(|(_, stands)| *stands == SlotStatus::Asking)?;
+        let (mut entry, _) = self.current.take_if(|(_, status)| *status == SlotStatus::Asking)?;
         let behind = match slot {
             SlotResponse::Given { .. } => {
                 let request = entry.request.clone();
@@ -171,6 +180,7 @@ impl TestQueue {
             SlotResponse::Taken { by } => Some(by.clone()),
             SlotResponse::Unsettled | SlotResponse::NoLeader => None,
         };
+
         // The time limit starts again for each peer that holds the slot.
         if entry.refused.is_none() || behind != entry.behind {
             entry.refused = Some(now);
@@ -205,19 +215,21 @@ impl TestQueue {
         if let Some((_, _, result)) = self.over.iter().find(|(over, ..)| over == id) {
             return TestStatus::Over(Box::new(result.clone()));
         }
-        if let Some((entry, stands)) = self.current.as_mut().filter(|(entry, _)| entry.request.id == id) {
+
+        if let Some((entry, status)) = &mut self.current
+            && entry.request.id == id
+        {
             entry.followed = Some(now);
-            let waits = SpeedTestProgress {
+            if *status == SlotStatus::Running {
+                return TestStatus::Goes(progress, None);
+            }
+            let waiting = SpeedTestProgress {
                 stage: SpeedTestStage::Waiting,
                 ..SpeedTestProgress::default()
             };
-            let progress = if *stands == SlotStatus::Running {
-                progress
-            } else {
-                waits
-            };
-            return TestStatus::Goes(progress, entry.behind.clone().filter(|_| *stands == SlotStatus::Asking));
+            return TestStatus::Goes(waiting, entry.behind.clone());
         }
+
         let Some(entry) = self.waiting.iter_mut().find(|entry| entry.request.id == id) else {
             return TestStatus::Unknown;
         };

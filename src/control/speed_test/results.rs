@@ -1,7 +1,7 @@
 //! The last speed test results of this peer, in the order of their arrival.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_cluster::context::PeerContext;
@@ -21,13 +21,9 @@ use crate::history::{History, HistoryFilter, HistoryKind, HistoryQuery, HistoryR
 pub(super) struct Results(Arc<Mutex<VecDeque<SpeedTestResult>>>);
 
 impl Results {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<SpeedTestResult>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a speed test result, and removes the oldest if there are too many.
     pub(super) fn push(&self, result: SpeedTestResult) {
-        let mut results = self.lock();
+        let mut results = sys::lock(&self.0);
         if results.len() >= SPEED_TESTS_KEPT_MAX {
             results.pop_front();
         }
@@ -57,7 +53,7 @@ impl Results {
     /// Adds speed test results from before this start of the peer, sorted from oldest to newest. They go before all
     /// others.
     fn restore(&self, earlier: Vec<SpeedTestResult>) {
-        let mut results = self.lock();
+        let mut results = sys::lock(&self.0);
         let room = SPEED_TESTS_KEPT_MAX.saturating_sub(results.len());
         let existing: BTreeSet<String> = results.iter().map(|result| result.id.clone()).collect();
         for result in earlier
@@ -73,7 +69,7 @@ impl Results {
     /// Returns the speed test results that are sent to other peers, sorted from oldest to newest: all of this node, or
     /// the newest of each node and link. The oldest are left out if the response would exceed its maximum size.
     pub(super) fn results_for_peers(&self, node: Option<&NodeId>) -> Vec<SpeedTestResult> {
-        let results = self.lock();
+        let results = sys::lock(&self.0);
         let mut selected: Vec<&SpeedTestResult> = match node {
             Some(node) => results.iter().filter(|result| result.of.node() == Some(node)).collect(),
             None => {
@@ -82,19 +78,19 @@ impl Results {
                 newest.into_values().collect()
             }
         };
+
         selected.sort_by_key(|result| std::cmp::Reverse(result.at_ms));
         let mut bytes = 0;
-        let fits = |result: &&&SpeedTestResult| {
+        let mut fitting = Vec::new();
+        for result in selected {
             bytes += estimate_encoded_size(result);
-            bytes <= QUERY_LIST_BYTES_MAX
-        };
-        let mut selected: Vec<SpeedTestResult> = selected
-            .iter()
-            .take_while(fits)
-            .map(|result| SpeedTestResult::clone(result))
-            .collect();
-        selected.reverse();
-        selected
+            if bytes > QUERY_LIST_BYTES_MAX {
+                break;
+            }
+            fitting.push(result.clone());
+        }
+        fitting.reverse();
+        fitting
     }
 }
 
@@ -122,12 +118,9 @@ pub(super) fn report_latencies_through(context: &PeerContext, state: &State) {
             .speed_test
             .as_ref()
             .is_some_and(|test| test.way != SpeedTestPath::Direct);
-        for node in pool
-            .nodes
-            .iter()
-            .filter(|node| is_through || node.latency_through.is_some())
-        {
-            let speed = state.speed_of(&node.node).filter(|_| is_through);
+
+        for node in &pool.nodes {
+            let speed = if is_through { state.speed_of(&node.node) } else { None };
             // A test that failed says nothing new about the latency.
             let latency = speed.and_then(|(_, speed)| match speed.latency_ms {
                 Some(ms) => Duration::try_from_secs_f64(ms / 1e3).ok(),

@@ -73,12 +73,14 @@ impl TestSchedule {
     /// Returns the speed tests that are due, and schedules them again after their interval.
     /// [`TestSchedule::reschedule_test`] corrects that time later.
     pub(super) fn take_due_tests(&mut self, now: Instant, rng: &mut Rng) -> Vec<TestTarget> {
-        let due = self.0.iter_mut().filter(|(_, due)| due.at <= now);
-        let due = due.map(|(subject, due)| {
-            due.at = now + add_jitter(due.every, rng);
-            subject.clone()
-        });
-        due.collect()
+        let mut due = Vec::new();
+        for (subject, entry) in &mut self.0 {
+            if entry.at <= now {
+                entry.at = now + add_jitter(entry.every, rng);
+                due.push(subject.clone());
+            }
+        }
+        due
     }
 
     /// Sets the time of the next regular speed test of a target after one that was scheduled or requested. `result` is

@@ -32,15 +32,15 @@ pub struct SpeedSetup {
 impl SpeedSetup {
     /// Lets the drivers of this peer measure, also for other peers, only what its own speed tests may reach.
     pub(super) fn guard_measurements(&self, state: StateCell) {
-        let (settings, listens) = (self.settings.clone(), Arc::clone(&self.listens));
+        let settings = self.settings.clone();
+        let listens = Arc::clone(&self.listens);
         self.containers
             .executor()
             .set_measurement_guard(Arc::new(move |measure: &MeasurementRequest| {
-                measure
-                    .path
-                    .starts_with('/')
-                    .then_some(())
-                    .ok_or_else(|| "it is no path of a server".to_owned())?;
+                if !measure.path.starts_with('/') {
+                    return Err("it is no path of a server".to_owned());
+                }
+
                 let guard = state.load().connection_guard();
                 settings.borrow().allowed.check_with_guard(measure.target(), &guard)?;
                 settings

@@ -125,15 +125,15 @@ impl SpeedTestSlots {
     /// Grants a slot for a speed test if the target is free.
     pub(super) fn grant_slot(&mut self, subject: &TestTarget, requester: &PeerId, now: Instant) -> SlotResponse {
         self.given.retain(|_, given| given.until > now);
-        let mut of_other_peers = self.given.iter().filter(|(_, given)| given.to != *requester);
-        if let Some((_, given)) =
-            of_other_peers.find(|(other_subject, given)| subject.conflicts_with(requester, other_subject, &given.to))
-        {
-            return SlotResponse::Taken { by: given.to.clone() };
+        for (other_subject, given) in &self.given {
+            if given.to != *requester && subject.conflicts_with(requester, other_subject, &given.to) {
+                return SlotResponse::Taken { by: given.to.clone() };
+            }
         }
         if self.unreported_peers(now).next().is_some() {
             return SlotResponse::Unsettled;
         }
+
         // A peer runs one test at a time. If it asks again, the response to its last request was lost, and it does not
         // use that slot.
         self.given.retain(|_, given| given.to != *requester);

@@ -117,17 +117,17 @@ fn build_request<B>(
         .method(method)
         .uri(target)
         .header(USER_AGENT, http_client::USER_AGENT);
+
     // The `Host` header must match the target in the request line (RFC 9112 section 3.2.2).
     let authority = if is_forwarded_by_proxy {
         transfer.at.to_string()
     } else {
         transfer.authority.clone()
     };
-    let request = request.header(HOST, authority).header(ACCEPT_ENCODING, "identity");
-    let request = match transfer.authorization.as_ref().filter(|_| is_forwarded_by_proxy) {
-        Some(authorization) => request.header(PROXY_AUTHORIZATION, authorization),
-        None => request,
-    };
+    let mut request = request.header(HOST, authority).header(ACCEPT_ENCODING, "identity");
+    if is_forwarded_by_proxy && let Some(authorization) = &transfer.authorization {
+        request = request.header(PROXY_AUTHORIZATION, authorization);
+    }
     request.body(body).map_err(exchange_error)
 }
 
@@ -154,14 +154,15 @@ pub(super) async fn measure_request(
     let began = sys::now();
     let answer = send_request(&mut client, request, deadline).await?;
     let took = sys::now().saturating_duration_since(began);
+
     let status = answer.status();
     let server = answer.headers().get(SERVER).map(|server| server.as_bytes().to_vec());
-    if refused
-        == Some(TunnelRefusal {
-            status: status.as_u16(),
-            server,
-        })
-    {
+    let as_refusal = TunnelRefusal {
+        status: status.as_u16(),
+        server,
+    };
+    // The same status and `Server` header as for the tunnel show that the proxy has responded, not the target.
+    if refused == Some(as_refusal) {
         return Err(TestConnectError::Target(format!(
             "the proxy responds with {}",
             status.as_u16()
@@ -191,6 +192,7 @@ pub(super) async fn download(
     let mut client = open_client(opened, transfer.tls.as_ref(), deadline).await?;
     let request = build_request(transfer, Method::GET, is_forwarded_by_proxy, Empty::<Bytes>::new())?;
     let answer = send_request(&mut client, request, deadline).await?;
+
     let status = answer.status();
     if status.is_redirection() {
         let elsewhere = answer
@@ -212,6 +214,7 @@ pub(super) async fn download(
             status.as_u16()
         )));
     }
+
     let mut body = answer.into_body();
     let mut meter = SpeedMeter::new(sys::now());
     let why = loop {
@@ -252,7 +255,8 @@ pub(super) async fn upload(
     deadline: Instant,
     progress: &ProgressSender,
 ) -> Result<TransferOutcome, TestConnectError> {
-    let (is_forwarded_by_proxy, latency) = (opened.proxy_refused_tunnel(), opened.latency);
+    let is_forwarded_by_proxy = opened.proxy_refused_tunnel();
+    let latency = opened.latency;
     let client = open_client(opened, transfer.tls.as_ref(), deadline).await?;
     let progress = progress.clone();
     let mut uploading = UploadSession {
@@ -265,33 +269,33 @@ pub(super) async fn upload(
         of: bytes,
         progress,
     };
+
     // An HTTP proxy that forwards requests closes the connection after each.
-    let ahead = if is_forwarded_by_proxy {
+    let first_bytes = if is_forwarded_by_proxy {
         bytes
     } else {
         bytes / AHEAD_PART
     };
     // The response takes one round trip, which is subtracted. If the whole request took hardly longer than that, only
     // half of its time is subtracted, and the speed is a rough estimate.
-    let moving = |took: Duration| took.saturating_sub(latency.min(took / 2));
-    let first = moving(uploading.upload_part(ahead).await?);
-    let of_first = TransferStats {
-        bytes: ahead,
-        mbps: compute_mbps(ahead, first),
+    let transfer_time = |took: Duration| took.saturating_sub(latency.min(took / 2));
+    let took = uploading.upload_part(first_bytes).await?;
+    let first_part = TransferStats {
+        bytes: first_bytes,
+        mbps: compute_mbps(first_bytes, transfer_time(took)),
     };
+
     // If the server closes the connection after one request, the speed of the first part is the result.
-    if ahead == bytes || uploading.client.sender.ready().await.is_err() {
-        return Ok(TransferOutcome::Bytes(of_first, None));
+    if first_bytes == bytes || uploading.client.sender.ready().await.is_err() {
+        return Ok(TransferOutcome::Bytes(first_part, None));
     }
-    match uploading.upload_part(bytes - ahead).await {
-        Ok(took) => Ok(TransferOutcome::Bytes(
-            TransferStats {
-                bytes,
-                mbps: compute_mbps(bytes - ahead, moving(took)),
-            },
-            None,
-        )),
-        Err(broken) => Ok(TransferOutcome::Bytes(of_first, Some(broken.to_string()))),
+    let rest_bytes = bytes - first_bytes;
+    match uploading.upload_part(rest_bytes).await {
+        Ok(took) => {
+            let mbps = compute_mbps(rest_bytes, transfer_time(took));
+            Ok(TransferOutcome::Bytes(TransferStats { bytes, mbps }, None))
+        }
+        Err(broken) => Ok(TransferOutcome::Bytes(first_part, Some(broken.to_string()))),
     }
 }
 
@@ -316,6 +320,7 @@ impl UploadSession<'_> {
         request
             .headers_mut()
             .insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+
         let began = sys::now();
         let answered = send_request(&mut self.client, request, self.deadline).await?;
         let took = sys::now().saturating_duration_since(began);
@@ -326,6 +331,7 @@ impl UploadSession<'_> {
                 answered.status().as_u16()
             )));
         }
+
         let is_sent = left.load(Relaxed) == 0;
         // The connection accepts another request only after the response was read completely.
         let mut body = answered.into_body();
@@ -336,6 +342,7 @@ impl UploadSession<'_> {
             read += frame.data_ref().map_or(0, Bytes::len);
         }
         drop(body);
+
         let confirming_since = sys::now();
         match self.confirm_upload().await {
             // The first response came before the server had read the whole body.

@@ -31,47 +31,49 @@ impl NodeTestResults {
         let Some(node) = plan.of.node() else {
             return Err("only nodes can be tested from inside a container".to_owned());
         };
-        let start_measurement =
-            |kind, target: &SpeedTarget, bytes: u64, until: Instant| -> Result<MeasurementFuture, String> {
-                let address = target
-                    .address
-                    .as_ref()
-                    .ok_or("it is only a path; write a URL with a host")?;
-                let left = until.saturating_duration_since(sys::now());
-                let measure = MeasurementRequest {
-                    what: kind,
-                    server: address.clone(),
-                    path: target.path(bytes),
-                    at: targets.allowed_address(address)?.ip(),
-                    bytes,
-                    within_s: u32::try_from(left.as_secs()).unwrap_or(u32::MAX).max(1),
-                };
-                Ok((context.inside)(node.clone(), measure))
-            };
-        let (mut measuring, mut reached) = (JoinSet::new(), Vec::new());
+        let start_measurement = |kind: MeasurementKind, target: &SpeedTarget, bytes: u64, until: Instant| {
+            measurement_request(kind, target, bytes, until, targets)
+                .map(|request| (context.inside)(node.clone(), request))
+        };
+
+        self.measure_latencies_inside(plan, targets, &start_measurement, deadline)
+            .await?;
+        self.measure_transfers_inside(plan, &start_measurement, progress, deadline)
+            .await;
+        Ok(())
+    }
+
+    /// Measures the latency of all endpoints concurrently. Fails if it reaches none of those that it may try.
+    async fn measure_latencies_inside(
+        &mut self,
+        plan: &NodeTestPlan,
+        targets: &ResolvedTargets<'_>,
+        start_measurement: &impl Fn(MeasurementKind, &SpeedTarget, u64, Instant) -> Result<MeasurementFuture, String>,
+        deadline: Instant,
+    ) -> Result<(), String> {
+        let mut measuring = JoinSet::new();
+        let mut tried = Vec::new();
         for endpoint in &plan.testing.endpoints {
             let place = self.endpoints.len();
-            let measurement = start_measurement(
-                MeasurementKind::Latency,
-                endpoint,
-                0,
-                deadline.min(sys::now() + ENDPOINT_LIMIT),
-            );
+            let until = deadline.min(sys::now() + ENDPOINT_LIMIT);
+            let measurement = start_measurement(MeasurementKind::Latency, endpoint, 0, until);
+            // The endpoint counts as failed until its result arrives.
             let why = measurement.as_ref().err().cloned().unwrap_or_default();
             self.endpoints.push(EndpointResult {
                 endpoint: endpoint.to_string(),
                 found: LatencyResult::Failed(why),
             });
             let Ok(measurement) = measurement else { continue };
-            reached.extend(
-                endpoint
-                    .address
-                    .as_ref()
-                    .and_then(|address| targets.allowed_address(address).ok()),
-            );
+            if let Some(address) = &endpoint.address
+                && let Ok(allowed) = targets.allowed_address(address)
+            {
+                tried.push(allowed);
+            }
             measuring.spawn(async move { (place, measurement.await) });
         }
-        let (mut is_reached, mut failures) = (false, Vec::new());
+
+        let mut is_reached = false;
+        let mut failures = Vec::new();
         while let Some(measured) = measuring.join_next().await {
             let Ok((place, found)) = measured else { continue };
             is_reached |= found.is_ok();
@@ -83,18 +85,30 @@ impl NodeTestResults {
                 }
             };
         }
+
         if is_reached {
             self.reaches = Some(true);
-        } else if !reached.is_empty() {
-            // Any other error means that the measurement itself failed, for example because the container has no curl.
-            return match failures.into_iter().find(|why| why != NO_CONNECTION) {
-                Some(why) => Err(why),
-                None => {
-                    self.explain_unreachable_endpoints(vec![ConnectionPath::Straight], &reached, deadline)
-                        .await
-                }
-            };
+            return Ok(());
         }
+        if tried.is_empty() {
+            return Ok(());
+        }
+        // Any other error means that the measurement itself failed, for example because the container has no curl.
+        if let Some(why) = failures.into_iter().find(|why| why != NO_CONNECTION) {
+            return Err(why);
+        }
+        self.explain_unreachable_endpoints(vec![ConnectionPath::Straight], &tried, deadline)
+            .await
+    }
+
+    /// Measures the download and the upload, which share the remaining time.
+    async fn measure_transfers_inside(
+        &mut self,
+        plan: &NodeTestPlan,
+        start_measurement: &impl Fn(MeasurementKind, &SpeedTarget, u64, Instant) -> Result<MeasurementFuture, String>,
+        progress: &ProgressSender,
+        deadline: Instant,
+    ) {
         let SpeedTestSettings { download, upload, .. } = &plan.testing;
         for (target, kind, stage) in [
             (download, MeasurementKind::Download, SpeedTestStage::Download),
@@ -106,6 +120,7 @@ impl NodeTestResults {
             let is_halved = stage == SpeedTestStage::Download && upload.is_some();
             let left = deadline.saturating_duration_since(sys::now());
             let until = sys::now() + if is_halved { left / 2 } else { left };
+
             let measured = match start_measurement(kind, target, bytes, until) {
                 Ok(measurement) => measurement.await,
                 Err(why) => Err(why),
@@ -131,8 +146,30 @@ impl NodeTestResults {
                 Err(why) => self.record_transfer(stage, TransferStats::default(), Some(why)),
             }
         }
-        Ok(())
     }
+}
+
+fn measurement_request(
+    kind: MeasurementKind,
+    target: &SpeedTarget,
+    bytes: u64,
+    until: Instant,
+    targets: &ResolvedTargets<'_>,
+) -> Result<MeasurementRequest, String> {
+    let address = target
+        .address
+        .as_ref()
+        .ok_or("it is only a path; write a URL with a host")?;
+    let left = until.saturating_duration_since(sys::now());
+
+    Ok(MeasurementRequest {
+        what: kind,
+        server: address.clone(),
+        path: target.path(bytes),
+        at: targets.allowed_address(address)?.ip(),
+        bytes,
+        within_s: u32::try_from(left.as_secs()).unwrap_or(u32::MAX).max(1),
+    })
 }
 
 /// Converts milliseconds that another machine reported. An invalid number becomes zero.

@@ -51,48 +51,54 @@ impl NodeTestResults {
     ) -> Result<(), String> {
         let until = deadline.min(sys::now() + ENDPOINT_LIMIT);
         let mut timing = JoinSet::new();
-        let mut reached = Vec::new();
-        for (at, endpoint) in plan.testing.endpoints.iter().enumerate() {
+        let mut tried = Vec::new();
+        for endpoint in &plan.testing.endpoints {
             let Some(address) = &endpoint.address else { continue };
             let found = targets.allowed_address(address);
+            // The endpoint counts as failed until its result arrives.
             let seen = LatencyResult::Failed(found.as_ref().err().cloned().unwrap_or_default());
             self.endpoints.push(EndpointResult {
                 endpoint: endpoint.to_string(),
                 found: seen,
             });
             let Ok(target) = found else { continue };
-            reached.push(target);
-            let (path, place) = (path.clone(), self.endpoints.len() - 1);
-            let transfer = TransferRequest::new(plan.testing.endpoints[at].path(0), address, target, &path, None);
+
+            tried.push(target);
+            let path = path.clone();
+            let place = self.endpoints.len() - 1;
+            let transfer = TransferRequest::new(endpoint.path(0), address, target, &path, None);
             timing.spawn(async move { (place, measure_latency(&path, target, Some(&transfer), until).await) });
         }
-        let mut is_of_node = None;
+
+        let mut node_failure = None;
         let mut is_reached = false;
         while let Some(timed) = timing.join_next().await {
             let Ok((place, found)) = timed else { continue };
             is_reached |= found.is_ok();
             self.endpoints[place].found = endpoint_result(&found);
             if let Err(broken @ TestConnectError::Node(_)) = found {
-                is_of_node = Some(broken.to_string());
+                node_failure = Some(broken.to_string());
             }
         }
+
         if is_reached {
             self.reaches = Some(true);
             return Ok(());
         }
-        if let Some(why) = is_of_node {
+        if let Some(why) = node_failure {
             return Err(why);
         }
-        if reached.is_empty() {
+        if tried.is_empty() {
             return Ok(());
         }
+
         let other_paths = plan
             .other_nodes
             .iter()
             .filter_map(|node| connection_path(plan, node, context).ok());
         self.explain_unreachable_endpoints(
             other_paths.chain([ConnectionPath::Straight]).collect(),
-            &reached,
+            &tried,
             deadline,
         )
         .await
@@ -119,6 +125,7 @@ impl NodeTestResults {
                 });
             }
         }
+
         while let Some(is_reachable) = connecting.join_next().await {
             if is_reachable.unwrap_or(false) {
                 self.reaches = Some(false);

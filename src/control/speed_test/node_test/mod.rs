@@ -74,12 +74,14 @@ pub(super) async fn run_node_test(
     context: &NodeTestContext,
     progress: &ProgressSender,
 ) -> SpeedTestResult {
-    let (began, at_ms) = (sys::now(), sys::wall_now_ms());
+    let began = sys::now();
+    let at_ms = sys::wall_now_ms();
     let deadline = began + plan.testing.timeout.min(SpeedTestSettings::TIMEOUT_MAX);
     let mut found = NodeTestResults::default();
     if let Err(why) = found.run_stages(plan, context, progress, deadline).await {
         found.failures.push(why);
     }
+
     let latencies: Vec<f64> = found
         .endpoints
         .iter()
@@ -157,7 +159,7 @@ impl NodeTestResults {
             let left = deadline.saturating_duration_since(sys::now());
             let is_halved = stage == SpeedTestStage::Download && upload.is_some();
             let until = sys::now() + if is_halved { left / 2 } else { left };
-            let moved = run_transfer(plan, &path, &mut targets, (target, stage), until, progress).await;
+            let moved = run_transfer(plan, &path, &mut targets, target, stage, until, progress).await;
             let (moved, why) = moved.unwrap_or_else(|why| (TransferStats::default(), Some(why)));
             self.record_transfer(stage, moved, why);
         }
@@ -168,13 +170,15 @@ impl NodeTestResults {
     /// without a speed always has a reason in the result.
     fn record_transfer(&mut self, stage: SpeedTestStage, moved: TransferStats, why: Option<String>) {
         let why = why.or_else(|| moved.mbps.is_none().then(|| missing_speed_reason(moved.bytes)));
-        self.failures
-            .extend(why.map(|why| format!("{}: {why}", stage_name(stage))));
-        *(if stage == SpeedTestStage::Download {
-            &mut self.down
+        if let Some(why) = why {
+            self.failures.push(format!("{}: {why}", stage_name(stage)));
+        }
+
+        if stage == SpeedTestStage::Download {
+            self.down = moved;
         } else {
-            &mut self.up
-        }) = moved;
+            self.up = moved;
+        }
     }
 }
 
@@ -216,7 +220,8 @@ async fn run_transfer(
     plan: &NodeTestPlan,
     path: &ConnectionPath,
     targets: &mut ResolvedTargets<'_>,
-    (target, stage): (&SpeedTarget, SpeedTestStage),
+    target: &SpeedTarget,
+    stage: SpeedTestStage,
     deadline: Instant,
     progress: &ProgressSender,
 ) -> Result<(TransferStats, Option<String>), String> {
@@ -237,6 +242,7 @@ async fn run_transfer(
                 TransferRequest::new(target.path(bytes), address, at, path, tls)
             }
         };
+
         let opened = path
             .open_connection(transfer.at, deadline)
             .await
@@ -273,6 +279,7 @@ fn resolve_redirect(
         to.address.clone_from(&from.address);
         return Ok(to);
     };
+
     if server.tls && !address.tls {
         return Err(error_for("it leads from https to http"));
     }

@@ -43,6 +43,7 @@ impl ResolvedTargets<'_> {
                 });
             }
         }
+
         while let Some(Ok((host, resolved))) = resolving.join_next().await {
             self.addresses.insert(host, resolved);
         }
@@ -52,11 +53,11 @@ impl ResolvedTargets<'_> {
     pub(super) fn allowed_address(&self, target: &NodeAddress) -> Result<SocketAddr, String> {
         let purpose = AddressOrigin::from_host(&target.host);
         let mut refused = "its host name was not resolved".to_owned();
-        for ip in self
-            .addresses
-            .get(&target.host)
-            .map_or(Ok(&[][..]), |ips| ips.as_deref().map_err(Clone::clone))?
-        {
+        let Some(resolved) = self.addresses.get(&target.host) else {
+            return Err(refused);
+        };
+
+        for ip in resolved.as_ref().map_err(String::clone)? {
             let address = SocketAddr::new(*ip, target.port);
             match self.context.check_address(address, purpose) {
                 Ok(()) => return Ok(address),

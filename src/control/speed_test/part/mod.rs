@@ -127,8 +127,10 @@ impl Part for SpeedTests {
                     slot => slot,
                 };
                 let request = self.queue.handle_slot_response(&slot, now);
-                if let (Some(request), SlotResponse::Given { term, number }) = (request, slot) {
-                    self.start_test(request, (term, number), requested_at + SLOT_LASTS, step);
+                if let Some(request) = request
+                    && let SlotResponse::Given { term, number } = slot
+                {
+                    self.start_test(request, term, number, requested_at + SLOT_LASTS, step);
                 }
             }
             SpeedEvent::Measured(result) => self.finish_test(*result, step),
@@ -136,14 +138,16 @@ impl Part for SpeedTests {
     }
 
     fn advance(&mut self, step: &mut SpeedStep) -> Option<Instant> {
-        self.start_due_work(step);
+        self.enqueue_due_tests(step);
+        self.request_missing_reports(step);
+        self.run_queue(step);
         Some(self.schedule_at.min(step.now + QUEUE_INTERVAL))
     }
 }
 
 impl SpeedTests {
-    /// Queues the speed tests that are due, and takes the next action of the queue.
-    fn start_due_work(&mut self, step: &mut SpeedStep) {
+    /// Updates the schedule at intervals, and queues the speed tests that are due.
+    fn enqueue_due_tests(&mut self, step: &SpeedStep) {
         let now = step.now;
         if self.schedule_at <= now {
             self.schedule_at = now + SCHEDULE_INTERVAL;
@@ -160,6 +164,11 @@ impl SpeedTests {
                 }
             }
         }
+    }
+
+    /// As a new leader, asks the peers for their running speed tests until all have responded.
+    fn request_missing_reports(&mut self, step: &mut SpeedStep) {
+        let now = step.now;
         if self.request_slot_at <= now
             && let Some(slots) = &mut self.slots
         {
@@ -175,10 +184,16 @@ impl SpeedTests {
                 });
             }
         }
+    }
+
+    /// Takes the next action of the queue.
+    fn run_queue(&mut self, step: &mut SpeedStep) {
+        let now = step.now;
         let action = self.queue.next_action(now);
         for subject in self.queue.take_missed_tests() {
             self.schedule.reschedule_test(&subject, None, now, &mut self.rng);
         }
+
         match action {
             Some(QueueAction::Take(subject)) => {
                 let handle = self.handle.clone();
@@ -217,23 +232,28 @@ impl SpeedTests {
         if self.slots.as_ref().map(SpeedTestSlots::term) == term {
             return;
         }
-        let own = &self.context.own.id;
-        self.slots = term.map(|term| {
-            // Any known peer may hold a slot of an earlier leader, even if it is unreachable now. Peers that left the
-            // cluster do not.
-            let listed = state
-                .peers
-                .iter()
-                .filter(|row| row.state != PeerState::Refused && !row.leaving)
-                .map(|row| &row.id);
-            let electors = status.electors.iter().flat_map(Electors::iter);
-            let all: BTreeSet<PeerId> = listed.chain(electors).chain([own]).cloned().collect();
-            let mut slots = SpeedTestSlots::new(term, all.into_iter(), now);
-            self.fence.raise_term(term);
-            slots.add_report(own, running_test_time_left(self.running.as_ref(), now), now);
-            slots
-        });
+
         self.request_slot_at = now;
+        let Some(term) = term else {
+            self.slots = None;
+            return;
+        };
+
+        let own = &self.context.own.id;
+        // Any known peer may hold a slot of an earlier leader, even if it is unreachable now. Peers that left the
+        // cluster do not.
+        let listed = state
+            .peers
+            .iter()
+            .filter(|row| row.state != PeerState::Refused && !row.leaving)
+            .map(|row| &row.id);
+        let electors = status.electors.iter().flat_map(Electors::iter);
+        let all: BTreeSet<PeerId> = listed.chain(electors).chain([own]).cloned().collect();
+
+        let mut slots = SpeedTestSlots::new(term, all.into_iter(), now);
+        self.fence.raise_term(term);
+        slots.add_report(own, running_test_time_left(self.running.as_ref(), now), now);
+        self.slots = Some(slots);
     }
 
     fn handle_request(&mut self, SpeedPartRequest { request, from, reply }: SpeedPartRequest, step: &mut SpeedStep) {
@@ -248,6 +268,7 @@ impl SpeedTests {
                     let _ = reply.send(SpeedTestResponse::Slot(slot));
                     return;
                 };
+
                 // The slot is valid only if this peer is still the leader after granting it.
                 let catalog = self.handle.catalog.clone();
                 step.perform(async move {
@@ -309,20 +330,18 @@ impl SpeedTests {
     fn update_schedule(&mut self, state: &State, now: Instant) {
         let view = self.context.view.load();
         let every = self.setup.settings.borrow().peers_every;
-        let is_same = |(seen, of): &(Arc<View>, Option<Duration>)| {
-            view.has_same_catalog_and_instances_as(seen) && Arc::ptr_eq(view.members(), seen.members()) && *of == every
-        };
         // Replaced every time, because an old view keeps the old state of every node in memory.
-        if self
-            .followed
-            .replace((Arc::clone(&view), every))
-            .as_ref()
-            .is_some_and(is_same)
+        if let Some((old_view, old_every)) = self.followed.replace((Arc::clone(&view), every))
+            && view.has_same_catalog_and_instances_as(&old_view)
+            && Arc::ptr_eq(view.members(), old_view.members())
+            && old_every == every
         {
             return;
         }
+
         self.schedule
             .replace_tests(list_regular_tests(&view, every), now, &mut self.rng);
+
         let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| &node.node);
         let stay: BTreeSet<NodeKey> = nodes
             .map(|node| NodeKey::of_placement(&node.id, &node.address, node.server.as_ref()))

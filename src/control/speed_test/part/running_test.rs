@@ -57,11 +57,21 @@ fn permitted_plan(mut plan: NodeTestPlan, guard: &ConnectionGuard) -> Result<Nod
 
 impl SpeedTests {
     /// Starts a speed test for which the leader has granted a slot.
-    pub(super) fn start_test(&mut self, request: TestRequest, slot: (Term, u64), until: Instant, step: &mut SpeedStep) {
+    pub(super) fn start_test(
+        &mut self,
+        request: TestRequest,
+        term: Term,
+        slot_number: u64,
+        until: Instant,
+        step: &mut SpeedStep,
+    ) {
         let TestRequest { id, subject, size } = request;
-        let ((progress_sender, progress), (canceler, stop)) = (ProgressSender::new(), oneshot::channel());
+        let (progress_sender, progress) = ProgressSender::new();
+        let (canceler, stop) = oneshot::channel();
         let (receipts, mut received) = mpsc::channel(RECEIPTS_MAX);
-        let (own, mut placement) = (self.context.own.clone(), None);
+        let own = self.context.own.clone();
+
+        let mut placement = None;
         match &subject {
             TestTarget::Node(node) => {
                 let planned = plan_node_test(&self.context.view.load(), node, id, size, &own);
@@ -79,7 +89,8 @@ impl SpeedTests {
                     .link
                     .clone()
                     .zip(member.map(|member| member.region.clone()));
-                let (to, size) = (to.clone(), size.unwrap_or_default());
+                let to = to.clone();
+                let size = size.unwrap_or_default();
                 step.spawn(measure(async move {
                     let (link, region) = path.ok_or_else(|| format!("peer {to} is not reachable"))?;
                     let plan = LinkTestPlan {
@@ -97,14 +108,14 @@ impl SpeedTests {
                 }));
             }
         }
-        let canceler = Some(canceler);
+
         self.running = Some(RunningTest {
             subject,
             placement,
-            slot,
+            slot: (term, slot_number),
             until,
             progress,
-            canceler,
+            canceler: Some(canceler),
             receipts,
         });
     }
@@ -124,7 +135,10 @@ impl SpeedTests {
     pub(super) fn handle_link_message(&self, ReceivedMessage { from, bytes, .. }: ReceivedMessage) {
         match SpeedMessage::decode(&bytes) {
             Ok(SpeedMessage::Part { test, number, .. }) => {
-                if let (Some(link), Ok(receipt)) = (&self.context.link, SpeedMessage::Heard { test, number }.encode()) {
+                let receipt = SpeedMessage::Heard { test, number };
+                if let Some(link) = &self.context.link
+                    && let Ok(receipt) = receipt.encode()
+                {
                     link.send(MessageTarget::Peer(from), Channel::Speed, receipt.into());
                 }
             }
@@ -140,7 +154,7 @@ impl SpeedTests {
     /// Handles the end of a speed test: returns the slot, and stores and publishes the result.
     pub(super) fn finish_test(&mut self, result: Result<SpeedTestResult, String>, step: &mut SpeedStep) {
         let Some(RunningTest {
-            subject: of,
+            subject,
             placement,
             slot: (term, number),
             ..
@@ -148,8 +162,10 @@ impl SpeedTests {
         else {
             return;
         };
-        let (handle, now) = (self.handle.clone(), step.now);
+        let handle = self.handle.clone();
+        let now = step.now;
         step.perform(async move { handle.return_slot(term, number).await });
+
         match &result {
             Ok(result) => {
                 tracing::info!(
@@ -164,15 +180,16 @@ impl SpeedTests {
                 self.setup.history.keep_speed_test(result.clone());
                 if let Some(key) = placement {
                     let speed = NodeSpeed::from(result);
-                    self.context
-                        .state
-                        .update(|state| _ = Arc::make_mut(&mut state.report.speeds).insert(key, speed));
+                    self.context.state.update(|state| {
+                        Arc::make_mut(&mut state.report.speeds).insert(key, speed);
+                    });
                 }
             }
-            Err(why) => tracing::info!(?of, why, "Speed test not run"),
+            Err(why) => tracing::info!(of = ?subject, why, "Speed test not run"),
         }
+
         self.schedule
-            .reschedule_test(&of, result.as_ref().ok(), now, &mut self.rng);
+            .reschedule_test(&subject, result.as_ref().ok(), now, &mut self.rng);
         self.queue.finish_current_test(result, now);
     }
 }
@@ -199,6 +216,7 @@ async fn measure_node(
     } else {
         stop
     };
+
     let measured = run_on_own_thread(
         move || async move { run_node_test(&plan, &context, &progress).await },
         stop,
