@@ -20,7 +20,7 @@ pub fn split_address_name(name: &str) -> Option<(&str, &str)> {
 
 /// Returns whether `name` is an address of the node `node`.
 pub fn is_address_of(name: &str, node: &str) -> bool {
-    split_address_name(name).is_some_and(|(of, _)| of == node)
+    split_address_name(name).is_some_and(|(owner, _)| owner == node)
 }
 
 /// Returns whether one of these names is `name`, or the node whose address `name` is.

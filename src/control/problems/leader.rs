@@ -42,7 +42,13 @@ pub fn no_leader(state: &State, now: Now) -> Problem {
 
 /// Returns the reason why there is no leader, as far as this peer can tell.
 pub fn missing_leader_reason(state: &State) -> String {
-    let (own, status, rows) = (&state.members.own().id, &state.election, &state.peers);
+    let own = &state.members.own().id;
+    let status = &state.election;
+    let rows = &state.peers;
+    if let Some(reason) = describe_leader_elsewhere(rows) {
+        return reason;
+    }
+
     let is_reachable = |id: &PeerId| {
         id == own
             || rows
@@ -56,14 +62,9 @@ pub fn missing_leader_reason(state: &State) -> String {
             is_reachable: is_reachable(id),
         })
         .collect();
-    describe_leader_elsewhere(rows).unwrap_or_else(|| {
-        explain_election(
-            status,
-            &electors,
-            state.founding.clone(),
-            &electors_without_votes(own, status, rows),
-        )
-    })
+
+    let without_votes = electors_without_votes(own, status, rows);
+    explain_election(status, &electors, state.founding.clone(), &without_votes)
 }
 
 /// Returns what the election is waiting for. `founding`: what a new cluster is waiting
@@ -83,9 +84,12 @@ fn explain_election(
         return missing_founders_text(&gone, status.cluster.is_some());
     }
     // Once the cluster has proposed a catalog, the settings that name the first electors have no effect.
-    if let Some(founding) = founding.filter(|_| status.cluster.is_none()) {
+    if status.cluster.is_none()
+        && let Some(founding) = founding
+    {
         return founding;
     }
+
     let quorum = (electors.len() / 2 + 1).min(electors.len());
     if electors.len() - gone.len() < quorum {
         return missing_majority_text(&gone, electors.len());
@@ -102,7 +106,8 @@ fn explain_election(
 
 /// Describes the electors that lost their record of votes, so that there is no majority. `gone`: the unreachable ones.
 fn lost_majority_text(electors: &[Elector], gone: &[&str], without_votes: &[PeerId]) -> String {
-    let (lost, total) = (without_votes.len(), format_count(electors.len(), "elector"));
+    let lost = without_votes.len();
+    let total = format_count(electors.len(), "elector");
     let cannot = format!(
         "no majority: {lost} of {total} lost the record of votes ({})",
         join_ids(without_votes)
@@ -114,6 +119,7 @@ fn lost_majority_text(electors: &[Elector], gone: &[&str], without_votes: &[Peer
                 good, see `evenkeel electors forget --help`."
         );
     }
+
     let voters = electors
         .iter()
         .map(|elector| &elector.id)

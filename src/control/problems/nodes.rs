@@ -52,12 +52,14 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
         }
         problems.push(problem);
     }
+
     let machines = nodes()
         .filter(|node| node.is_usable())
         .flat_map(|node| pool.instances.behind(node));
     for (region, down) in by_region(machines.filter(|machine| machine.state.verdict == Verdict::Down)) {
         problems.push(addresses_down(pool, region, &down));
     }
+
     let usable = || {
         pool.instances
             .iter()
@@ -70,17 +72,20 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
         .filter_map(|node| node.live.unresponsive_since())
         .min()
         .map(|since| now.ms_at(since));
-    problems.extend(
-        NOT_RESPONDING
-            .of(pool, silent, |_| None)
-            .map(|problem| Problem { since_ms, ..problem }),
-    );
+    if let Some(problem) = NOT_RESPONDING.describe(pool, silent, |_| None) {
+        problems.push(Problem { since_ms, ..problem });
+    }
+
     // A node that does not respond at all is reported as such.
     let excluded = usable().filter(|node| node.live.is_excluded() && !node.live.is_not_responding());
-    problems.extend(EXCLUDED.of(pool, excluded, |_| None));
-    problems.extend(OUT_OF_REACH.of(pool, usable().filter(|node| is_out_of_reach(node, now.at)), |_| None));
+    problems.extend(EXCLUDED.describe(pool, excluded, |_| None));
+
+    let out_of_reach = usable().filter(|node| is_out_of_reach(node, now.at));
+    problems.extend(OUT_OF_REACH.describe(pool, out_of_reach, |_| None));
+
     let former = nodes().filter(|node| node.node.admin == AdminState::Enabled && pool.is_outdated_primary(node));
-    problems.extend(FORMER_PRIMARY.of(pool, former, |_| None));
+    problems.extend(FORMER_PRIMARY.describe(pool, former, |_| None));
+
     let full = nodes().filter(|node| node.is_usable() && is_full(view, node));
     let limit = |node: &NodeView| {
         Some(format!(
@@ -88,7 +93,8 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
             format_count(node.node.max_connections.get(), "connection")
         ))
     };
-    problems.extend(FULL.of(pool, full, limit));
+    problems.extend(FULL.describe(pool, full, limit));
+
     problems.extend(draining_nodes(pool, managed));
     problems
 }
@@ -135,6 +141,7 @@ pub fn nodes_down(
         (reason, false) if reason.is_empty() => node.node.id.to_string(),
         (reason, false) => format!("{} ({reason})", node.node.id),
     };
+
     let message = format!(
         "{} of {} of {} {} {}: {}.",
         down.len(),
@@ -222,7 +229,8 @@ fn draining_nodes(pool: &PoolView, managed: &ManagedState) -> Option<Problem> {
         let by = by.map_or(String::new(), |drain| format!(", started by {}", drain.by));
         Some(format_count(node.live.in_flight_everywhere(), "active request") + &by)
     };
-    let problem = DRAINING.of(pool, draining(), progress)?;
+
+    let problem = DRAINING.describe(pool, draining(), progress)?;
     let since_ms = draining()
         .filter_map(|node| managed.nodes.get(&node.node.id))
         .map(|drain| drain.at_ms)
@@ -279,13 +287,16 @@ const DRAINING: NodeTrouble = NodeTrouble {
 
 impl NodeTrouble {
     /// Describes the nodes of a pool that have this trouble, each with its `detail`; `None` if there are none.
-    fn of<'v>(
+    fn describe<'v>(
         &self,
         pool: &PoolView,
         nodes: impl IntoIterator<Item = &'v NodeView>,
         detail: impl Fn(&NodeView) -> Option<String>,
     ) -> Option<Problem> {
-        let (nodes, name, Self { one, many, .. }) = (Vec::from_iter(nodes), &pool.pool.name, self);
+        let nodes = Vec::from_iter(nodes);
+        let name = &pool.pool.name;
+        let Self { one, many, .. } = self;
+
         let with_detail = |node: &&NodeView| {
             machine_name(node) + &detail(node).map(|detail| format!(" ({detail})")).unwrap_or_default()
         };
@@ -300,6 +311,7 @@ impl NodeTrouble {
                 format!("{} nodes of pool {name} {many}: {names}.", nodes.len())
             }
         };
+
         let of = nodes.into_iter().map(machine_name).collect();
         Some(Problem {
             of,

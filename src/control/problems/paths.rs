@@ -33,55 +33,66 @@ pub fn path_problems(
             .or_default()
             .push(node);
     }
-    let describe = |((region, owner), nodes): ((&RegionName, Option<&PeerId>), Vec<&NodeView>)| {
-        let first = &nodes.first()?.node;
-        let carriers: Vec<&Member> = view
-            .members()
-            .iter()
-            .filter(|of| view.members().may_carry(of, first))
-            .collect();
-        let (reason, advice) = match carriers.first() {
-            _ if !first.is_carried => (
-                "only the peers there get a connection".to_owned(),
-                format!(
-                    "The region cannot take over for this one. Set `private = true` in [[region]] {region}, and \
-                        `carry_to` in [peer] of its peers."
-                ),
+
+    groups
+        .into_iter()
+        .filter_map(|((region, owner), nodes)| describe_missing_path(view, region, owner, &nodes, paths, &obstacle))
+        .collect()
+}
+
+/// Describes nodes of one region to which this peer has no path. `owner`: the peer in their scope, if it names one.
+fn describe_missing_path(
+    view: &View,
+    region: &RegionName,
+    owner: Option<&PeerId>,
+    nodes: &[&NodeView],
+    paths: &[PathStatus],
+    obstacle: &impl Fn(&PeerId) -> Option<PathObstacle>,
+) -> Option<Problem> {
+    let first = &nodes.first()?.node;
+    let members = view.members();
+    let carrier = members.iter().find(|member| members.may_carry(member, first));
+    let (reason, advice) = match carrier {
+        _ if !first.is_carried => (
+            "only the peers there get a connection".to_owned(),
+            format!(
+                "The region cannot take over for this one. Set `private = true` in [[region]] {region}, and \
+                 `carry_to` in [peer] of its peers."
             ),
-            None => {
-                let reason = owner.map_or("no peer of this private region is alive".to_owned(), |peer| {
-                    format!("peer {peer} is not alive")
-                });
-                (
-                    reason,
-                    "Start a peer there, or correct `region` in [peer] of the one that runs there.".to_owned(),
-                )
-            }
-            Some(Member { id, .. }) => match obstacle(id) {
-                // The first attempt has not ended yet.
-                None if !paths.iter().any(|path| path.is_outgoing && path.peer == *id) => return None,
-                found => describe_obstacle(id, found.unwrap_or(PathObstacle::NoOffer), nodes[0]),
-            },
-        };
-        let of: Vec<String> = nodes.iter().map(|node| node.node.id.to_string()).collect();
-        let message = format!(
-            "This peer cannot reach {} in region {region}: {reason}.",
-            join_names(&of, of.len())
-        );
-        let code = if first.is_carried {
-            ProblemCode::PathMissing
-        } else {
-            ProblemCode::RegionUnreachable
-        };
-        let name = owner.map(PeerId::to_string).unwrap_or_default();
-        Some(Problem {
-            region: Some(region.clone()),
-            name,
-            of,
-            ..Problem::new(code, message, advice)
-        })
+        ),
+        None => {
+            let reason = owner.map_or("no peer of this private region is alive".to_owned(), |peer| {
+                format!("peer {peer} is not alive")
+            });
+            (
+                reason,
+                "Start a peer there, or correct `region` in [peer] of the one that runs there.".to_owned(),
+            )
+        }
+        Some(Member { id, .. }) => match obstacle(id) {
+            // The first attempt has not ended yet.
+            None if !paths.iter().any(|path| path.is_outgoing && path.peer == *id) => return None,
+            found => describe_obstacle(id, found.unwrap_or(PathObstacle::NoOffer), nodes[0]),
+        },
     };
-    groups.into_iter().filter_map(describe).collect()
+
+    let of: Vec<String> = nodes.iter().map(|node| node.node.id.to_string()).collect();
+    let message = format!(
+        "This peer cannot reach {} in region {region}: {reason}.",
+        join_names(&of, of.len())
+    );
+    let code = if first.is_carried {
+        ProblemCode::PathMissing
+    } else {
+        ProblemCode::RegionUnreachable
+    };
+    let name = owner.map(PeerId::to_string).unwrap_or_default();
+    Some(Problem {
+        region: Some(region.clone()),
+        name,
+        of,
+        ..Problem::new(code, message, advice)
+    })
 }
 
 /// Returns the reason why a peer does not carry connections to a node, and the advice.

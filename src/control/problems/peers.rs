@@ -29,12 +29,14 @@ pub fn peer_problems(state: &State, started: Instant, now: Now) -> Vec<Problem> 
 
 /// Finds peers of an earlier version that have joined a cluster whose catalog they misread.
 fn outdated_peers(state: &State) -> Option<Problem> {
-    let (catalog, levels) = (&state.applied.catalog, &state.levels);
+    let catalog = &state.applied.catalog;
+    let levels = &state.levels;
     let mut misread = catalog
         .key_levels()
         .iter()
         .filter(|(_, level)| levels.below(**level).next().is_some());
     let first = misread.clone().next()?;
+
     // A peer ignores the whole route if it does not know one of its keys.
     let logins = catalog.routes().iter().filter(|route| route.needs_identity());
     let logins: Vec<String> = logins.map(|route| format!("route \"{}\" ", route.name)).collect();
@@ -43,6 +45,7 @@ fn outdated_peers(state: &State) -> Option<Problem> {
         Some(_) => (ProblemCode::LoginsIgnored, ", so they may let everybody pass its login"),
         None => (ProblemCode::PeersOutdated, ""),
     };
+
     let (key, level) = of_login.unwrap_or(first);
     let peers: Vec<String> = levels.below(*level).map(PeerId::to_string).collect();
     let message = format!(
@@ -99,6 +102,7 @@ fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
     } else if missing.len() > 1 && !state.peers.iter().any(|row| row.state == PeerState::Alive) {
         problem.advice = "This peer reaches no other one, and may be cut off. Check the network of its machine.".into();
     }
+
     Some(Problem {
         since_ms: heard.map(|heard| now.ms_at(heard)),
         ..problem

@@ -20,22 +20,23 @@ pub fn pool_outage(view: &View, pool: &PoolView, managed: &ManagedState) -> Prob
         .filter(|node| is_enabled(node))
         .map(|node| &node.node.id)
         .collect();
-    let cause = down.first().map(|first| {
-        format!(
-            "Unavailable: {}. {}",
-            join_names(&down, down.len()),
-            advise_check(first)
-        )
-    });
-    let mut advice: Vec<String> = cause.into_iter().chain(advise_undrain(pool, managed)).collect();
-    if advice.is_empty() {
-        advice.push(
-            match pool.pool.scaling.as_ref().is_some_and(|scaling| scaling.enabled) {
-                true => "Scaling has not started one. To see why, run `evenkeel events`.".to_owned(),
-                false => "Add a node to the pool, or enable one.".to_owned(),
-            },
-        );
+
+    let mut advice: Vec<String> = Vec::new();
+    if let Some(first) = down.first() {
+        let names = join_names(&down, down.len());
+        advice.push(format!("Unavailable: {names}. {}", advise_check(first)));
     }
+    if let Some(undrain) = advise_undrain(pool, managed) {
+        advice.push(undrain);
+    }
+    if advice.is_empty() {
+        if pool.pool.scaling.as_ref().is_some_and(|scaling| scaling.enabled) {
+            advice.push("Scaling has not started one. To see why, run `evenkeel events`.".to_owned());
+        } else {
+            advice.push("Add a node to the pool, or enable one.".to_owned());
+        }
+    }
+
     Problem::new(ProblemCode::PoolWithoutUsableNodes, message, advice.join(" ")).in_pool(name)
 }
 
@@ -55,16 +56,17 @@ fn advise_undrain(pool: &PoolView, managed: &ManagedState) -> Option<String> {
 
 /// Describes a pool in which requests wait for a free node; `None` if none waits.
 pub fn pool_full(pool: &PoolView) -> Option<Problem> {
-    let (name, count) = (&pool.pool.name, pool.live.queue.len());
-    (count > 0).then(|| {
-        let (requests, wait) = (
-            format_count(count, "request"),
-            if count == 1 { "waits" } else { "wait" },
-        );
-        let message = format!("All nodes of pool {name} are busy: {requests} {wait} for a free one.");
-        let advice = "Add nodes to the pool, or raise `max_connections` of its nodes.";
-        Problem::new(ProblemCode::PoolFull, message, advice).in_pool(name)
-    })
+    let count = pool.live.queue.len();
+    if count == 0 {
+        return None;
+    }
+
+    let name = &pool.pool.name;
+    let requests = format_count(count, "request");
+    let wait = if count == 1 { "waits" } else { "wait" };
+    let message = format!("All nodes of pool {name} are busy: {requests} {wait} for a free one.");
+    let advice = "Add nodes to the pool, or raise `max_connections` of its nodes.";
+    Some(Problem::new(ProblemCode::PoolFull, message, advice).in_pool(name))
 }
 
 /// Describes a PostgreSQL pool without a primary.

@@ -15,7 +15,10 @@ pub const LAN_ROUND_TRIP_MAX: Duration = Duration::from_millis(50);
 /// Finds out whether the preset of this peer is wrong. `farthest`: the peer with the longest round trip.
 pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Duration, &PeerId)>) -> Option<Problem> {
     let name = own.name();
-    if let Some((round_trip, peer)) = farthest.filter(|(time, _)| own != Preset::Wan && *time > LAN_ROUND_TRIP_MAX) {
+    if own != Preset::Wan
+        && let Some((round_trip, peer)) = farthest
+        && round_trip > LAN_ROUND_TRIP_MAX
+    {
         let message = format!(
             "Peer {peer} is {} ms away, too far for the preset `{name}`: a lost packet can cause an election.",
             round_trip.as_millis()
@@ -23,6 +26,7 @@ pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Durat
         let advice = "Set `preset = \"wan\"` in `[cluster]` on all peers, and restart them.";
         return Some(Problem::new(ProblemCode::PresetUnsuitable, message, advice));
     }
+
     let others = peers
         .iter()
         .filter(|row| row.state != PeerState::Dead)
@@ -31,16 +35,14 @@ pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Durat
             Some(format!("{} has `{}`", row.id, preset.name()))
         });
     let others: Vec<String> = others.collect();
-    (!others.is_empty()).then(|| {
-        let others = join_names(&others, others.len());
-        let message =
-            format!("This peer has the preset `{name}`, but {others}, so peers may take each other for dead.");
-        Problem::new(
-            ProblemCode::PresetUnsuitable,
-            message,
-            "Set the same `preset` in `[cluster]` on all peers.",
-        )
-    })
+    if others.is_empty() {
+        return None;
+    }
+
+    let others = join_names(&others, others.len());
+    let message = format!("This peer has the preset `{name}`, but {others}, so peers may take each other for dead.");
+    let advice = "Set the same `preset` in `[cluster]` on all peers.";
+    Some(Problem::new(ProblemCode::PresetUnsuitable, message, advice))
 }
 
 #[cfg(test)]

@@ -185,10 +185,8 @@ impl Problem {
     /// Returns the kind and the subject, such as `nodes_missing:web:eu-west`. They stay when the message changes.
     pub fn key(&self) -> String {
         let code = serde_json::to_value(self.code).unwrap_or_default();
-        let (pool, region) = (
-            self.pool.as_ref().map(PoolName::as_str),
-            self.region.as_ref().map(RegionName::as_str),
-        );
+        let pool = self.pool.as_ref().map(PoolName::as_str);
+        let region = self.region.as_ref().map(RegionName::as_str);
         let name = Some(self.name.as_str()).filter(|name| !name.is_empty());
         [code.as_str(), pool, region, name]
             .into_iter()
@@ -234,6 +232,6 @@ impl Problem {
             (ProblemCode::WriterWithoutPrimary, AlertCondition::RivalPrimaries) => !self.of.is_empty(),
             _ => false,
         };
-        is_same_kind && (&self.pool, &self.region) == (&alert.pool, &alert.region)
+        is_same_kind && self.pool == alert.pool && self.region == alert.region
     }
 }

@@ -46,18 +46,17 @@ pub fn region_problems(view: &View, managed: &ManagedState, now: Instant) -> Vec
         nodes.any(|node| node.is_usable() && view.region_of(&node.node) == region)
     };
     let others = |region: &RegionName| OtherRegionsStatus::from_view(view, region);
-    let full = view
-        .region_loads(now)
-        .into_iter()
-        .filter(|(region, load)| !load.accepts_guests && is_served(region));
-    let full = full.map(|(region, load)| region_full(&region, load.demand, load.capacity, others(&region)));
-    full.chain(
-        managed
-            .shifts
-            .iter()
-            .map(|(region, shift)| region_shifted(region, shift, others(region))),
-    )
-    .collect()
+
+    let mut problems = Vec::new();
+    for (region, load) in view.region_loads(now) {
+        if !load.accepts_guests && is_served(&region) {
+            problems.push(region_full(&region, load.demand, load.capacity, others(&region)));
+        }
+    }
+    for (region, shift) in &managed.shifts {
+        problems.push(region_shifted(region, shift, others(region)));
+    }
+    problems
 }
 
 fn region_full(region: &RegionName, demand: f64, capacity: f64, others: OtherRegionsStatus) -> Problem {
@@ -110,6 +109,7 @@ fn region_shifted(region: &RegionName, shift: &ManagedShift, others: OtherRegion
     } else {
         format!(": {why}")
     };
+
     let message = match others {
         OtherRegionsStatus::Usable => format!("Traffic of region {region} is shifted {to}{by}{part}{why}."),
         OtherRegionsStatus::Missing | OtherRegionsStatus::Down => {

@@ -30,13 +30,15 @@ impl StartTimes {
                 since_ms: problem.since_ms.unwrap_or(now_ms),
                 seen_ms: now_ms,
             };
-            let is_one = problem.of.is_empty() || problem.since_ms.is_some();
-            let names = if is_one {
+            let is_tracked_by_key = problem.of.is_empty() || problem.since_ms.is_some();
+            let names = if is_tracked_by_key {
                 vec![problem.key()]
             } else {
                 problem.of.clone()
             };
-            let starts = names.into_iter().map(|name| {
+
+            let mut earliest_ms = u64::MAX;
+            for name in names {
                 let period = self.0.entry((problem.code, name)).or_insert(began);
                 period.seen_ms = now_ms;
                 if problem
@@ -45,10 +47,11 @@ impl StartTimes {
                 {
                     *period = began;
                 }
-                period.since_ms
-            });
-            problem.since_ms = starts.min();
+                earliest_ms = earliest_ms.min(period.since_ms);
+            }
+            problem.since_ms = Some(earliest_ms);
         }
+
         self.0.retain(|(code, _), period| match code {
             ProblemCode::NodesFull | ProblemCode::PoolFull | ProblemCode::RegionFull => {
                 period.seen_ms + LOAD_PAUSE_MS >= now_ms
