@@ -18,16 +18,16 @@ pub const TARGETS: [Target; 1] = [Target {
 /// Panics if there is no such target, or if the decoder is wrong.
 #[cfg(fuzzing)]
 pub fn run(name: &str, bytes: &[u8]) {
-    let below = evenkeel_cluster::fuzzing::TARGETS
-        .iter()
-        .chain(&evenkeel_driver::fuzzing::TARGETS);
     let mut targets = TARGETS
         .iter()
         .chain(&evenkeel_proxy::fuzzing::TARGETS)
         .chain(&evenkeel_control::fuzzing::TARGETS)
-        .chain(below);
-    let target = targets.find(|target| target.name == name);
-    (target.expect("fuzz/fuzz_targets names what stands in TARGETS").run)(bytes);
+        .chain(&evenkeel_cluster::fuzzing::TARGETS)
+        .chain(&evenkeel_driver::fuzzing::TARGETS);
+    let target = targets
+        .find(|target| target.name == name)
+        .expect("fuzz/fuzz_targets names what stands in TARGETS");
+    (target.run)(bytes);
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ pub(crate) fn let_stops_end_first_process() {
     if process::id() != 1 {
         return;
     }
+
     for signal in [SIGINT, SIGTERM] {
         // Shells and container runtimes report the same exit code for a process that ends without a handler.
         let exit_code = 128 + signal;

@@ -15,7 +15,8 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::api::{self, BoundApi, ListenAddress};
 use crate::config::{Settings, Warning, find_catalog_warnings};
-use crate::embed::{Goodbye, Registrations};
+use crate::peer::goodbye::Goodbye;
+use crate::peer::leases::Registrations;
 use crate::peer::supervise::AddChildError;
 use crate::peer::{self, Handles, PeerSockets, ReleasedPeer};
 
@@ -75,6 +76,20 @@ impl fmt::Debug for Peer {
 struct ServiceRuntime(Option<Runtime>);
 
 impl ServiceRuntime {
+    /// Starts the threads for an API, unless it has no socket.
+    fn start(api: &BoundApi) -> io::Result<Self> {
+        if !api.has_socket() {
+            return Ok(Self(None));
+        }
+
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(SERVICE_THREADS)
+            .thread_name("service")
+            .enable_all()
+            .build()?;
+        Ok(Self(Some(runtime)))
+    }
+
     /// Shuts the runtime down, and waits until its tasks have released the address of the API, so that another peer can
     /// use it at once. Waits at most [`SERVICE_STOP_MAX`] for calls that block.
     async fn shut_down(mut self) {
@@ -157,27 +172,23 @@ pub(crate) async fn start_on(
         api: bound,
         peer: sockets,
     } = sockets;
-    let build = || {
-        Builder::new_multi_thread()
-            .worker_threads(SERVICE_THREADS)
-            .thread_name("service")
-            .enable_all()
-            .build()
-    };
-    let service = ServiceRuntime(bound.has_socket().then(build).transpose().map_err(StartError::Thread)?);
+    let service = ServiceRuntime::start(&bound).map_err(StartError::Thread)?;
+
     let certificates = settings.certificates();
     let peer = peer::Peer::start_on(settings.peer.clone(), bound.url(), sockets).await?;
     peer.handles()
         .set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
     peer.set_certificate_validity(certificates);
+
     if let Some(handle) = service.0.as_ref().map(|runtime| runtime.handle().clone()) {
         peer.add(api::child(peer.handles().clone(), bound.clone(), handle))
             .await?;
     }
     peer.open(allowed);
-    let (caller, _goodbye) = (peer.start_caller(), Goodbye::of(&peer));
+
+    let caller = peer.start_caller();
     Ok(Peer {
-        _goodbye,
+        _goodbye: Goodbye::for_peer(&peer),
         peer,
         api: bound,
         service,
@@ -218,7 +229,9 @@ impl Peer {
     /// Drains the registrations of the program and then the listeners, each for up to `peer.drain`, says goodbye to the
     /// other peers, and stops. Returns true if all requests and connections finished in time.
     pub async fn stop(self) -> bool {
-        self.registrations.drain_and_end_all().await & self.stop_with(false, ready(())).await
+        let are_services_drained = self.registrations.drain_and_end_all().await;
+        let are_listeners_drained = self.stop_with(false, ready(())).await;
+        are_services_drained && are_listeners_drained
     }
 
     /// Stops the peer like [`Peer::stop`]. With `is_replaced`, its listeners stay open for a process that starts
@@ -245,6 +258,7 @@ impl Peer {
         let Self { peer, api, service, .. } = self;
         api.set_socket_path_shared(true);
         let (released, stopped) = peer.release();
+
         let folder_released = async move {
             let folder = stopped.await;
             drop(api);
@@ -303,8 +317,22 @@ mod tests {
 
     fn load_settings(folder: &Path, workers: usize) -> Settings {
         let text = format!(
-            "[peer]\ndata_dir = {folder:?}\nworkers = {workers}\n[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\n\
-                name = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n[[pool]]\nname = \"web\"\n"
+            r#"
+            [peer]
+            data_dir = {folder:?}
+            workers = {workers}
+
+            [api]
+            listen = "127.0.0.1:0"
+
+            [[listener]]
+            name = "web"
+            listen = "127.0.0.1:0"
+            pool = "web"
+
+            [[pool]]
+            name = "web"
+            "#
         );
         config::load_text(&text, &SettingsSources::default()).unwrap().settings
     }

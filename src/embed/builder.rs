@@ -17,8 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::api::server::router::router_for_program;
 use crate::config::{self, BuilderValue, LoadedSettings, SettingsError, ValueOrigin, Warning};
 use crate::peer::ClusterHandles;
-use crate::start::{BoundSockets, start_on};
-use crate::{Peer, StartError};
+use crate::start::{BoundSockets, Peer, StartError, start_on};
 
 /// Maximum time for which a starting peer waits for its seeds, and then for the catalog.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -111,15 +110,8 @@ impl PeerBuilder {
 
     /// Sets the addresses or host names of peers to contact first, each with a port (`cluster.seeds`).
     pub fn seeds(self, seeds: impl IntoIterator<Item: Display>) -> Self {
-        self.set(
-            "cluster",
-            "seeds",
-            seeds
-                .into_iter()
-                .map(|seed| seed.to_string())
-                .collect::<Vec<_>>()
-                .join(","),
-        )
+        let seeds: Vec<_> = seeds.into_iter().map(|seed| seed.to_string()).collect();
+        self.set("cluster", "seeds", seeds.join(","))
     }
 
     /// Sets the file with the cluster key (`cluster.key_file`). A program that has the key is an administrator of the
@@ -152,47 +144,46 @@ impl PeerBuilder {
     pub async fn start(self) -> Result<Peer, JoinError> {
         let mut loaded = self.load()?;
         let (mut peer, mut warning) = start_and_join(&loaded).await?;
+
         // Peers with different timers take each other for dead.
-        let own = peer.handles().cluster.as_ref().map(|cluster| cluster.preset);
-        let other = preset_of_others(&peer).filter(|preset| Some(*preset) != own && !is_set(&loaded, "cluster.preset"));
-        if let Some(preset) = other.filter(|_| loaded.settings.peer.is_transient()) {
+        let own_preset = peer.handles().cluster.as_ref().map(|cluster| cluster.preset);
+        let may_adopt_preset = loaded.settings.peer.is_transient() && !is_set(&loaded, "cluster.preset");
+        if may_adopt_preset
+            && let Some(preset) = preset_of_others(&peer)
+            && Some(preset) != own_preset
+        {
             peer.stop().await;
-            loaded
-                .settings
-                .peer
-                .cluster
-                .iter_mut()
-                .for_each(|cluster| cluster.preset = preset);
+            if let Some(cluster) = &mut loaded.settings.peer.cluster {
+                cluster.preset = preset;
+            }
             (peer, warning) = start_and_join(&loaded).await?;
         }
         wait_for_catalog(&peer).await;
-        let warning = warning.or_else(|| lacks_ordinary_peer(&peer).then_some(NO_ORDINARY_PEER));
-        let (origin, key) = (
-            ValueOrigin::File {
-                path: "Peer::builder".into(),
-                line: 0,
-            },
-            "cluster.seeds".to_owned(),
-        );
-        loaded.warnings.extend(warning.map(|message| Warning {
-            origin,
-            key,
-            message: message.to_owned(),
-        }));
-        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+
+        if let Some(message) = warning {
+            loaded.warnings.push(seeds_warning(message));
+        } else if lacks_ordinary_peer(&peer) {
+            loaded.warnings.push(seeds_warning(NO_ORDINARY_PEER));
+        }
+        for warning in &loaded.warnings {
+            tracing::warn!("{warning}");
+        }
         peer.warnings = loaded.warnings;
         Ok(peer)
     }
 
     fn load(self) -> Result<LoadedSettings, SettingsError> {
         let loaded = config::load_for_builder(&self.text, &self.values)?;
+
         // The settings derive the address for other peers only from a known port.
-        let listen = loaded.settings.peer.cluster.as_ref().map(|cluster| cluster.listen);
-        let open = listen.filter(|listen| listen.ip().is_unspecified() && listen.port() == 0);
-        match open.and_then(|open| UdpSocket::bind(open).ok()?.local_addr().ok()) {
-            Some(free) => self.listen(free).load(),
-            None => Ok(loaded),
+        if let Some(cluster) = &loaded.settings.peer.cluster
+            && cluster.listen.ip().is_unspecified()
+            && cluster.listen.port() == 0
+            && let Ok(free_address) = UdpSocket::bind(cluster.listen).and_then(|socket| socket.local_addr())
+        {
+            return self.listen(free_address).load();
         }
+        Ok(loaded)
     }
 
     fn set(mut self, section: &'static str, key: &'static str, value: impl Into<String>) -> Self {
@@ -216,6 +207,17 @@ const NO_RESPONSE: &str = "no seed has responded, so this peer knows no other on
 const NO_ORDINARY_PEER: &str = "no seed has a data folder, so there will be no leader and no catalog, although \
     programs can register and call each other; for both, add a peer with a data folder";
 
+fn seeds_warning(message: &str) -> Warning {
+    Warning {
+        origin: ValueOrigin::File {
+            path: "Peer::builder".into(),
+            line: 0,
+        },
+        key: "cluster.seeds".to_owned(),
+        message: message.to_owned(),
+    }
+}
+
 fn is_set(loaded: &LoadedSettings, key: &str) -> bool {
     loaded
         .values
@@ -231,9 +233,11 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
         // Nobody could read the announcement.
         settings.peer.proxy.announce = Duration::ZERO;
     }
-    let sockets = match has_api {
-        true => BoundSockets::bind(&settings, &mut SharedSockets::default())?,
-        false => BoundSockets::bind_without_api(&settings)?,
+
+    let sockets = if has_api {
+        BoundSockets::bind(&settings, &mut SharedSockets::default())?
+    } else {
+        BoundSockets::bind_without_api(&settings)?
     };
     let seeds = settings
         .peer
@@ -243,33 +247,49 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
         .unwrap_or_default();
     let peer = start_on(settings, sockets, ready(())).await?;
     peer.api().set_shown_settings(loaded.values.clone());
-    let has_others = |of: &&ClusterHandles| seeds.iter().any(|seed| *seed != Seed::Address(of.advertise));
-    let Some(cluster) = peer.handles().cluster.as_ref().filter(has_others) else {
+
+    join(peer, &seeds).await
+}
+
+/// Waits until a peer has met another one, and returns it with a warning if it has not. Stops it if it is refused.
+async fn join(peer: Peer, seeds: &[Seed]) -> Result<(Peer, Option<&'static str>), JoinError> {
+    let has_other_seeds =
+        |cluster: &&ClusterHandles| seeds.iter().any(|seed| *seed != Seed::Address(cluster.advertise));
+    let Some(cluster) = peer.handles().cluster.as_ref().filter(has_other_seeds) else {
         return Ok((peer, None));
     };
-    let (link, deadline) = (Arc::clone(&cluster.link), sys::now() + JOIN_TIMEOUT);
+
+    let link = Arc::clone(&cluster.link);
+    let deadline = sys::now() + JOIN_TIMEOUT;
     loop {
-        let (state, links) = (peer.handles().state(), link.known());
+        let state = peer.handles().state();
+        let links = link.known();
         let linked = || links.peers.iter().filter(|link| link.state == LinkState::Up);
+
         // The first gossip may be that of another replica, which says nothing about the seeds.
         let is_ordinary = |row: &PeerRow| row.setup.is_some() && !row.is_transient && row.state != PeerState::Dead;
         let knows_enough = state.peers.iter().any(is_ordinary) || linked().all(|link| state.members.contains(&link.id));
         if !state.members.is_alone() && (knows_enough || sys::now() >= deadline) {
             return Ok((peer, None));
         }
+
         // One wrong seed among several does no harm.
         let is_final = sys::now() >= deadline || links.refusals.len() >= seeds.len();
-        match links.refusals.first().filter(|_| is_final && linked().next().is_none()) {
-            Some(refusal) => {
-                peer.stop().await;
-                return Err(JoinError::Refused {
-                    address: refusal.address,
-                    reason: refusal.reason.hint(),
-                });
-            }
-            None if sys::now() >= deadline => return Ok((peer, Some(NO_RESPONSE))),
-            None => sleep(LOOK_INTERVAL).await,
+        if is_final
+            && linked().next().is_none()
+            && let Some(refusal) = links.refusals.first()
+        {
+            peer.stop().await;
+            return Err(JoinError::Refused {
+                address: refusal.address,
+                reason: refusal.reason.hint(),
+            });
         }
+
+        if sys::now() >= deadline {
+            return Ok((peer, Some(NO_RESPONSE)));
+        }
+        sleep(LOOK_INTERVAL).await;
     }
 }
 
@@ -277,18 +297,17 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
 fn preset_of_others(peer: &Peer) -> Option<Preset> {
     let state = peer.handles().state();
     let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
-    Some(
-        living
-            .filter_map(|row| row.setup)
-            .min_by_key(|setup| setup.is_transient)?
-            .preset,
-    )
+    let setup = living
+        .filter_map(|row| row.setup)
+        .min_by_key(|setup| setup.is_transient)?;
+    Some(setup.preset)
 }
 
 /// Waits until a peer is ready, and has the catalog of a cluster that has one: it has the settings of the pools.
 async fn wait_for_catalog(peer: &Peer) {
     let context = peer.handles().context();
     context.readiness.settled().await;
+
     let has_catalog = context
         .state
         .wait_for(|state| state.applied.revision().is_some() || state.peers.iter().all(|row| row.catalog.is_none()));
@@ -298,5 +317,7 @@ async fn wait_for_catalog(peer: &Peer) {
 
 fn lacks_ordinary_peer(peer: &Peer) -> bool {
     let handles = peer.handles();
-    handles.cluster.is_some() && handles.data_folder.is_none() && handles.state().peers.iter().all(|of| of.is_transient)
+    handles.cluster.is_some()
+        && handles.data_folder.is_none()
+        && handles.state().peers.iter().all(|row| row.is_transient)
 }

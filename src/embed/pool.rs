@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use evenkeel_core::balance::hash::hash_bytes;
-use evenkeel_core::model::{IdError, NodeAddress, NodeId, RegionName};
+use evenkeel_core::model::{IdError, NodeAddress, NodeId, PoolName, RegionName};
 use evenkeel_core::telemetry::events::SkippedError;
 use evenkeel_core::view::{NodeView, ViewCell};
 use evenkeel_proxy::call::{CallError, CallTarget, Node, PoolService};
@@ -14,7 +14,7 @@ use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 use tokio_stream::{Stream, StreamExt};
 
-use crate::Peer;
+use crate::start::Peer;
 
 /// Number of lists of nodes that a stream keeps for a slow reader.
 const LISTS_MAX: usize = 16;
@@ -96,44 +96,51 @@ impl Pool {
 
     /// Returns a stream with all nodes of the pool, sorted by id: now, and after each change. It ends with the peer.
     pub fn nodes(&self) -> impl Stream<Item = Result<Vec<PoolNode>, SkippedError>> + Send + Unpin + use<> {
-        let ((lists, receiver), view, name) = (
-            broadcast::channel(LISTS_MAX),
-            self.view.clone(),
-            self.target.pool.clone(),
-        );
+        let (lists, receiver) = broadcast::channel(LISTS_MAX);
+        let view = self.view.clone();
+        let name = self.target.pool.clone();
+
         self.runtime.spawn(async move {
-            let (mut changes, mut last) = (view.changes(), None);
+            let mut changes = view.changes();
+            let mut last_sent = None;
             while lists.receiver_count() > 0 {
-                let pool = name
-                    .as_ref()
-                    .ok()
-                    .and_then(|name| view.read(|view| view.pool(name).cloned()));
-                let mut nodes: Vec<_> = pool
-                    .iter()
-                    .flat_map(|pool| &pool.nodes)
-                    .map(|node| describe(node))
-                    .collect();
-                nodes.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-                if last.replace(nodes.clone()).as_ref() != Some(&nodes) {
+                let nodes = match &name {
+                    Ok(name) => list_nodes(&view, name),
+                    Err(_) => Vec::new(),
+                };
+                if last_sent.as_ref() != Some(&nodes) {
+                    last_sent = Some(nodes.clone());
                     let _ = lists.send(nodes);
                 }
+
                 tokio::select! {
                     _ = changes.changed() => {}
                     () = lists.closed() => {}
                 }
             }
         });
+
         let lists = BroadcastStream::new(receiver);
         lists.map(|list| list.map_err(|BroadcastStreamRecvError::Lagged(count)| SkippedError(count)))
     }
 }
 
-fn describe(of: &NodeView) -> PoolNode {
-    let (id, address, region) = (of.node.id.clone(), of.node.address.clone(), of.node.region.clone());
+/// Returns the nodes of a pool, sorted by id.
+fn list_nodes(view: &ViewCell, name: &PoolName) -> Vec<PoolNode> {
+    let Some(pool) = view.read(|view| view.pool(name).cloned()) else {
+        return Vec::new();
+    };
+
+    let mut nodes: Vec<_> = pool.nodes.iter().map(|node| describe(node)).collect();
+    nodes.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+    nodes
+}
+
+fn describe(node: &NodeView) -> PoolNode {
     PoolNode {
-        id,
-        address,
-        region,
-        is_usable: of.is_usable(),
+        id: node.node.id.clone(),
+        address: node.node.address.clone(),
+        region: node.node.region.clone(),
+        is_usable: node.is_usable(),
     }
 }

@@ -5,24 +5,22 @@ use std::future::{IntoFuture, Ready, ready};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
-use evenkeel_control::discovery::{DiscoveryHandle, OwnService, RegistrationError};
+use evenkeel_control::discovery::OwnService;
 use evenkeel_core::model::NodeId;
 use evenkeel_core::sys;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::Peer;
+use crate::peer::leases::{LeaseState, Registration, ServiceLease};
+use crate::start::Peer;
 
 /// Interval at which a registration is renewed, and its program is asked whether it is ready.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Time within which a program has to say that it is ready.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
-/// Interval at which a drain asks the peers for their active requests.
-const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reason why a service is not registered.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +43,6 @@ pub struct RegistrationBuilder<'p> {
     peer: &'p Peer,
     pool: String,
     address: SocketAddr,
-
     is_http2: bool,
     is_ready: Option<Box<dyn FnMut() -> bool + Send>>,
 }
@@ -88,39 +85,39 @@ impl RegistrationBuilder<'_> {
         }
     }
 
-    fn register(self) -> Result<Registration, RegisterError> {
-        let Self {
-            peer,
-            pool,
-            address,
-            is_http2,
-            is_ready,
-        } = self;
-        let invalid = |why: &dyn fmt::Display| RegisterError::Invalid(why.to_string());
-        let pool = pool
+    /// Validates the name of the pool and the port, and returns the service as other peers first learn of it.
+    fn to_service(&self) -> Result<OwnService, RegisterError> {
+        let pool = self
+            .pool
             .parse()
-            .map_err(|error| invalid(&format_args!("the name of its pool is invalid: {error}")))?;
-        if address.port() == 0 {
+            .map_err(|error| invalid(format_args!("the name of its pool is invalid: {error}")))?;
+        if self.address.port() == 0 {
             return Err(invalid(
-                &"its port is 0; bind the socket first, and pass the port of its `local_addr`",
+                "its port is 0; bind the socket first, and pass the port of its `local_addr`",
             ));
         }
-        let (service, discovery) = (
-            OwnService {
-                pool,
-                address,
-                is_http2,
-                is_ready: is_ready.is_none(),
-                is_draining: false,
-            },
-            peer.handles().discovery.clone(),
-        );
-        let id = discovery.service_id(&service).map_err(|error| invalid(&error))?;
-        let mut all = lock(&peer.registrations.0);
-        all.retain(|lease| lease.upgrade().is_some_and(|lease| lock(&lease.state).is_some()));
-        if all.iter().filter_map(Weak::upgrade).any(|lease| lease.id == id) {
+
+        Ok(OwnService {
+            pool,
+            address: self.address,
+            is_http2: self.is_http2,
+            is_ready: self.is_ready.is_none(),
+            is_draining: false,
+        })
+    }
+
+    fn register(self) -> Result<Registration, RegisterError> {
+        let peer = self.peer;
+        let service = self.to_service()?;
+        let discovery = peer.handles().discovery.clone();
+        let id = discovery.service_id(&service).map_err(invalid)?;
+
+        let mut leases = sys::lock(&peer.registrations.0);
+        leases.retain(|lease| lease.upgrade().is_some_and(|lease| lease.is_active()));
+        if leases.iter().filter_map(Weak::upgrade).any(|lease| lease.id == id) {
             return Err(RegisterError::Duplicate(id));
         }
+
         let (alive, is_alive) = sync_channel(0);
         let state = LeaseState {
             discovery,
@@ -128,35 +125,52 @@ impl RegistrationBuilder<'_> {
             ready_until: None,
             _alive: alive,
         };
-        let (state, drain_time) = (Mutex::new(Some(state)), peer.peer().drain_time());
-        let registration = Registration(Arc::new(ServiceLease { id, drain_time, state }));
-        registration.0.renew(|_| ()).map_err(|error| invalid(&error))?;
-        all.push(Arc::downgrade(&registration.0));
-        if let Some(mut is_ready) = is_ready {
+        let registration = Registration(Arc::new(ServiceLease {
+            id,
+            drain_time: peer.peer().drain_time(),
+            state: Mutex::new(Some(state)),
+        }));
+        registration.0.renew().map_err(invalid)?;
+        leases.push(Arc::downgrade(&registration.0));
+
+        if let Some(is_ready) = self.is_ready {
             let lease = Arc::downgrade(&registration.0);
-            sys::spawn_thread("readiness", move || {
-                loop {
-                    let asked = sys::now();
-                    let is_ready = catch_unwind(AssertUnwindSafe(&mut is_ready)).unwrap_or(false)
-                        && asked.elapsed() <= ANSWER_TIME_MAX;
-                    let answer = (is_ready, Some(sys::now() + INTERVAL + ANSWER_TIME_MAX));
-                    let _ = lease
-                        .upgrade()
-                        .map(|lease| lease.renew(|of| (of.service.is_ready, of.ready_until) = answer));
-                    if is_alive.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
-                        return;
-                    }
-                }
-            })?;
+            sys::spawn_thread("readiness", move || poll_readiness(is_ready, &lease, &is_alive))?;
         }
+
         // The lease ends with this task too, and so with the peer.
         let renewed = Registration(Arc::clone(&registration.0));
         peer.peer().runtime().spawn(async move {
-            while renewed.0.renew(|_| ()) == Ok(true) {
+            while renewed.0.renew() == Ok(true) {
                 sleep(INTERVAL).await;
             }
         });
         Ok(registration)
+    }
+}
+
+fn invalid(reason: impl fmt::Display) -> RegisterError {
+    RegisterError::Invalid(reason.to_string())
+}
+
+/// Asks the program whether its service is ready, and renews the lease with each answer. Blocks until the lease ends.
+fn poll_readiness(mut ask_program: impl FnMut() -> bool, lease: &Weak<ServiceLease>, is_alive: &Receiver<()>) {
+    loop {
+        let asked = sys::now();
+        let answer = catch_unwind(AssertUnwindSafe(&mut ask_program)).unwrap_or(false);
+        let is_ready = answer && asked.elapsed() <= ANSWER_TIME_MAX;
+        let ready_until = sys::now() + INTERVAL + ANSWER_TIME_MAX;
+
+        if let Some(lease) = lease.upgrade() {
+            let _ = lease.renew_with(|state| {
+                state.service.is_ready = is_ready;
+                state.ready_until = Some(ready_until);
+            });
+        }
+
+        if is_alive.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
     }
 }
 
@@ -175,100 +189,4 @@ impl fmt::Debug for RegistrationBuilder<'_> {
             .field("pool", &self.pool)
             .finish_non_exhaustive()
     }
-}
-
-/// A registered service. It gets traffic until it is drained or dropped, or its peer ends.
-#[must_use = "the service is registered only until this is dropped"]
-pub struct Registration(Arc<ServiceLease>);
-
-/// Leaves out the state of the peer, which is large and has secrets.
-impl fmt::Debug for Registration {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Registration")
-            .field("id", &self.0.id)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Registration {
-    /// Returns the id of the node: `<pool>-<peer>-<port>`.
-    pub fn id(&self) -> &NodeId {
-        &self.0.id
-    }
-
-    /// Stops new requests, waits until no peer has one left at the service, and ends the registration. Returns false if
-    /// that takes longer than `peer.drain` of the settings, by default 30 s. Keep serving until it returns.
-    pub async fn drain(self) -> bool {
-        let lease = &self.0;
-        let Some(discovery) = lock(&lease.state).as_ref().map(|state| state.discovery.clone()) else {
-            return true;
-        };
-        let is_drained = async {
-            while lease.renew(|state| state.service.is_draining = true) == Ok(true)
-                && discovery.active_requests(&lease.id).await != Some(0)
-            {
-                sleep(DRAIN_INTERVAL).await;
-            }
-        };
-        timeout(lease.drain_time, is_drained).await.is_ok()
-    }
-}
-
-impl Drop for Registration {
-    fn drop(&mut self) {
-        // The lock keeps a renewal from following the end.
-        let mut state = lock(&self.0.state);
-        if let Some(ended) = state.take() {
-            ended.discovery.end_service(&self.0.id);
-        }
-    }
-}
-
-/// The registrations of a peer.
-#[derive(Debug, Default)]
-pub(crate) struct Registrations(Mutex<Vec<Weak<ServiceLease>>>);
-
-impl Registrations {
-    /// Drains all registrations at the same time. Returns true if all requests finished in time.
-    pub(crate) async fn drain_and_end_all(&self) -> bool {
-        let drains: JoinSet<bool> = lock(&self.0)
-            .iter()
-            .filter_map(|of| Some(Registration(of.upgrade()?).drain()))
-            .collect();
-        drains.join_all().await.into_iter().all(|is_drained| is_drained)
-    }
-}
-
-#[derive(Debug)]
-struct ServiceLease {
-    id: NodeId,
-    drain_time: Duration,
-    /// `None`: the lease has ended.
-    state: Mutex<Option<LeaseState>>,
-}
-
-#[derive(Debug)]
-struct LeaseState {
-    /// It keeps the socket of the peer open, so a lease that has ended has none.
-    discovery: DiscoveryHandle,
-    service: OwnService,
-    /// The time at which the last answer of the program expires; `None`: it has given none.
-    ready_until: Option<Instant>,
-    /// Keeps the thread alive that asks the program.
-    _alive: SyncSender<()>,
-}
-
-impl ServiceLease {
-    /// Changes the state, and renews the lease with it. Returns false if the lease has ended.
-    fn renew(&self, change: impl FnOnce(&mut LeaseState)) -> Result<bool, RegistrationError> {
-        let mut state = lock(&self.state);
-        let Some(state) = &mut *state else { return Ok(false) };
-        change(state);
-        state.service.is_ready &= state.ready_until.is_none_or(|until| sys::now() < until);
-        state.discovery.renew_service(&self.id, &state.service).map(|()| true)
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

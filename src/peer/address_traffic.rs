@@ -24,42 +24,46 @@ impl ListenerAccess for AddressTraffic {
         let Handles {
             listeners, dns, view, ..
         } = &self.handles;
-        let (listeners, view) = (listeners.now(), view.load());
+        let listeners = listeners.now();
+        let view = view.load();
+
         let receives = |bound: &SocketAddr| sys::receives_at(bound.ip(), address);
         let listeners = || listeners.iter().filter(|listener| receives(&listener.address));
         let is_served = listeners().next().is_some() || dns.iter().any(|dns| dns.addresses.iter().any(receives));
+
         // Failed requests do not count: only the holder has any, so the address would move back and forth.
-        let usable = view
-            .pools()
-            .filter(|of| of.nodes.iter().any(|node| node.is_usable() && !node.is_out_of_reach()));
-        let count = || u16::try_from(usable.count()).unwrap_or(u16::MAX);
+        let usable = view.pools().filter(|pool| {
+            pool.nodes
+                .iter()
+                .any(|node| node.is_usable() && !node.is_out_of_reach())
+        });
+        let can_serve = is_served && self.handles.ready().is_ok();
         Service {
-            usable_pools: (is_served && self.handles.ready().is_ok()).then(count),
+            usable_pools: can_serve.then(|| u16::try_from(usable.count()).unwrap_or(u16::MAX)),
             connections: listeners()
                 .map(|listener| listener.counts.connections_total.load(Relaxed))
                 .sum(),
         }
     }
 
-    fn vacate(
-        &self,
-        Vacating {
-            closes_connections,
-            paused,
-            moved,
-        }: &Vacating,
-    ) {
-        self.moved_addresses.send_replace(moved.clone());
-        let next = if *closes_connections {
+    fn vacate(&self, vacating: &Vacating) {
+        self.moved_addresses.send_replace(vacating.moved.clone());
+
+        let next = if vacating.closes_connections {
             TrafficPhase::Vacating
         } else {
             TrafficPhase::Serving
         };
         self.phase.send_if_modified(|phase| {
-            matches!(phase, TrafficPhase::Serving | TrafficPhase::Vacating) && std::mem::replace(phase, next) != next
+            let changes = matches!(phase, TrafficPhase::Serving | TrafficPhase::Vacating) && *phase != next;
+            if changes {
+                *phase = next;
+            }
+            changes
         });
+
         for listener in self.listeners.open_and_pending().iter() {
-            if let Err(error) = listener.pause_connections(paused) {
+            if let Err(error) = listener.pause_connections(&vacating.paused) {
                 tracing::warn!(%error, listener = %listener.listener.name, "Cannot pause or resume new connections");
             }
         }

@@ -80,12 +80,14 @@ impl<'p> PartBuilder<'p> {
         let drivers = create_drivers(settings.drivers.clone(), context, &saved.folder);
         let executor = Executor::new(drivers, saved.folder.create_subfolder(DRIVER_FOLDER), Rng::new());
         let containers = ContainerEngines::new(context, executor.clone());
+
         // Without a cluster, the peer's own ID serves as a unique name.
         let cluster_name = settings
             .cluster
             .as_ref()
             .map_or(settings.id.as_str(), |cluster| cluster.name.as_str());
         let notifier = Notifier::new(settings.receivers.clone(), tls.clone()).with_cluster_name(cluster_name);
+
         Self {
             settings,
             resources,
@@ -121,15 +123,14 @@ impl<'p> PartBuilder<'p> {
     /// Adds the election of the leader. Returns the queue for requests to this peer's elector.
     pub(super) fn election(&mut self, messages: mpsc::Receiver<ReceivedMessage>) -> mpsc::Sender<ElectionRequest> {
         let cluster = self.settings.cluster.as_ref();
-        let timing = ElectionTiming::from_preset(cluster.map_or(Preset::Local, |cluster| cluster.preset));
-        let timing = cluster
-            .and_then(|cluster| timing.with_timeout(cluster.election_timeout?))
-            .unwrap_or(timing);
-        let timing = if self.settings.catalog.pools().is_empty() {
-            timing.yielding_first_election()
-        } else {
-            timing
-        };
+        let mut timing = ElectionTiming::from_preset(cluster.map_or(Preset::Local, |cluster| cluster.preset));
+        if let Some(timeout) = cluster.and_then(|cluster| cluster.election_timeout) {
+            timing = timing.with_timeout(timeout).unwrap_or(timing);
+        }
+        if self.settings.catalog.pools().is_empty() {
+            timing = timing.yielding_first_election();
+        }
+
         let (elector, child) = election_child(self.context, timing, Arc::clone(&self.resources.saved.store), messages);
         self.children.push(child);
         elector
@@ -155,17 +156,22 @@ impl<'p> PartBuilder<'p> {
         };
         let (catalog, child) = CatalogHandle::new(self.context, setup);
         let file = CatalogFile::new(catalog.clone(), desired, *follow_file);
-        self.children.extend([child].into_iter().chain(file.child()));
-        self.children
-            .extend(cluster.as_ref().map(|cluster| catalog.electors_child(&cluster.seeds)));
+
+        self.children.push(child);
+        self.children.extend(file.child());
+        if let Some(cluster) = cluster {
+            self.children.push(catalog.electors_child(&cluster.seeds));
+        }
         (catalog, file)
     }
 
     /// Adds the table for what peers share without a leader.
     pub(super) fn secrets(&mut self) -> Secrets {
         // A DNS server needs the answers to challenges.
-        let (listeners, has_dns) = (self.resources.listeners.clone(), self.settings.dns.is_some());
+        let has_dns = self.settings.dns.is_some();
+        let listeners = self.resources.listeners.clone();
         let is_needed = Arc::new(move || has_dns || !listeners.open_and_pending().is_empty());
+
         let secrets = Secrets::new(self.context, self.resources.saved.secrets.clone(), is_needed);
         self.children.extend(secrets.children());
         secrets
@@ -180,7 +186,8 @@ impl<'p> PartBuilder<'p> {
     }
 
     pub(super) fn discovery(&mut self, secrets: &Secrets) -> DiscoveryHandle {
-        let (sources, saved) = (&self.settings.sources, &self.resources.saved);
+        let sources = &self.settings.sources;
+        let saved = &self.resources.saved;
         let (handle, children) = DiscoveryHandle::new(
             secrets,
             self.advertised_ip(),
@@ -196,16 +203,21 @@ impl<'p> PartBuilder<'p> {
         let PeerResources {
             saved, listeners, tls, ..
         } = self.resources;
-        let own = self
+
+        let floating = self.settings.addresses.iter().map(FloatingAddress::ip);
+        let own: Vec<Cidr> = self
             .advertised_ip()
             .into_iter()
-            .chain(self.settings.addresses.iter().map(FloatingAddress::ip));
-        let (own, listeners): (Vec<Cidr>, _) = (own.map(Cidr::from).collect(), listeners.subscribe());
+            .chain(floating)
+            .map(Cidr::from)
+            .collect();
+        let listeners = listeners.subscribe();
         let protected = Arc::new(move || {
             let listeners = Arc::clone(&listeners.borrow());
             let proxies = listeners.iter().flat_map(|open| &open.listener.trusted_proxies);
             proxies.chain(&own).copied().collect()
         });
+
         let (handle, children) = LimitsHandle::new(
             secrets,
             protected,
@@ -255,6 +267,7 @@ impl<'p> PartBuilder<'p> {
                     .collect()
             }),
         };
+
         let (handle, child) = speed_test_child(catalog, setup, messages);
         self.children.push(child);
         handle
@@ -279,7 +292,10 @@ impl<'p> PartBuilder<'p> {
             listeners,
             ..
         } = self.resources;
-        let (ordered, sources, listeners) = (certificates.clone(), discovery.clone(), listeners.subscribe_display());
+        let certificates = certificates.clone();
+        let discovery = discovery.clone();
+        let listeners = listeners.subscribe_display();
+
         let handle = AlertHandle {
             failover: failover.clone(),
             own: watch::Sender::new(Arc::clone(&saved.alerts)),
@@ -294,7 +310,7 @@ impl<'p> PartBuilder<'p> {
                 writers.map(|listener| listener.pool.clone()).collect()
             }),
             certificates: CertificateList::default(),
-            problems: Arc::new(move || [ordered.problems(sys::wall_now_ms()), sources.problems()].concat()),
+            problems: Arc::new(move || [certificates.problems(sys::wall_now_ms()), discovery.problems()].concat()),
         };
         self.children.extend(alert_children(&handle, &saved.folder));
         handle
@@ -316,38 +332,35 @@ impl<'p> PartBuilder<'p> {
             processes: ProcessMonitor::default(),
             state: Some(context.state.clone()),
         });
+
         let (address_problems, addresses) =
             address_problems_child(context, self.executor.clone(), Arc::clone(&saved.containers));
         let (saved_names, names) = watch::channel(Arc::clone(&saved.names));
-        let setup = HealthSetup::new(context, checker.clone(), Rng::new());
-        let (suspects, checks) = health_child(
-            context,
-            HealthSetup {
-                address_problems,
-                saved_names,
-                ..setup
-            },
-            hints,
-        );
+        let setup = HealthSetup {
+            address_problems,
+            saved_names,
+            ..HealthSetup::new(context, checker.clone(), Rng::new())
+        };
+        let (suspects, checks) = health_child(context, setup, hints);
+
         self.children.extend([
             addresses,
             HOST_ADDRESSES.child("host-names", &saved.folder, names),
             checks,
-        ]);
-        let view = || context.view.clone();
-        self.children.extend([
             outliers_child(context),
-            dead_nodes_child(view()),
+            dead_nodes_child(context.view.clone()),
             role_changes_child(context),
         ]);
-        self.children
-            .extend(self.cluster.map(|_| far_regions_child(view(), checker.clone())));
+        if self.cluster.is_some() {
+            self.children
+                .push(far_regions_child(context.view.clone(), checker.clone()));
+        }
         (checker, suspects)
     }
 
     /// Adds the gossip by which peers find each other and share what they know of the nodes.
     pub(super) fn gossip(&mut self, messages: mpsc::Receiver<ReceivedMessage>) {
-        let Some((cluster, of_cluster)) = self.cluster.zip(self.settings.cluster.as_ref()) else {
+        let (Some(cluster), Some(cluster_settings)) = (self.cluster, &self.settings.cluster) else {
             return;
         };
         let ClusterHandles {
@@ -359,55 +372,60 @@ impl<'p> PartBuilder<'p> {
             gossip: counts,
             ..
         } = cluster.handles.clone();
-        let (saved, has_pools) = (&self.resources.saved, !self.settings.catalog.pools().is_empty());
+
+        let saved = &self.resources.saved;
         let is_transient = self.settings.is_transient();
-        let electors = saved.electors.values().map(|of| gossip::Seed::Address(of.address));
+        let electors = saved
+            .electors
+            .values()
+            .map(|elector| gossip::Seed::Address(elector.address));
+        let public_addresses = self.settings.dns.as_ref().map(|dns| dns.public_addresses.clone());
         let settings = GossipSettings {
             cluster: name,
             id: self.settings.id.clone(),
             region: self.settings.region.clone(),
             advertise,
             api,
-            public_addresses: self
-                .settings
-                .dns
-                .as_ref()
-                .map(|dns| dns.public_addresses.clone())
-                .unwrap_or_default(),
+            public_addresses: public_addresses.unwrap_or_default(),
             setup: gossip::PeerSetup {
                 preset,
-                has_pools,
-                has_joined: of_cluster.founders == Founders::Nobody,
+                has_pools: !self.settings.catalog.pools().is_empty(),
+                has_joined: cluster_settings.founders == Founders::Nobody,
                 is_transient,
             },
-            seeds: of_cluster.seeds.iter().cloned().chain(electors).collect(),
+            seeds: cluster_settings.seeds.iter().cloned().chain(electors).collect(),
             timing: GossipTiming::from_preset(preset),
         };
-        let (inbox, incarnations) = (Arc::new(Mutex::new(messages)), cluster.incarnations.clone());
-        self.children.extend([
-            gossip_child(
+        let setup = GossipSetup {
+            settings,
+            link,
+            inbox: Arc::new(Mutex::new(messages)),
+            counts,
+            incarnations: cluster.incarnations.clone(),
+        };
+
+        self.children.push(gossip_child(self.context, setup));
+        self.children.push(drain_start_times_child(self.context));
+        if !is_transient {
+            let founding = founding_child(
                 self.context,
-                GossipSetup {
-                    settings,
-                    link,
-                    inbox,
-                    counts,
-                    incarnations,
-                },
-            ),
-            drain_start_times_child(self.context),
-        ]);
-        let founding = || founding_child(self.context, &of_cluster.founders, &of_cluster.seeds, advertise);
-        self.children.extend((!is_transient).then(founding));
+                &cluster_settings.founders,
+                &cluster_settings.seeds,
+                advertise,
+            );
+            self.children.push(founding);
+        }
         self.children
             .extend(saved_electors::children(self.context, &saved.folder, &saved.electors));
     }
 
     /// Adds the paths for traffic through other peers.
     pub(super) fn paths(&mut self) {
-        let paths = self.cluster.and_then(|cluster| cluster.handles.paths.clone());
-        self.children
-            .extend(paths.map(|paths| paths_child(self.context, paths)));
+        if let Some(cluster) = self.cluster
+            && let Some(paths) = &cluster.handles.paths
+        {
+            self.children.push(paths_child(self.context, paths.clone()));
+        }
     }
 
     /// Adds what fills the history with events and samples.
@@ -435,17 +453,17 @@ impl<'p> PartBuilder<'p> {
             ..
         } = self.resources;
         let (data, workers) = DataPlane::new(self.settings, self.resources, &limits.limiter, &users.logins, suspects);
+
         self.children.extend(workers);
         self.children
             .push(missing_pools_child(listeners.subscribe_display(), context.view.clone()));
-        let cookies = || {
-            cookie_key_child(
+        if self.cluster.is_some() {
+            self.children.push(cookie_key_child(
                 secrets.clone(),
                 data.own_cookie_key.subscribe(),
                 data.cookie_keys.clone(),
-            )
-        };
-        self.children.extend(self.cluster.is_some().then(cookies));
+            ));
+        }
         self.children
             .push(missing_profiles_child(tls.clone(), context.view.clone()));
         data
@@ -458,7 +476,9 @@ impl<'p> PartBuilder<'p> {
         speed: &SpeedHandle,
         data: &DataPlane,
     ) -> Option<PeerDns> {
-        let (sockets, settings) = (sockets?, watch::Sender::new(Arc::new(self.settings.dns.clone()?)));
+        let sockets = sockets?;
+        let settings = watch::Sender::new(Arc::new(self.settings.dns.clone()?));
+
         let (distances, distances_child) = region_distances_child(self.context, speed.clone());
         let sources = DnsSources {
             settings: settings.subscribe(),
@@ -471,6 +491,7 @@ impl<'p> PartBuilder<'p> {
             sockets: server.sockets(),
             settings,
         };
+
         let child = ChildSpec::task(
             "dns",
             (server, self.context.readiness.clone()),
@@ -479,24 +500,24 @@ impl<'p> PartBuilder<'p> {
                 server.run().await;
             },
         );
-        self.children.extend(distances_child.into_iter().chain([child]));
+        self.children.extend(distances_child);
+        self.children.push(child);
         Some(dns)
     }
 
     /// Adds the part that answers the requests of other peers.
     pub(super) fn peer_requests(&mut self, handles: &Handles, requests: mpsc::Receiver<PeerRequest>) {
-        self.children
-            .extend(self.cluster.map(|_| peer_requests_child(handles, requests)));
+        if self.cluster.is_some() {
+            self.children.push(peer_requests_child(handles, requests));
+        }
     }
 
     pub(super) fn floating_addresses(&mut self, handles: &Handles, data: &DataPlane) {
-        let (listeners, phase) = (self.resources.listeners.clone(), data.phase.clone());
-        let moved_addresses = data.moved_addresses.clone();
         let traffic = AddressTraffic {
             handles: handles.clone(),
-            listeners,
-            phase,
-            moved_addresses,
+            listeners: self.resources.listeners.clone(),
+            phase: data.phase.clone(),
+            moved_addresses: data.moved_addresses.clone(),
         };
         self.children
             .extend(handles.addresses.child(self.context, Arc::new(traffic)));
@@ -506,11 +527,12 @@ impl<'p> PartBuilder<'p> {
 fn describe_listeners(listeners: &Listeners) -> ListenerFacts {
     let mut facts = ListenerFacts::default();
     for listener in listeners.iter().map(|open| &open.listener) {
-        facts.has_http |= listener.tls.is_none() && matches!(listener.protocol, Protocol::Http(_));
-        facts.has_tls |= listener.tls.is_some();
-        facts
-            .certificates
-            .extend(listener.tls.iter().flat_map(|tls| tls.server.certificates()).cloned());
+        if let Some(tls) = &listener.tls {
+            facts.has_tls = true;
+            facts.certificates.extend(tls.server.certificates().cloned());
+        } else if matches!(listener.protocol, Protocol::Http(_)) {
+            facts.has_http = true;
+        }
     }
     facts
 }
@@ -539,13 +561,18 @@ pub(super) fn create_drivers(
             .map_err(|error| error.to_string())
     });
 
-    let made = drivers.into_iter().filter_map(|(name, kind)| match kind.into_driver(&owner, Arc::clone(&guard)) {
-        Ok(driver) => Some((name, driver)),
-        Err(why) => {
-            tracing::error!(driver = %name, why, "Cannot set up a driver. This peer cannot move, start or stop nodes \
-                with it.");
-            None
+    let mut created = BTreeMap::new();
+    for (name, settings) in drivers {
+        match settings.into_driver(&owner, Arc::clone(&guard)) {
+            Ok(driver) => {
+                created.insert(name, driver);
+            }
+            Err(why) => tracing::error!(
+                driver = %name,
+                why,
+                "Cannot set up a driver. This peer cannot move, start or stop nodes with it."
+            ),
         }
-    });
-    made.collect()
+    }
+    created
 }

@@ -34,17 +34,15 @@ impl Handles {
             observed: from == CheckOrigin::Observers,
             ..filter
         };
+
         let is_asked = |id: &PeerId| match &from {
             CheckOrigin::Here => *id == self.id,
             CheckOrigin::Peer(peer) => peer == id,
             CheckOrigin::Observers => true,
         };
         let here = async {
-            Some(
-                ManualChecker::new(self.checker.clone())
-                    .check_nodes(&self.view.load(), &filter)
-                    .await,
-            )
+            let checker = ManualChecker::new(self.checker.clone());
+            Some(checker.check_nodes(&self.view.load(), &filter).await)
         };
         self.context().call_all(&filter, is_asked, RESPONSE_TIMEOUT, here).await
     }

@@ -31,7 +31,10 @@ impl ClusterLink {
         settings: &PeerSettings,
         api: &str,
     ) -> Result<(Option<Self>, Inboxes), PeerStartError> {
-        let Some(ClusterSettings {
+        let Some(cluster) = &settings.cluster else {
+            return Ok((None, Inboxes::closed()));
+        };
+        let ClusterSettings {
             name,
             listen,
             advertise,
@@ -39,16 +42,14 @@ impl ClusterLink {
             trust,
             protocols,
             ..
-        }) = settings.cluster.clone()
-        else {
-            return Ok((None, Inboxes::closed()));
-        };
+        } = cluster.clone();
+
         let incarnations = Incarnations::new();
-        let (id, region, incarnation) = (settings.id.clone(), settings.region.clone(), incarnations.next());
+        let incarnation = incarnations.next();
         let own = link::PeerIdentity {
             cluster: name.clone(),
-            id,
-            region,
+            id: settings.id.clone(),
+            region: settings.region.clone(),
             incarnation,
         };
         let timing = match preset {
@@ -56,6 +57,7 @@ impl ClusterLink {
             Preset::Lan => LinkTiming::LAN,
             Preset::Wan => LinkTiming::WAN,
         };
+
         let advertise = advertise.map(AdvertisedAddress::get);
         let (link, quic, advertise, inboxes): (Arc<dyn Link>, _, _, _) = match simulated::<SimulatedNetwork>() {
             Some(network) => {
@@ -73,26 +75,23 @@ impl ClusterLink {
                 };
                 let started = runtime.spawn(async move { QuicLink::start(&settings) }).await;
                 let (link, inboxes) = started.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
-                let (advertise, link) = (link.advertised(), Arc::new(link));
+                let advertise = link.advertised();
+                let link = Arc::new(link);
                 (Arc::<QuicLink>::clone(&link), Some(link), advertise, inboxes)
             }
         };
-        let (api, gossip) = (api.to_owned(), Arc::default());
-        let paths = settings
-            .cluster
-            .as_ref()
-            .filter(|_| quic.is_some())
-            .map(|of| create_paths(settings, of, incarnation));
+
+        let paths = quic.is_some().then(|| create_paths(settings, cluster, incarnation));
         let handles = ClusterHandles {
             name,
             preset,
             advertise,
-            api,
+            api: api.to_owned(),
             incarnation,
             link,
             quic,
             paths,
-            gossip,
+            gossip: Arc::default(),
         };
         Ok((Some(Self { handles, incarnations }), inboxes))
     }

@@ -25,29 +25,30 @@ impl ClusterThread {
     /// Starts the cluster thread, and on it a supervisor that writes the status of each child to `board`.
     pub(super) async fn start(board: ChildStatusBoard) -> Result<(Self, Supervisor), PeerStartError> {
         let (alive, is_alive) = oneshot::channel::<()>();
-        let supervisor = async {
+        let start_supervisor = async {
             Supervisor::start(board, Rng::new())
                 .await
                 .map_err(|error| error.to_string())
         };
+
         if is_simulated() {
-            let supervisor = supervisor.await.map_err(PeerStartError::Supervisor)?;
-            return Ok((
-                Self {
-                    alive,
-                    runtime: runtime::Handle::current(),
-                    thread: None,
-                },
-                supervisor,
-            ));
+            let supervisor = start_supervisor.await.map_err(PeerStartError::Supervisor)?;
+            let simulated = Self {
+                alive,
+                runtime: runtime::Handle::current(),
+                thread: None,
+            };
+            return Ok((simulated, supervisor));
         }
-        let (started, has_started) = oneshot::channel();
+
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .on_thread_start(sys::reset_priority)
-            .build();
-        let runtime = runtime.map_err(PeerStartError::Thread)?;
+            .build()
+            .map_err(PeerStartError::Thread)?;
         let handle = runtime.handle().clone();
+
+        let (started, has_started) = oneshot::channel();
         let (ended, has_ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new()
             .name("cluster".to_owned())
@@ -55,20 +56,21 @@ impl ClusterThread {
                 sys::raise_priority();
                 runtime.block_on(async {
                     // The caller may have stopped waiting for the start; then `is_alive` ends the thread.
-                    let _ = started.send(supervisor.await);
+                    let _ = started.send(start_supervisor.await);
                     let _ = is_alive.await;
                 });
-                drop((runtime, ended));
+                drop(runtime);
+                drop(ended);
             })
             .map_err(PeerStartError::Thread)?;
+
         let supervisor = has_started.await.unwrap_or_else(|_| Err("its thread ended".to_owned()));
-        Ok((
-            Self {
-                alive,
-                runtime: handle,
-                thread: Some((thread, has_ended)),
-            },
-            supervisor.map_err(PeerStartError::Supervisor)?,
-        ))
+        let supervisor = supervisor.map_err(PeerStartError::Supervisor)?;
+        let running = Self {
+            alive,
+            runtime: handle,
+            thread: Some((thread, has_ended)),
+        };
+        Ok((running, supervisor))
     }
 }

@@ -35,9 +35,12 @@ impl ControlPlane {
         self.catalog.resign().await;
         self.catalog.context().state.update(|state| {
             state.report.is_leaving = true;
-            // The others must not wait for it.
-            state.report.is_restarting &= !state.report.has_left_cluster;
+            if state.report.has_left_cluster {
+                // The others must not wait for it.
+                state.report.is_restarting = false;
+            }
         });
+
         let timing = self
             .cluster
             .as_ref()
@@ -51,15 +54,18 @@ impl ControlPlane {
         self.supervisor.stop().await;
         // The children have logged a disk that fails.
         let _ = tokio::join!(self.limits.save(), self.secrets.save());
+
         let ClusterThread { alive, runtime, thread } = self.thread;
         if let Some(ClusterLink { handles, .. }) = self.cluster {
             // The other peers notice this at once, and need not wait for missing heartbeats.
             let _ = runtime.spawn(async move { handles.link.close().await }).await;
         }
+
         drop(alive);
         if let Some((thread, has_ended)) = thread {
+            let _ = has_ended.await;
             // If the thread panicked, that was logged.
-            let _ = (has_ended.await, thread.join());
+            let _ = thread.join();
         }
     }
 }

@@ -69,6 +69,7 @@ impl DataPlaneOpener {
                 tracing::error!(%error, listener = %listener.listener.name, "Cannot open all sockets of a listener");
             }
         }
+
         self.phase.send_if_modified(|phase| {
             let is_starting = *phase == TrafficPhase::Starting;
             if is_starting {
@@ -83,18 +84,20 @@ impl DataPlane {
     /// Creates the data plane and its workers, which accept connections after [`DataPlaneOpener::open`].
     pub(super) fn new(
         settings: &PeerSettings,
-        PeerResources {
+        resources: &PeerResources,
+        limiter: &Arc<Limiter>,
+        logins: &Arc<Logins>,
+        suspects: mpsc::Sender<TrafficFailure>,
+    ) -> (Self, Vec<ChildSpec>) {
+        let PeerResources {
             context,
             listeners,
             traces,
             tls,
             saved,
             ..
-        }: &PeerResources,
-        limiter: &Arc<Limiter>,
-        logins: &Arc<Logins>,
-        suspects: mpsc::Sender<TrafficFailure>,
-    ) -> (Self, Vec<ChildSpec>) {
+        } = resources;
+
         let plane = Self {
             own_cookie_key: watch::Sender::new(saved.own_cookie_key.clone()),
             settings: Arc::new(settings.proxy.clone()),
@@ -111,6 +114,7 @@ impl DataPlane {
             relieved: Arc::new(watch::Sender::new(0)),
         };
         plane.geo.set(settings.geo.clone());
+
         let shared = WorkerContext {
             settings: Arc::clone(&plane.settings),
             listeners: plane.listeners.subscribe(),
@@ -134,16 +138,15 @@ impl DataPlane {
             running: Arc::clone(&plane.running),
             relieved: Arc::clone(&plane.relieved),
         };
-        let needs_none = settings.is_transient() && plane.settings.listeners.is_empty();
-        let count = if needs_none || sys::simulation::is_simulated() {
+
+        let needs_no_workers = settings.is_transient() && plane.settings.listeners.is_empty();
+        let count = if needs_no_workers || sys::simulation::is_simulated() {
             0
         } else {
             plane.settings.workers.get()
         };
-        (
-            plane,
-            (0..count).map(|index| worker_child(index, shared.clone())).collect(),
-        )
+        let workers = (0..count).map(|index| worker_child(index, shared.clone())).collect();
+        (plane, workers)
     }
 
     /// Returns the means to let the workers accept connections.
@@ -156,19 +159,13 @@ impl DataPlane {
 
     /// Returns the explainer, which says how the peer would handle a given request.
     pub(super) fn explainer(&self, context: &PeerContext) -> Explainer {
-        let Self {
-            cookie_keys,
-            geo,
-            limiter,
-            ..
-        } = self;
-        let beside = ExplainContext {
-            cookie_keys: cookie_keys.clone(),
-            geo: geo.clone(),
-            limiter: Arc::clone(limiter),
+        let explain_context = ExplainContext {
+            cookie_keys: self.cookie_keys.clone(),
+            geo: self.geo.clone(),
+            limiter: Arc::clone(&self.limiter),
             maintenance: context.maintenance.clone(),
         };
-        Explainer::new(self.listeners.subscribe(), context.view.clone(), beside)
+        Explainer::new(self.listeners.subscribe(), context.view.clone(), explain_context)
     }
 
     /// Lets the workers go on without their actors, because the control plane stops and another process takes its
@@ -183,10 +180,12 @@ impl DataPlane {
         // The workers close their own copies.
         self.listeners.close();
         self.phase.send_replace(TrafficPhase::HandedOver);
+
         let last_call = LAST_CALL.min(self.settings.drain);
         if self.wait_workers_ended(self.settings.drain - last_call).await {
             return self.close_and_flush(true).await;
         }
+
         self.phase.send_replace(TrafficPhase::Draining);
         let finished = self.wait_workers_ended(last_call).await;
         self.close_and_flush(finished).await
@@ -202,12 +201,14 @@ impl DataPlane {
     pub(super) async fn stop(&self, is_replaced: bool, earlier_ended: impl Future<Output = ()>) -> bool {
         self.phase.send_replace(TrafficPhase::Announcing);
         sleep(self.settings.announce).await;
+
         let drains_until = sys::now() + self.settings.drain;
         if is_replaced {
             let accepts_for = self.settings.drain.saturating_sub(LAST_CALL);
             // After that time, the remaining connections are cut anyway.
             let _ = timeout(accepts_for, self.accept_until_drain_is_short(earlier_ended)).await;
         }
+
         self.listeners.close();
         self.phase.send_replace(TrafficPhase::Draining);
         let finished = self
@@ -247,6 +248,7 @@ impl DataPlane {
         if !finished && !self.wait_workers_ended(END_TIMEOUT).await {
             tracing::error!("A worker thread did not stop in time; this peer stops without waiting for it");
         }
+
         for listener in self.listeners.open_and_pending().iter() {
             listener.flush_log().await;
         }
@@ -284,6 +286,7 @@ fn peer_addresses(settings: &PeerSettings, context: &PeerContext) -> Arc<dyn Fn(
         .chain(public)
         .chain(advertised)
         .collect();
+
     let state = context.state.clone();
     Arc::new(move |ip| {
         let peers = Arc::clone(&state.load().peers);

@@ -39,10 +39,12 @@ impl EarlierRequests {
     /// Sets the numbers of requests and connections. Nodes that are missing have none.
     pub(crate) fn set(&mut self, requests: &[(NodeId, u32)]) {
         let view = self.view.load();
-        let nodes = requests
-            .iter()
-            .filter_map(|(id, count)| Some((Arc::clone(&view.node(id)?.1.live), *count)));
+        let nodes = requests.iter().filter_map(|(id, count)| {
+            let (_, node) = view.node(id)?;
+            Some((Arc::clone(&node.live), *count))
+        });
         let before = mem::replace(&mut self.counted, nodes.collect());
+
         // They are added first, so that no drain appears complete in between.
         for (node, count) in &self.counted {
             node.add_in_flight_without_slot(*count);

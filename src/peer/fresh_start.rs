@@ -62,6 +62,7 @@ impl Handles {
             NextStart::Delete => write_request(&folder, ""),
         };
         spawn_blocking(save).await.map_err(io::Error::other)??;
+
         self.context()
             .state
             .update(|state| state.report.has_left_cluster = next == NextStart::Delete);
@@ -80,10 +81,12 @@ fn write_request(folder: &Path, copy: &str) -> io::Result<()> {
 /// Removes the previous cluster from a locked data folder, if one of the cases applies. Blocks.
 pub(super) fn prepare_folder(folder: &DataFolder, cluster: Option<&ClusterSettings>) -> io::Result<()> {
     execute_request(folder.path(), cluster)?;
+
     // Without seeds, it would only create another cluster of its own.
-    let meets_others = cluster.is_some_and(|of| !of.seeds.is_empty() || of.founders != Founders::Seeds);
+    let meets_others = cluster.is_some_and(|cluster| !cluster.seeds.is_empty() || cluster.founders != Founders::Seeds);
     if meets_others && is_unused(folder) {
-        let (path, aside) = (folder.path(), folder.path().join(UNUSED_FOLDER));
+        let path = folder.path();
+        let aside = path.join(UNUSED_FOLDER);
         remove(&aside)?;
         fs::rename(path.join(ELECTION_FOLDER), aside)?;
         File::open(path)?.sync_all()?;
@@ -97,22 +100,27 @@ fn execute_request(folder: &Path, cluster: Option<&ClusterSettings>) -> io::Resu
     let Some(request) = request_file(folder).read().map_err(io::Error::other)? else {
         return Ok(());
     };
-    let copy = String::from_utf8_lossy(&request);
+    let copy_name = String::from_utf8_lossy(&request);
+    let joins_other_cluster =
+        copy_name.starts_with(COPY_PREFIX) && cluster.is_some_and(|cluster| cluster.founders == Founders::Nobody);
+    let has_left_cluster = copy_name.is_empty() && cluster.is_none();
+
     let existing = OF_THE_CLUSTER.iter().filter(|name| folder.join(name).exists());
-    if copy.starts_with(COPY_PREFIX) && cluster.is_some_and(|of| of.founders == Founders::Nobody) {
-        let copy = folder.join(&*copy);
+    if joins_other_cluster {
+        let copy = folder.join(&*copy_name);
         fs::create_dir_all(&copy)?;
         for name in existing {
             fs::rename(folder.join(name), copy.join(name))?;
         }
         File::open(&copy)?.sync_all()?;
         tracing::info!(copy = %copy.display(), "This peer joins another cluster, and has moved its own data aside");
-    } else if copy.is_empty() && cluster.is_none() {
+    } else if has_left_cluster {
         for name in existing {
             remove(&folder.join(name))?;
         }
         tracing::info!("This peer has left its cluster, and has deleted its catalog and its secrets");
     }
+
     File::open(folder)?.sync_all()?;
     remove(&folder.join(REQUEST_FILE))?;
     File::open(folder)?.sync_all()
@@ -125,16 +133,15 @@ fn is_unused(folder: &DataFolder) -> bool {
     if !store.is_unlinked() {
         return false;
     }
+
     let StoredState { ballot, damage, .. } = store.load();
     // A change that is accepted but not committed counts too: its author may have been told that it is done.
     let mut entries = ballot.accepted.iter().chain(&ballot.committed).peekable();
     let is_untouched = |hash| {
-        let body = store
-            .read(hash)
-            .ok()
-            .and_then(|value| CatalogBody::parse(&value.body).ok());
-        body.is_some_and(|body| body.desired.is_empty() && body.history.len() <= 1)
+        let Ok(value) = store.read(hash) else { return false };
+        CatalogBody::parse(&value.body).is_ok_and(|body| body.desired.is_empty() && body.history.len() <= 1)
     };
+
     damage.is_empty()
         && entries.peek().is_some()
         && entries.all(|entry| entry.electors.len() == 1 && is_untouched(entry.hash))
@@ -149,11 +156,8 @@ fn remove(path: &Path) -> io::Result<()> {
     } else {
         fs::remove_file(path)
     };
-    removed.or_else(|error| {
-        if error.kind() == ErrorKind::NotFound {
-            Ok(())
-        } else {
-            Err(error)
-        }
-    })
+    match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }

@@ -48,6 +48,7 @@ impl Handles {
             at_ms: query.from_ms,
             name: String::new(),
         });
+
         // Include reports that belong to events on earlier pages, so that they are not taken for new events.
         let from_ms = after.at_ms.saturating_sub(history::LATE_MS);
         let query = HistoryQuery {
@@ -56,7 +57,8 @@ impl Handles {
             limit: limit + ITEMS_AHEAD,
             ..query
         };
-        let page = |answer| match answer {
+
+        let select_page = |answer| match answer {
             // Skip events of a later version, which this one cannot read.
             HistoryResponse::Events(HistoryPage { items, next }) => {
                 let items = items
@@ -69,21 +71,17 @@ impl Handles {
             }
             _ => None,
         };
-        self.merged_page(query, None, page, |pages, _| {
-            history::merge_events(pages, Some(&after), limit)
-        })
-        .await
+        let (pages, missing) = self.query_pages(query, None, select_page).await;
+        (history::merge_events(pages, Some(&after), limit), missing)
     }
 
     /// Returns samples of nodes, from all peers together or from one.
     pub async fn samples(&self, query: HistoryQuery, peer: Option<&PeerId>) -> PartialPage<NodeSample> {
-        let select_page = |answer| {
-            if let HistoryResponse::Samples(page) = answer {
-                Some(page)
-            } else {
-                None
-            }
+        let select_page = |answer| match answer {
+            HistoryResponse::Samples(page) => Some(page),
+            _ => None,
         };
+
         let (mut pages, mut missing) = self.query_pages(query.clone(), peer, select_page).await;
         if let Some(wider) = history::widen_totals_query(&query, &pages) {
             (pages, missing) = self.query_pages(wider, peer, select_page).await;
@@ -105,12 +103,9 @@ impl Handles {
 
     /// Returns samples of regions from all peers.
     pub async fn region_samples(&self, query: HistoryQuery) -> PartialPage<RegionSample> {
-        let page = |answer| {
-            if let HistoryResponse::Regions(page) = answer {
-                Some(page)
-            } else {
-                None
-            }
+        let page = |answer| match answer {
+            HistoryResponse::Regions(page) => Some(page),
+            _ => None,
         };
         self.merged_page(query, None, page, history::merge_region_samples).await
     }
@@ -151,6 +146,7 @@ impl Handles {
                 .flatten()
         };
         let (answers, missing) = self.context().call_all(&query, is_asked, RESPONSE_TIMEOUT, here).await;
+
         let missing = self
             .context()
             .with_lost_peers(missing)

@@ -2,8 +2,9 @@
 //! may have to wait until it is opened, because the catalog in the same settings file may have the routes that restrict
 //! its traffic.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use evenkeel_core::sys;
 use evenkeel_proxy::{Listeners, OpenListener};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -63,21 +64,18 @@ impl PeerListeners {
             waiting.abort();
         }
         evenkeel_proxy::retire(&before, all);
+
         let open = Arc::clone(&self.now.borrow());
-        // Routes refer to a listener by its name, so a renamed listener keeps its old name until `after` completes.
-        let meanwhile = |bound: &Arc<OpenListener>| {
-            let there = open.iter().find(|open| bound.shares_sockets_with(open))?;
-            Some(Arc::clone(if there.listener.name == bound.listener.name {
-                bound
-            } else {
-                there
-            }))
+        let meanwhile = already_open(all, &open);
+        let are_all_open = meanwhile.iter().map(Arc::as_ptr).eq(all.iter().map(Arc::as_ptr));
+        let (after, runtime) = match after {
+            Some(after) if !are_all_open => after,
+            _ => {
+                self.publish(Arc::clone(all));
+                return;
+            }
         };
-        let meanwhile: Listeners = all.iter().filter_map(meanwhile).collect();
-        let is_all = meanwhile.len() == all.len() && meanwhile.iter().zip(all.iter()).all(|(a, b)| Arc::ptr_eq(a, b));
-        let Some((after, runtime)) = after.filter(|_| !is_all) else {
-            return self.publish(Arc::clone(all));
-        };
+
         let is_new = |bound: &&Arc<OpenListener>| meanwhile.iter().all(|open| !Arc::ptr_eq(open, bound));
         let names: Vec<&str> = all
             .iter()
@@ -90,7 +88,9 @@ impl PeerListeners {
             "New listeners will accept connections when the catalog matches the settings file"
         );
         self.publish(meanwhile);
-        let (this, opened) = (self.clone(), Arc::clone(all));
+
+        let this = self.clone();
+        let opened = Arc::clone(all);
         let waiting = runtime.spawn(async move {
             after.await;
             let mut next = this.lock_pending();
@@ -112,7 +112,9 @@ impl PeerListeners {
 
     /// Closes all listeners.
     pub(super) fn close(&self) {
-        self.open_and_pending().iter().for_each(|bound| bound.close());
+        for bound in self.open_and_pending().iter() {
+            bound.close();
+        }
         if let Some(PendingListeners { waiting, .. }) = self.lock_pending().take() {
             waiting.abort();
         }
@@ -124,8 +126,20 @@ impl PeerListeners {
     }
 
     fn lock_pending(&self) -> MutexGuard<'_, Option<PendingListeners>> {
-        self.next.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.next)
     }
+}
+
+/// Returns those of `all` listeners whose sockets accept connections already. Routes refer to a listener by its name,
+/// so a renamed listener is returned with its old name and settings.
+fn already_open(all: &Listeners, open: &Listeners) -> Listeners {
+    all.iter()
+        .filter_map(|new| {
+            let old = open.iter().find(|old| new.shares_sockets_with(old))?;
+            let is_renamed = old.listener.name != new.listener.name;
+            Some(Arc::clone(if is_renamed { old } else { new }))
+        })
+        .collect()
 }
 
 fn display_listeners(listeners: &Listeners) -> Arc<[BoundListener]> {

@@ -41,10 +41,13 @@ pub(super) fn missing_pools_child(listeners: BoundListeners, view: ViewCell) -> 
                 catalogs.borrow_and_update();
                 let bound = listeners.now();
                 let without: BTreeSet<_> = find_without_pool(&bound, &view.load())
-                    .map(|of| of.name.clone())
+                    .map(|listener| listener.name.clone())
                     .collect();
+
                 for BoundListener { name, pool, .. } in bound.iter() {
-                    match (reported.contains(name), without.contains(name)) {
+                    let was_missing = reported.contains(name);
+                    let is_missing = without.contains(name);
+                    match (was_missing, is_missing) {
                         (false, true) => tracing::warn!(
                             listener = %name,
                             %pool,
@@ -58,6 +61,7 @@ pub(super) fn missing_pools_child(listeners: BoundListeners, view: ViewCell) -> 
                     }
                 }
                 reported = without;
+
                 tokio::select! {
                     () = next_change(&mut catalogs) => {}
                     () = listeners.changed() => {}
@@ -93,6 +97,7 @@ pub(super) fn missing_profiles_child(tls: NodeTlsCell, view: ViewCell) -> ChildS
         loop {
             catalogs.borrow_and_update();
             let without = find_without_profile(&tls.load(), &view.load());
+
             for (pool, profile) in &without {
                 if reported.get(pool) != Some(profile) {
                     tracing::warn!(
@@ -107,6 +112,7 @@ pub(super) fn missing_profiles_child(tls: NodeTlsCell, view: ViewCell) -> ChildS
                 tracing::info!(%pool, tls = %profile, "This peer uses the nodes of the pool again");
             }
             reported = without;
+
             tokio::select! {
                 () = next_change(&mut catalogs) => {}
                 () = tokio::time::sleep(LOOK_INTERVAL) => {}

@@ -41,17 +41,21 @@ pub(super) async fn wait_until_informed(
             sleep(VIEW_PAUSE).await;
         }
     });
+
     let limit = if preset == Some(Preset::Wan) {
         WAIT_MAX_WAN
     } else {
         WAIT_MAX
     };
-    let (is_late, state) = (timeout(limit, informed.as_mut()).await.is_err(), context.state.load());
+    let is_late = timeout(limit, informed.as_mut()).await.is_err();
+
+    let state = context.state.load();
     // A new peer could only reject handshakes, so it also waits for a leader.
     if is_late && (state.leader().is_some() || certificates.lacks_certificates()) && !is_current(&state) {
         let _ = timeout(FETCH_MAX, informed).await;
     }
     let _ = timeout(FETCH_MAX, certificates.prepare_listeners()).await;
+
     let has_paths = async {
         while needs_paths(&context.view.load(), state.report.is_restarting) {
             sleep(VIEW_PAUSE).await;
@@ -71,6 +75,7 @@ fn needs_paths(view: &View, is_restart: bool) -> bool {
             && !is_ready(node)
             && (is_restart || view.members().iter().any(|peer| node.node.is_reached_by(peer)))
     };
+
     let waits = |pool: &PoolView| is_restart || !pool.nodes.iter().any(|node| is_ready(node));
     view.pools()
         .any(|pool| pool.nodes.iter().any(|node| is_missing(node)) && waits(pool))

@@ -28,7 +28,10 @@ impl Peer {
         api: String,
         sockets: PeerSockets,
     ) -> Result<Self, PeerStartError> {
-        let (started, settings, board) = (sys::now(), Arc::new(settings), ChildStatusBoard::default());
+        let started = sys::now();
+        let settings = Arc::new(settings);
+        let board = ChildStatusBoard::default();
+
         let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
         let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
         let (cluster, inboxes) = ClusterLink::start(&thread.runtime, &settings, &api).await?;
@@ -93,9 +96,11 @@ impl Peer {
         };
         add.peer_requests(&handles, inboxes.query);
         add.floating_addresses(&handles, &data);
+
         for child in add.into_children() {
             supervisor.add(child).await?;
         }
+
         let history = resources.history;
         let control = ControlPlane {
             catalog,

@@ -53,6 +53,8 @@ impl PathsGuard {
 
 impl Drop for PathsGuard {
     fn drop(&mut self) {
-        self.0.iter().for_each(Paths::close);
+        if let Some(paths) = &self.0 {
+            paths.close();
+        }
     }
 }

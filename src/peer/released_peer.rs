@@ -3,7 +3,6 @@
 
 use std::future::ready;
 
-use evenkeel_cluster::carry::Paths;
 use evenkeel_core::sys::{self, DataFolder};
 use evenkeel_core::view::ViewCell;
 use tokio::task::JoinSet;
@@ -40,8 +39,12 @@ impl Peer {
         let view = handles.view.clone();
         let addresses = JoinSet::from_iter([handles.addresses.clone().keep_held()]);
         drop((handles, dns));
+
         data.detach_workers();
-        paths.get().into_iter().for_each(Paths::hand_over);
+        if let Some(paths) = paths.get() {
+            paths.hand_over();
+        }
+
         let stopped = async move {
             let announced = control.announce_shutdown().await;
             announced.await;
@@ -49,15 +52,13 @@ impl Peer {
             control.stop().await;
             folder
         };
-        (
-            ReleasedPeer {
-                data,
-                paths,
-                view,
-                addresses,
-            },
-            stopped,
-        )
+        let released = ReleasedPeer {
+            data,
+            paths,
+            view,
+            addresses,
+        };
+        (released, stopped)
     }
 }
 
@@ -72,7 +73,9 @@ impl ReleasedPeer {
     pub(crate) async fn finish(self) -> bool {
         drop(self.addresses);
         let deadline = sys::now() + self.data.settings.drain;
-        self.data.finish().await & self.paths.finish(deadline).await
+        let workers_finished = self.data.finish().await;
+        let paths_finished = self.paths.finish(deadline).await;
+        workers_finished && paths_finished
     }
 
     /// Shuts the workers down, because no process takes their place. Returns true if all requests and connections
@@ -80,8 +83,13 @@ impl ReleasedPeer {
     pub(crate) async fn stop(self) -> bool {
         // Another peer takes the addresses.
         drop(self.addresses);
-        self.paths.get().into_iter().for_each(Paths::withdraw);
+        if let Some(paths) = self.paths.get() {
+            paths.withdraw();
+        }
+
         let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
-        self.data.stop(false, ready(())).await & self.paths.finish(deadline).await
+        let workers_finished = self.data.stop(false, ready(())).await;
+        let paths_finished = self.paths.finish(deadline).await;
+        workers_finished && paths_finished
     }
 }

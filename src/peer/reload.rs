@@ -30,12 +30,15 @@ impl Peer {
     /// affected. In a peer without a cluster, only the cookie keys change. If the peers share no cookie keys any more,
     /// this peer uses its own key, which it reads from the data folder.
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
-        let mut links = self.handles.cluster.iter().flat_map(|of| &of.quic);
-        links.try_for_each(|link| link.set_trust(&settings.trust))?;
-        self.paths
-            .get()
-            .into_iter()
-            .for_each(|paths| paths.set_trust(settings.trust.clone()));
+        if let Some(cluster) = &self.handles.cluster
+            && let Some(link) = &cluster.quic
+        {
+            link.set_trust(&settings.trust)?;
+        }
+        if let Some(paths) = self.paths.get() {
+            paths.set_trust(settings.trust.clone());
+        }
+
         let folder = &self.handles.data_folder;
         if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {
             self.data.cookie_keys.replace(CookieKeys::from_key_ring(&keys));
@@ -68,11 +71,9 @@ impl Peer {
 
     /// Reopens the files of access logs, for log rotation.
     pub fn reopen_logs(&self) {
-        self.data
-            .listeners
-            .open_and_pending()
-            .iter()
-            .for_each(|bound| bound.reopen_log());
+        for bound in self.data.listeners.open_and_pending().iter() {
+            bound.reopen_log();
+        }
     }
 
     /// Replaces the TLS profiles for connections to nodes. Existing connections are not reused.

@@ -35,15 +35,13 @@ pub(crate) struct RequestFilter {
 
 impl RequestFilter {
     fn matches(&self, request: &FailedRequest) -> bool {
+        let is_site = |site: &String| *site == request.host || Some(site) == request.site.as_ref();
+        let has_status = |(low, high): (u16, u16)| request.status.is_some_and(|status| (low..=high).contains(&status));
+
         self.id.as_ref().is_none_or(|id| *id == request.id)
-            && self
-                .site
-                .as_ref()
-                .is_none_or(|site| *site == request.host || Some(site) == request.site.as_ref())
+            && self.site.as_ref().is_none_or(is_site)
             && self.client.is_none_or(|range| range.contains(request.client))
-            && self
-                .statuses
-                .is_none_or(|(low, high)| request.status.is_some_and(|of| (low..=high).contains(&of)))
+            && self.statuses.is_none_or(has_status)
     }
 }
 
@@ -91,14 +89,8 @@ pub(crate) struct RequestCounters {
 impl Handles {
     /// Returns the latest failed requests of each peer, the newest first.
     pub(crate) async fn failed_requests(&self, filter: &RequestFilter) -> Responses<Vec<FailedRequest>> {
-        self.context()
-            .call_all(
-                filter,
-                |_| true,
-                RESPONSE_TIMEOUT,
-                ready(Some(self.own_failed_requests(filter))),
-            )
-            .await
+        let here = ready(Some(self.own_failed_requests(filter)));
+        self.context().call_all(filter, |_| true, RESPONSE_TIMEOUT, here).await
     }
 
     pub(super) fn own_failed_requests(&self, filter: &RequestFilter) -> Vec<FailedRequest> {
@@ -109,28 +101,38 @@ impl Handles {
 
     /// Returns the counters of each peer.
     pub(crate) async fn request_counters(&self, selection: CounterSelection) -> Responses<RequestCounters> {
+        let here = ready(Some(self.own_counters(selection)));
         self.context()
-            .call_all(
-                &selection,
-                |_| true,
-                RESPONSE_TIMEOUT,
-                ready(Some(self.own_counters(selection))),
-            )
+            .call_all(&selection, |_| true, RESPONSE_TIMEOUT, here)
             .await
     }
 
     pub(super) fn own_counters(&self, selection: CounterSelection) -> RequestCounters {
-        let (view, mut sites, mut site_errors) = (self.view.load(), BTreeMap::new(), BTreeMap::new());
+        let view = self.view.load();
+
+        let mut sites = BTreeMap::new();
+        let mut site_errors = BTreeMap::new();
         for entry in view.routes().entries() {
             let requests = entry.site_counts.requests.load(Relaxed);
-            if let Some(site) = entry.route.site.as_ref().filter(|_| requests > 0) {
+            if requests > 0
+                && let Some(site) = &entry.route.site
+            {
                 *sites.entry(site.to_string()).or_default() += requests;
                 *site_errors.entry(site.to_string()).or_default() += entry.site_counts.errors.load(Relaxed);
             }
         }
+
         let regions = self.context().traffic.count_by_region(&view).into_iter();
-        let nodes = view.pools().filter(|_| selection.nodes).flat_map(|pool| &pool.nodes);
-        let nodes = nodes.map(|node| (node.node.id.clone(), node.traffic().tries));
+        let mut nodes = BTreeMap::new();
+        if selection.nodes {
+            for node in view.pools().flat_map(|pool| &pool.nodes) {
+                let tries = node.traffic().tries;
+                if tries > 0 {
+                    nodes.insert(node.node.id.clone(), tries);
+                }
+            }
+        }
+
         RequestCounters {
             region: self.region.clone(),
             uptime_s: evenkeel_core::sys::now()
@@ -139,7 +141,7 @@ impl Handles {
             sites,
             site_errors,
             regions: regions.map(|(region, traffic)| (region, traffic.tries)).collect(),
-            nodes: nodes.filter(|(_, count)| *count > 0).collect(),
+            nodes,
         }
     }
 }

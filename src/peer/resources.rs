@@ -46,13 +46,15 @@ impl PeerResources {
     /// Prepares TLS and traces, and reads the data folder. Also returns the queue of the view.
     pub(super) async fn open(
         settings: &Arc<PeerSettings>,
-        PeerSockets {
+        sockets: PeerSockets,
+    ) -> Result<(Self, mpsc::Receiver<view::Event>), PeerStartError> {
+        let PeerSockets {
             listeners,
             dns,
             is_restart,
-        }: PeerSockets,
-    ) -> Result<(Self, mpsc::Receiver<view::Event>), PeerStartError> {
+        } = sockets;
         settings.apply_node_socket_rules();
+
         let own = Member {
             id: settings.id.clone(),
             region: settings.region.clone(),
@@ -64,6 +66,7 @@ impl PeerResources {
             .map(|settings| Tracer::open(settings, &own))
             .transpose()?;
         let tls = NodeTlsCell::from(NodeTls::new(tls::client_configs_with_system_roots()?, &settings.tls)?);
+
         let to_load = Arc::clone(settings);
         let load = move || SavedState::load(&to_load);
         // A blocking thread would stay in the runtime of the program for a while.
@@ -73,34 +76,31 @@ impl PeerResources {
             spawn_blocking(load).await
         };
         let (saved, applied) = saved.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
+
         let (context, view_queue) = PeerContext::new(own, applied);
         // This comes before gossip starts, or another peer could take its turn to restart.
         context.state.update(|state| state.report.is_restarting = is_restart);
         context
             .state
             .update(|state| state.report.carry_policy = Arc::new(settings.carry_policy()));
-        let on_disk = settings
-            .history
-            .filter(|_| !saved.folder.is_none())
-            .map(|settings| (settings, saved.folder.path().join(HISTORY_FOLDER)));
+
+        let on_disk = match settings.history {
+            Some(history) if !saved.folder.is_none() => Some((history, saved.folder.path().join(HISTORY_FOLDER))),
+            _ => None,
+        };
         let history = History::new(settings.id.clone(), context.events.clone(), on_disk);
-        let (speed, listeners) = (
-            watch::Sender::new(Arc::new(settings.speed.clone())),
-            PeerListeners::new(listeners),
-        );
-        Ok((
-            Self {
-                context,
-                history,
-                speed,
-                listeners,
-                dns,
-                traces,
-                tls,
-                saved,
-            },
-            view_queue,
-        ))
+
+        let resources = Self {
+            context,
+            history,
+            speed: watch::Sender::new(Arc::new(settings.speed.clone())),
+            listeners: PeerListeners::new(listeners),
+            dns,
+            traces,
+            tls,
+            saved,
+        };
+        Ok((resources, view_queue))
     }
 }
 

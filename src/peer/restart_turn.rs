@@ -30,6 +30,7 @@ impl Peer {
             return Vec::new();
         };
         self.announce_restart(true);
+
         let is_alone = self
             .handles
             .state()
@@ -39,6 +40,7 @@ impl Peer {
         if !is_alone {
             sleep(GossipTiming::from_preset(cluster.preset).interval * ANNOUNCED_INTERVALS).await;
         }
+
         let before = self.peers_to_wait_for(Some(&self.handles.id));
         if !before.is_empty() {
             self.announce_restart(false);
@@ -64,7 +66,7 @@ impl Peer {
 fn peers_to_wait_for(rows: &[PeerRow], announced_by: Option<&PeerId>, now: Instant) -> Vec<PeerId> {
     let is_before = |row: &&PeerRow| {
         let is_expected = now.saturating_duration_since(row.heard) < ABSENCE_MAX;
-        let is_away = row.leaving || row.restarting && row.state == PeerState::Dead;
+        let is_away = row.leaving || (row.restarting && row.state == PeerState::Dead);
         let is_first = row.restarting && announced_by.is_none_or(|own| row.id < *own);
         is_expected && (is_away || is_first)
     };

@@ -105,24 +105,33 @@ impl Part for QueryServer {
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
         let PeerRequest { from, bytes, reply } = match event {
             Event::Asked(request) => request,
-            Event::Answered(kind) => return *self.running.entry(kind).or_default() -= 1,
+            Event::Answered(kind) => {
+                *self.running.entry(kind).or_default() -= 1;
+                return;
+            }
         };
         let (from, query) = match read_query(&bytes, &from, &self.handles.id) {
             Ok(read) => read,
-            Err(error) => return tracing::debug!(peer = %from, %error, "Cannot decode a request from another peer"),
+            Err(error) => {
+                tracing::debug!(peer = %from, %error, "Cannot decode a request from another peer");
+                return;
+            }
         };
+
         let kind = QueryKind::from_query(&query);
         let running = self.running.entry(kind).or_default();
         if *running >= QUESTIONS_OF_A_KIND_MAX {
             return;
         }
         *running += 1;
+
         let answering = catch_panic(answer(Arc::clone(&self.handles), self.checker.clone(), from, query));
         step.spawn(async move {
-            match answering.await.ok().flatten().map(|response| response.encode()) {
-                Some(Ok(bytes)) => reply.send(bytes.into()),
-                Some(Err(error)) => tracing::error!(%error, "Cannot encode a response to another peer"),
-                None => {}
+            if let Ok(Some(response)) = answering.await {
+                match response.encode() {
+                    Ok(bytes) => reply.send(bytes.into()),
+                    Err(error) => tracing::error!(%error, "Cannot encode a response to another peer"),
+                }
             }
             Event::Answered(kind)
         });
@@ -137,12 +146,13 @@ impl Part for QueryServer {
 fn read_query(bytes: &[u8], sender: &PeerId, own: &PeerId) -> Result<(PeerId, Query), WireError> {
     let unexpected = WireError::KindUnexpected(Kind::Query);
     match Query::decode(bytes)? {
-        Query::Relay { from, to, query } if to == *own => Ok((
-            from,
-            Some(Query::decode(&query)?)
-                .filter(Query::may_be_relayed)
-                .ok_or(unexpected)?,
-        )),
+        Query::Relay { from, to, query } if to == *own => {
+            let relayed = Query::decode(&query)?;
+            if !relayed.may_be_relayed() {
+                return Err(unexpected);
+            }
+            Ok((from, relayed))
+        }
         // A query is relayed only once.
         Query::Relay { from, .. } if from != *sender => Err(unexpected),
         query => Ok((sender.clone(), query)),
@@ -163,6 +173,7 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
         ..
     } = &*handles;
     let context = catalog.context();
+
     match query {
         Query::Value(hash) => Some(QueryResponse::Bytes(catalog.read_value(hash).await)),
         Query::Desired(etag) => Some(QueryResponse::Bytes(catalog.read_saved_desired(Etag::new(etag)).await)),

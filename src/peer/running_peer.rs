@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_cluster::carry::Paths;
 use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
 use evenkeel_control::dns::{DnsHandle, DnsSettings, DnsSockets};
 use evenkeel_control::speed_test::PeerSpeedSettings;
@@ -55,9 +54,11 @@ pub(super) struct PeerDns {
 impl Peer {
     /// Lets the peer accept connections when it knows the state of its nodes, and `allowed` has completed after that.
     pub(crate) fn open(&self, allowed: impl Future<Output = ()> + Send + 'static) {
-        let (context, opener) = (self.handles.context().clone(), self.data.opener());
+        let context = self.handles.context().clone();
+        let opener = self.data.opener();
         let preset = self.handles.cluster.as_ref().map(|cluster| cluster.preset);
         let certificates = self.handles.certificates.clone();
+
         self.control.thread.runtime.spawn(async move {
             wait_until_informed(&context, preset, &certificates).await;
             allowed.await;
@@ -68,12 +69,13 @@ impl Peer {
 
     /// Adds copies of all sockets, for the process that replaces this one.
     pub(crate) fn copy_sockets_to(&self, copies: &mut SharedSockets) -> io::Result<()> {
-        self.data
-            .listeners
-            .open_and_pending()
-            .iter()
-            .try_for_each(|bound| bound.copy_to(copies))?;
-        self.dns.as_ref().map_or(Ok(()), |dns| dns.sockets.copy_to(copies))
+        for bound in self.data.listeners.open_and_pending().iter() {
+            bound.copy_to(copies)?;
+        }
+        if let Some(dns) = &self.dns {
+            dns.sockets.copy_to(copies)?;
+        }
+        Ok(())
     }
 
     /// Returns the handles to this peer.
@@ -89,24 +91,33 @@ impl Peer {
     /// Creates the caller for the program that embeds this peer. When the peer ends, so do its calls and the
     /// subscriptions to its events.
     pub(crate) fn start_caller(&self) -> Arc<ProgramCaller> {
-        struct EndGuard(Arc<ProgramCaller>, EventLog);
+        struct EndGuard {
+            caller: Arc<ProgramCaller>,
+            events: EventLog,
+        }
+
         impl Drop for EndGuard {
             fn drop(&mut self) {
-                self.0.stop();
-                self.1.close();
+                self.caller.stop();
+                self.events.close();
             }
         }
-        let (Handles { view, tls, .. }, DataPlane { suspects, settings, .. }) = (&self.handles, &self.data);
+
         let caller = Arc::new(ProgramCaller::new(
-            view.clone(),
-            tls.clone(),
-            suspects.clone(),
+            self.handles.view.clone(),
+            self.handles.tls.clone(),
+            self.data.suspects.clone(),
             self.handles.ip(),
-            settings.idle,
+            self.data.settings.idle,
         ));
-        let guard = Box::new(EndGuard(Arc::clone(&caller), self.handles.context().events.clone()));
+
+        // The task owns the guard, and the runtime drops the task when the peer ends.
+        let guard = Box::new(EndGuard {
+            caller: Arc::clone(&caller),
+            events: self.handles.context().events.clone(),
+        });
         self.runtime()
-            .spawn(async move { guard.0.close_unusable_connections().await });
+            .spawn(async move { guard.caller.close_unusable_connections().await });
         caller
     }
 
@@ -138,19 +149,26 @@ impl Peer {
     /// `earlier_ended` completes.
     pub(crate) async fn stop_with(self, is_replaced: bool, earlier_ended: impl Future<Output = ()>) -> bool {
         self.handles.readiness.set_draining();
-        self.paths.get().into_iter().for_each(Paths::withdraw);
+        if let Some(paths) = self.paths.get() {
+            paths.withdraw();
+        }
         let announced = self.control.announce_shutdown().await;
         let addresses = &self.handles.addresses;
         addresses.wait_handed_over().await;
+
         let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
-        let others_ended = async { tokio::join!(earlier_ended, self.paths.carried_ended()).0 };
-        let finished = self.data.stop(is_replaced, others_ended).await & self.paths.finish(deadline).await;
+        let others_ended = async {
+            tokio::join!(earlier_ended, self.paths.carried_ended());
+        };
+        let workers_finished = self.data.stop(is_replaced, others_ended).await;
+        let paths_finished = self.paths.finish(deadline).await;
+
         announced.await;
         self.control.stop().await;
         // The next process keeps the addresses that it finds. If there is none, they expire.
         if !is_replaced {
             addresses.remove_held().await;
         }
-        finished
+        workers_finished && paths_finished
     }
 }

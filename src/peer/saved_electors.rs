@@ -62,16 +62,12 @@ fn current_electors(state: &State, known: &SavedElectors) -> SavedElectors {
     let Some(electors) = &state.election.electors else {
         return known.clone();
     };
+
     let describe = |id: &PeerId| {
         let address = state.peers.iter().find(|row| row.id == *id).map(|row| row.address);
         let address = address.or_else(|| Some(known.get(id)?.address))?;
-        Some((
-            id.clone(),
-            SavedElector {
-                address,
-                level: state.levels.get(id).map(|level| level.to_string()),
-            },
-        ))
+        let level = state.levels.get(id).map(|level| level.to_string());
+        Some((id.clone(), SavedElector { address, level }))
     };
     electors.iter().filter_map(describe).collect()
 }

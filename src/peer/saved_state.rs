@@ -47,28 +47,9 @@ pub(super) struct SavedState {
 impl SavedState {
     /// Opens the data folder of a peer, and reads the saved state and the catalog to begin with. Blocks.
     pub(super) fn load(settings: &PeerSettings) -> Result<(Self, AppliedCatalog), PeerStartError> {
-        let folder = if settings.is_transient() {
-            DataFolder::none()
-        } else {
-            DataFolder::open_and_lock(&settings.data_dir)?
-        };
-        if let Some(failing) = folder.disk_error() {
-            tracing::error!(
-                failing,
-                "Cannot write to the data folder. This peer serves traffic, but it does not vote and saves nothing."
-            );
-        } else if !folder.is_none()
-            && let Err(error) = prepare_folder(&folder, settings.cluster.as_ref())
-        {
-            tracing::error!(%error, "Cannot remove the previous cluster from the data folder");
-        }
-        let store = ElectionStore::new(folder.create_subfolder(ELECTION_FOLDER));
-        let store = match folder.disk_error() {
-            None if folder.is_none() => store.into_memory(),
-            None => store,
-            Some(failing) => store.into_read_only(failing),
-        };
-        store.mark_if_new();
+        let folder = open_folder(settings)?;
+        let store = open_election_store(&folder);
+
         let committed = load_committed_value(&store);
         let applied = initial_catalog(settings, committed.as_ref());
         let containers = match applied.managed() {
@@ -79,45 +60,71 @@ impl SavedState {
             }
         };
         let containers = Arc::new(containers);
+
         let shared = shared_cookie_keys(settings.cluster.as_ref(), &folder);
-        let own_cookie_key = shared
-            .is_none()
-            .then(|| load_or_create_own_cookie_key(&folder))
-            .flatten();
+        let own_cookie_key = match shared {
+            Some(_) => None,
+            None => load_or_create_own_cookie_key(&folder),
+        };
         let keys = shared
             .as_ref()
             .or(own_cookie_key.as_ref())
             .ok_or(PeerStartError::NoRandom)?;
         let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(keys));
+
         let versions = if folder.is_none() {
             VersionStore::default()
         } else {
             VersionStore::new(folder.create_subfolder("catalog"))
         };
-        let (names, alerts) = (
-            Arc::new(HOST_ADDRESSES.load(&folder)),
-            Arc::new(OWN_ALERTS.load(&folder)),
-        );
-        let (secrets, discovered) = (load_secrets(&folder), DISCOVERED.load(&folder));
-        let (clients, electors) = (SavedClients::load(&folder), Arc::new(ELECTORS.load(&folder)));
-        Ok((
-            Self {
-                folder,
-                store: Arc::new(store),
-                versions,
-                containers,
-                cookie_keys,
-                own_cookie_key,
-                names,
-                alerts,
-                secrets,
-                discovered,
-                clients,
-                electors,
-            },
-            applied,
-        ))
+        let saved = Self {
+            store: Arc::new(store),
+            versions,
+            containers,
+            cookie_keys,
+            own_cookie_key,
+            names: Arc::new(HOST_ADDRESSES.load(&folder)),
+            alerts: Arc::new(OWN_ALERTS.load(&folder)),
+            secrets: load_secrets(&folder),
+            discovered: DISCOVERED.load(&folder),
+            clients: SavedClients::load(&folder),
+            electors: Arc::new(ELECTORS.load(&folder)),
+            folder,
+        };
+        Ok((saved, applied))
     }
+}
+
+/// Locks the data folder, and removes a cluster from it to which the peer no longer belongs. Blocks.
+fn open_folder(settings: &PeerSettings) -> Result<DataFolder, PeerStartError> {
+    let folder = if settings.is_transient() {
+        DataFolder::none()
+    } else {
+        DataFolder::open_and_lock(&settings.data_dir)?
+    };
+
+    if let Some(failing) = folder.disk_error() {
+        tracing::error!(
+            failing,
+            "Cannot write to the data folder. This peer serves traffic, but it does not vote and saves nothing."
+        );
+    } else if !folder.is_none()
+        && let Err(error) = prepare_folder(&folder, settings.cluster.as_ref())
+    {
+        tracing::error!(%error, "Cannot remove the previous cluster from the data folder");
+    }
+    Ok(folder)
+}
+
+fn open_election_store(folder: &DataFolder) -> ElectionStore {
+    let store = ElectionStore::new(folder.create_subfolder(ELECTION_FOLDER));
+    let store = match folder.disk_error() {
+        None if folder.is_none() => store.into_memory(),
+        None => store,
+        Some(failing) => store.into_read_only(failing),
+    };
+    store.mark_if_new();
+    store
 }
 
 /// Reads the last value that this peer knows to be committed; `None`: there is none. Blocks.
@@ -130,21 +137,21 @@ fn load_committed_value(store: &ElectionStore) -> Option<Result<CommittedValue, 
 /// its settings file. A cluster of one that follows its settings file serves the file at once, with the committed
 /// changes by operators on top. Blocks.
 fn initial_catalog(settings: &PeerSettings, committed: Option<&Result<CommittedValue, String>>) -> AppliedCatalog {
-    let of_file = AppliedCatalog::from_file(Arc::clone(&settings.desired), Arc::new(settings.catalog.clone()));
-    let Some(committed) = committed else { return of_file };
-    let read = committed.as_ref().map_err(Clone::clone).and_then(|committed| {
-        if settings.follow_file && settings.cluster.is_none() {
-            catalog::load_with_file(committed, &settings.desired)
-        } else {
-            catalog::load_committed(committed)
-        }
-    });
+    let from_file = AppliedCatalog::from_file(Arc::clone(&settings.desired), Arc::new(settings.catalog.clone()));
+    let serves_file = settings.follow_file && settings.cluster.is_none();
+    let read = match committed {
+        None => return from_file,
+        Some(Ok(committed)) if serves_file => catalog::load_with_file(committed, &settings.desired),
+        Some(Ok(committed)) => catalog::load_committed(committed),
+        Some(Err(why)) => Err(why.clone()),
+    };
+
     read.unwrap_or_else(|why| {
         tracing::error!(
             why,
             "Cannot use the saved catalog of the cluster. This peer uses its settings file until it gets the catalog \
                 from another peer."
         );
-        of_file
+        from_file
     })
 }

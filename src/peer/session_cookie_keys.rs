@@ -39,25 +39,25 @@ pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>, folder: &Dat
 /// key is valid until the shared key that has replaced it is removed, which a comment in its file names. Blocks.
 fn with_earlier_key(shared: &KeyRing, folder: &DataFolder) -> KeyRing {
     const NOTE: &str = "# replaced by ";
+
     let file = DurableFile::new(folder.path(), FILE, KEY_FILE_BYTES_MAX);
-    let text = Zeroizing::new(
-        file.read()
-            .ok()
-            .flatten()
-            .and_then(|of| String::from_utf8(of).ok())
-            .unwrap_or_default(),
-    );
+    let bytes = file.read().ok().flatten().unwrap_or_default();
+    let text = Zeroizing::new(String::from_utf8(bytes).unwrap_or_default());
     let Ok(earlier) = KeyRing::parse(&text) else {
         return shared.clone();
     };
+
     let is_valid = match text.split_once(NOTE) {
         Some((_, successor)) => shared
             .trusted()
             .any(|key| key.fingerprint().to_string() == successor.trim()),
-        None => file
-            .replace(format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint()).as_bytes())
-            .is_ok(),
+        None => {
+            let noted = format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint());
+            file.replace(noted.as_bytes()).is_ok()
+        }
     };
+
+    // The key that is added last signs new cookies.
     let ring = if is_valid {
         shared.with_issuing(earlier.issuing().clone())
     } else {
@@ -77,10 +77,12 @@ pub(super) fn cookie_keys_after_reload(
         own_key.send_replace(None);
         return Some(shared);
     }
+
     // A key that could not be saved cannot be loaded again, so the current one stays.
     if own_key.borrow().is_some() {
         return None;
     }
+
     let own = load_or_create_own_cookie_key(folder);
     own_key.send_replace(own.clone());
     own
@@ -101,22 +103,14 @@ pub(super) fn cookie_key_child(
             let mut tables = secrets.subscribe();
             loop {
                 let own = own_key.borrow_and_update().clone();
-                let offer = own.filter(|_| secrets.is_kept_here() && secrets.table().get(SECRET).is_none());
-                if let Some(own) = offer.as_ref().filter(|_| has_asked_other_peers(&secrets)) {
-                    let (name, value, precedence) = (
-                        SECRET.to_owned(),
-                        own.issuing().to_text(),
-                        u64::MAX - sys::wall_now_ms(),
-                    );
-                    let change = SecretChange {
-                        name,
-                        value,
-                        scope: SecretScope::Saved,
-                        expires_ms: u64::MAX,
-                        precedence,
-                    };
-                    secrets.share(vec![change]).await;
+                let has_offer = own.is_some() && secrets.is_kept_here() && secrets.table().get(SECRET).is_none();
+                if has_offer
+                    && has_asked_other_peers(&secrets)
+                    && let Some(own) = &own
+                {
+                    secrets.share(vec![key_offer(own)]).await;
                 }
+
                 let table = Arc::clone(&tables.borrow_and_update());
                 // The borrow keeps a reload from changing the keys in between.
                 if let Some((shared, own)) = table.get(SECRET).zip(own_key.borrow().as_ref()) {
@@ -125,28 +119,39 @@ pub(super) fn cookie_key_child(
                         .iter()
                         .chain([shared])
                         .filter_map(|offer| offer.value.parse().ok());
-                    keys.replace(CookieKeys::from_key_ring(
-                        &offers.fold(own.clone(), |ring, key| ring.with_issuing(key)),
-                    ));
+                    let ring = offers.fold(own.clone(), |ring, key| ring.with_issuing(key));
+                    keys.replace(CookieKeys::from_key_ring(&ring));
                 }
+
                 tokio::select! {
                     () = next_change(&mut tables) => {}
                     () = next_change(&mut own_key) => {}
-                    () = sleep(OFFER_PAUSE), if offer.is_some() => {}
+                    () = sleep(OFFER_PAUSE), if has_offer => {}
                 }
             }
         },
     )
 }
 
+/// Returns the change that offers this peer's key to the cluster. An older offer has a higher precedence.
+fn key_offer(own: &KeyRing) -> SecretChange {
+    SecretChange {
+        name: SECRET.to_owned(),
+        value: own.issuing().to_text(),
+        scope: SecretScope::Saved,
+        expires_ms: u64::MAX,
+        precedence: u64::MAX - sys::wall_now_ms(),
+    }
+}
+
 /// Returns true if this peer would have the key of its cluster by now.
 fn has_asked_other_peers(secrets: &Secrets) -> bool {
     let state = secrets.context().state.load();
-    let is_alone = || state.election.is_leaderless(&state.members.own().id, sys::now());
-    state
-        .leader()
-        .map_or_else(is_alone, |leader| state.members.contains(leader))
-        && secrets.keepers().is_some()
+    let knows_cluster = match state.leader() {
+        Some(leader) => state.members.contains(leader),
+        None => state.election.is_leaderless(&state.members.own().id, sys::now()),
+    };
+    knows_cluster && secrets.keepers().is_some()
 }
 
 /// Returns the key for session cookies that only this peer has, and creates it on first use. If it cannot be saved,
@@ -155,6 +160,7 @@ pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRi
     if folder.is_none() {
         return ClusterKey::generate().map(KeyRing::of);
     }
+
     let file = DurableFile::new(folder.path(), FILE, KEY_FILE_BYTES_MAX);
     match file.read() {
         Ok(None) => {}
@@ -180,6 +186,7 @@ pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRi
             return ClusterKey::generate().map(KeyRing::of);
         }
     }
+
     let key = ClusterKey::generate()?;
     if let Err(error) = file.replace(format!("{}\n", *key.to_text()).as_bytes()) {
         tracing::warn!(%error, "Cannot save the key for session cookies. Existing cookies become invalid when this \

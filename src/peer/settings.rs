@@ -110,7 +110,10 @@ pub struct ClusterSettings {
 impl ClusterSettings {
     /// Returns the UDP address for traffic through other peers. If `listen` has any free port, so does this.
     pub fn traffic_address(&self) -> SocketAddr {
-        let next = self.listen.port().checked_add(1).filter(|_| self.listen.port() != 0);
+        let next = match self.listen.port() {
+            0 => None,
+            port => port.checked_add(1),
+        };
         SocketAddr::new(self.listen.ip(), self.traffic_port.or(next).unwrap_or(0))
     }
 }
@@ -165,43 +168,57 @@ impl PeerSettings {
     pub(crate) fn describe_missing_certificate(&self, catalog: &Catalog, host: &str) -> Option<String> {
         let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
-        let names = || [&host].into_iter().chain(&wildcard).map(String::as_str);
-        let mut ordered = catalog.certificates().iter().map(|certificate| &certificate.names);
-        let ordered = ordered.find(|of| of.iter().any(|name| names().any(|wanted| wanted == name.as_str())));
-        // Every listener gets the ordered certificates that share a name with one of its files.
-        let serves = |file: &Certificate| {
-            names()
-                .chain(ordered.into_iter().flatten().map(SiteName::as_str))
-                .any(|name| file.lists_name(name))
-        };
-        let mut servers = self
-            .proxy
-            .listeners
+        let matching_names: Vec<&str> = [&host].into_iter().chain(&wildcard).map(String::as_str).collect();
+        let ordered_names = catalog
+            .certificates()
             .iter()
-            .filter_map(|listener| Some(&listener.tls.as_ref()?.server));
-        let has_tls = servers.clone().next().is_some();
-        let is_served = match self.proxy.listeners[..] {
+            .map(|certificate| &certificate.names)
+            .find(|names| names.iter().any(|name| matching_names.contains(&name.as_str())));
+        let is_ordered = ordered_names.is_some();
+
+        // Every listener gets the ordered certificates that share a name with one of its files.
+        let mut wanted_names = matching_names;
+        if let Some(names) = ordered_names {
+            wanted_names.extend(names.iter().map(SiteName::as_str));
+        }
+        let has_wanted_name = |file: &Certificate| wanted_names.iter().any(|name| file.lists_name(name));
+
+        let listeners = &self.proxy.listeners;
+        let is_served = if listeners.is_empty() {
             // Without listeners, a catalog that orders no certificates may rely on files.
-            [] => ordered.is_some() || catalog.certificates().is_empty(),
-            _ => servers.any(|server| {
-                let gets_ordered = ordered.is_some() && server.uses_cluster_certificates();
-                gets_ordered || server.certificates().any(serves)
-            }),
+            is_ordered || catalog.certificates().is_empty()
+        } else {
+            listeners
+                .iter()
+                .filter_map(|listener| listener.tls.as_ref())
+                .any(|tls| {
+                    let gets_ordered = is_ordered && tls.server.uses_cluster_certificates();
+                    gets_ordered || tls.server.certificates().any(has_wanted_name)
+                })
         };
         // Nodes have the certificates for connections that are not decrypted.
-        let routes = catalog
-            .routes()
-            .iter()
-            .filter(|route| route.enabled && !route.when.needs_http());
-        let mut passed = routes
-            .filter(|route| route.then.end.is_some())
-            .flat_map(|route| &route.when.server_names);
-        let is_passed = passed.any(|name| matches_pattern(name.as_str().as_bytes(), host.as_bytes(), true));
-        let advice = match (has_tls || self.proxy.listeners.is_empty(), ordered) {
-            (false, _) => "add a listener with `tls`",
-            (true, None) => "add the name to a [[certificate]], or run `evenkeel certificates import`",
-            (true, Some(_)) => "remove `cluster_certificates = false` from the listener",
+        if is_served || is_passed_through(catalog, &host) {
+            return None;
+        }
+
+        let lacks_tls = !listeners.is_empty() && listeners.iter().all(|listener| listener.tls.is_none());
+        let advice = if lacks_tls {
+            "add a listener with `tls`"
+        } else if is_ordered {
+            "remove `cluster_certificates = false` from the listener"
+        } else {
+            "add the name to a [[certificate]], or run `evenkeel certificates import`"
         };
-        (!is_served && !is_passed).then(|| format!("there is no certificate for {host}; {advice}"))
+        Some(format!("there is no certificate for {host}; {advice}"))
     }
+}
+
+/// Returns true if a route handles the TLS connections for a host by their server name alone.
+fn is_passed_through(catalog: &Catalog, host: &str) -> bool {
+    catalog
+        .routes()
+        .iter()
+        .filter(|route| route.enabled && !route.when.needs_http() && route.then.end.is_some())
+        .flat_map(|route| &route.when.server_names)
+        .any(|name| matches_pattern(name.as_str().as_bytes(), host.as_bytes(), true))
 }

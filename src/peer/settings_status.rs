@@ -1,10 +1,11 @@
 //! The settings that a running peer uses, and what is wrong with them or with its catalog.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use evenkeel_control::problems::Problem;
 use evenkeel_core::model::{Catalog, SiteName};
 use evenkeel_core::settings::Warning;
+use evenkeel_core::sys;
 
 use super::handles::Handles;
 use super::settings::PeerSettings;
@@ -57,7 +58,7 @@ impl Handles {
         let Some(status) = self.settings.load_full() else {
             return Vec::new();
         };
-        let mut checked = status.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checked = sys::lock(&status.checked);
         let imported = self.certificates.imports().site_names();
 
         if !checked.catalog.ptr_eq(&Arc::downgrade(catalog)) || checked.imported != imported {

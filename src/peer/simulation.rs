@@ -50,19 +50,16 @@ impl Peer {
         drivers: BTreeMap<DriverName, Arc<dyn Driver>>,
     ) -> Result<(Self, SimulatedParts), PeerStartError> {
         let listeners = evenkeel_proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
-        let peer = Self::start_on(
-            settings,
-            String::new(),
-            PeerSockets {
-                listeners,
-                dns: None,
-                is_restart: false,
-            },
-        )
-        .await?;
+        let sockets = PeerSockets {
+            listeners,
+            dns: None,
+            is_restart: false,
+        };
+        let peer = Self::start_on(settings, String::new(), sockets).await?;
         let handles = &peer.handles;
         handles.failover.executor().set_drivers(drivers);
         peer.open(ready(()));
+
         let parts = SimulatedParts {
             context: handles.context().clone(),
             gossip: peer

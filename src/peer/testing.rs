@@ -35,6 +35,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
     let executor = Executor::new(BTreeMap::new(), folder.join("driver"), Rng::from_seed(1));
     let containers = ContainerEngines::new(context, executor.clone());
     let history = History::new(context.own.id.clone(), context.events.clone(), None);
+
     let setup = SpeedSetup {
         settings: watch::channel(Arc::new(PeerSpeedSettings::default())).1,
         tls: tls.clone(),
@@ -44,6 +45,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
     };
     let (speed, _) = speed_test_child(&catalog, setup, mpsc::channel(1).1);
     let (failover, _) = failover_child(&catalog, executor, tls.clone());
+
     let secrets = Secrets::new(context, SavedSecrets::default(), Arc::new(|| true));
     let certificates = CertificateHandle::new(secrets, tls.clone(), Default::default(), Arc::new(Default::default));
     let alerts = AlertHandle {
@@ -56,6 +58,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         certificates: CertificateList::default(),
         problems: Arc::new(Vec::new),
     };
+
     let file = CatalogFile::new(catalog.clone(), &Arc::default(), false);
     let data_folder = DataFolder::open_and_lock(folder).unwrap();
     let addresses = AddressHandle::new(context.own.id.clone(), &[], Default::default());
@@ -71,6 +74,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         (&[], &tls),
         (&data_folder, Default::default()),
     );
+
     let logins = Arc::new(evenkeel_core::login::Logins::new(&limits.limiter, tls.clone()));
     let (users, _) = evenkeel_control::users::UsersHandle::new(certificates.secrets.clone(), logins);
     let cookie_keys = CookieKeys::from_key_ring(&KeyRing::of_loopback(&"evenkeel".parse().unwrap())).into();
@@ -81,6 +85,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         maintenance: context.maintenance.clone(),
     };
     let (maintenance, _) = evenkeel_control::maintenance::MaintenanceHandle::new(certificates.secrets.clone());
+
     let handles = Handles {
         id: context.own.id.clone(),
         region: context.own.region.clone(),

@@ -2,7 +2,6 @@
 //! that are mounted into a container one by one, or that are changed on another machine.
 
 use std::collections::BTreeMap;
-use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,11 +20,10 @@ const LOOKS_MAX: u32 = 5;
 pub(crate) type FileStamp = Option<(u64, u64, u64, [i64; 2], [i64; 2])>;
 
 pub(crate) fn file_stamp(path: &Path) -> FileStamp {
-    let of = |file: Metadata| {
-        let (modified, changed) = ([file.mtime(), file.mtime_nsec()], [file.ctime(), file.ctime_nsec()]);
-        (file.dev(), file.ino(), file.size(), modified, changed)
-    };
-    std::fs::metadata(path).ok().map(of)
+    let file = std::fs::metadata(path).ok()?;
+    let modified = [file.mtime(), file.mtime_nsec()];
+    let changed = [file.ctime(), file.ctime_nsec()];
+    Some((file.dev(), file.ino(), file.size(), modified, changed))
 }
 
 /// Watches a set of files for changes.
@@ -54,13 +52,10 @@ impl FileWatcher {
     /// the last [`FileWatcher::store_stamps`].
     pub(crate) fn watch_files<'p>(&mut self, files: impl Iterator<Item = &'p Path>) {
         let before = std::mem::take(&mut self.files);
-        let stamped = files.map(|file| {
-            (
-                file.to_owned(),
-                before.get(file).copied().unwrap_or_else(|| file_stamp(file)),
-            )
-        });
-        self.files = stamped.collect();
+        for file in files {
+            let stamp = before.get(file).copied().unwrap_or_else(|| file_stamp(file));
+            self.store_stamp(file, stamp);
+        }
     }
 
     /// Stores the version of a file that is to be watched. Only later changes count.
@@ -70,19 +65,21 @@ impl FileWatcher {
 
     /// Stores the current versions of the watched files. Only later changes count.
     pub(crate) fn store_stamps(&mut self) {
-        self.files
-            .iter_mut()
-            .for_each(|(file, stored)| *stored = file_stamp(file));
+        for (file, stored) in &mut self.files {
+            *stored = file_stamp(file);
+        }
     }
 
     /// Waits until a watched file differs from its stored version. If this is canceled, the next call continues.
     pub(crate) async fn changed(&mut self) {
         loop {
             self.interval.tick().await;
+
             // A file server that does not respond must not delay the response to signals.
             let files: Vec<PathBuf> = self.files.keys().cloned().collect();
             let look = spawn_blocking(move || files.iter().map(|file| file_stamp(file)).collect::<Vec<_>>());
             let Ok(look) = look.await else { continue };
+
             let is_complete = look == self.last_look || self.looks_at_change == LOOKS_MAX;
             let is_changed = !look.iter().eq(self.files.values());
             self.last_look = look;

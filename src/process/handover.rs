@@ -82,12 +82,11 @@ impl HandoverMessage {
             nodes: nodes.to_vec(),
             more: true,
         });
-        parts
-            .chain([Self::ActiveRequests {
-                nodes: Vec::new(),
-                more: false,
-            }])
-            .collect()
+        let end = Self::ActiveRequests {
+            nodes: Vec::new(),
+            more: false,
+        };
+        parts.chain([end]).collect()
     }
 }
 

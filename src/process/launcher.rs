@@ -60,6 +60,7 @@ pub(crate) fn run_launcher(args: &[OsString]) -> ExitCode {
             report(&HandoverMessage::failed(&reason), &[])
         }
     };
+
     if reported.is_ok() {
         ExitCode::SUCCESS
     } else {

@@ -33,8 +33,7 @@ use crate::api::client::error::CliError;
 use crate::config::{LoadedSettings, Settings, SettingsSources};
 use crate::peer::Handles;
 use crate::signals::RequestSignals;
-use crate::start::{BoundSockets, start_on};
-use crate::{Peer, StartError};
+use crate::start::{BoundSockets, Peer, StartError, start_on};
 
 pub(crate) use launcher::{is_launcher, run_launcher};
 
@@ -46,11 +45,13 @@ pub(crate) fn run(sources: SettingsSources) -> Result<(), CliError> {
     // This comes first, because the process must not have other threads yet.
     let stored = supervisor::take_stored_sockets();
     history::allocate_database_statics();
+
     // The peer has its own runtimes; this one waits for signals.
-    let signals = runtime::Builder::new_current_thread().enable_all().build();
-    let signals =
-        signals.map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
-    let result = signals.block_on(async {
+    let signal_runtime = runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
+    let result = signal_runtime.block_on(async {
         tokio::spawn(sys::reap_adopted_processes());
         let predecessor = Predecessor::find(&sources.environment).map_err(|error| handover_error(&error))?;
         let started = start(sources, stored, predecessor.as_ref()).await;
@@ -64,8 +65,9 @@ pub(crate) fn run(sources: SettingsSources) -> Result<(), CliError> {
             }
         }
     });
+
     // A disk that does not respond must not keep the process from ending.
-    signals.shutdown_background();
+    signal_runtime.shutdown_background();
     result
 }
 
@@ -79,6 +81,7 @@ async fn start(
     // This comes before the settings, which can take a while to load. Until then, SIGHUP would end the process, and
     // systemd does not start it again after that signal.
     let signals = RequestSignals::install()?;
+
     let mut inherited = match predecessor {
         Some(predecessor) => predecessor
             .receive_sockets()
@@ -86,6 +89,7 @@ async fn start(
             .map_err(|error| handover_error(&error))?,
         None => stored,
     };
+
     // A pipe changes when it is read.
     let stamp = sources.file().filter(|file| file.is_file()).and_then(file_stamp);
     let LoadedSettings {
@@ -99,29 +103,27 @@ async fn start(
     for warning in &warnings {
         tracing::warn!("{warning}");
     }
+
     let environment = sources.environment.clone();
     let reloader = SettingsReloader::new(sources, settings.clone(), &files, stamp);
     let obstacle = supervisor::find_restart_obstacle(&environment, predecessor.is_some());
     let mut process = PeerProcess::new(&environment, signals, reloader, &inherited, obstacle)?;
-    let start_error = |error: StartError| {
-        CliError::new(
-            format_args!("Cannot start the peer: {error}"),
-            "`evenkeel check FILE --values` shows every setting and where it is set.",
-        )
-    };
+
     let sockets = match predecessor {
         Some(_) => BoundSockets::bind(&settings, &mut inherited),
         None => process.bind(&settings, std::mem::take(&mut inherited)).await,
     };
-    let sockets = sockets.map_err(start_error)?;
-    // The settings do not have the addresses of those that are left.
+    let sockets = sockets.map_err(|error| start_error(&error))?;
+    // The settings do not have the addresses of the sockets that are left.
     drop(inherited);
+
     if let Some(predecessor) = predecessor {
         predecessor
             .report_checked_and_wait(sockets.api().url())
             .await
             .map_err(|error| handover_error(&error))?;
     }
+
     process.set_up_api(sockets.api(), values);
     let replaced = predecessor.cloned();
     let allowed = async move {
@@ -133,10 +135,18 @@ async fn start(
     if running.is_err() && predecessor.is_none() {
         process.close_stored_sockets();
     }
-    let running = running.map_err(start_error)?;
+    let running = running.map_err(|error| start_error(&error))?;
+
+    report_start(&running);
+    Ok((process, running))
+}
+
+/// Prints the addresses of a peer that has started, and logs it if anyone on this machine may change everything.
+fn report_start(running: &Peer) {
     let handles = running.handles();
     print_now(addresses_text(handles, &running.api().url()));
     tracing::info!(peer = %handles.id, region = %handles.region, "Peer started");
+
     let role_without_users = running.api().settings().load().role_without_users();
     if running.api().is_open() && role_without_users == UserRole::Admin {
         tracing::info!(
@@ -144,7 +154,13 @@ async fn start(
                 [[api.user]]. To require sudo for changes, set role = \"viewer\" in [api.without_users]."
         );
     }
-    Ok((process, running))
+}
+
+fn start_error(error: &StartError) -> CliError {
+    CliError::new(
+        format_args!("Cannot start the peer: {error}"),
+        "`evenkeel check FILE --values` shows every setting and where it is set.",
+    )
 }
 
 fn handover_error(error: &io::Error) -> CliError {
@@ -166,6 +182,7 @@ fn raise_descriptor_limit(settings: &Settings) {
     let connections_max = proxy
         .connections_max
         .map_or(of_listeners, |max| of_listeners.min(max.get().into()));
+
     // Each client connection may need another one to a node.
     if let Some(max) = descriptors_max.filter(|&max| max < 2 * connections_max) {
         tracing::warn!(
@@ -180,9 +197,12 @@ fn raise_descriptor_limit(settings: &Settings) {
 /// Formats the addresses of this peer, one per line, for users and for scripts that set port 0.
 fn addresses_text(handles: &Handles, api: &str) -> String {
     let listeners = handles.listeners.now();
-    let lines = listeners
-        .iter()
-        .map(|of| format!("listening {} {}://{}\n", of.name, of.protocol, of.address));
+    let lines = listeners.iter().map(|listener| {
+        format!(
+            "listening {} {}://{}\n",
+            listener.name, listener.protocol, listener.address
+        )
+    });
     let dns = handles
         .dns
         .iter()

@@ -29,9 +29,9 @@ impl Predecessor {
         if !environment.has_predecessor_variable() || !is_message_channel(&input) {
             return Ok(None);
         }
-        Ok(Some(Self(Arc::new(HandoverChannel::new(
-            input.as_fd().try_clone_to_owned()?,
-        )?))))
+
+        let channel = HandoverChannel::new(input.as_fd().try_clone_to_owned()?)?;
+        Ok(Some(Self(Arc::new(channel))))
     }
 
     /// Receives the listening sockets.
@@ -40,10 +40,9 @@ impl Predecessor {
         loop {
             match self.0.receive().await? {
                 (HandoverMessage::Sockets { purposes }, files) => {
-                    purposes
-                        .into_iter()
-                        .zip(files)
-                        .for_each(|(purpose, socket)| sockets.add(purpose, socket));
+                    for (purpose, socket) in purposes.into_iter().zip(files) {
+                        sockets.add(purpose, socket);
+                    }
                 }
                 (HandoverMessage::Check, _) => return Ok(sockets),
                 (other, _) => return Err(unexpected(&other)),
@@ -91,6 +90,7 @@ impl Predecessor {
                 requests.set(&mem::take(&mut nodes));
             }
         }
+
         drop(requests);
         // It may also have sent an invalid message.
         self.0.wait_closed().await;

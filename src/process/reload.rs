@@ -6,7 +6,7 @@
 //! peer keeps its current settings.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{panic, thread};
 
@@ -18,23 +18,26 @@ use evenkeel_core::model::{ListenerName, PoolName};
 use evenkeel_proxy::{ListenersError, OpenListener, ProxySettings};
 
 use super::file_watcher::{FileStamp, FileWatcher};
-use crate::Peer;
 use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
 use crate::peer::{ClusterSettings, PeerSettings};
+use crate::start::Peer;
 
 /// Loads the settings on a thread of its own, if one can be started, and waits for it. The allocator releases the
 /// temporary memory of the parser when that thread ends; the main thread would keep it, because it is mostly idle.
 pub(crate) fn load_settings(sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
     let load = || config::load(sources);
     thread::scope(|scope| {
-        match thread::Builder::new()
-            .name("settings".to_owned())
-            .spawn_scoped(scope, load)
-        {
+        let builder = thread::Builder::new().name("settings".to_owned());
+        match builder.spawn_scoped(scope, load) {
             Ok(loader) => loader.join().unwrap_or_else(|payload| panic::resume_unwind(payload)),
             Err(_) => load(),
         }
     })
+}
+
+/// Returns the settings file, and then the files that it names.
+fn all_files<'f>(sources: &'f SettingsSources, named: &'f BTreeSet<PathBuf>) -> impl Iterator<Item = &'f Path> {
+    sources.file().into_iter().chain(named.iter().map(PathBuf::as_path))
 }
 
 /// Current settings of a running peer, and the files to watch.
@@ -69,10 +72,13 @@ impl SettingsReloader {
         stamp: FileStamp,
     ) -> Self {
         let mut watch = FileWatcher::new();
-        if let Some(file) = sources.file().filter(|_| stamp.is_some()) {
+        if stamp.is_some()
+            && let Some(file) = sources.file()
+        {
             watch.store_stamp(file, stamp);
         }
-        watch.watch_files(sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
+        watch.watch_files(all_files(&sources, files));
+
         Self {
             sources,
             settings,
@@ -89,15 +95,8 @@ impl SettingsReloader {
 
     /// Tells a peer its settings file and the files that it names, which a backup lists.
     pub(crate) fn publish_files(&self, running: &Peer) {
-        let files = self
-            .sources
-            .file()
-            .into_iter()
-            .chain(self.files.iter().map(PathBuf::as_path));
-        running
-            .handles()
-            .settings_files
-            .store(Vec::from_iter(files.flat_map(std::path::absolute)).into());
+        let files = all_files(&self.sources, &self.files).flat_map(std::path::absolute);
+        running.handles().settings_files.store(Arc::new(files.collect()));
     }
 
     /// Waits until the settings file, or a file that it names, has changed since it was last read.
@@ -108,60 +107,56 @@ impl SettingsReloader {
     /// Reads the settings again, and applies those that need no restart.
     pub(crate) fn reload(&mut self, cause: ReloadCause, running: &Peer) {
         running.peer().reopen_logs();
+
         // Later writes to the files count as another change.
         self.watch.store_stamps();
         let loaded = load_settings(&self.sources);
-        let files = loaded
-            .as_ref()
-            .map_or_else(|refused| &refused.files, |loaded| &loaded.files);
-        self.watch.watch_files(
-            self.sources
-                .file()
-                .into_iter()
-                .chain(files.iter().map(PathBuf::as_path)),
-        );
+        let files = match &loaded {
+            Ok(loaded) => &loaded.files,
+            Err(refused) => &refused.files,
+        };
+        self.watch.watch_files(all_files(&self.sources, files));
+
         let rejection = match loaded {
-            Ok(LoadedSettings {
-                settings,
-                warnings,
-                values,
-                files,
-            }) => {
-                self.files = files;
-                for warning in &warnings {
-                    tracing::warn!("{warning}");
-                }
-                match self.apply(&settings, cause, running) {
-                    Ok(sections) => {
-                        running.api().update_shown_settings(values, |key| {
-                            keeps_old_value(key, &sections, &self.settings, &settings)
-                        });
-                        self.restart_sections = sections;
-                        describe_rejected_part(&self.settings.peer, &settings.peer)
-                    }
-                    Err(error) => {
-                        log_listener_errors(&error);
-                        error.0.first().map(ToString::to_string)
-                    }
-                }
-            }
+            Ok(loaded) => self.apply_loaded(loaded, cause, running),
             Err(refused) => {
                 log_settings_errors(&refused);
-                // The value is left out, because it may be a secret in the wrong place.
-                refused
-                    .faults
-                    .faults
-                    .first()
-                    .map(|DocumentFault { origin, key, wrong, .. }| match key.as_str() {
-                        "" => format!("{origin}: {wrong}"),
-                        key => format!("{origin}: {key}: {wrong}"),
-                    })
+                refused.faults.faults.first().map(describe_fault)
             }
         };
+
         let problems = describe_old_settings(rejection, &self.restart_sections);
         running
             .handles()
             .set_settings(&self.settings.peer, problems, config::find_catalog_warnings);
+    }
+
+    /// Applies valid settings, and shows them in the API. Returns the reason if all or some of them were rejected.
+    fn apply_loaded(&mut self, loaded: LoadedSettings, cause: ReloadCause, running: &Peer) -> Option<String> {
+        let LoadedSettings {
+            settings,
+            warnings,
+            values,
+            files,
+        } = loaded;
+        self.files = files;
+        for warning in &warnings {
+            tracing::warn!("{warning}");
+        }
+
+        match self.apply(&settings, cause, running) {
+            Ok(sections) => {
+                running
+                    .api()
+                    .update_shown_settings(values, |key| keeps_old_value(key, &sections, &self.settings, &settings));
+                self.restart_sections = sections;
+                describe_rejected_part(&self.settings.peer, &settings.peer)
+            }
+            Err(error) => {
+                log_listener_errors(&error);
+                error.0.first().map(ToString::to_string)
+            }
+        }
     }
 
     /// Applies the new settings, or nothing if a listener cannot be bound. Returns the sections that need a restart.
@@ -171,9 +166,13 @@ impl SettingsReloader {
         cause: ReloadCause,
         running: &Peer,
     ) -> Result<Vec<&'static str>, ListenersError> {
-        let has_new_listeners = self.settings.peer.proxy.listeners != new_settings.peer.proxy.listeners;
-        let bound = has_new_listeners.then(|| running.peer().bind(&new_settings.peer.proxy.listeners));
-        let bound = bound.transpose()?;
+        let new_listeners = &new_settings.peer.proxy.listeners;
+        let bound = if self.settings.peer.proxy.listeners == *new_listeners {
+            None
+        } else {
+            Some(running.peer().bind(new_listeners)?)
+        };
+
         new_settings.peer.apply_node_socket_rules();
         let changed_sections = [
             self.apply_tls_profiles(new_settings, running),
@@ -187,31 +186,29 @@ impl SettingsReloader {
             self.apply_dns(new_settings, running),
             self.apply_cluster_keys(new_settings, running),
         ];
+
         // The catalog of the last reload may not be committed yet.
         let pending_file = running.peer().file_under_way();
         let is_asked = cause == ReloadCause::Signal || self.settings.peer.desired != new_settings.peer.desired;
         // A changed certificate does not cause the catalog to be applied again, because users may have changed it
         // since.
-        let catalog = match is_asked {
-            true => self.apply_catalog(new_settings, pending_file.as_deref(), running),
-            false => {
-                running.peer().file_was_read(&new_settings.peer.desired, false);
-                CatalogReload::Same
-            }
+        let catalog = if is_asked {
+            self.apply_catalog(new_settings, pending_file.as_deref(), running)
+        } else {
+            running.peer().file_was_read(&new_settings.peer.desired, false);
+            CatalogReload::Same
         };
+
         if let Some(listeners) = &bound {
             // New listeners may need routes from the same file to restrict their traffic, so they open only after the
             // catalog is applied.
             let waits = self.settings.peer.follow_file && (pending_file.is_some() || catalog != CatalogReload::Same);
             running.peer().listen(listeners, waits);
-            self.settings
-                .peer
-                .proxy
-                .listeners
-                .clone_from(&new_settings.peer.proxy.listeners);
+            self.settings.peer.proxy.listeners.clone_from(new_listeners);
             log_listeners(listeners);
         }
         running.peer().set_certificate_validity(self.settings.certificates());
+
         let sections = sections_needing_restart(&self.settings, new_settings);
         if !sections.is_empty() {
             let sections = sections.join(", ");
@@ -232,6 +229,7 @@ impl SettingsReloader {
         if self.settings.peer.tls == new_settings.peer.tls {
             return false;
         }
+
         match running.peer().set_profiles(&new_settings.peer.tls) {
             Ok(()) => {
                 tracing::info!("Settings reloaded: TLS profiles for nodes updated");
@@ -259,6 +257,7 @@ impl SettingsReloader {
         if self.settings.peer.geo == new_settings.peer.geo {
             return false;
         }
+
         running.peer().set_geo(new_settings.peer.geo.clone());
         self.settings.peer.geo.clone_from(&new_settings.peer.geo);
         match new_settings.peer.geo.as_ref().map(|geo| geo.type_and_build_time()) {
@@ -273,6 +272,7 @@ impl SettingsReloader {
         if self.settings.peer.drivers == new_settings.peer.drivers {
             return false;
         }
+
         running.peer().set_drivers(new_settings.peer.drivers.clone());
         self.settings.peer.drivers.clone_from(&new_settings.peer.drivers);
         let drivers: Vec<String> = new_settings.peer.drivers.keys().map(ToString::to_string).collect();
@@ -285,6 +285,7 @@ impl SettingsReloader {
         if self.settings.peer.receivers == new_settings.peer.receivers {
             return false;
         }
+
         running.peer().set_receivers(new_settings.peer.receivers.clone());
         self.settings.peer.receivers.clone_from(&new_settings.peer.receivers);
         tracing::info!("Settings reloaded: webhooks and commands updated");
@@ -296,6 +297,7 @@ impl SettingsReloader {
         if self.settings.peer.providers == new_settings.peer.providers {
             return false;
         }
+
         running
             .peer()
             .handles()
@@ -312,6 +314,7 @@ impl SettingsReloader {
         if self.settings.api == new_settings.api {
             return false;
         }
+
         match running.api().set_users_and_tls(&new_settings.api) {
             // Only the address has changed, which needs a restart.
             Ok(applied) if applied == self.settings.api => {}
@@ -333,6 +336,7 @@ impl SettingsReloader {
         if self.settings.peer.speed == new_settings.peer.speed {
             return false;
         }
+
         running.peer().set_speed(new_settings.peer.speed.clone());
         self.settings.peer.speed.clone_from(&new_settings.peer.speed);
         tracing::info!("Settings reloaded: speed test settings updated");
@@ -344,10 +348,12 @@ impl SettingsReloader {
         let (Some(old), Some(new)) = (&mut self.settings.peer.dns, &read.peer.dns) else {
             return false;
         };
-        if (old.rate_limit, &old.names) == (new.rate_limit, &new.names) {
+        if old.rate_limit == new.rate_limit && old.names == new.names {
             return false;
         }
-        (old.rate_limit, old.names) = (new.rate_limit, new.names.clone());
+
+        old.rate_limit = new.rate_limit;
+        old.names.clone_from(&new.names);
         running.peer().set_dns(old);
         tracing::info!(
             names = old.names.len(),
@@ -361,9 +367,10 @@ impl SettingsReloader {
         let (Some(old), Some(new)) = (&mut self.settings.peer.cluster, &new_settings.peer.cluster) else {
             return false;
         };
-        if (&old.trust, &old.cookie_keys) == (&new.trust, &new.cookie_keys) {
+        if old.trust == new.trust && old.cookie_keys == new.cookie_keys {
             return false;
         }
+
         match running.peer().rekey(new) {
             Ok(()) => {
                 log_keys(&new.trust);
@@ -384,42 +391,42 @@ impl SettingsReloader {
         pending_file: Option<&JsonObject>,
         running: &Peer,
     ) -> CatalogReload {
-        let now = &mut self.settings.peer;
-        let follows = now.follow_file;
-        // With `follow_file`, the file also differs if users have changed the catalog since it was last read.
-        let differs = match follows {
-            true => {
-                let applied = running.peer().handles().catalog.applied();
-                encode_canonical(pending_file.unwrap_or(applied.desired()))
-                    != encode_canonical(&new_settings.peer.desired)
-            }
-            false => now.desired != new_settings.peer.desired,
-        };
-        let left_alone = find_listener_without_pool(&new_settings.peer).filter(|_| follows);
-        running
-            .peer()
-            .file_was_read(&new_settings.peer.desired, follows && left_alone.is_none());
-        // A catalog that was not applied is checked again after the next change of any file.
-        if left_alone.is_none() {
-            now.desired = Arc::clone(&new_settings.peer.desired);
-        }
-        match left_alone {
-            Some((listener, pool)) => tracing::warn!(
+        let follows_file = self.settings.peer.follow_file;
+        let desired = &new_settings.peer.desired;
+
+        if follows_file && let Some((listener, pool)) = find_listener_without_pool(&new_settings.peer) {
+            // The settings in effect keep the old catalog, so this one is checked again after any file changes.
+            running.peer().file_was_read(desired, false);
+            tracing::warn!(
                 %listener,
                 %pool,
                 "The catalog in the settings file was not applied: the pool of this listener is missing in the file"
-            ),
-            None if !differs => return CatalogReload::Same,
-            None if follows => {
-                tracing::info!("Settings reloaded: applying the catalog in the settings file");
-                return CatalogReload::Applied;
-            }
-            None => tracing::warn!(
-                "The catalog in the settings file changed, but the cluster keeps its own catalog. To compare and \
-                    apply the file, run `evenkeel apply FILE`."
-            ),
+            );
+            return CatalogReload::LeftAlone;
         }
-        CatalogReload::LeftAlone
+
+        // With `follow_file`, the file also differs if users have changed the catalog since it was last read.
+        let differs = if follows_file {
+            let applied = running.peer().handles().catalog.applied();
+            encode_canonical(pending_file.unwrap_or(applied.desired())) != encode_canonical(desired)
+        } else {
+            self.settings.peer.desired != *desired
+        };
+        running.peer().file_was_read(desired, follows_file);
+        self.settings.peer.desired = Arc::clone(desired);
+
+        if !differs {
+            CatalogReload::Same
+        } else if follows_file {
+            tracing::info!("Settings reloaded: applying the catalog in the settings file");
+            CatalogReload::Applied
+        } else {
+            tracing::warn!(
+                "The catalog in the settings file changed, but the cluster keeps its own catalog. To compare and \
+                 apply the file, run `evenkeel apply FILE`."
+            );
+            CatalogReload::LeftAlone
+        }
     }
 }
 
@@ -436,19 +443,23 @@ enum CatalogReload {
 
 /// Returns a listener whose pool is missing in the catalog of the same settings file, with the name of the pool.
 fn find_listener_without_pool(new_settings: &PeerSettings) -> Option<(ListenerName, PoolName)> {
-    let mut listeners = new_settings
+    let pools = new_settings.catalog.pools();
+    new_settings
         .proxy
         .listeners
         .iter()
-        .filter(|listener| !listener.pool.is_none());
-    let missing = listeners.find(|listener| {
-        new_settings
-            .catalog
-            .pools()
-            .iter()
-            .all(|pool| pool.name != listener.pool)
-    });
-    missing.map(|listener| (listener.name.clone(), listener.pool.clone()))
+        .filter(|listener| !listener.pool.is_none())
+        .find(|listener| pools.iter().all(|pool| pool.name != listener.pool))
+        .map(|listener| (listener.name.clone(), listener.pool.clone()))
+}
+
+/// Describes an error in the settings. The value is left out, because it may be a secret in the wrong place.
+fn describe_fault(fault: &DocumentFault) -> String {
+    let DocumentFault { origin, key, wrong, .. } = fault;
+    match key.as_str() {
+        "" => format!("{origin}: {wrong}"),
+        key => format!("{origin}: {key}: {wrong}"),
+    }
 }
 
 /// Describes a part of valid settings that was not applied although it needs no restart.
@@ -458,32 +469,44 @@ fn describe_rejected_part(current: &PeerSettings, read: &PeerSettings) -> Option
         Some("its [[tls]] profiles cannot be used".to_owned())
     } else if clusters.is_some_and(|(current, read)| cluster_keys(current) != cluster_keys(read)) {
         Some("its keys or certificates in [cluster] cannot be used".to_owned())
-    } else {
-        let (listener, pool) = find_listener_without_pool(read).filter(|_| current.follow_file)?;
+    } else if current.follow_file
+        && let Some((listener, pool)) = find_listener_without_pool(read)
+    {
         Some(format!("its catalog has no pool {pool} for listener {listener}"))
+    } else {
+        None
     }
 }
 
 /// Describes why the settings in effect differ from the file: a reload was rejected, or sections need a restart.
 fn describe_old_settings(rejection: Option<String>, restart_sections: &[&str]) -> Vec<Problem> {
-    let rejected = rejection.map(|reason| {
+    let mut problems = Vec::new();
+    if let Some(reason) = rejection {
         let message = format!("This peer has rejected its changed settings file, and keeps old settings: {reason}.");
         let advice = "Correct the file before the next restart. The log and `evenkeel check FILE` have the details.";
-        Problem::new(ProblemCode::ReloadRejected, message, advice)
-    });
-    let due = (!restart_sections.is_empty()).then(|| {
+        problems.push(Problem::new(ProblemCode::ReloadRejected, message, advice));
+    }
+
+    if !restart_sections.is_empty() {
         let message = format!(
             "Changed settings of this peer need a restart: {}.",
             restart_sections.join(", ")
         );
-        Problem::new(ProblemCode::RestartDue, message, "Run `evenkeel restart`.")
-    });
-    rejected.into_iter().chain(due).collect()
+        problems.push(Problem::new(
+            ProblemCode::RestartDue,
+            message,
+            "Run `evenkeel restart`.",
+        ));
+    }
+    problems
 }
 
 /// Logs why listeners cannot be started.
 fn log_listener_errors(ListenersError(errors): &ListenersError) {
-    errors.iter().for_each(|error| tracing::error!("{error}"));
+    for error in errors {
+        tracing::error!("{error}");
+    }
+
     let faults = errors.len();
     tracing::error!(
         faults,
@@ -493,9 +516,11 @@ fn log_listener_errors(ListenersError(errors): &ListenersError) {
 
 /// Logs the addresses of the listeners.
 fn log_listeners(bound: &[Arc<OpenListener>]) {
-    let shown =
-        |of: &Arc<OpenListener>| format!("{} {}://{}", of.listener.name, of.listener.protocol_shown(), of.address);
-    let listeners: Vec<String> = bound.iter().map(shown).collect();
+    let describe = |open: &Arc<OpenListener>| {
+        let listener = &open.listener;
+        format!("{} {}://{}", listener.name, listener.protocol_shown(), open.address)
+    };
+    let listeners: Vec<String> = bound.iter().map(describe).collect();
     tracing::info!(listeners = listeners.join(", "), "Settings reloaded: listeners updated");
 }
 
@@ -516,15 +541,15 @@ fn log_keys(trust: &TrustSource) {
 
 fn log_settings_errors(refused: &SettingsError) {
     let faults = &refused.faults;
-    for DocumentFault {
-        origin,
-        key,
-        found,
-        wrong,
-        allowed,
-        hint,
-    } in &faults.faults
-    {
+    for fault in &faults.faults {
+        let DocumentFault {
+            origin,
+            key,
+            found,
+            wrong,
+            allowed,
+            hint,
+        } = fault;
         let place = if key.is_empty() {
             "the settings file"
         } else {
@@ -532,6 +557,7 @@ fn log_settings_errors(refused: &SettingsError) {
         };
         tracing::error!(%origin, key, found, allowed, hint, "Error in {place}: {wrong}");
     }
+
     tracing::error!(
         faults = faults.count(),
         "Reload failed: the settings have errors. The peer keeps its current settings. For details, run \
@@ -545,10 +571,11 @@ fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_setting
     if let Some((list @ ("address" | "discover"), _)) = key.split_once(' ') {
         return sections.contains(&format!("[[{list}]]").as_str());
     }
+
     match key.split_once('.') {
         Some(("api", "listen")) => current.api.listen() != new_settings.api.listen(),
         Some(("api", _)) => {
-            (current.api.tls(), current.api.access()) != (new_settings.api.tls(), new_settings.api.access())
+            current.api.tls() != new_settings.api.tls() || current.api.access() != new_settings.api.access()
         }
         Some((
             "cluster",
@@ -608,15 +635,17 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         connections_max,
         traces,
     } = proxy;
-    let (old, old_proxy) = (&current.peer, &current.peer.proxy);
-    let is_same_peer = (id, region, data_dir) == (&old.id, &old.region, &old.data_dir)
-        && (workers, announce, drain, connections_max)
-            == (
-                &old_proxy.workers,
-                &old_proxy.announce,
-                &old_proxy.drain,
-                &old_proxy.connections_max,
-            );
+
+    let old = &current.peer;
+    let old_proxy = &old.proxy;
+    let is_same_peer = *id == old.id
+        && *region == old.region
+        && *data_dir == old.data_dir
+        && *workers == old_proxy.workers
+        && *announce == old_proxy.announce
+        && *drain == old_proxy.drain
+        && *connections_max == old_proxy.connections_max;
+
     let sections = [
         ("[peer]", !is_same_peer),
         ("[api]", *api != current.api),

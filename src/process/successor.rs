@@ -41,10 +41,12 @@ impl Successor {
         let started = sys::now();
         let mut arguments = env::args_os();
         let program = arguments.next().ok_or("the path of the program is unknown")?;
+
         let response = timeout(HandoverStep::Check.time_limit(), start_program(&program, arguments)).await;
         let response = response.map_err(|_| no_response_message(HandoverStep::Check))?;
         let (channel, message, mut files) =
             response.map_err(|error| format!("no other process can be started: {error}"))?;
+
         match (message, files.pop()) {
             (HandoverMessage::Started { process: id }, Some(process)) => Ok(Self {
                 id,
@@ -79,9 +81,8 @@ impl Successor {
     /// Reports that the data folder is released, and waits until the process is ready to accept connections.
     pub(crate) async fn start_peer(&self) -> Result<(), String> {
         let released = self.channel.send(&HandoverMessage::Released, &[]);
-        self.take_step(HandoverStep::Start, sys::now(), released)
-            .await
-            .map(drop)
+        self.take_step(HandoverStep::Start, sys::now(), released).await?;
+        Ok(())
     }
 
     /// Sends the request for a step, and waits until the process has finished it. Returns the address of its API if it
@@ -97,6 +98,7 @@ impl Successor {
             let _ = request.await;
             self.channel.receive().await
         };
+
         match timeout_at((began + step.time_limit()).into(), response).await {
             Ok(Ok((message, _))) => step.check_end(message),
             Ok(Err(error)) if has_ended(&error) => {

@@ -21,7 +21,8 @@ const CONTAINER_INITS: [&str; 6] = [
 /// Returns the listening sockets that systemd has stored for this service. This changes the environment, so it has to
 /// be called while the process has only one thread.
 pub(crate) fn take_stored_sockets() -> SharedSockets {
-    let (mut passed, mut sockets) = (ListenFd::from_env(), SharedSockets::default());
+    let mut passed = ListenFd::from_env();
+    let mut sockets = SharedSockets::default();
     for index in 0..passed.len() {
         // Each call fails if the socket has another type.
         if let Ok(Some(socket)) = passed.take_tcp_listener(index) {
@@ -39,7 +40,12 @@ pub(crate) fn find_restart_obstacle(environment: &Environment, has_replaced: boo
     // Without access to the first process, this one is not in a container of its own.
     let init = fs::read_to_string("/proc/1/comm").unwrap_or_default();
     let is_same_session = read_session("1").is_some_and(|session| read_session("self") == Some(session));
-    let parent = (parent_id(), init.trim(), is_same_session);
+    let parent = Parent {
+        id: parent_id(),
+        init_name: init.trim(),
+        shares_session_with_init: is_same_session,
+    };
+
     if has_replaced {
         None
     } else {
@@ -54,19 +60,27 @@ fn read_session(process: &str) -> Option<String> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(3).map(str::to_owned)
 }
 
-/// Returns the reason why no other process can replace the first one of a peer, which has the id `process`. `parent`:
-/// the id of its parent, the name of the first process of the machine or container, and whether this one is in the
-/// session of that process.
-fn restart_obstacle(process: u32, parent: (u32, &str, bool), environment: &Environment) -> Option<&'static str> {
-    let ends_container = match parent {
+/// The parent of this process, and the first process of the machine or container, which may be that parent.
+#[derive(Clone, Copy, Debug)]
+struct Parent<'n> {
+    id: u32,
+    init_name: &'n str,
+    /// True if this process is in the session of the first one.
+    shares_session_with_init: bool,
+}
+
+/// Returns the reason why no other process can replace the first one of a peer, which has the id `process`.
+fn restart_obstacle(process: u32, parent: Parent<'_>, environment: &Environment) -> Option<&'static str> {
+    let ends_container = match parent.id {
         // The parent is outside of the container. That does not make this process the first one in it: the containers
         // of a Kubernetes pod may share their processes.
-        (0, ..) => true,
+        0 => true,
         // Services and terminals have sessions of their own. So in the same session, the parent is a script that waits
         // for this process, and the container ends with the script.
-        (1, init, is_same_session) => is_same_session || CONTAINER_INITS.contains(&init),
+        1 => parent.shares_session_with_init || CONTAINER_INITS.contains(&parent.init_name),
         _ => false,
     };
+
     if ends_container {
         Some("it is the main process of a container, which would end with it")
     } else if environment.is_service(process) && environment.notify_socket().is_none() {
@@ -84,7 +98,7 @@ mod tests {
     fn a_process_that_ends_its_container_or_service_cannot_be_replaced() {
         let environment = |variables: &[(&str, &str)]| variables.iter().copied().collect::<Environment>();
         let notified = [("SYSTEMD_EXEC_PID", "70"), ("NOTIFY_SOCKET", "/run/systemd/notify")];
-        for (process, parent, variables, expected) in [
+        for (process, (id, init_name, shares_session_with_init), variables, expected) in [
             (70, (60, "systemd", false), &[][..], None),
             (70, (1, "systemd", false), &notified, None),
             (70, (1, "systemd", false), &notified[..1], Some("NotifyAccess")),
@@ -99,6 +113,11 @@ mod tests {
             // This process is left from a script that has ended.
             (9, (1, "sleep", false), &[], None),
         ] {
+            let parent = Parent {
+                id,
+                init_name,
+                shares_session_with_init,
+            };
             let found = restart_obstacle(process, parent, &environment(variables));
             let is_expected = match expected {
                 Some(part) => found.is_some_and(|reason| reason.contains(part)),

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 /// The modules of all crates by layer. A module may import lower layers and its own folder.
 const LAYERS: &[(u8, &[&str])] = &[
     (TOP, &["cli"]),
-    (PROCESS, &["embed", "process"]),
+    (16, &["embed", "process"]),
+    (15, &["start"]),
     (14, &["api"]),
     (13, &["config"]),
     (12, &["peer", "signals"]),
@@ -54,10 +55,7 @@ const LAYERS: &[(u8, &[&str])] = &[
 ];
 
 /// The layer of the files in the root of a crate, such as `lib.rs` and `main.rs`.
-const TOP: u8 = 16;
-
-/// The layer from which on folders may use the items in the root of the crate, such as `start`.
-const PROCESS: u8 = 15;
+const TOP: u8 = 17;
 
 /// The layer of every folder of `src/control/` that is not in [`LAYERS`], so that a new part needs no entry there.
 const PARTS: u8 = 11;
@@ -66,7 +64,7 @@ const PARTS: u8 = 11;
 const CLUSTER: u8 = 6;
 
 /// The files in the root of a crate that may import every folder.
-const TOP_FILES: &[&str] = &["fuzzing.rs", "lib.rs", "main.rs", "schema.rs", "start.rs"];
+const TOP_FILES: &[&str] = &["fuzzing.rs", "lib.rs", "main.rs", "schema.rs"];
 
 /// Folders with pure logic, which use no async runtime except in `part.rs` and `part/`.
 const RUNTIME_FREE: &[&str] = &[
@@ -147,7 +145,7 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
                 ));
             }
             // An item of lib.rs itself, or a module of `driver/` or `proxy/`, which are crates of their own.
-            None if layer >= PROCESS || matches!(folder, "driver" | "proxy") => {}
+            None if layer == TOP || matches!(folder, "driver" | "proxy") => {}
             None => {
                 violations.push(format!(
                     "src/{file}:{line}: {folder}/ of layer {layer} names crate::{target}, of the top"
@@ -476,8 +474,8 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         ),
         (
             "model/id.rs",
-            "fn f() { let _ = crate::start; }",
-            "src/model/id.rs:1: model/ of layer 1 names crate::start, of the top",
+            "fn f() { let _ = crate::Peer; }",
+            "src/model/id.rs:1: model/ of layer 1 names crate::Peer, of the top",
         ),
         (
             "model/id.rs",
@@ -574,7 +572,7 @@ fn unknown_folders_and_files_are_found() {
     );
     assert_eq!(
         violations_of("errors.rs", ""),
-        ["src/errors.rs: only fuzzing.rs, lib.rs, main.rs, schema.rs, start.rs lie outside of a folder"]
+        ["src/errors.rs: only fuzzing.rs, lib.rs, main.rs, schema.rs lie outside of a folder"]
     );
 }
 

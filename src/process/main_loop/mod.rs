@@ -21,8 +21,7 @@ use crate::api::{BoundApi, CommandSocket, RestartControl, RestartRequest, Restar
 use crate::config::{Environment, Setting, Settings};
 use crate::peer::EarlierRequests;
 use crate::signals::{RequestSignals, StopSignals};
-use crate::start::BoundSockets;
-use crate::{Peer, StartError};
+use crate::start::{BoundSockets, Peer, StartError};
 
 /// Time for systemd to close stored sockets.
 const REMOVAL_MAX: Duration = Duration::from_secs(2);
@@ -66,6 +65,7 @@ impl PeerProcess {
                 .inspect_err(|error| tracing::warn!(%error, "Cannot use the address in NOTIFY_SOCKET"))
                 .ok()
         });
+
         // The API sends one request at a time.
         let (sender, requests) = mpsc::channel(1);
         let status = watch::Sender::new(RestartStatus {
@@ -73,6 +73,7 @@ impl PeerProcess {
             restarting: true,
             error: None,
         });
+
         Ok(Self {
             stops: StopSignals::install()?,
             signals,
@@ -95,6 +96,7 @@ impl PeerProcess {
     pub(crate) fn set_up_api(&self, api: &BoundApi, shown_settings: Vec<Setting>) {
         api.set_shown_settings(shown_settings);
         api.allow_restarts(self.control.clone());
+
         let Some(path) = self.command_socket.clone() else {
             return;
         };
@@ -119,19 +121,25 @@ impl PeerProcess {
         let unused = kept.take_except(&BoundSockets::configured_addresses(settings));
         let mut bound = BoundSockets::bind(settings, &mut stored);
         drop(stored);
-        let Some(manager) = self.manager.as_mut().filter(|_| bound.is_err()) else {
+        if bound.is_ok() {
+            return bound;
+        }
+
+        let Some(manager) = &mut self.manager else {
             return bound;
         };
         if !unused.is_empty() {
             // If systemd does not respond, the address stays in use, which is reported below.
             let _ = manager.remove_sockets(&unused);
             drop(unused);
+
             let until = sys::now() + REMOVAL_MAX;
             while bound.is_err() && sys::now() < until {
                 sleep(REMOVAL_CHECK_INTERVAL).await;
                 bound = BoundSockets::bind(settings, &mut kept.try_clone().unwrap_or_default());
             }
         }
+
         if bound.is_err() {
             self.close_stored_sockets();
         }
@@ -175,6 +183,7 @@ impl PeerProcess {
                 () = self.signals.restarts.next(), if is_settled => None,
                 () = sleep(RETRY_INTERVAL), if self.restart_due_since.is_some() => None,
             };
+
             match self.restart(running, request).await {
                 ControlFlow::Continue(still_running) => running = still_running,
                 ControlFlow::Break(ended) => return ended,
@@ -194,6 +203,7 @@ impl PeerProcess {
                 self.earlier.set_predecessor(ended);
             }
         }
+
         self.store_sockets(running);
         self.status.send_modify(|status| status.restarting = false);
         running.peer().announce_restart(false);
@@ -208,10 +218,10 @@ impl PeerProcess {
     /// Lets systemd keep the listening sockets open while the service restarts.
     fn store_sockets(&mut self, running: &Peer) {
         let Some(manager) = &mut self.manager else { return };
-        if let Err(error) = running
+        let stored = running
             .copy_sockets()
-            .and_then(|sockets| manager.store_sockets(&sockets))
-        {
+            .and_then(|sockets| manager.store_sockets(&sockets));
+        if let Err(error) = stored {
             tracing::warn!(
                 %error,
                 "Cannot store the listening sockets in systemd. New connections are refused while the service restarts."
@@ -223,6 +233,7 @@ impl PeerProcess {
         // Otherwise, the API would accept a restart, and its client would wait for a response in vain.
         self.requests.close();
         while self.requests.try_recv().is_ok() {}
+
         tracing::info!(
             "Shutting down: waiting for active requests. Send the signal again after a second to exit immediately."
         );
@@ -233,6 +244,7 @@ impl PeerProcess {
             manager,
             ..
         } = self;
+
         let stopped = async {
             let finished = running.stop_with(manager.is_some(), earlier.wait_ended()).await;
             earlier.finish(until).await && finished
@@ -262,7 +274,9 @@ async fn wait_stopped(
             }
             Ok(())
         }
-        () = interrupted => Err(CliError::new("Stopped immediately after a second signal", "Active \
-            requests, if any, were aborted.")),
+        () = interrupted => Err(CliError::new(
+            "Stopped immediately after a second signal",
+            "Active requests, if any, were aborted.",
+        )),
     }
 }

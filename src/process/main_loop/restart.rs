@@ -8,14 +8,13 @@ use evenkeel_core::sys::{self, SharedSockets};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::{PeerProcess, wait_stopped};
-use crate::Peer;
 use crate::api::client::error::CliError;
 use crate::api::{NewProcess, RestartError, RestartRequest};
 use crate::config::Setting;
 use crate::peer::{Handles, ReleasedPeer};
 use crate::process::earlier_peers::{EarlierPeers, finish_with_reports};
 use crate::process::successor::{Successor, report_active_requests};
-use crate::start::{BoundSockets, FolderRelease, start_on};
+use crate::start::{BoundSockets, FolderRelease, Peer, start_on};
 
 /// Time after which this process tries again to restart, or to start its peer.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +47,7 @@ impl PeerProcess {
         if request.as_ref().is_some_and(|request| request.reply.is_closed()) {
             return ControlFlow::Continue(running);
         }
+
         self.set_restart_status(true, None);
         let force = request.as_ref().is_some_and(|request| request.force);
         let mut must_stop = false;
@@ -69,6 +69,7 @@ impl PeerProcess {
             }
             Err(error) => error,
         };
+
         self.set_restart_status(false, None);
         match request {
             Some(request) => {
@@ -80,6 +81,7 @@ impl PeerProcess {
             }
             None => self.retry_later_or_log_failure(&error),
         }
+
         if must_stop {
             ControlFlow::Break(self.shut_down(running).await)
         } else {
@@ -101,19 +103,23 @@ impl PeerProcess {
         if running.handles().readiness.check().is_err() {
             return Err(RestartError::Busy);
         }
+
         let peer = running.peer();
         let others = if force { Vec::new() } else { peer.restarting_peers() };
         if !others.is_empty() {
             return Err(RestartError::OtherPeers(others));
         }
+
         if !force && let Err(error) = save_only_copies(running.handles()).await {
             let reason =
                 format!("changes of users, certificates or bans would be lost, unless they are saved: {error}");
             return Err(RestartError::Failed(reason));
         }
+
         let sockets = running.copy_sockets();
         let sockets = sockets.map_err(|error| RestartError::Failed(format!("cannot copy its sockets: {error}")))?;
         let mut successor = Successor::start().await.map_err(RestartError::Failed)?;
+
         let turn = async {
             if force {
                 peer.announce_restart(true);
@@ -133,6 +139,7 @@ impl PeerProcess {
                 RestartError::Busy
             }
         };
+
         peer.announce_restart(false);
         successor.kill().await;
         Err(error)
@@ -141,10 +148,11 @@ impl PeerProcess {
     /// Lets the new process take the place of this one. If it fails before it accepts connections, this one goes on.
     async fn hand_over(&mut self, running: Peer, successor: Successor, sockets: SharedSockets) -> AfterRestart {
         tracing::info!(process = successor.id(), "A new process takes the place of this one");
-        // The API stops as soon as it has answered them.
+        // The API stops as soon as it has answered the waiting requests.
         while let Ok(request) = self.requests.try_recv() {
             let _ = request.reply.send(Err(RestartError::Busy));
         }
+
         let values = running.api().shown_settings().load().to_vec();
         let (released, mut folder) = running.stop_except_workers();
         let taken_over = async {
@@ -169,6 +177,7 @@ impl PeerProcess {
                 return ControlFlow::Break(self.stop_released(released, folder).await);
             }
         };
+
         successor.kill().await;
         tracing::error!(reason, "The restart failed. This process goes on.");
         self.resume_after_failure(released, folder, &sockets, values, reason)
@@ -183,15 +192,18 @@ impl PeerProcess {
         {
             tracing::error!(%error, "Cannot report the new main process to systemd");
         }
+
         // A signal that arrived during the restart: the new process may have read the settings before they changed.
         if timeout(Duration::ZERO, self.signals.reloads.next()).await.is_ok() {
             successor.reload_settings();
         }
+
         let channel = successor.report_replaced().await;
         tracing::info!(
             process,
             "The new process accepts connections. This one finishes its requests."
         );
+
         let until = self.drain_deadline_from_now();
         let Self { stops, earlier, .. } = self;
         let interrupted = async {
@@ -199,13 +211,11 @@ impl PeerProcess {
             stops.next().await;
             stops.next_deliberate().await;
         };
+
         let view = released.view().clone();
         let finished = finish_all(released.finish(), earlier, until);
-        wait_stopped(
-            finish_with_reports(finished, report_active_requests(&channel, &view)),
-            interrupted,
-        )
-        .await
+        let reports = report_active_requests(&channel, &view);
+        wait_stopped(finish_with_reports(finished, reports), interrupted).await
     }
 
     /// Shuts the workers of a released peer down, because no process takes their place.
@@ -215,7 +225,8 @@ impl PeerProcess {
         let Self { stops, earlier, .. } = self;
         let stopped = async {
             let written = timeout_at(until.into(), folder.wait());
-            tokio::join!(finish_all(released.stop(), earlier, until), written).0
+            let (finished, _) = tokio::join!(finish_all(released.stop(), earlier, until), written);
+            finished
         };
         wait_stopped(stopped, stops.next_deliberate()).await
     }
@@ -234,6 +245,7 @@ impl PeerProcess {
             () = folder.wait() => {}
             () = self.stops.next() => return ControlFlow::Break(self.stop_released(released, folder).await),
         }
+
         let running = loop {
             match self.start_again(sockets, &values).await {
                 Ok(running) => break running,
@@ -250,6 +262,7 @@ impl PeerProcess {
                 () = self.stops.next() => return ControlFlow::Break(self.stop_released(released, folder).await),
             }
         };
+
         running.api().set_socket_path_shared(false);
         running.handles().readiness.settled().await;
         self.earlier.add(released, running.handles().view.clone());
@@ -270,8 +283,10 @@ impl PeerProcess {
     }
 
     fn set_restart_status(&self, restarting: bool, error: Option<String>) {
-        self.status
-            .send_modify(|status| (status.restarting, status.error) = (restarting, error));
+        self.status.send_modify(|status| {
+            status.restarting = restarting;
+            status.error = error;
+        });
     }
 
     /// Handles a restart by a signal that has not begun: tries again soon if other peers are restarting, and otherwise

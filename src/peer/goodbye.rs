@@ -8,7 +8,7 @@ use std::{fmt, thread};
 use evenkeel_cluster::link::Link;
 use tokio::runtime::Handle;
 
-use crate::peer::Peer;
+use super::running_peer::Peer;
 
 /// Maximum time for which the drop blocks its thread. The process may end as soon as it returns.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -22,12 +22,13 @@ pub(crate) struct Goodbye {
 
 impl Goodbye {
     /// Returns the guard for a peer; `None`: it has a data folder, or no cluster.
-    pub(crate) fn of(peer: &Peer) -> Option<Self> {
-        let cluster = peer
-            .handles()
-            .cluster
-            .as_ref()
-            .filter(|_| peer.handles().data_folder.is_none())?;
+    pub(crate) fn for_peer(peer: &Peer) -> Option<Self> {
+        let is_transient = peer.handles().data_folder.is_none();
+        if !is_transient {
+            return None;
+        }
+
+        let cluster = peer.handles().cluster.as_ref()?;
         Some(Self {
             link: Arc::downgrade(&cluster.link),
             runtime: peer.runtime().clone(),
@@ -37,9 +38,13 @@ impl Goodbye {
 
 impl Drop for Goodbye {
     fn drop(&mut self) {
-        let Some(link) = self.link.upgrade().filter(|_| !thread::panicking()) else {
+        if thread::panicking() {
+            return;
+        }
+        let Some(link) = self.link.upgrade() else {
             return;
         };
+
         let (done, is_done) = sync_channel(1);
         // If the peer has stopped, its runtime drops the task at once.
         self.runtime.spawn(async move {
