@@ -111,6 +111,7 @@ impl Attempts {
         now: Instant,
     ) -> bool {
         self.nodes.add(node);
+
         match failure {
             // A pool has only one primary, so no other node is left for a connection that writes.
             AttemptError::Connect if pick_request.role != Some(ListenerRole::Writer) => {
@@ -141,23 +142,28 @@ impl Attempts {
         {
             return self.record_failure_and_check_retry(&node, failure, pick_request, sys::now());
         }
+
         self.nodes.add(&node);
-        (self.unreachable_since, self.permit) = (None, None);
-        let (pool, key) = (Arc::clone(&node.pool().live), node.node().key);
+        self.unreachable_since = None;
+        self.release_retry_permit();
+
+        let pool = Arc::clone(&node.pool().live);
+        let key = node.node().key;
         self.permit = pool.try_acquire_retry_uncounted();
         // Requests that wait here must not count as active, which would raise the budget.
         drop(node);
+
         let evidence = async {
             while !source.with_view(|view| has_failed(view, key)) {
                 sleep(EVIDENCE_LOOK_INTERVAL).await;
             }
         };
         let may_retry = self.permit.is_some() || timeout(EVIDENCE_WAIT, evidence).await.is_ok();
-        increment(if may_retry {
-            &pool.retries
+        if may_retry {
+            increment(&pool.retries);
         } else {
-            &pool.retries_refused
-        });
+            increment(&pool.retries_refused);
+        }
         may_retry
     }
 
@@ -174,6 +180,7 @@ impl Attempts {
         if !is_free && !is_first_backup && !self.has_retry_left(next.pool()) {
             return RetryDecision::No;
         }
+
         if failure.is_unsent() {
             // Retries of requests that were sent are counted with their permit.
             increment(&next.pool().live.retries);
@@ -182,6 +189,7 @@ impl Attempts {
             self.repeated = self.repeated.saturating_add(1);
             return RetryDecision::AtOnce;
         }
+
         let is_first = self.retries == 0;
         self.count_retry();
         if failure.is_unsent() && is_first {

@@ -94,6 +94,7 @@ impl InputBuffer {
         if self.bytes.is_empty() {
             self.bytes = buffers.take(BufferSize::Small);
         }
+
         if self.end == self.bytes.len() {
             if self.start > 0 {
                 self.bytes.copy_within(self.start..self.end, 0);

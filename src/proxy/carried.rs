@@ -35,6 +35,7 @@ pub(crate) async fn send_until_connected(
         if client.poll_presence_by_reading(cx, buffers) == ClientPresence::Gone {
             return Poll::Ready(None);
         }
+
         let input = client.input.filled();
         if sent < input.len()
             && (sent > 0 || !withholds(input))

@@ -46,6 +46,7 @@ impl BufferedStream<Stream> {
                 ClientPresence::Here
             };
         }
+
         while self.input.len() < RELAY_BUFFER_BYTES {
             match self.poll_fill(cx, buffers) {
                 Poll::Ready(Ok(0)) => return ClientPresence::Ended,
@@ -87,6 +88,7 @@ pub(crate) async fn run_until_disconnect<T>(
         if let Poll::Ready(done) = work.as_mut().poll(cx) {
             return Poll::Ready(Some(done));
         }
+
         if !has_ended {
             match client.poll_presence_by_reading(cx, buffers) {
                 ClientPresence::Here => {}
@@ -97,6 +99,7 @@ pub(crate) async fn run_until_disconnect<T>(
                 }
             }
         }
+
         if has_ended && timer.poll(cx).is_ready() {
             return Poll::Ready(None);
         }

@@ -28,16 +28,21 @@ impl DrainDeadlines {
     /// Updates the drain deadlines of nodes from this view.
     pub(super) fn update(&mut self, view: &View) {
         let nodes = || view.pools().flat_map(|pool| pool.instances.with_nodes());
-        let left = std::mem::take(&mut self.nodes);
-        self.nodes.extend(nodes().filter_map(|node| {
-            let (live, cut_at) = (Arc::clone(&node.live), node.drain_deadline()?);
-            Some(DrainDeadline { live, cut_at })
-        }));
-        let removed = |drain: &DrainDeadline| nodes().all(|node| !Arc::ptr_eq(&node.live, &drain.live));
-        self.nodes.extend(
-            left.into_iter()
-                .filter(|drain| drain.live.in_flight() > 0 && removed(drain)),
-        );
+        let previous = std::mem::take(&mut self.nodes);
+
+        for node in nodes() {
+            if let Some(cut_at) = node.drain_deadline() {
+                let live = Arc::clone(&node.live);
+                self.nodes.push(DrainDeadline { live, cut_at });
+            }
+        }
+
+        let is_removed = |drain: &DrainDeadline| nodes().all(|node| !Arc::ptr_eq(&node.live, &drain.live));
+        for drain in previous {
+            if drain.live.in_flight() > 0 && is_removed(&drain) {
+                self.nodes.push(drain);
+            }
+        }
     }
 
     /// Returns the nodes whose drain deadline has passed.

@@ -74,6 +74,7 @@ fn check_head(bytes: &[u8]) {
         met.unwrap_or(ScanResult::More),
         if bytes.is_empty() { ScanResult::More } else { whole }
     );
+
     let _ = head::leading_empty_lines_length(bytes);
     let _ = head::too_long_error(bytes);
     for tolerance in TOLERANCES {
@@ -82,6 +83,7 @@ fn check_head(bytes: &[u8]) {
             read_response_head(bytes, 1, tolerance)
         );
     }
+
     let ScanResult::Whole(length) = whole else { return };
     assert!(length <= bytes.len());
     let mut request = RequestHead::default();
@@ -97,7 +99,8 @@ fn read_response_head(
     piece_length: usize,
     tolerance: Tolerance,
 ) -> Result<Option<(usize, Length)>, ProtocolError> {
-    let (mut reader, mut head) = (ResponseReader::new(tolerance), ResponseHead::default());
+    let mut reader = ResponseReader::new(tolerance);
+    let mut head = ResponseHead::default();
     let mut end = 0;
     while end < bytes.len() {
         end = (end + piece_length).min(bytes.len());
@@ -141,8 +144,11 @@ fn sample_chunked_bodies() -> Vec<Vec<u8>> {
 /// invalid or incomplete.
 fn decode_chunked_body(bytes: &[u8], piece_length: usize, tolerance: Tolerance) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut decoder = Decoder::for_response(Length::Chunked, tolerance);
-    let (mut data, mut trailers) = (Vec::new(), Fields::default());
-    let (mut start, mut end) = (0, piece_length.min(bytes.len()));
+    let mut data = Vec::new();
+    let mut trailers = Fields::default();
+
+    let mut start = 0;
+    let mut end = piece_length.min(bytes.len());
     loop {
         match decoder.decode_next(&bytes[start..end], &mut trailers).ok()? {
             DecodeStep::Data { skip, len } => {
@@ -151,13 +157,8 @@ fn decode_chunked_body(bytes: &[u8], piece_length: usize, tolerance: Tolerance) 
                 start += len;
             }
             DecodeStep::End { .. } => {
-                return Some((
-                    data,
-                    trailers
-                        .iter()
-                        .flat_map(|field| [field.name, field.value].concat())
-                        .collect(),
-                ));
+                let trailer_bytes = trailers.iter().flat_map(|field| [field.name, field.value].concat());
+                return Some((data, trailer_bytes.collect()));
             }
             DecodeStep::More { skip } => {
                 start += skip;

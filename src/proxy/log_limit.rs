@@ -11,23 +11,25 @@ const INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle {
     logged_at: Cell<Option<Instant>>,
-    unsaid: Cell<u64>,
+    unlogged: Cell<u64>,
 }
 
 impl LogThrottle {
     /// Counts an event. If a log message about it is due, returns the number of events since the last message,
     /// including this one.
     pub(crate) fn count_and_take_if_due(&self, now: Instant) -> Option<u64> {
-        let count = self.unsaid.get() + 1;
+        self.unlogged.set(self.unlogged.get() + 1);
+
         let is_due = self
             .logged_at
             .get()
             .is_none_or(|logged_at| now.saturating_duration_since(logged_at) >= INTERVAL);
-        self.unsaid.set(if is_due { 0 } else { count });
-        if is_due {
-            self.logged_at.set(Some(now));
+        if !is_due {
+            return None;
         }
-        is_due.then_some(count)
+
+        self.logged_at.set(Some(now));
+        Some(self.unlogged.take())
     }
 }
 

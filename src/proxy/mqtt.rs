@@ -27,7 +27,7 @@ pub(super) enum FirstPacket {
 pub(super) fn parse_first_packet(bytes: &[u8]) -> FirstPacket {
     let mut reader = PacketReader {
         bytes,
-        at: 0,
+        position: 0,
         end: usize::MAX,
     };
     match read_client_id(&mut reader) {
@@ -48,12 +48,14 @@ fn read_client_id(reader: &mut PacketReader<'_>) -> Result<Range<usize>, PacketE
         return Err(PacketError::Other);
     }
     let length = reader.read_length()?;
-    reader.end = reader.at + length;
+    reader.end = reader.position + length;
+
     let name = reader.read_field()?;
     let level = reader.read_byte()? & !BRIDGE;
     if !matches!((&reader.bytes[name], level), (b"MQIsdp", 3) | (b"MQTT", 4 | 5)) {
         return Err(PacketError::Other);
     }
+
     // Connect flags and keep-alive time.
     reader.skip(3)?;
     if level == 5 {
@@ -65,7 +67,7 @@ fn read_client_id(reader: &mut PacketReader<'_>) -> Result<Range<usize>, PacketE
 
 struct PacketReader<'b> {
     bytes: &'b [u8],
-    at: usize,
+    position: usize,
     /// End of the CONNECT packet, once it is known. Data that should be behind it never arrives, however long the peer
     /// waits.
     end: usize,
@@ -73,19 +75,19 @@ struct PacketReader<'b> {
 
 impl PacketReader<'_> {
     fn read_byte(&mut self) -> Result<u8, PacketError> {
-        let at = self.at;
+        let position = self.position;
         self.skip(1)?;
-        Ok(self.bytes[at])
+        Ok(self.bytes[position])
     }
 
     fn skip(&mut self, count: usize) -> Result<(), PacketError> {
-        if count > self.end - self.at {
+        if count > self.end - self.position {
             return Err(PacketError::Other);
         }
-        if count > self.bytes.len() - self.at {
+        if count > self.bytes.len() - self.position {
             return Err(PacketError::More);
         }
-        self.at += count;
+        self.position += count;
         Ok(())
     }
 
@@ -105,9 +107,9 @@ impl PacketReader<'_> {
     /// Reads a field of the packet that has a length prefix, and returns the range of its bytes.
     fn read_field(&mut self) -> Result<Range<usize>, PacketError> {
         let count = usize::from(u16::from_be_bytes([self.read_byte()?, self.read_byte()?]));
-        let from = self.at;
+        let from = self.position;
         self.skip(count)?;
-        Ok(from..self.at)
+        Ok(from..self.position)
     }
 }
 

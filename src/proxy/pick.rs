@@ -1,18 +1,14 @@
 //! Picks a node for a request or connection, and queues it if every node is full.
 
 use std::ptr;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, fence};
 use std::time::Duration;
 
-use evenkeel_core::balance::{PoolActivity, QueueFullError};
-
+use evenkeel_core::balance::{PoolActivity, QueueFullError, QueuePosition};
 use evenkeel_core::sys;
-
 use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, PoolView, UnavailableError, View};
-
 use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::listen::OpenListener;
@@ -65,19 +61,23 @@ pub(crate) async fn pick_or_wait(
     attempted: &AttemptedNodes,
     is_browser: impl FnOnce() -> bool,
 ) -> Result<PickedNode, NoNodeError> {
+    let error = match pick_or_queue(worker, pick_request, attempted, is_browser).await {
+        Ok(picked) => return Ok(picked),
+        Err(error) => error,
+    };
+
     let counts = &listener.failures;
-    pick_or_queue(worker, pick_request, attempted, is_browser)
-        .await
-        .inspect_err(|error| match error {
-            NoNodeError::Unusable if !worker.was_pool_replaced(listener, pick_request.pool) => {
-                increment(&counts.no_node)
-            }
-            NoNodeError::QueueFull => increment(&counts.queue_full),
-            NoNodeError::QueueTimeout => increment(&counts.timeouts_queue),
-            NoNodeError::OverCapacity => increment(&counts.over_capacity),
-            NoNodeError::NoPrimary => increment(&counts.no_primary),
-            NoNodeError::Unusable | NoNodeError::Waking => {}
-        })
+    match error {
+        NoNodeError::Unusable if !worker.was_pool_replaced(listener, pick_request.pool) => {
+            increment(&counts.no_node);
+        }
+        NoNodeError::QueueFull => increment(&counts.queue_full),
+        NoNodeError::QueueTimeout => increment(&counts.timeouts_queue),
+        NoNodeError::OverCapacity => increment(&counts.over_capacity),
+        NoNodeError::NoPrimary => increment(&counts.no_primary),
+        NoNodeError::Unusable | NoNodeError::Waking => {}
+    }
+    Err(error)
 }
 
 /// Picks a node of the pool. If necessary, waits for a slot, for a node that accepts writes,
@@ -108,6 +108,7 @@ pub(crate) async fn pick_or_queue(
         ))
         .await;
     }
+
     match picked {
         Ok(picked) => Ok(picked),
         Err(UnavailableError::NoNode) => Err(NoNodeError::Unusable),
@@ -137,6 +138,7 @@ async fn wait_for_first_node(
         .waking
         .wait(pool.pool.queue)
         .map_err(|QueueFullError| UnavailableError::NoNode)?;
+
     loop {
         sleep_until(deadline.min(sys::now() + CHECK_INTERVAL).into()).await;
         match pick_now(source, pick_request, attempted) {
@@ -189,17 +191,16 @@ fn try_pick(
     check: impl Fn(&View) -> Result<(), UnavailableError>,
 ) -> Result<PickedNode, UnavailableError> {
     loop {
-        let (picked, by) = source.with_view(|view| {
-            let picked = check(view);
-            let picked = picked.and_then(|()| {
-                source.with_rng(|rng| view.pick_node_with_clock(pick_request, attempted, rng, sys::now))
-            });
-            (picked, ptr::from_ref(view))
-        });
-        let picked = picked?;
+        let (picked, used_view) = source.with_view(|view| {
+            check(view)?;
+            let picked = source.with_rng(|rng| view.pick_node_with_clock(pick_request, attempted, rng, sys::now))?;
+            Ok::<_, UnavailableError>((picked, ptr::from_ref(view)))
+        })?;
+
         // Either this slot is visible when a view without this node is published, or that view is visible here.
         fence(SeqCst);
-        if source.with_view(|now| ptr::eq(now, by)) || source.may_still_use(picked.node(), &pick_request.ask) {
+        let is_view_current = source.with_view(|current| ptr::eq(current, used_view));
+        if is_view_current || source.may_still_use(picked.node(), &pick_request.ask) {
             tracing::debug!(
                 pool = %pick_request.pool,
                 node = %picked.node().node.id,
@@ -223,60 +224,32 @@ async fn wait_for_node(
     let Some(pool) = source.current_pool(pick_request.pool) else {
         return Err(NoNodeError::Unusable);
     };
+
     let deadline = sys::now() + pool.pool.queue_timeout;
     loop {
-        let (line, rejected) = if lacking == UnavailableError::NoPrimary {
+        let (queue, rejections) = if lacking == UnavailableError::NoPrimary {
             (&pool.live.writers, &pool.live.turned_away_no_primary)
         } else {
             (&pool.live.queue, &pool.live.turned_away_queue_full)
         };
         let reject = || {
-            count_rejection(&pool.live, rejected);
+            count_rejection(&pool.live, rejections);
             Err(NoNodeError::QueueFull)
         };
-        let (mut waiting, may_stay) = match line.wait(pool.pool.queue) {
-            Ok(waiting) => (waiting, true),
+
+        let (position, may_stay) = match queue.wait(pool.pool.queue) {
+            Ok(position) => (position, true),
             // The queued requests may all wait for the same node, because their sessions belong to it. So this one gets
             // a single turn, in which it may find another node.
-            Err(QueueFullError) if has_free_slot(&pool) => match line.wait(pool.pool.queue.saturating_mul(2)) {
-                Ok(waiting) => (waiting, false),
+            Err(QueueFullError) if has_free_slot(&pool) => match queue.wait(pool.pool.queue.saturating_mul(2)) {
+                Ok(position) => (position, false),
                 Err(QueueFullError) => return reject(),
             },
             Err(QueueFullError) => return reject(),
         };
-        let turn = async move {
-            let find_home = || source.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone));
-            let mut home = None;
-            loop {
-                if home.is_some() || source.with_view(View::limits_regions) {
-                    while timeout(CHECK_INTERVAL, &mut waiting).await.is_err() {
-                        let has_left = home.is_some() && find_home().map(|node| node.key) != home;
-                        if has_left || source.with_view(View::limits_regions) {
-                            waiting.request_another_turn();
-                        }
-                    }
-                } else {
-                    (&mut waiting).await;
-                }
-                // The view may have changed meanwhile, and the state of this pool with it.
-                match try_pick(source, pick_request, attempted, |_| Ok(())) {
-                    Ok(picked) => {
-                        waiting.finish();
-                        return Ok(picked);
-                    }
-                    Err(still) if still == lacking && may_stay => {
-                        let node = find_home();
-                        home = node.as_ref().map(|node| node.key);
-                        match node {
-                            Some(node) => waiting.keep_waiting_for(&node.live, node.node.max_connections.get()),
-                            None => waiting.keep_waiting(),
-                        }
-                    }
-                    Err(other) => return Err(other),
-                }
-            }
-        };
-        match timeout_at(deadline.into(), turn).await {
+
+        let picking = pick_in_turn(source, pick_request, attempted, position, lacking, may_stay);
+        match timeout_at(deadline.into(), picking).await {
             Ok(Ok(picked)) => return Ok(picked),
             Ok(Err(still)) if still == lacking => return reject(),
             Ok(Err(UnavailableError::NoNode)) => {
@@ -294,6 +267,52 @@ async fn wait_for_node(
                 count_rejection(&pool.live, &pool.live.turned_away_queue_timeout);
                 return Err(NoNodeError::QueueTimeout);
             }
+        }
+    }
+}
+
+/// Tries to pick a node when a queued request has its turn. With `may_stay`, the request waits for further turns as
+/// long as the pick fails with `lacking`.
+async fn pick_in_turn(
+    source: &impl PickSource,
+    pick_request: &PickRequest<'_>,
+    attempted: &AttemptedNodes,
+    mut position: QueuePosition,
+    lacking: UnavailableError,
+    may_stay: bool,
+) -> Result<PickedNode, UnavailableError> {
+    let full_session_node = || source.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone));
+    let mut awaited_node = None;
+
+    loop {
+        if awaited_node.is_some() || source.with_view(View::limits_regions) {
+            // Nothing notifies the queue when a session moves, or when a region has capacity again.
+            while timeout(CHECK_INTERVAL, &mut position).await.is_err() {
+                let has_session_moved =
+                    awaited_node.is_some() && full_session_node().map(|node| node.key) != awaited_node;
+                if has_session_moved || source.with_view(View::limits_regions) {
+                    position.request_another_turn();
+                }
+            }
+        } else {
+            (&mut position).await;
+        }
+
+        // The view may have changed meanwhile, and the state of this pool with it.
+        match pick_next_now(source, pick_request, attempted) {
+            Ok(picked) => {
+                position.finish();
+                return Ok(picked);
+            }
+            Err(error) if error == lacking && may_stay => {
+                let node = full_session_node();
+                awaited_node = node.as_ref().map(|node| node.key);
+                match node {
+                    Some(node) => position.keep_waiting_for(&node.live, node.node.max_connections.get()),
+                    None => position.keep_waiting(),
+                }
+            }
+            Err(error) => return Err(error),
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) trait PickSource {
         let serves = |current: &NodeView| current.state.admin == AdminState::Enabled || ask.stays_at(current);
         self.with_view(|view| {
             view.node_by_key(node.key)
-                .is_some_and(|(_, of)| Arc::ptr_eq(&of.live, &node.live) && serves(of))
+                .is_some_and(|(_, current)| Arc::ptr_eq(&current.live, &node.live) && serves(current))
         })
     }
 }

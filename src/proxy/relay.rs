@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use evenkeel_core::balance::NodeActivity;
@@ -99,14 +99,18 @@ impl<'a> RelayedBytes<'a> {
     pub(crate) fn count_up(&self, node: Option<&NodeActivity>, bytes: u64) {
         self.up.set(self.up.get() + bytes);
         self.listener.counts.bytes_received.fetch_add(bytes, Relaxed);
-        node.inspect(|node| _ = node.counts.bytes_sent.fetch_add(bytes, Relaxed));
+        if let Some(node) = node {
+            node.counts.bytes_sent.fetch_add(bytes, Relaxed);
+        }
     }
 
     /// Counts relayed bytes to the client, whose connection may have no node.
     pub(crate) fn count_down(&self, node: Option<&NodeActivity>, bytes: u64) {
         self.down.set(self.down.get() + bytes);
         self.listener.counts.bytes_sent.fetch_add(bytes, Relaxed);
-        node.inspect(|node| _ = node.counts.bytes_received.fetch_add(bytes, Relaxed));
+        if let Some(node) = node {
+            node.counts.bytes_received.fetch_add(bytes, Relaxed);
+        }
     }
 }
 
@@ -178,6 +182,7 @@ impl RelayDirection {
                 count(self.pump.bytes_moved() - self.counted);
                 self.counted = self.pump.bytes_moved();
             }
+
             match polled {
                 Poll::Ready(Ok(())) => self.state = DirectionState::ShuttingDown,
                 // A TLS node may close without close_notify. The data that it sent still belongs to the client.
@@ -189,6 +194,7 @@ impl RelayDirection {
                 Poll::Pending => {}
             }
         }
+
         if self.state == DirectionState::ShuttingDown && *opposite != DirectionState::Rejected {
             if *opposite == DirectionState::Closed && matches!(to.io, Stream::Plain(_)) {
                 // The relay ends, and closing the socket has the same effect.
@@ -225,49 +231,46 @@ pub(crate) async fn relay(
     count_from_client: &dyn Fn(u64),
     count_to_client: &dyn Fn(u64),
 ) -> RelayEnd {
-    let mut joined = RelayedPair {
+    let mut pair = RelayedPair {
         client,
         node,
         are_done: false,
     };
     let mut up = RelayDirection::new();
     let mut down = RelayDirection::new();
+    let mut is_first_poll = true;
+
     let tick = idle / IDLE_TICKS;
-    let (mut progress, mut quiet_ticks, mut is_new) = (0, 0, true);
+    let mut last_progress = 0;
+    let mut quiet_ticks = 0;
     timer.set_deadline(sys::now() + tick);
+
     poll_fn(|cx| {
         if let Some(end) = over() {
             return Poll::Ready(end);
         }
-        let RelayedPair { client, node, are_done } = &mut joined;
-        if withholds.is_some() {
-            let read = if client.input.is_empty() {
-                client.poll_fill(cx, buffers)
-            } else {
-                Poll::Ready(Ok(0))
-            };
-            match read {
-                Poll::Pending => {}
-                Poll::Ready(Err(error)) if error.kind() != std::io::ErrorKind::UnexpectedEof => {
-                    return Poll::Ready(RelayEnd::Broken);
-                }
-                // The pump reads the end of the connection again.
-                Poll::Ready(_) => {
-                    if withholds
-                        .take()
-                        .is_some_and(|withholds| withholds(client.input.filled()))
-                    {
-                        *are_done = true;
-                        return Poll::Ready(RelayEnd::Withheld);
-                    }
-                }
+        let RelayedPair { client, node, are_done } = &mut pair;
+
+        if let Some(must_withhold) = withholds
+            && let Poll::Ready(read) = poll_first_bytes(cx, client, buffers)
+        {
+            if read.is_err() {
+                return Poll::Ready(RelayEnd::Broken);
             }
+            if must_withhold(client.input.filled()) {
+                *are_done = true;
+                return Poll::Ready(RelayEnd::Withheld);
+            }
+            withholds = None;
         }
+
         let moved = up.poll(cx, client, node, buffers, count_from_client, &down.state);
-        if std::mem::take(&mut is_new) && up.pump.bytes_written() == 0 {
+        if is_first_poll && up.pump.bytes_written() == 0 {
             node.io.send_delayed_ack();
         }
+        is_first_poll = false;
         let moved = moved.and_then(|()| down.poll(cx, node, client, buffers, count_to_client, &up.state));
+
         // A side may send data and then reset its connection, for example a node that rejects a long request. That data
         // still belongs to the other side. It has arrived already, so the relay does not wait for a blocked receiver.
         let is_over = (up.is_rejected() && !down.awaits_data()) || (down.is_rejected() && !up.awaits_data());
@@ -278,10 +281,11 @@ pub(crate) async fn relay(
             *are_done = true;
             return Poll::Ready(RelayEnd::Closed);
         }
+
         while timer.poll(cx).is_ready() {
-            let now_progress = up.pump.progress() + down.pump.progress();
-            quiet_ticks = if now_progress == progress { quiet_ticks + 1 } else { 0 };
-            progress = now_progress;
+            let progress = up.pump.progress() + down.pump.progress();
+            quiet_ticks = if progress == last_progress { quiet_ticks + 1 } else { 0 };
+            last_progress = progress;
             if quiet_ticks == IDLE_TICKS {
                 return Poll::Ready(RelayEnd::Idle);
             }
@@ -290,4 +294,21 @@ pub(crate) async fn relay(
         Poll::Pending
     })
     .await
+}
+
+/// Waits until the input buffer of a client has bytes, or its connection has ended.
+fn poll_first_bytes(
+    cx: &mut Context<'_>,
+    client: &mut BufferedStream<Stream>,
+    buffers: &BufferPool,
+) -> Poll<std::io::Result<()>> {
+    if !client.input.is_empty() {
+        return Poll::Ready(Ok(()));
+    }
+
+    match ready!(client.poll_fill(cx, buffers)) {
+        Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => Poll::Ready(Err(error)),
+        // The pump reads the end of the connection again.
+        _ => Poll::Ready(Ok(())),
+    }
 }

@@ -82,7 +82,9 @@ pub(crate) fn try_limits<'a, 'd>(
 ) -> Result<Vec<ConcurrencyPermit>, UncountedRejection<'d>> {
     let mut permits = Vec::new();
     for entry in decision.entries() {
-        let (route, then) = (&entry.route.name, &entry.route.then);
+        let route = &entry.route.name;
+        let then = &entry.route.then;
+
         if let Some(limit) = &then.rate_limit {
             let key = LimitKey::of(limit.per(), client, &field);
             if let Err(wait) = limiter.pass(counter_scope(entry), limit, key, now) {
@@ -100,10 +102,11 @@ pub(crate) fn try_limits<'a, 'd>(
                 });
             }
         }
+
         if let Some(limit) = &then.connection_limit {
             let key = LimitKey::of(&limit.per, client, &field);
             match limiter.enter(counter_scope(entry), limit, key) {
-                Ok(place) => permits.push(place),
+                Ok(permit) => permits.push(permit),
                 Err(ConcurrencyLimitError) => {
                     // The end of the other connections cannot be predicted.
                     let error = LimitExceededError {
@@ -132,10 +135,13 @@ fn find_offense(
     ban: Option<Duration>,
     client: IpAddr,
 ) -> Option<Box<Offense>> {
-    let (ban, LimitKeySource::Client(prefix)) = (ban?, per) else {
+    let ban = ban?;
+    let LimitKeySource::Client(prefix) = per else {
         return None;
     };
-    let client = Cidr::new(client, if client.is_ipv4() { 32 } else { prefix.get() })?.normalized();
+
+    let prefix_length = if client.is_ipv4() { 32 } else { prefix.get() };
+    let client = Cidr::new(client, prefix_length)?.normalized();
     Some(Box::new(Offense {
         client,
         ban,
@@ -153,6 +159,7 @@ pub(crate) fn refund_rate_limits(
 ) {
     let has_rejected =
         |counter: &AtomicU64| rejection.is_some_and(|rejection| std::ptr::eq(rejection.rejections, counter));
+
     for entry in decision.entries() {
         if has_rejected(&entry.limited.by_rate) {
             return;
@@ -223,25 +230,21 @@ pub(crate) fn limit_statuses<'a>(
     for entry in decision.entries() {
         let route = &entry.route;
         if let Some(limit) = &route.then.rate_limit {
-            let left = limiter.left(
-                counter_scope(entry),
-                limit,
-                LimitKey::of(limit.per(), client, &field),
-                now,
-            );
-            let (rate, burst) = (limit.rate(), limit.burst());
+            let key = LimitKey::of(limit.per(), client, &field);
+            let left = limiter.left(counter_scope(entry), limit, key, now);
             all.push(RouteLimitStatus {
                 route: route.name.clone(),
                 per: limit.per().word(),
                 limit: LimitUsage::Rate {
-                    rate,
-                    burst,
+                    rate: limit.rate(),
+                    burst: limit.burst(),
                     left: left.requests,
                     wait: left.wait,
                 },
                 refuses: (!left.wait.is_zero()).then_some(limit.status()),
             });
         }
+
         if let Some(limit) = &route.then.connection_limit {
             let in_flight = limiter.in_flight(counter_scope(entry), limit, LimitKey::of(&limit.per, client, &field));
             all.push(RouteLimitStatus {
@@ -279,9 +282,10 @@ impl ProcessConnectionLimit {
     pub(crate) fn try_acquire(self: &Arc<Self>) -> Result<Option<ProcessConnectionPermit>, ConcurrencyLimitError> {
         let Some(max) = self.max else { return Ok(None) };
         let open = self.open.fetch_add(1, Relaxed);
-        let inside = ProcessConnectionPermit(Arc::clone(self));
+        // If the connection is rejected, dropping the permit takes the count back.
+        let permit = ProcessConnectionPermit(Arc::clone(self));
         if open < u64::from(max.get()) {
-            Ok(Some(inside))
+            Ok(Some(permit))
         } else {
             Err(ConcurrencyLimitError)
         }
@@ -309,22 +313,22 @@ pub(crate) fn acquire_client_permit(
     listener: &ListenerSettings,
     client: IpAddr,
 ) -> Result<Option<ConcurrencyPermit>, ConcurrencyLimitError> {
-    let Some(max) = listener.connections_per_client_max.filter(|_| !listener.trusts(client)) else {
+    let Some(max) = listener.connections_per_client_max else {
         return Ok(None);
     };
+    if listener.trusts(client) {
+        return Ok(None);
+    }
+
     let limit = ConnectionLimit {
         per: LimitKeySource::Client(Ipv6Prefix::DEFAULT),
         max,
         status: LIMITED_STATUS_DEFAULT,
         policy: LimitPolicy::default(),
     };
-    limiter
-        .enter(
-            CounterScope::Listener(listener.name.as_str()),
-            &limit,
-            LimitKey::client(client, Ipv6Prefix::DEFAULT),
-        )
-        .map(Some)
+    let scope = CounterScope::Listener(listener.name.as_str());
+    let key = LimitKey::client(client, Ipv6Prefix::DEFAULT);
+    limiter.enter(scope, &limit, key).map(Some)
 }
 
 fn is_near_limit(open: u64, max: u32) -> bool {
@@ -340,20 +344,18 @@ pub(crate) fn is_near_capacity(listener: &OpenListener, cap: &ProcessConnectionL
 /// Returns true if the listener or the process is near its connection limit.
 pub(crate) fn has_few_connections_left(listener: &OpenListener, cap: &ProcessConnectionLimit) -> bool {
     let newest = listener.with_latest_settings();
-    is_near_limit(
-        newest.counts.connections_open.load(Relaxed),
-        newest.settings().connections_max,
-    ) || cap.is_near_limit()
+    let open = newest.counts.connections_open.load(Relaxed);
+    is_near_limit(open, newest.settings().connections_max) || cap.is_near_limit()
 }
 
 /// Returns true if other requests need the slot at this node.
 pub(crate) fn is_node_in_demand(picked: &PickedNode) -> bool {
-    let (pool, node) = (picked.pool(), picked.node());
+    let pool = picked.pool();
     if pool.pool.queue > 0 {
         return !pool.live.queue.is_empty();
     }
     // Without a queue, requests for a full node are rejected immediately.
-    node.is_full()
+    picked.node().is_full()
 }
 
 #[cfg(test)]

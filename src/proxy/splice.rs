@@ -30,6 +30,7 @@ pub(crate) fn splice_bytes(
     let Some((mut reader, writer)) = buffers.pipe.0.take().or_else(open_pipe) else {
         return Ok(0);
     };
+
     let length = usize::try_from(bytes_max).unwrap_or(usize::MAX).min(BULK_BUFFER_BYTES);
     let taken = match splice(from, None, &writer, None, length, SpliceFlags::NONBLOCK) {
         Ok(taken) => taken,
@@ -37,6 +38,7 @@ pub(crate) fn splice_bytes(
         Err(Errno::AGAIN | Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::PERM) => 0,
         Err(error) => return Err(error.into()),
     };
+
     let written = if taken == 0 {
         0
     } else {
@@ -47,6 +49,7 @@ pub(crate) fn splice_bytes(
         reader.read_exact(&mut input.free_space(buffers)[..taken - written])?;
         input.mark_filled(taken - written);
     }
+
     buffers.pipe.0.set(Some((reader, writer)));
     Ok(written)
 }

@@ -84,6 +84,7 @@ impl TlsStream {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
         }
+
         // A TLS 1.3 server only has session tickets left to send. They are sent with its first data.
         let is_left_for_data = matches!(&self.session, Connection::Server(_))
             && self.session.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
@@ -98,6 +99,7 @@ impl TlsStream {
     pub(crate) fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(cx))?;
         ready!(Pin::new(&mut self.transport).poll_shutdown(cx))?;
+
         let mut scratch = self.scratch.0.borrow_mut();
         loop {
             let mut read = ReadBuf::new(&mut scratch);
@@ -117,30 +119,33 @@ impl TlsStream {
     }
 
     fn queue_close_notify(&mut self) {
-        if !std::mem::replace(&mut self.close_sent, true) {
+        if !self.close_sent {
+            self.close_sent = true;
             self.session.send_close_notify();
         }
     }
 
     /// Adds the beginning of the data to the encrypted output, and returns its length.
     fn encrypt(&mut self, data: &[IoSlice<'_>]) -> io::Result<usize> {
-        let (mut pieces, mut count) = ([IoSlice::new(&[]); OUTPUT_BYTES_MAX / COPY_PIECE_BYTES + 1], 0);
-        for (place, piece) in pieces
-            .iter_mut()
-            .zip(data.iter().flat_map(|bytes| bytes.chunks(COPY_PIECE_BYTES)))
-        {
-            (*place, count) = (IoSlice::new(piece), count + 1);
+        let mut pieces = [IoSlice::new(&[]); OUTPUT_BYTES_MAX / COPY_PIECE_BYTES + 1];
+        let mut count = 0;
+        let chunks = data.iter().flat_map(|bytes| bytes.chunks(COPY_PIECE_BYTES));
+        for (piece, chunk) in pieces.iter_mut().zip(chunks) {
+            *piece = IoSlice::new(chunk);
+            count += 1;
         }
+
         self.session.writer().write_vectored(&pieces[..count])
     }
 
     /// Writes all encrypted output to the transport.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.session.wants_write() {
-            match self.session.write_tls(&mut TransportWriter {
+            let mut writer = TransportWriter {
                 transport: &mut self.transport,
                 cx,
-            }) {
+            };
+            match self.session.write_tls(&mut writer) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -150,6 +155,7 @@ impl TlsStream {
                 Err(error) => return Poll::Ready(Err(error)),
             }
         }
+
         self.is_blocked = false;
         Poll::Ready(Ok(()))
     }
@@ -169,8 +175,10 @@ impl TlsStream {
             } else {
                 self.fed = 0;
             }
+            // Any number above 0 says that the connection has not ended.
             return Poll::Ready(Ok(1));
         }
+
         let scratch = self.scratch.clone();
         let mut scratch = scratch.0.borrow_mut();
         let mut read = ReadBuf::new(&mut scratch);
@@ -189,10 +197,23 @@ impl TlsStream {
             let _ = self.poll_send(cx);
             return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
+
         if left.len() == bytes.len() && !bytes.is_empty() {
             return Err(io::ErrorKind::InvalidData.into());
         }
         Ok(bytes.len() - left.len())
+    }
+
+    /// Decrypts `bytes` until the reader is full or the other side has closed. Returns the number of bytes used.
+    fn decrypt_into(&mut self, cx: &mut Context<'_>, bytes: &[u8], buf: &mut ReadBuf<'_>) -> io::Result<usize> {
+        let mut used = 0;
+        loop {
+            used += self.process_input(cx, &bytes[used..])?;
+            let has_ended = self.read_decrypted(buf)?;
+            if has_ended || used == bytes.len() || buf.remaining() == 0 {
+                return Ok(used);
+            }
+        }
     }
 
     /// Moves decrypted data to the reader. Returns true after close_notify of the other side.
@@ -217,32 +238,29 @@ impl AsyncRead for TlsStream {
             // other side has reset the connection, it may have sent data before. The next write returns the error.
             let _ = this.poll_send(cx);
         }
+
         let before = buf.filled().len();
-        loop {
-            let fault = match this.read_decrypted(buf) {
-                Ok(has_ended) if has_ended || buf.remaining() == 0 => return Poll::Ready(Ok(())),
-                Ok(_) if buf.filled().len() > before && this.rest.is_empty() => return Poll::Ready(Ok(())),
-                Ok(_) => {
-                    let received = this.poll_receive(cx, |this, cx, bytes| {
-                        let mut used = this.process_input(cx, bytes)?;
-                        while !this.read_decrypted(buf)? && used < bytes.len() && buf.remaining() > 0 {
-                            used += this.process_input(cx, &bytes[used..])?;
-                        }
-                        Ok(used)
-                    });
-                    match ready!(received) {
-                        Ok(_) => continue,
-                        Err(fault) => fault,
-                    }
-                }
-                Err(fault) => fault,
+        let error = loop {
+            let has_ended = match this.read_decrypted(buf) {
+                Ok(has_ended) => has_ended,
+                Err(error) => break error,
             };
-            // Data that was decrypted before the error goes to the reader first. The next read returns the error.
-            return Poll::Ready(if buf.filled().len() > before {
-                Ok(())
-            } else {
-                Err(fault)
-            });
+            let has_data = buf.filled().len() > before;
+            if has_ended || buf.remaining() == 0 || (has_data && this.rest.is_empty()) {
+                return Poll::Ready(Ok(()));
+            }
+
+            let received = this.poll_receive(cx, |this, cx, bytes| this.decrypt_into(cx, bytes, buf));
+            if let Err(error) = ready!(received) {
+                break error;
+            }
+        };
+
+        // Data that was decrypted before the error goes to the reader first. The next read returns the error.
+        if buf.filled().len() > before {
+            Poll::Ready(Ok(()))
+        } else {
+            Poll::Ready(Err(error))
         }
     }
 }
@@ -261,11 +279,13 @@ impl AsyncWrite for TlsStream {
         if this.is_blocked {
             ready!(this.poll_send(cx))?;
         }
+
         let mut count = this.encrypt(bufs)?;
         if count == 0 && bufs.iter().any(|buf| !buf.is_empty()) {
             ready!(this.poll_send(cx))?;
             count = this.encrypt(bufs)?;
         }
+
         match this.poll_send(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             // The next write, flush or read sends the output that the kernel does not accept now.

@@ -144,6 +144,7 @@ impl ConnectionPool {
         if shelf.closes_early && !is_replayable {
             shelf.update_closes_early(now);
         }
+
         while is_replayable || !shelf.closes_early {
             let is_of_client = |idle: &IdleConnection| idle.connection.setup.proxy_header.as_deref() == proxy_header;
             let position = shelf.connections.iter().rposition(is_of_client)?;
@@ -153,23 +154,32 @@ impl ConnectionPool {
                 since,
                 may_receive_more,
             } = &mut idle_connection;
+
             let idle = now.saturating_duration_since(*since);
             if !connection.is_in_time(*since, now, settings) || !connection.leads_to(node, tls) {
                 continue;
             }
+
             let asks_kernel = !is_replayable || *may_receive_more;
             if connection.stream.is_stale() || (asks_kernel && connection.stream.kernel_reports_stale()) {
-                shelf.closes_early |= idle < FRESH;
+                if idle < FRESH {
+                    shelf.closes_early = true;
+                }
                 continue;
             }
+
             let fresh = if matches!(connection.stream, Stream::Carried(_)) {
                 FRESH_CARRIED
             } else {
                 FRESH
             };
-            if (is_replayable || idle < fresh) && !(*may_receive_more && idle < STRAY_BODY_MAX) {
+            let is_fresh_enough = is_replayable || idle < fresh;
+            let may_get_stray_body = *may_receive_more && idle < STRAY_BODY_MAX;
+            if is_fresh_enough && !may_get_stray_body {
                 return Some((idle_connection.connection, idle));
             }
+
+            // Another request may still use it.
             shelf.connections.insert(position, idle_connection);
             return None;
         }
@@ -190,12 +200,15 @@ impl ConnectionPool {
                 && connection.is_in_time(*since, now, settings)
                 && connection.leads_to(node, tls)
         });
-        shared.iter_mut().find_map(|(connection, since)| {
-            Some((
-                connection.open_stream()?,
-                now.saturating_duration_since(std::mem::replace(since, now)),
-            ))
-        })
+
+        for (connection, last_used) in shared {
+            if let Some(stream) = connection.open_stream() {
+                let idle = now.saturating_duration_since(*last_used);
+                *last_used = now;
+                return Some((stream, idle));
+            }
+        }
+        None
     }
 
     /// Notes that a request opens an HTTP/2 connection to this node until it drops the returned value. If another one
@@ -241,7 +254,8 @@ impl ConnectionPool {
         &mut self,
         live: &Arc<NodeActivity>,
         connection: NodeConnection,
-        (since, may_receive_more): (Instant, bool),
+        since: Instant,
+        may_receive_more: bool,
         count_max: usize,
     ) {
         let shelf = self.node_connections(live);
@@ -250,10 +264,10 @@ impl ConnectionPool {
                 // The oldest connection shows whether the node still does that.
                 return;
             }
-            shelf
-                .connections
-                .drain(..shelf.connections.len() - count_max.saturating_sub(1));
+            let excess = shelf.connections.len() - count_max.saturating_sub(1);
+            shelf.connections.drain(..excess);
         }
+
         if count_max > 0 {
             let idle_connection = IdleConnection {
                 connection,
@@ -272,13 +286,11 @@ impl ConnectionPool {
     /// Closes the idle connections to nodes that do not respond. A server that serves few connections at a time may be
     /// waiting for their end, while the request of another worker waits for the server.
     pub(crate) fn close_to_silent_nodes(&mut self) {
-        for shelf in self
-            .nodes
-            .values_mut()
-            .filter(|shelf| shelf.live.is_silent() && !shelf.connections.is_empty())
-        {
-            shelf.connections.clear();
-            shelf.live.record_blocked_by_idle();
+        for shelf in self.nodes.values_mut() {
+            if shelf.live.is_silent() && !shelf.connections.is_empty() {
+                shelf.connections.clear();
+                shelf.live.record_blocked_by_idle();
+            }
         }
     }
 
@@ -303,6 +315,7 @@ impl ConnectionPool {
         if self.nodes.is_empty() {
             return;
         }
+
         let nodes = view
             .pools()
             .flat_map(|pool| pool.instances.iter().map(move |node| (pool, node)));
@@ -311,10 +324,10 @@ impl ConnectionPool {
             .map(|(pool, node)| (Arc::as_ptr(&node.live), idle_max(pool, node)))
             .collect();
         self.nodes.retain(|live, _| serving.contains_key(live));
+
         for (live, shelf) in &mut self.nodes {
-            shelf
-                .connections
-                .drain(..shelf.connections.len().saturating_sub(serving[live]));
+            let excess = shelf.connections.len().saturating_sub(serving[live]);
+            shelf.connections.drain(..excess);
             shelf
                 .connections
                 .retain_mut(|IdleConnection { connection, since, .. }| {
@@ -324,6 +337,7 @@ impl ConnectionPool {
                 connection.is_in_time(*since, now, settings) && connection.stream.is_open()
             });
         }
+
         self.nodes
             .retain(|_, shelf| !shelf.connections.is_empty() || !shelf.shared.is_empty() || shelf.closes_early);
     }

@@ -16,6 +16,7 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
     let phase = shared.phase.clone();
     let (alive, is_alive) = oneshot::channel();
     let (ended, has_ended) = oneshot::channel();
+
     sys::spawn_thread(&format!("worker-{index}"), move || {
         let running = RunningWorkerGuard::new(&shared);
         let result = match catch_unwind(AssertUnwindSafe(|| worker::run(index, shared.clone(), is_alive))) {
@@ -23,6 +24,7 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("the worker panicked".to_owned()),
         };
+
         // The kernel then gives its connections to the other workers. When the peer stops, all sockets are closed
         // anyway.
         if !shared.phase.borrow().shares_sockets() {
@@ -30,21 +32,25 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
                 listener.close_worker_sockets(index);
             }
         }
+
         drop(running);
         // Nothing may wait for the result any more.
         let _ = ended.send(result);
     })?;
+
     Ok(async move {
         let _alive = alive;
-        let result = has_ended
-            .await
-            .unwrap_or_else(|_| Err("the worker thread ended without a result".to_owned()));
-        if result.is_ok() && matches!(*phase.borrow(), TrafficPhase::Draining | TrafficPhase::Ending) {
-            std::future::pending::<()>().await;
+        match has_ended.await {
+            Ok(Ok(())) => {
+                let is_expected = matches!(*phase.borrow(), TrafficPhase::Draining | TrafficPhase::Ending);
+                if is_expected {
+                    std::future::pending::<()>().await;
+                }
+                "the worker stopped unexpectedly".to_owned()
+            }
+            Ok(Err(reason)) => reason,
+            Err(_) => "the worker thread ended without a result".to_owned(),
         }
-        result
-            .err()
-            .unwrap_or_else(|| "the worker stopped unexpectedly".to_owned())
     })
 }
 

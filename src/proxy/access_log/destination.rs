@@ -39,10 +39,14 @@ impl FromStr for LogDestination {
     type Err = LogDestinationError;
 
     fn from_str(text: &str) -> Result<Self, LogDestinationError> {
-        let absolute = |path: &str| match path.starts_with('/') && path.len() > 1 {
-            true => Ok(PathBuf::from(path)),
-            false => Err(LogDestinationError::Relative),
+        let absolute = |path: &str| {
+            if path.starts_with('/') && path.len() > 1 {
+                Ok(PathBuf::from(path))
+            } else {
+                Err(LogDestinationError::Relative)
+            }
         };
+
         let facility = SyslogFacility::default();
         match text {
             "stdout" => Ok(Self::Stdout),

@@ -156,19 +156,23 @@ impl Field {
         if let Some((_, field)) = FIELDS.iter().find(|(name, _)| *name == word) {
             return Ok(field.clone());
         }
+
         let named = |prefix: &str| {
             word.strip_prefix(prefix)
                 .filter(|name| crate::http::fields::is_token(name.as_bytes()))
         };
-        let (name, field): (_, fn(String) -> Self) = match (named("header:"), named("answer_header:")) {
-            (Some(name), _) => (name, Self::Header),
-            (_, Some(name)) => (name, Self::AnswerHeader),
-            _ => return Err(AccessLogFormatError::Word(word.chars().take(60).collect())),
+        let (name, field) = if let Some(name) = named("header:") {
+            (name, Self::Header(name.to_owned()))
+        } else if let Some(name) = named("answer_header:") {
+            (name, Self::AnswerHeader(name.to_owned()))
+        } else {
+            return Err(AccessLogFormatError::Word(word.chars().take(60).collect()));
         };
+
         if SECRET.iter().any(|secret| name.eq_ignore_ascii_case(secret)) {
             return Err(AccessLogFormatError::Secret(word.to_owned()));
         }
-        Ok(field(name.to_owned()))
+        Ok(field)
     }
 
     /// Returns the names of all placeholders for log templates.
@@ -220,7 +224,7 @@ impl<'a> LogFieldValue<'a> {
 
 /// Returns a request target without its query.
 fn without_query(target: &[u8]) -> &[u8] {
-    memchr::memchr2(b'?', b'#', target).map_or(target, |at| &target[..at])
+    memchr::memchr2(b'?', b'#', target).map_or(target, |end| &target[..end])
 }
 
 /// Returns a target or a URL for the log. Parameters of its path are left out together with the query.
@@ -236,10 +240,12 @@ fn url_value(url: Option<&[u8]>, with_query: bool) -> LogFieldValue<'_> {
 
 impl<'a> AccessLogRecord<'a> {
     fn field_value(&self, field: &Field, with_query: bool) -> LogFieldValue<'a> {
-        let (note, request) = (self.note, self.request.as_ref());
+        let note = self.note;
+        let request = self.request.as_ref();
         let target = request.map(|request| request.target);
-        let of_request =
+        let header =
             |name: &str| request.and_then(|request| request.fields.first_value_including_dropped(name.as_bytes()));
+
         match field {
             Field::Time => LogFieldValue::Plain(format!("{:.3}", self.began).into()),
             Field::TimeCommon => {
@@ -271,11 +277,8 @@ impl<'a> AccessLogRecord<'a> {
                     } else {
                         without_secrets(request.target)
                     };
-                    LogFieldValue::Bytes(
-                        [request.method, b" ", &target, b" ", request.protocol.as_bytes()]
-                            .concat()
-                            .into(),
-                    )
+                    let line = [request.method, b" ", &target, b" ", request.protocol.as_bytes()].concat();
+                    LogFieldValue::Bytes(line.into())
                 }
                 None => LogFieldValue::Nothing,
             },
@@ -292,9 +295,9 @@ impl<'a> AccessLogRecord<'a> {
             Field::DurationMs => LogFieldValue::Duration(self.duration),
             Field::NodeMs => note.node_time.map_or(LogFieldValue::Nothing, LogFieldValue::Duration),
             Field::Retries => LogFieldValue::Number(note.retries.into()),
-            Field::UserAgent => LogFieldValue::from_bytes(of_request("user-agent")),
-            Field::Referer => url_value(of_request("referer"), with_query),
-            Field::RequestId => LogFieldValue::from_bytes(of_request("x-request-id")),
+            Field::UserAgent => LogFieldValue::from_bytes(header("user-agent")),
+            Field::Referer => url_value(header("referer"), with_query),
+            Field::RequestId => LogFieldValue::from_bytes(header("x-request-id")),
             Field::TraceId => note
                 .trace
                 .as_ref()
@@ -302,7 +305,7 @@ impl<'a> AccessLogRecord<'a> {
             Field::TlsVersion => LogFieldValue::from_text(self.tls.map(|tls| tls.0)),
             Field::Own => LogFieldValue::from_bytes(note.own.map(str::as_bytes)),
             Field::End => LogFieldValue::from_text(Some(note.end.name())),
-            Field::Header(name) => LogFieldValue::from_bytes(of_request(name)),
+            Field::Header(name) => LogFieldValue::from_bytes(header(name)),
             Field::AnswerHeader(name) => {
                 LogFieldValue::from_bytes(self.response.and_then(|response| response.first_value(name.as_bytes())))
             }
@@ -350,11 +353,13 @@ fn write_json(record: &AccessLogRecord<'_>, with_query: bool, out: &mut Vec<u8>)
         if is_left_out {
             continue;
         }
+
         out.push(separator);
         separator = b',';
         out.push(b'"');
         out.extend_from_slice(name.as_bytes());
         out.extend_from_slice(b"\":");
+
         match record.field_value(field, with_query) {
             LogFieldValue::Nothing => out.extend_from_slice(b"null"),
             value @ (LogFieldValue::Number(_) | LogFieldValue::Duration(_)) => value.write(EscapeStyle::Json, out),
@@ -399,8 +404,10 @@ fn write_escaped_and_truncated(value: &[u8], style: EscapeStyle, out: &mut Vec<u
     // Without an early exit, the compiler checks many bytes at once.
     let is_plain = |all: bool, byte: &u8| all & matches!(byte, b' '..=b'~') & (*byte != b'"') & (*byte != b'\\');
     if value.len() <= LOG_FIELD_BYTES_MAX && value.iter().fold(true, is_plain) {
-        return out.extend_from_slice(value);
+        out.extend_from_slice(value);
+        return;
     }
+
     let end = out.len() + LOG_FIELD_BYTES_MAX;
     for chunk in value.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -408,9 +415,11 @@ fn write_escaped_and_truncated(value: &[u8], style: EscapeStyle, out: &mut Vec<u
             write_escaped_character(character, style, out);
             if out.len() > end {
                 out.truncate(before);
-                return out.extend_from_slice(CUT.as_bytes());
+                out.extend_from_slice(CUT.as_bytes());
+                return;
             }
         }
+
         for byte in chunk.invalid() {
             let before = out.len();
             match style {
@@ -419,7 +428,8 @@ fn write_escaped_and_truncated(value: &[u8], style: EscapeStyle, out: &mut Vec<u
             }
             if out.len() > end {
                 out.truncate(before);
-                return out.extend_from_slice(CUT.as_bytes());
+                out.extend_from_slice(CUT.as_bytes());
+                return;
             }
         }
     }
@@ -429,8 +439,10 @@ fn write_escaped_character(character: char, style: EscapeStyle, out: &mut Vec<u8
     let mut bytes = [0; 4];
     let encoded = character.encode_utf8(&mut bytes);
     if !needs_escape(character) {
-        return out.extend_from_slice(encoded.as_bytes());
+        out.extend_from_slice(encoded.as_bytes());
+        return;
     }
+
     match style {
         EscapeStyle::Json => match character {
             '"' => out.extend_from_slice(b"\\\""),
@@ -440,7 +452,11 @@ fn write_escaped_character(character: char, style: EscapeStyle, out: &mut Vec<u8
                 debug_assert!(written.is_ok(), "a Vec takes everything");
             }
         },
-        EscapeStyle::Text => encoded.bytes().for_each(|byte| write_hex_escape(byte, out)),
+        EscapeStyle::Text => {
+            for byte in encoded.bytes() {
+                write_hex_escape(byte, out);
+            }
+        }
     }
 }
 

@@ -82,32 +82,10 @@ impl FromStr for LogTemplate {
         {
             return Err(AccessLogFormatError::Control);
         }
-        let (mut pieces, mut plain, mut rest) = (Vec::new(), String::new(), text);
-        while let Some(at) = rest.find(['{', '}']) {
-            plain.push_str(&rest[..at]);
-            let brace = &rest[at..];
-            if let Some(after) = brace.strip_prefix("{{").or_else(|| brace.strip_prefix("}}")) {
-                plain.push_str(&brace[..1]);
-                rest = after;
-                continue;
-            }
-            let inside = brace.strip_prefix('{').ok_or(AccessLogFormatError::Brace)?;
-            let (word, after) = inside.split_once('}').ok_or(AccessLogFormatError::Brace)?;
-            if !plain.is_empty() {
-                pieces.push(LogTemplatePart::Text(std::mem::take(&mut plain)));
-            }
-            pieces.push(LogTemplatePart::Field(Field::from_placeholder(word)?));
-            rest = after;
-        }
-        plain.push_str(rest);
-        if !plain.is_empty() {
-            pieces.push(LogTemplatePart::Text(plain));
-        }
-        match pieces
-            .iter()
-            .filter(|piece| matches!(piece, LogTemplatePart::Field(_)))
-            .count()
-        {
+
+        let pieces = split_template(text)?;
+        let placeholders = pieces.iter().filter(|piece| matches!(piece, LogTemplatePart::Field(_)));
+        match placeholders.count() {
             0 => Err(AccessLogFormatError::Unknown),
             1..=LOG_PLACEHOLDERS_MAX => Ok(Self {
                 written: text.to_owned(),
@@ -116,6 +94,37 @@ impl FromStr for LogTemplate {
             _ => Err(AccessLogFormatError::TooLong),
         }
     }
+}
+
+/// Splits a template into text and placeholders. A doubled brace is a literal one.
+fn split_template(template: &str) -> Result<Vec<LogTemplatePart>, AccessLogFormatError> {
+    let mut pieces = Vec::new();
+    let mut plain = String::new();
+    let mut rest = template;
+
+    while let Some(index) = rest.find(['{', '}']) {
+        plain.push_str(&rest[..index]);
+        let brace = &rest[index..];
+        if let Some(after) = brace.strip_prefix("{{").or_else(|| brace.strip_prefix("}}")) {
+            plain.push_str(&brace[..1]);
+            rest = after;
+            continue;
+        }
+
+        let inside = brace.strip_prefix('{').ok_or(AccessLogFormatError::Brace)?;
+        let (word, after) = inside.split_once('}').ok_or(AccessLogFormatError::Brace)?;
+        if !plain.is_empty() {
+            pieces.push(LogTemplatePart::Text(std::mem::take(&mut plain)));
+        }
+        pieces.push(LogTemplatePart::Field(Field::from_placeholder(word)?));
+        rest = after;
+    }
+
+    plain.push_str(rest);
+    if !plain.is_empty() {
+        pieces.push(LogTemplatePart::Text(plain));
+    }
+    Ok(pieces)
 }
 
 impl fmt::Display for AccessLogFormat {

@@ -124,6 +124,7 @@ impl AccessLog {
         if !is_failure && *sample != SamplingRate::ALL && rng.fraction() >= sample.get() {
             return;
         }
+
         let mut line = Vec::with_capacity(LINE_BYTES_USUAL);
         format.write(record, *query, &mut line);
         self.writer.queue_line(line);
@@ -146,26 +147,36 @@ pub(super) fn open_logs(
         .filter_map(|listener| listener.log.as_ref())
         .map(|log| Arc::clone(&log.writer))
         .collect();
-    let logs = listeners.iter().map(|listener| {
-        let Some(settings) = &listener.access_log else {
-            return Ok(None);
-        };
-        let settings = settings.clone();
-        if let Some(writer) = writers.iter().find(|writer| writer.to == settings.to) {
-            return Ok(Some(Arc::new(AccessLog {
-                settings,
-                writer: Arc::clone(writer),
-            })));
-        }
-        let fail = |error| BindError::Log {
-            name: listener.name.to_string(),
-            error,
-        };
-        let log = AccessLog::open(settings).map_err(fail)?;
-        writers.push(Arc::clone(&log.writer));
-        Ok(Some(log))
-    });
-    logs.collect()
+    listeners
+        .iter()
+        .map(|listener| open_log(listener, &mut writers))
+        .collect()
+}
+
+/// Opens the access log of a listener, if it has one. Uses one of `writers`, or adds a new one to them.
+fn open_log(
+    listener: &ListenerSettings,
+    writers: &mut Vec<Arc<LogWriter>>,
+) -> Result<Option<Arc<AccessLog>>, BindError> {
+    let Some(settings) = &listener.access_log else {
+        return Ok(None);
+    };
+
+    let settings = settings.clone();
+    if let Some(writer) = writers.iter().find(|writer| writer.to == settings.to) {
+        return Ok(Some(Arc::new(AccessLog {
+            settings,
+            writer: Arc::clone(writer),
+        })));
+    }
+
+    let fail = |error| BindError::Log {
+        name: listener.name.to_string(),
+        error,
+    };
+    let log = AccessLog::open(settings).map_err(fail)?;
+    writers.push(Arc::clone(&log.writer));
+    Ok(Some(log))
 }
 
 const LINE_BYTES_USUAL: usize = 512;

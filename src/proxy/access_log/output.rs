@@ -76,6 +76,7 @@ impl LogSink {
         let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let host: String = host.trim().chars().filter(char::is_ascii_graphic).take(255).collect();
         let host = if host.is_empty() { "-".to_owned() } else { host };
+
         let head = SyslogHeader {
             priority: facility.priority(),
             local_zone,
@@ -104,14 +105,19 @@ impl LogSink {
             Self::Stdout { is_torn } => write_lines(&mut io::stdout().lock(), lines, is_torn),
             Self::File { file, is_torn, .. } => write_lines(file, lines, is_torn),
             Self::Syslog { to, socket, head } => {
-                let (mut failed, mut why) = (0, None);
+                let mut lost_lines = 0;
+                let mut last_error = None;
                 for line in lines.split(|&byte| byte == b'\n').filter(|line| !line.is_empty()) {
                     if let Err(error) = send_datagram(to, socket, &head.format_datagram(line, sys::wall_timestamp())) {
-                        failed += 1;
-                        why = Some(error);
+                        lost_lines += 1;
+                        last_error = Some(error);
                     }
                 }
-                why.map_or(Ok(()), |error| Err((failed, error)))
+
+                match last_error {
+                    Some(error) => Err((lost_lines, error)),
+                    None => Ok(()),
+                }
             }
         }
     }
@@ -136,6 +142,7 @@ fn write_lines(out: &mut impl Write, lines: &[u8], is_torn: &mut bool) -> Result
         out.write_all(b"\n").map_err(|error| (count(lines), error))?;
         *is_torn = false;
     }
+
     let mut left = lines;
     while !left.is_empty() {
         match out.write(left) {
@@ -210,6 +217,7 @@ impl SyslogHeader {
                 format!("<{priority}>{} {TAG}[{pid}]: ", now.strftime("%b %e %H:%M:%S")).into_bytes()
             }
         };
+
         let mut end = line.len().min(DATAGRAM_LINE_BYTES_MAX);
         // A UTF-8 character must not be cut.
         while end < line.len() && end > 0 && line[end] & 0b1100_0000 == 0b1000_0000 {

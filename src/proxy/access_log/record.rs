@@ -116,15 +116,17 @@ impl ExchangeNote {
         self.retries = retries;
         self.sent_at = Some(sys::now());
         // The client did not get the response to the previous attempt.
-        (self.status, self.node_time, self.through) = (None, None, None);
+        self.status = None;
+        self.node_time = None;
+        self.through = None;
     }
 
     /// Records the peer through which the last attempt leads.
     pub(crate) fn record_carrier(&mut self, carrier: &Carrier) {
         self.through = Some(carrier.path.peer().clone());
-        self.trace
-            .iter_mut()
-            .for_each(|trace| trace.record_carrier(carrier.path.peer()));
+        if let Some(trace) = &mut self.trace {
+            trace.record_carrier(carrier.path.peer());
+        }
     }
 
     /// Records the head of the node's response.
@@ -133,12 +135,16 @@ impl ExchangeNote {
         self.node_time = self
             .sent_at
             .map(|sent_at| sys::now().saturating_duration_since(sent_at));
-        self.trace.iter_mut().for_each(|trace| trace.record_response(status));
+        if let Some(trace) = &mut self.trace {
+            trace.record_response(status);
+        }
     }
 
     /// Records that the response of the node is discarded.
     pub(crate) fn record_discarded_response(&mut self) {
-        self.trace.iter_mut().for_each(RequestTrace::end_attempt);
+        if let Some(trace) = &mut self.trace {
+            trace.end_attempt();
+        }
     }
 
     /// Records that the request switches back to a node that got it completely at `sent_at`, because this one responds
@@ -146,14 +152,16 @@ impl ExchangeNote {
     pub(crate) fn record_switch_back_to_node(&mut self, picked: &PickedNode, sent_at: Instant) {
         self.record_attempt(picked, self.retries);
         self.sent_at = Some(sent_at);
-        self.trace
-            .iter_mut()
-            .for_each(|trace| trace.record_switch_back_to_node(&picked.node().node.id));
+        if let Some(trace) = &mut self.trace {
+            trace.record_switch_back_to_node(&picked.node().node.id);
+        }
     }
 
     /// Records that the node did not respond.
     pub(crate) fn record_failed_attempt(&mut self, why: &'static str) {
-        self.trace.iter_mut().for_each(|trace| trace.record_failed_attempt(why));
+        if let Some(trace) = &mut self.trace {
+            trace.record_failed_attempt(why);
+        }
     }
 
     /// Records a response of the peer itself, with a body of this length.

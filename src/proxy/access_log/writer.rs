@@ -82,11 +82,14 @@ impl LogWriter {
         let sink = LogSink::open(to).map_err(fail)?;
         let (queue, lines) = mpsc::channel(LOG_LINES_WAITING_MAX);
         let state = Arc::<State>::default();
-        let (its_state, its_to) = (Arc::clone(&state), to.clone());
-        let thread = thread::Builder::new().name("access-log".to_owned());
-        thread
-            .spawn(move || write_queued_lines(lines, sink, &its_state, &its_to))
+
+        let thread_state = Arc::clone(&state);
+        let destination = to.clone();
+        thread::Builder::new()
+            .name("access-log".to_owned())
+            .spawn(move || write_queued_lines(lines, sink, &thread_state, &destination))
             .map_err(fail)?;
+
         Ok(Arc::new(Self {
             to: to.clone(),
             queue,
@@ -133,8 +136,10 @@ impl LogWriter {
 }
 
 fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, state: &State, to: &LogDestination) {
-    let (mut batch, mut flushed) = (Vec::with_capacity(BATCH_BYTES_MAX), Vec::new());
+    let mut batch = Vec::with_capacity(BATCH_BYTES_MAX);
+    let mut flush_requests = Vec::new();
     let mut losses = LossReporter::default();
+
     while let Some(first) = lines.blocking_recv() {
         let mut next = Some(first);
         let mut count = 0;
@@ -147,14 +152,14 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
                     count += 1;
                 }
                 Message::Wake => {}
-                Message::Flush(done) => flushed.push(done),
+                Message::Flush(done) => flush_requests.push(done),
             }
-            next = if batch.len() < BATCH_BYTES_MAX {
-                lines.try_recv().ok()
-            } else {
-                None
-            };
+            if batch.len() >= BATCH_BYTES_MAX {
+                break;
+            }
+            next = lines.try_recv().ok();
         }
+
         if state.reopens.swap(false, Relaxed) {
             match sink.reopen() {
                 Ok(()) => tracing::info!(%to, "reopened the access log"),
@@ -163,6 +168,7 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
                 }
             }
         }
+
         let lost = match sink.write(&batch) {
             Ok(()) => 0,
             Err((lost, error)) => {
@@ -173,12 +179,13 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
         state.counts.written.fetch_add(count - lost.min(count), Relaxed);
         state.counts.dropped_unwritable.fetch_add(lost, Relaxed);
         losses.report_dropped_lines(state.counts.dropped_full.load(Relaxed), to, sys::now());
+
         let is_queue_empty = batch.len() < BATCH_BYTES_MAX;
         batch.clear();
-        flushed.drain(..).for_each(|done| {
+        for done in flush_requests.drain(..) {
             // The receiver may have given up.
             let _ = done.send(());
-        });
+        }
         if is_queue_empty {
             #[expect(
                 clippy::disallowed_methods,
@@ -209,7 +216,8 @@ impl LossReporter {
 
     fn report_dropped_lines(&mut self, dropped_total: u64, to: &LogDestination, now: Instant) {
         if dropped_total > self.drops_reported && self.full.count_and_take_if_due(now).is_some() {
-            let lines = dropped_total - std::mem::replace(&mut self.drops_reported, dropped_total);
+            let lines = dropped_total - self.drops_reported;
+            self.drops_reported = dropped_total;
             tracing::warn!(%to, lines, "dropped access log lines: they arrive faster than they can be written");
         }
     }

@@ -31,16 +31,18 @@ impl ProgramCaller {
     /// Opens a connection within the `connect_timeout` of the pool. It begins with the PROXY header and with TLS, if
     /// the pool has them.
     pub(super) async fn connect(&self, picked: &PickedNode, protocol: InnerProtocol) -> Result<Opened, ConnectError> {
-        let (node, pool) = (picked.node(), &picked.pool().pool);
+        let node = picked.node();
+        let pool = &picked.pool().pool;
         let tls = self
             .tls
             .load()
             .of(&pool.transport(&node.node), protocol, &node.node.address.host)?;
         increment(&node.live.counts.connections);
+
         let opening = async {
-            let ((mut io, carrier), own) = open(picked).await?;
+            let ((mut io, carrier), addresses) = open(picked).await?;
             if let Some(version) = pool.proxy_protocol {
-                io.write_all(&version.header(own.as_ref()))
+                io.write_all(&version.header(addresses.as_ref()))
                     .await
                     .map_err(ConnectError::Failed)?;
             }
@@ -50,6 +52,7 @@ impl ProgramCaller {
             }
             Ok((io, carrier))
         };
+
         let within = pool.connect_timeout;
         timeout(opening_timeout(node, within), opening)
             .await
@@ -76,7 +79,9 @@ impl ProgramCaller {
 /// Connects through a peer, or to the first address of the node that accepts. Also returns the addresses of a direct
 /// connection.
 async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), ConnectError> {
-    let (node, within) = (picked.node(), picked.pool().pool.connect_timeout);
+    let node = picked.node();
+    let within = picked.pool().pool.connect_timeout;
+
     if node.node.is_carried {
         let convert = |error| ConnectError::from_carrier(error, within);
         let (carrier, mut stream) = Carrier::open(node.live.best_path(), node.key, within).map_err(convert)?;
@@ -85,7 +90,8 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
             .map_err(convert)?;
         return Ok(((Box::new(stream), Some(carrier)), None));
     }
-    let mut last = ConnectError::NoAddress;
+
+    let mut last_error = ConnectError::NoAddress;
     for &address in &node.addresses {
         // An unreachable address must not use up the time of the addresses after it.
         let share = within / u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
@@ -99,11 +105,11 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
                     .map(|local| ConnectionInfo::new(local, address));
                 return Ok(((Box::new(stream), None), own));
             }
-            Ok(Err(error)) => last = ConnectError::from_socket(error, address),
-            Err(_) => last = ConnectError::Timeout(within),
+            Ok(Err(error)) => last_error = ConnectError::from_socket(error, address),
+            Err(_) => last_error = ConnectError::Timeout(within),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// A connection to a node.

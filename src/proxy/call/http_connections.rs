@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{AdminState, NodeKey};
@@ -84,10 +84,11 @@ impl HttpConnections {
             .pool()
             .pool
             .idle_connections
-            .map_or(self.settings.connections_max, |of| of as usize);
+            .map_or(self.settings.connections_max, |count| count as usize);
         self.with_node(picked.node(), |node| match connection.sender {
             Sender::Http2(_) => node.shared = Some(connection),
-            Sender::Http1(_) => node.idle.extend((node.idle.len() < count_max).then_some(connection)),
+            Sender::Http1(_) if node.idle.len() < count_max => node.idle.push(connection),
+            Sender::Http1(_) => drop(connection),
         });
     }
 
@@ -108,44 +109,54 @@ impl HttpConnections {
                 self.added.notified().await;
             }
             sleep(SWEEP_INTERVAL).await;
-            let (now, mut nodes) = (sys::now(), self.lock());
-            let serves = |node: &NodeView| node.state.admin == AdminState::Enabled && node.may_work();
-            nodes.iter_mut().for_each(|nodes| {
-                nodes.retain(|key, node| {
-                    node.idle.retain(|connection| self.is_usable(connection, now));
-                    node.shared.take_if(|connection| !self.is_usable(connection, now));
-                    let is_used = !node.idle.is_empty() || node.shared.is_some() || node.opening.try_lock().is_err();
-                    is_used && view.read(|view| view.node_by_key(*key).is_some_and(|(_, node)| serves(node)))
-                });
-            });
+            self.close_unusable(view, sys::now());
         }
     }
 
-    fn take(&self, node: &NodeView, is_http2: bool, now: Instant) -> Option<CallConnection> {
-        self.with_node(node, |node| {
-            if !is_http2 {
+    /// Closes the connections that are too old or idle for too long, and all to nodes that take no more requests.
+    fn close_unusable(&self, view: &ViewCell, now: Instant) {
+        let mut nodes = self.lock();
+        let Some(nodes) = &mut *nodes else { return };
+
+        let serves = |node: &NodeView| node.state.admin == AdminState::Enabled && node.may_work();
+        nodes.retain(|key, open| {
+            open.idle.retain(|connection| self.is_usable(connection, now));
+            open.shared.take_if(|connection| !self.is_usable(connection, now));
+
+            let is_used = !open.idle.is_empty() || open.shared.is_some() || open.opening.try_lock().is_err();
+            is_used && view.read(|view| view.node_by_key(*key).is_some_and(|(_, node)| serves(node)))
+        });
+    }
+
+    /// Takes the idle HTTP/1.1 connection to a node that was used last.
+    fn take_idle(&self, node: &NodeView, now: Instant) -> Option<CallConnection> {
+        self.with_node(node, |open| {
+            let index = open.idle.iter().rposition(|connection| {
                 // One whose response has just ended may not be ready yet.
-                let is_ready = |of: &CallConnection| matches!(&of.sender, Sender::Http1(sender) if sender.is_ready());
-                let at = node
-                    .idle
-                    .iter()
-                    .rposition(|of| is_ready(of) && self.is_usable(of, now))?;
-                return Some(node.idle.remove(at));
-            }
-            let shared = node.shared.as_mut().filter(|of| self.is_usable(of, now))?;
+                let is_ready = matches!(&connection.sender, Sender::Http1(sender) if sender.is_ready());
+                is_ready && self.is_usable(connection, now)
+            })?;
+            Some(open.idle.remove(index))
+        })?
+    }
+
+    /// Returns another handle to the HTTP/2 connection to a node.
+    fn share(&self, node: &NodeView, now: Instant) -> Option<CallConnection> {
+        self.with_node(node, |open| {
+            let shared = open.shared.as_mut().filter(|shared| self.is_usable(shared, now))?;
             let Sender::Http2(sender) = &shared.sender else {
                 return None;
             };
-            let (sender, setup) = (Sender::Http2(sender.clone()), Arc::clone(&shared.setup));
             Some(CallConnection {
-                sender,
-                setup,
+                sender: Sender::Http2(sender.clone()),
+                setup: Arc::clone(&shared.setup),
                 used_at: shared.used_at.replace(now),
             })
         })?
     }
 
-    fn is_usable(&self, CallConnection { sender, setup, used_at }: &CallConnection, now: Instant) -> bool {
+    fn is_usable(&self, connection: &CallConnection, now: Instant) -> bool {
+        let CallConnection { sender, setup, used_at } = connection;
         let is_closed = match sender {
             Sender::Http1(sender) => sender.is_closed(),
             Sender::Http2(sender) => sender.is_closed(),
@@ -157,15 +168,16 @@ impl HttpConnections {
     }
 
     fn with_node<T>(&self, node: &NodeView, work: impl FnOnce(&mut OpenConnections) -> T) -> Option<T> {
-        let add = || {
+        let mut nodes = self.lock();
+        let open = nodes.as_mut()?.entry(node.key).or_insert_with(|| {
             self.added.notify_one();
             OpenConnections::default()
-        };
-        Some(work(self.lock().as_mut()?.entry(node.key).or_insert_with(add)))
+        });
+        Some(work(open))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<HashMap<NodeKey, OpenConnections>>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.nodes)
     }
 }
 
@@ -177,34 +189,44 @@ impl ProgramCaller {
         is_http2: bool,
         fresh_only: bool,
     ) -> Result<CallConnection, ConnectError> {
-        let reuse = || {
-            let reused = (is_http2 || !fresh_only).then(|| self.connections.take(picked.node(), is_http2, sys::now()));
-            reused.flatten().map(|of| CallConnection {
-                used_at: of.used_at.filter(|_| !fresh_only),
-                ..of
-            })
-        };
-        if let Some(connection) = reuse() {
+        if let Some(connection) = self.reuse(picked.node(), is_http2, fresh_only) {
             return Ok(connection);
         }
+
         // On the heap, so that requests over open connections do not need the memory.
         let opening = Box::pin(async {
             let turn = self
                 .connections
                 .with_node(picked.node(), |node| Arc::clone(&node.opening));
-            let Some(turn) = turn.filter(|_| is_http2) else {
+            if is_http2 && let Some(turn) = turn {
+                // One request opens the shared connection, and the others find it when their turn comes.
+                let _turn = turn.lock().await;
+                if let Some(connection) = self.reuse(picked.node(), is_http2, fresh_only) {
+                    return Ok(connection);
+                }
                 return self.open_http(picked, is_http2).await;
-            };
-            let _turn = turn.lock().await;
-            match reuse() {
-                Some(connection) => Ok(connection),
-                None => self.open_http(picked, true).await,
             }
+            self.open_http(picked, is_http2).await
         });
+
         let within = picked.pool().pool.connect_timeout;
         timeout(opening_timeout(picked.node(), within), opening)
             .await
             .unwrap_or(Err(ConnectError::Timeout(within)))
+    }
+
+    fn reuse(&self, node: &NodeView, is_http2: bool, fresh_only: bool) -> Option<CallConnection> {
+        if is_http2 {
+            let mut connection = self.connections.share(node, sys::now())?;
+            if fresh_only {
+                connection.used_at = None;
+            }
+            Some(connection)
+        } else if fresh_only {
+            None
+        } else {
+            self.connections.take_idle(node, sys::now())
+        }
     }
 
     async fn open_http(&self, picked: &PickedNode, is_http2: bool) -> Result<CallConnection, ConnectError> {
@@ -214,41 +236,34 @@ impl ProgramCaller {
             InnerProtocol::Http
         };
         let (io, carrier) = self.connect(picked, protocol).await?;
-        let authority = picked
-            .node()
-            .node
-            .address
-            .authority()
-            .parse()
-            .map_err(|_| ConnectError::NoAddress)?;
-        let (io, setup) = (
-            TokioIo::new(io),
-            Arc::new(Setup {
-                carrier,
-                authority,
-                opened: sys::now(),
-            }),
-        );
+        let io = TokioIo::new(io);
+
+        let address = &picked.node().node.address;
+        let authority = address.authority().parse().map_err(|_| ConnectError::NoAddress)?;
+        let setup = Arc::new(Setup {
+            carrier,
+            authority,
+            opened: sys::now(),
+        });
+
         let failed = |error| ConnectError::Failed(io::Error::other(error));
         // The errors of a connection reach its requests.
         let sender = if is_http2 {
             let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.map_err(failed)?;
             tokio::spawn(connection);
-            let (shared, setup) = (Sender::Http2(sender.clone()), Arc::clone(&setup));
-            self.connections.keep(
-                picked,
-                CallConnection {
-                    sender: shared,
-                    setup,
-                    used_at: None,
-                },
-            );
+            let shared = CallConnection {
+                sender: Sender::Http2(sender.clone()),
+                setup: Arc::clone(&setup),
+                used_at: None,
+            };
+            self.connections.keep(picked, shared);
             Sender::Http2(sender)
         } else {
             let (sender, connection) = http1::handshake(io).await.map_err(failed)?;
             tokio::spawn(connection.with_upgrades());
             Sender::Http1(sender)
         };
+
         Ok(CallConnection {
             sender,
             setup,

@@ -70,7 +70,7 @@ impl CallTarget {
             && self
                 .caller
                 .current_pool(pool)
-                .is_some_and(|of| has_session_tables(&of.pool))
+                .is_some_and(|current| has_session_tables(&current.pool))
         {
             ask.stick = Affinity::Key(hash);
         }
@@ -80,9 +80,13 @@ impl CallTarget {
     /// Picks the node for the first attempt. Waits for up to `queue_timeout` if there is none, because the program or
     /// the services that it calls may just have started.
     pub(super) async fn pick_first(&self, request: &PickRequest<'_>) -> Result<PickedNode, CallError> {
-        let (caller, attempted, name) = (&*self.caller, AttemptedNodes::default(), || request.pool.clone());
-        let (mut waited, mut request) = (Duration::ZERO, *request);
+        let caller = &*self.caller;
+        let attempted = AttemptedNodes::default();
+        let name = || request.pool.clone();
         let began = request.ask.now;
+
+        let mut request = *request;
+        let mut waited = Duration::ZERO;
         while !caller.is_stopped.load(Relaxed) {
             match pick_or_queue(caller, &request, &attempted, || false).await {
                 Ok(picked) if waited >= wait_for_better_node(&picked, &request.ask) => {
@@ -90,12 +94,13 @@ impl CallTarget {
                 }
                 Ok(_) => {}
                 Err(NoNodeError::Unusable) => match caller.current_pool(request.pool) {
-                    Some(of) if waited >= of.pool.queue_timeout => return Err(CallError::NoNode(name())),
+                    Some(pool) if waited >= pool.pool.queue_timeout => return Err(CallError::NoNode(name())),
                     None if waited >= Pool::new(name()).queue_timeout => return Err(CallError::NoPool(name())),
                     _ => {}
                 },
                 Err(_) => return Err(CallError::Busy(name())),
             }
+
             sleep(LOOK_INTERVAL).await;
             request.ask.now = sys::now();
             waited = request.ask.now.saturating_duration_since(began);
@@ -120,24 +125,25 @@ impl CallTarget {
         request: &PickRequest<'_>,
         tried: &AttemptedNodes,
     ) -> PickedNode {
-        let (pool, first) = (picked.pool(), &picked.node().node);
-        let has_hashes = || has_session_tables(&pool.pool) || pool.pool.strategy == Strategy::ConsistentHash;
-        let Some(session) = self.session.filter(|_| !has_hashes()) else {
+        let Some(session) = self.session else { return picked };
+        let pool = picked.pool();
+        if has_session_tables(&pool.pool) || pool.pool.strategy == Strategy::ConsistentHash {
             return picked;
-        };
-        let is_like_first = |of: &NodeView| (&of.node.region, of.node.backup) == (&first.region, first.backup);
-        let rank = |id: &&NodeId| hash_bytes(&(session ^ hash_bytes(id.as_str().as_bytes())).to_le_bytes());
-        let able = pool
+        }
+
+        let first = &picked.node().node;
+        let is_like_first = |node: &NodeView| node.node.region == first.region && node.node.backup == first.backup;
+        let rendezvous_hash = |id: &&NodeId| hash_bytes(&(session ^ hash_bytes(id.as_str().as_bytes())).to_le_bytes());
+        let session_node = pool
             .nodes
             .iter()
-            .filter(|of| is_healthy(of) && is_like_first(of) && !tried.contains_node(of));
-        let Some(id) = able
-            .map(|of| &of.node.id)
-            .max_by_key(rank)
-            .filter(|id| **id != first.id)
-        else {
+            .filter(|node| is_healthy(node) && is_like_first(node) && !tried.contains_node(node))
+            .map(|node| &node.node.id)
+            .max_by_key(rendezvous_hash);
+        let Some(id) = session_node.filter(|id| **id != first.id) else {
             return picked;
         };
+
         let preferred = PickRequest {
             node: Some(PreferredNode { id, strict: true }),
             ..*request
@@ -197,10 +203,10 @@ impl Node {
     /// Unix socket, so that only [`Self::connect`] reaches it.
     pub fn address(&self) -> Option<SocketAddr> {
         let node = self.picked.node();
-        node.addresses
-            .first()
-            .copied()
-            .filter(|_| !node.node.has_placeholder_address())
+        if node.node.has_placeholder_address() {
+            return None;
+        }
+        node.addresses.first().copied()
     }
 
     /// Opens a connection with the timeout and the TLS settings of the pool, through another peer if the node is in a

@@ -1,11 +1,12 @@
 //! The body of a request of a program. What an attempt has read is kept for the next one, up to a limit.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use evenkeel_core::model::bounds::REPLAY_BYTES_MAX;
+use evenkeel_core::sys;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use tower::BoxError;
@@ -38,21 +39,22 @@ struct Upload {
 
 impl RequestBody {
     pub(super) fn new(body: impl Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static) -> Self {
-        let upload = (!body.is_end_stream()).then(|| {
-            let (size, source) = (body.size_hint(), Box::pin(body.map_err(Into::into)));
-            let (kept, bytes, has_ended, error, attempt, is_waiting, has_moved) = Default::default();
-            Arc::new(Mutex::new(Upload {
-                source,
-                size,
-                kept,
-                bytes,
-                has_ended,
-                error,
-                attempt,
-                is_waiting,
-                has_moved,
-            }))
-        });
+        let upload = if body.is_end_stream() {
+            None
+        } else {
+            Some(Arc::new(Mutex::new(Upload {
+                size: body.size_hint(),
+                source: Box::pin(body.map_err(Into::<BoxError>::into)),
+                kept: Vec::new(),
+                bytes: 0,
+                has_ended: false,
+                error: None,
+                attempt: 0,
+                is_waiting: false,
+                has_moved: false,
+            })))
+        };
+
         Self {
             upload,
             attempt: 0,
@@ -72,7 +74,8 @@ impl RequestBody {
     /// Lets the current attempt read nothing more.
     pub(super) fn end_attempt(&self) {
         if let Some(mut upload) = self.lock() {
-            (upload.attempt, upload.is_waiting) = (upload.attempt + 1, false);
+            upload.attempt += 1;
+            upload.is_waiting = false;
         }
     }
 
@@ -93,7 +96,7 @@ impl RequestBody {
     }
 
     fn lock(&self) -> Option<MutexGuard<'_, Upload>> {
-        Some(self.upload.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        self.upload.as_deref().map(sys::lock)
     }
 }
 
@@ -102,20 +105,39 @@ impl Upload {
         if self.has_ended || read < self.kept.len() {
             return Poll::Ready(self.kept.get(read).and_then(copy_frame).map(Ok));
         }
+
         self.is_waiting = true;
         let frame = ready!(self.source.as_mut().poll_frame(cx));
-        (self.is_waiting, self.has_moved, self.has_ended) = (false, true, frame.is_none());
-        Poll::Ready(frame.map(|frame| {
-            let frame = frame.map_err(|error| self.error.insert(error).to_string())?;
-            self.bytes = self
-                .bytes
-                .saturating_add(frame.data_ref().map_or(0, Bytes::len).max(size_of_val(&frame)));
-            self.kept.extend(copy_frame(&frame));
-            if self.bytes > REPLAY_BYTES_MAX {
-                self.kept.clear();
+        self.is_waiting = false;
+        self.has_moved = true;
+
+        match frame {
+            Some(Ok(frame)) => {
+                self.keep_copy(&frame);
+                Poll::Ready(Some(Ok(frame)))
             }
-            Ok(frame)
-        }))
+            Some(Err(error)) => {
+                // The program gets its own error back, so the connection gets only the text.
+                let text = error.to_string();
+                self.error = Some(error);
+                Poll::Ready(Some(Err(text.into())))
+            }
+            None => {
+                self.has_ended = true;
+                Poll::Ready(None)
+            }
+        }
+    }
+
+    /// Keeps a frame for the next attempt, or drops all frames if the body is too large for that.
+    fn keep_copy(&mut self, frame: &Frame<Bytes>) {
+        let frame_bytes = frame.data_ref().map_or(0, Bytes::len).max(size_of_val(frame));
+        self.bytes = self.bytes.saturating_add(frame_bytes);
+
+        self.kept.extend(copy_frame(frame));
+        if self.bytes > REPLAY_BYTES_MAX {
+            self.kept.clear();
+        }
     }
 }
 
@@ -145,9 +167,9 @@ impl Body for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        let has_read_all = |of: &Upload| self.read > 0 && self.read >= of.kept.len() && of.attempt == self.attempt;
-        self.lock()
-            .is_none_or(|upload| has_read_all(&upload) && upload.source.is_end_stream())
+        let Some(upload) = self.lock() else { return true };
+        let has_read_all = self.read > 0 && self.read >= upload.kept.len() && upload.attempt == self.attempt;
+        has_read_all && upload.source.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

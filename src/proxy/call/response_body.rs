@@ -43,18 +43,13 @@ pub(super) fn grpc_failure(fields: &HeaderMap) -> Option<u16> {
 impl PoolResponseBody {
     /// Counts the response, and releases its node and its connection. hyper closes one whose body was not read.
     pub(super) fn finish(&mut self) {
-        let Some((picked, connection)) = self.exchange.take() else {
+        let Some((picked, mut connection)) = self.exchange.take() else {
             return;
         };
         count_response(self.status, &picked);
         if matches!(connection.sender, Sender::Http1(_)) {
-            self.caller.connections.keep(
-                &picked,
-                CallConnection {
-                    used_at: Some(sys::now()),
-                    ..connection
-                },
-            );
+            connection.used_at = Some(sys::now());
+            self.caller.connections.keep(&picked, connection);
         }
     }
 }
@@ -68,25 +63,33 @@ impl Body for PoolResponseBody {
         let Some((picked, connection)) = &this.exchange else {
             return Poll::Ready(None);
         };
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx))
-            .transpose()
-            .map_err(|error| {
-                if connection
-                    .setup
-                    .carrier
-                    .as_ref()
-                    .is_none_or(|carrier| carrier.error().is_none())
-                {
+
+        match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
+            Some(Ok(frame)) => {
+                if let Some(status) = frame.trailers_ref().and_then(grpc_failure) {
+                    this.status = status;
+                }
+                if this.body.is_end_stream() {
+                    this.finish();
+                }
+                Poll::Ready(Some(Ok(frame)))
+            }
+            Some(Err(error)) => {
+                let carrier = connection.setup.carrier.as_ref();
+                let is_fault_of_node = carrier.is_none_or(|carrier| carrier.error().is_none());
+                if is_fault_of_node {
                     picked.node().live.counts.count_incomplete_response(this.status);
                 }
-                CallError::from_hyper(&picked.node().node.id, &error)
-            });
-        let trailers = frame.as_ref().ok().and_then(|frame| frame.as_ref()?.trailers_ref());
-        this.status = trailers.and_then(grpc_failure).unwrap_or(this.status);
-        if !matches!(frame, Ok(Some(_))) || this.body.is_end_stream() {
-            this.finish();
+
+                let error = CallError::from_hyper(&picked.node().node.id, &error);
+                this.finish();
+                Poll::Ready(Some(Err(error)))
+            }
+            None => {
+                this.finish();
+                Poll::Ready(None)
+            }
         }
-        Poll::Ready(frame.transpose())
     }
 
     fn is_end_stream(&self) -> bool {

@@ -11,7 +11,7 @@ use evenkeel_core::balance::SUSPECTED_MIN;
 use evenkeel_core::model::{HostHeaderSource, TrafficFailure, Transport};
 use evenkeel_core::peer_path::CarryError;
 use evenkeel_core::sys;
-use evenkeel_core::view::{PickRequest, PickedNode, View};
+use evenkeel_core::view::{PickRequest, PickedNode};
 use http::header::{HOST, HeaderValue};
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme};
@@ -62,23 +62,22 @@ impl PoolService {
     where
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        let (service, (head, body)) = (self.clone(), request.into_parts());
-        let (method, body) = (
-            Method::from_token(head.method.as_str().as_bytes()),
-            RequestBody::new(body),
-        );
+        let service = self.clone();
+        let (head, body) = request.into_parts();
+        let method = Method::from_token(head.method.as_str().as_bytes());
+        let body = RequestBody::new(body);
+
         async move {
-            let (pick, attempts) = (service.target.request()?, Attempts::default());
-            PendingCall {
+            let pick = service.target.request()?;
+            let mut call = PendingCall {
                 service: &service,
                 head,
                 method,
                 body,
                 pick,
-                attempts,
-            }
-            .run()
-            .await
+                attempts: Attempts::default(),
+            };
+            call.run().await
         }
     }
 }
@@ -112,72 +111,102 @@ type Failure = (AttemptError, CallError);
 
 impl PendingCall<'_> {
     async fn run(&mut self) -> Result<Response<PoolResponseBody>, CallError> {
-        let (target, caller) = (&self.service.target, &self.service.target.caller);
-        let (mut picked, mut fresh_only, mut repeats) = (target.pick_first(&self.pick).await?, false, 0);
+        let caller = &self.service.target.caller;
+        let mut picked = self.service.target.pick_first(&self.pick).await?;
+        let mut fresh_only = false;
+        let mut repeats = 0;
+
         loop {
             let (mut failure, error) = match self.try_node(&picked, fresh_only).await {
                 Ok((response, connection, status)) => {
                     let better = self.pick_better_node(&picked, response.status().as_u16()).await;
-                    let (caller, exchange) = (Arc::clone(caller), Some((picked, connection)));
                     let response = response.map(|body| PoolResponseBody {
                         body,
-                        caller,
-                        exchange,
+                        caller: Arc::clone(caller),
+                        exchange: Some((picked, connection)),
                         status,
                     });
                     let Some(better) = better else { return Ok(response) };
+
                     drop(response);
                     self.body.end_attempt();
-                    sleep(target.caller.with_rng(retry_pause)).await;
-                    (picked, fresh_only) = (better, false);
+                    sleep(caller.with_rng(retry_pause)).await;
+                    picked = better;
+                    fresh_only = false;
                     continue;
                 }
                 Err(failed) => failed,
             };
-            fresh_only = match failure.permitted_retry(&self.method, self.body.is_replayable()) {
-                _ if matches!(error, CallError::RequestBody(_)) => return Err(error),
+            if matches!(error, CallError::RequestBody(_)) {
+                return Err(error);
+            }
+
+            match failure.permitted_retry(&self.method, self.body.is_replayable()) {
                 RetryTarget::No => return Err(error),
                 RetryTarget::SameNode => {
-                    let has_path = !picked.node().node.is_carried || picked.node().live.best_path().is_some();
-                    let repeats_max = if failure == AttemptError::Path {
-                        LOST_PATHS_MAX
-                    } else {
-                        REFUSALS_MAX
-                    };
-                    // Otherwise it goes to another node, which needs no protection from this retry.
-                    (failure, repeats) = (AttemptError::Connect, repeats + 1);
-                    has_path && repeats <= u32::from(repeats_max) && caller.may_still_use(picked.node(), &self.pick.ask)
+                    repeats += 1;
+                    if self.may_repeat_at(&picked, failure, repeats) {
+                        fresh_only = true;
+                        continue;
+                    }
+                    // The request goes to another node, which needs no protection from this retry.
+                    failure = AttemptError::Connect;
                 }
-                RetryTarget::OtherNode => false,
-            };
-            if !fresh_only {
-                picked = Box::pin(self.pick_after_failure(picked, failure)).await.ok_or(error)?;
+                RetryTarget::OtherNode => {}
             }
+
+            picked = Box::pin(self.pick_after_failure(picked, failure)).await.ok_or(error)?;
+            fresh_only = false;
         }
+    }
+
+    /// Returns true if the same node may get the request again. `repeats` includes that attempt.
+    fn may_repeat_at(&self, picked: &PickedNode, failure: AttemptError, repeats: u32) -> bool {
+        let caller = &self.service.target.caller;
+        let node = picked.node();
+        let has_path = !node.node.is_carried || node.live.best_path().is_some();
+        let repeats_max = if failure == AttemptError::Path {
+            LOST_PATHS_MAX
+        } else {
+            REFUSALS_MAX
+        };
+        has_path && repeats <= u32::from(repeats_max) && caller.may_still_use(node, &self.pick.ask)
+    }
+
+    /// Returns true if the method, the body and the setting `retries` allow another attempt after this failure.
+    fn may_retry(&self, picked: &PickedNode, failure: AttemptError) -> bool {
+        failure.permitted_retry(&self.method, self.body.is_replayable()) != RetryTarget::No
+            && self.attempts.has_retry_left(picked.pool())
     }
 
     /// Returns the node for another attempt, if the response says that this node cannot serve the request.
     async fn pick_better_node(&mut self, picked: &PickedNode, status: u16) -> Option<PickedNode> {
-        let permitted = || AttemptError::Unavailable.permitted_retry(&self.method, self.body.is_replayable());
-        if !matches!(status, 502 | 503)
-            || permitted() == RetryTarget::No
-            || !self.attempts.has_retry_left(picked.pool())
-        {
+        if !matches!(status, 502 | 503) || !self.may_retry(picked, AttemptError::Unavailable) {
             return None;
         }
+
         self.attempts.add_node(picked);
         self.attempts.count_retry();
-        let next = Box::pin(self.service.target.pick_next(&self.pick, self.attempts.nodes())).await;
-        // The upload has gone on if that took a while.
-        next.filter(|_| self.body.is_replayable() && self.attempts.take_retry_permit(picked.pool()))
+        let next = Box::pin(self.service.target.pick_next(&self.pick, self.attempts.nodes())).await?;
+
+        // The upload has gone on if the pick took a while.
+        if !self.body.is_replayable() {
+            return None;
+        }
+        let has_permit = self.attempts.take_retry_permit(picked.pool());
+        has_permit.then_some(next)
     }
 
     async fn pick_after_failure(&mut self, picked: PickedNode, failure: AttemptError) -> Option<PickedNode> {
         let caller = &*self.service.target.caller;
-        self.attempts
+        let may_retry = self
+            .attempts
             .record_failure_and_wait_for_retry(caller, picked, failure, &self.pick)
-            .await
-            .then_some(())?;
+            .await;
+        if !may_retry {
+            return None;
+        }
+
         let next = self.service.target.pick_next(&self.pick, self.attempts.nodes()).await?;
         match self
             .attempts
@@ -196,12 +225,14 @@ impl PendingCall<'_> {
         picked: &PickedNode,
         fresh_only: bool,
     ) -> Result<(Response<Incoming>, CallConnection, u16), Failure> {
-        let (caller, node) = (&self.service.target.caller, picked.node());
+        let caller = &self.service.target.caller;
+        let node = picked.node();
         let is_http2 = self.service.is_grpc || picked.pool().pool.http2;
         let mut connection = caller
             .reuse_or_connect(picked, is_http2, fresh_only)
             .await
             .map_err(|error: ConnectError| (AttemptError::from(&error), caller.report_connect_failure(node, error)))?;
+
         let request = Request::from_parts(self.head_for(picked, &connection), self.body.for_attempt());
         picked.count_request();
         let sent = sys::now();
@@ -209,19 +240,19 @@ impl PendingCall<'_> {
             Sender::Http1(sender) => self.wait(picked, sent, sender.try_send_request(request)).await,
             Sender::Http2(sender) => self.wait(picked, sent, sender.try_send_request(request)).await,
         };
+
         let (failure, error) = match received {
             Ok(Ok(response)) => {
-                let (now, status) = (
-                    sys::now(),
-                    grpc_failure(response.headers()).unwrap_or(response.status().as_u16()),
-                );
+                let now = sys::now();
+                let status = grpc_failure(response.headers()).unwrap_or(response.status().as_u16());
                 node.live.record_response_time(status, now - sent);
                 node.live.note_response(sent, now);
                 picked.pool().live.times.note(now - sent);
                 return Ok((response, connection, status));
             }
             Ok(Err(mut error)) => {
-                let (is_unsent, error) = (error.take_message().is_some(), error.into_error());
+                let is_unsent = error.take_message().is_some();
+                let error = error.into_error();
                 let failure = if is_unsent {
                     AttemptError::Unprocessed
                 } else {
@@ -230,6 +261,7 @@ impl PendingCall<'_> {
                 if let Some(error) = self.body.take_error() {
                     return Err((failure, CallError::RequestBody(error)));
                 }
+
                 // The reset of one stream says nothing about the others.
                 if !h2_error(&error).is_some_and(h2::Error::is_reset) {
                     caller.connections.discard(node, &connection.setup);
@@ -242,8 +274,11 @@ impl PendingCall<'_> {
                 (failure, CallError::Timeout(node.node.id.clone()))
             }
         };
+
         self.body.end_attempt();
-        let idle_time = connection.used_at.map(|at| sent.saturating_duration_since(at));
+        let idle_time = connection
+            .used_at
+            .map(|used_at| sent.saturating_duration_since(used_at));
         if failure.is_node_failure(&self.method, self.body.is_replayable(), idle_time) {
             increment(&node.live.counts.exchange_failures);
             // The request may be the cause, so a health check decides.
@@ -260,17 +295,26 @@ impl PendingCall<'_> {
         sent: Instant,
         head: impl Future<Output = T>,
     ) -> Result<T, AttemptError> {
-        let (caller, pool, node) = (&*self.service.target.caller, &picked.pool().pool, picked.node());
-        let (mut head, mut deadline, live) = (pin!(head), sent + pool.response_timeout, &node.live);
-        let (mut silence, mut look_at) = (SilenceMonitor::for_call(sent, live), sent + LOOK_INTERVAL);
+        let caller = &*self.service.target.caller;
+        let pool = &picked.pool().pool;
+        let node = picked.node();
+        let live = &node.live;
+
+        let mut head = pin!(head);
+        let mut deadline = sent + pool.response_timeout;
+        let mut silence = SilenceMonitor::for_call(sent, live);
+        let mut look_at = sent + LOOK_INTERVAL;
         loop {
             if let Ok(head) = timeout_at(look_at.min(deadline).into(), head.as_mut()).await {
                 return Ok(head);
             }
+
             let now = sys::now();
             if self.body.take_progress() {
-                (deadline, silence) = (now + pool.response_timeout, SilenceMonitor::for_call(now, live));
+                deadline = now + pool.response_timeout;
+                silence = SilenceMonitor::for_call(now, live);
             }
+
             look_at = now + LOOK_INTERVAL;
             let mut is_silent = false;
             if pool.avoid_silent_nodes && caller.with_view(|view| view.is_still_checked(node)) {
@@ -281,23 +325,18 @@ impl PendingCall<'_> {
                 }
                 look_at = look_at.min(silence.next_check());
             }
-            let state = |view: &View| {
-                view.node_by_key(node.key)
-                    .map(|(_, of)| (of.may_work(), of.drain_deadline()))
-            };
-            let (works, cut_at) = caller.with_view(state).unwrap_or_default();
-            if cut_at.is_some_and(|at| at <= now) {
+
+            let (works, drain_deadline) = caller.with_view(|view| match view.node_by_key(node.key) {
+                Some((_, current)) => (current.may_work(), current.drain_deadline()),
+                None => (false, None),
+            });
+            if drain_deadline.is_some_and(|cut_at| cut_at <= now) {
                 increment(&live.counts.drains_cut);
                 return Err(AttemptError::Drained);
             }
-            let may_leave = || {
-                pool.avoid_silent_nodes
-                    && AttemptError::Timeout.permitted_retry(&self.method, self.body.is_replayable()) != RetryTarget::No
-                    && self.attempts.has_retry_left(picked.pool())
-                    && self.attempts.can_switch_node(caller, picked, &self.pick)
-                    && picked.pool().live.try_acquire_retry_uncounted().is_some()
-            };
-            if now >= deadline || ((is_silent || !works) && may_leave()) {
+
+            let wants_to_leave = is_silent || !works;
+            if now >= deadline || (wants_to_leave && self.may_leave(picked)) {
                 if is_silent && now < deadline {
                     silence.record_retry(now, live);
                 }
@@ -308,28 +347,45 @@ impl PendingCall<'_> {
         }
     }
 
+    /// Returns true if the request may give up on its node before the timeout, because another node can take it.
+    fn may_leave(&self, picked: &PickedNode) -> bool {
+        let caller = &*self.service.target.caller;
+        picked.pool().pool.avoid_silent_nodes
+            && self.may_retry(picked, AttemptError::Timeout)
+            && self.attempts.can_switch_node(caller, picked, &self.pick)
+            && picked.pool().live.try_acquire_retry_uncounted().is_some()
+    }
+
     /// Returns the head of the request for a connection. Its host is that of the program, or else that of the node.
     fn head_for(&self, picked: &PickedNode, connection: &CallConnection) -> Parts {
-        let (mut head, pool) = (self.head.clone(), &picked.pool().pool);
-        let in_field = head
+        let pool = &picked.pool().pool;
+        let mut head = self.head.clone();
+        let mut uri = std::mem::take(&mut head.uri).into_parts();
+
+        let header_host = head
             .headers
             .remove(HOST)
             .and_then(|host| Authority::try_from(host.as_bytes()).ok());
-        let mut uri = std::mem::take(&mut head.uri).into_parts();
-        let of_program = in_field
-            .or(uri.authority.take())
-            .filter(|_| pool.host_sent == HostHeaderSource::Client);
-        let host = of_program.unwrap_or_else(|| connection.setup.authority.clone());
+        let uri_host = uri.authority.take();
+        let host = match header_host.or(uri_host) {
+            Some(host) if pool.host_sent == HostHeaderSource::Client => host,
+            _ => connection.setup.authority.clone(),
+        };
+
         uri.path_and_query.get_or_insert(PathAndQuery::from_static("/"));
         if matches!(connection.sender, Sender::Http2(_)) {
             let is_plain = pool.transport(&picked.node().node) == Transport::Plain;
-            let scheme = if is_plain { Scheme::HTTP } else { Scheme::HTTPS };
-            (uri.scheme, uri.authority, head.version) = (Some(scheme), Some(host), Version::HTTP_2);
+            uri.scheme = Some(if is_plain { Scheme::HTTP } else { Scheme::HTTPS });
+            uri.authority = Some(host);
+            head.version = Version::HTTP_2;
         } else {
-            head.headers
-                .extend(HeaderValue::from_str(host.as_str()).map(|host| (HOST, host)));
-            (uri.scheme, head.version) = (None, Version::HTTP_11);
+            if let Ok(host) = HeaderValue::from_str(host.as_str()) {
+                head.headers.append(HOST, host);
+            }
+            uri.scheme = None;
+            head.version = Version::HTTP_11;
         }
+
         // It has a path, and either both a scheme and a host or neither.
         head.uri = Uri::from_parts(uri).unwrap_or_default();
         head
@@ -338,23 +394,30 @@ impl PendingCall<'_> {
 
 /// Returns the kind of failure of a request that was sent.
 fn classify(error: &hyper::Error, connection: &CallConnection) -> AttemptError {
-    let is_refused = h2_error(error).filter(|error| error.is_remote()).is_some_and(|error| {
-        error.reason()
-            == Some(if error.is_go_away() {
-                h2::Reason::NO_ERROR
-            } else {
-                h2::Reason::REFUSED_STREAM
-            })
-    });
-    match connection.setup.carrier.as_ref().and_then(|carrier| carrier.error()) {
-        _ if is_refused => AttemptError::Unprocessed,
-        Some(CarryError::Lost) => AttemptError::Path,
-        _ if error.is_parse() => AttemptError::Malformed,
-        _ if connection.used_at.is_some() && !h2_error(error).is_some_and(h2::Error::is_reset) => {
-            AttemptError::StaleConnection
-        }
-        _ => AttemptError::Broken,
+    let carrier_error = connection.setup.carrier.as_ref().and_then(|carrier| carrier.error());
+    let is_reused = connection.used_at.is_some();
+
+    if h2_error(error).is_some_and(is_refusal) {
+        AttemptError::Unprocessed
+    } else if matches!(carrier_error, Some(CarryError::Lost)) {
+        AttemptError::Path
+    } else if error.is_parse() {
+        AttemptError::Malformed
+    } else if is_reused && !h2_error(error).is_some_and(h2::Error::is_reset) {
+        AttemptError::StaleConnection
+    } else {
+        AttemptError::Broken
     }
+}
+
+/// Returns true if the node says that it has not processed the request (RFC 9113 section 8.7).
+fn is_refusal(error: &h2::Error) -> bool {
+    let refusal = if error.is_go_away() {
+        h2::Reason::NO_ERROR
+    } else {
+        h2::Reason::REFUSED_STREAM
+    };
+    error.is_remote() && error.reason() == Some(refusal)
 }
 
 fn h2_error(error: &hyper::Error) -> Option<&h2::Error> {

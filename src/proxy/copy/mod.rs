@@ -261,12 +261,13 @@ impl Pump {
         A: AsyncRead + Framed + Unpin,
         B: AsyncWrite + Framed + Unpin,
     {
-        let turn_ends = self.bytes_moved
-            + if self.codec.is_some() {
-                COMPRESSED_TURN_BYTES
-            } else {
-                TURN_BYTES
-            };
+        let turn_bytes = if self.codec.is_some() {
+            COMPRESSED_TURN_BYTES
+        } else {
+            TURN_BYTES
+        };
+        let turn_ends = self.bytes_moved + turn_bytes;
+
         loop {
             let wants_input = self.decode_input(from, OUT_BYTES_MAX, replay_bytes_max)?;
             if self.out_written < self.out.len() || self.direct > 0 {
@@ -280,6 +281,7 @@ impl Pump {
                 }
                 continue;
             }
+
             match self.state {
                 State::Done => return Poll::Ready(Ok(())),
                 State::Flushing => {
@@ -289,7 +291,8 @@ impl Pump {
                     }
                     ready!(Pin::new(&mut *to).poll_flush(cx)).map_err(PumpError::Write)?;
                     // Thousands of requests may wait for their response, and need this memory no longer.
-                    (self.state, self.out) = (State::Done, Vec::new());
+                    self.out = Vec::new();
+                    self.state = State::Done;
                 }
                 State::Moving if self.encoder == Encoder::Keep && self.bytes_moved > replay_bytes_max as u64 => {
                     return Poll::Ready(Ok(()));
@@ -299,44 +302,60 @@ impl Pump {
                     if let Poll::Ready(Err(error)) = Pin::new(&mut *to).poll_flush(cx) {
                         return Poll::Ready(Err(PumpError::Write(error)));
                     }
+
                     self.waits_for = PumpSide::Source;
                     if self.bytes_moved >= turn_ends {
                         ready!(pin!(yield_now()).poll(cx));
                     }
-                    if self.full_reads >= BULK_READS && self.codec.is_none() {
-                        if self.splice(from, to, buffers).map_err(PumpError::Read)? {
-                            continue;
-                        }
-                        from.input.resize_if_empty(BufferSize::Bulk, buffers);
-                    } else if self.bytes_moved >= COPY_BYTES_MAX as u64 {
-                        from.input.resize_if_empty(BufferSize::Large, buffers);
-                    }
-                    if self.poll_input(cx, from, buffers)?.is_pending() {
-                        // The data so far is useful to the client while the source is silent.
-                        if self.codec.as_ref().is_some_and(|codec| codec.has_pending_output()) {
-                            self.run_codec(Codec::flush).map_err(PumpError::Compress)?;
-                            continue;
-                        }
-                        return Poll::Pending;
-                    }
-                    self.full_reads = if from.input.is_full() {
-                        self.full_reads.saturating_add(1)
-                    } else {
-                        0
-                    };
+                    ready!(self.poll_source(cx, from, to, buffers))?;
                 }
                 State::Moving => {}
             }
         }
     }
 
+    /// Takes more bytes from the source, in the cheapest way for their speed. Ready if there is more work to do.
+    fn poll_source<A: AsyncRead + Framed + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut BufferedStream<A>,
+        to: &impl Framed,
+        buffers: &BufferPool,
+    ) -> Poll<Result<(), PumpError>> {
+        if self.full_reads >= BULK_READS && self.codec.is_none() {
+            if self.splice(from, to, buffers).map_err(PumpError::Read)? {
+                return Poll::Ready(Ok(()));
+            }
+            from.input.resize_if_empty(BufferSize::Bulk, buffers);
+        } else if self.bytes_moved >= COPY_BYTES_MAX as u64 {
+            from.input.resize_if_empty(BufferSize::Large, buffers);
+        }
+
+        if self.poll_input(cx, from, buffers)?.is_pending() {
+            // The data so far is useful to the client while the source is silent.
+            if self.codec.as_ref().is_some_and(|codec| codec.has_pending_output()) {
+                self.run_codec(Codec::flush).map_err(PumpError::Compress)?;
+                return Poll::Ready(Ok(()));
+            }
+            return Poll::Pending;
+        }
+
+        self.full_reads = if from.input.is_full() {
+            self.full_reads.saturating_add(1)
+        } else {
+            0
+        };
+        Poll::Ready(Ok(()))
+    }
+
     /// Returns true if the rest of the body may be so short that [`Pump::read_short_rest`] takes it.
     pub(crate) fn may_have_short_rest(&self) -> bool {
         let unwritten = (self.out.len() + self.direct) as u64;
-        self.decoder
-            .remaining()
-            .map_or(self.bytes_moved, |left| left.saturating_add(unwritten))
-            <= SHORT_REST_BYTES_MAX
+        let estimate = match self.decoder.remaining() {
+            Some(unread) => unread.saturating_add(unwritten),
+            None => self.bytes_moved,
+        };
+        estimate <= SHORT_REST_BYTES_MAX
     }
 
     /// Reads what has arrived of a short body, although the sink accepts nothing. Returns true if the body has ended,
@@ -353,7 +372,9 @@ impl Pump {
                 from.input.consume(std::mem::take(&mut self.direct));
                 self.encoder.write_suffix(&mut self.out);
             }
-            if self.decode_input(from, usize::MAX, 0)? && self.poll_input(cx, from, buffers)?.is_pending() {
+
+            let wants_input = self.decode_input(from, usize::MAX, 0)?;
+            if wants_input && self.poll_input(cx, from, buffers)?.is_pending() {
                 break;
             }
         }
@@ -410,9 +431,13 @@ impl Pump {
     ) -> io::Result<bool> {
         let ahead = self.decoder.plain_bytes_ahead();
         let is_unchanged = ahead > 0 && self.encoder == Encoder::Plain && self.replay_copy.is_none();
-        let (Some(source), Some(sink), true) = (from.io.plain_socket(), to.plain_socket(), is_unchanged) else {
+        if !is_unchanged {
+            return Ok(false);
+        }
+        let (Some(source), Some(sink)) = (from.io.plain_socket(), to.plain_socket()) else {
             return Ok(false);
         };
+
         let written = splice_bytes(source, &mut from.input, sink, ahead, buffers)?;
         self.decoder.skip(written as u64);
         self.bytes_moved += written as u64;
@@ -455,6 +480,7 @@ impl Pump {
                 self.replay_copy = None;
             }
         }
+
         if self.encoder == Encoder::Keep {
             from.input.consume(len);
             return Ok(());
@@ -464,6 +490,7 @@ impl Pump {
             from.input.consume(len);
             return packed;
         }
+
         self.encoder.write_prefix(len, &mut self.out);
         if len <= COPY_BYTES_MAX {
             self.out.extend_from_slice(data);
@@ -496,26 +523,27 @@ impl Pump {
     where
         B: AsyncWrite + Framed + Unpin,
     {
-        let first = &self.out[self.out_written..];
+        let buffered = &self.out[self.out_written..];
         let written = if self.head_length > 0 {
-            to.send_head(&first[..self.head_length])?;
+            to.send_head(&buffered[..self.head_length])?;
             std::mem::take(&mut self.head_length)
         } else if self.direct == 0 {
-            ready!(Pin::new(to).poll_write(cx, first))?
+            ready!(Pin::new(to).poll_write(cx, buffered))?
         } else {
-            let second = &from.input.filled()[..self.direct];
-            if first.is_empty() {
-                ready!(Pin::new(to).poll_write(cx, second))?
+            let direct = &from.input.filled()[..self.direct];
+            if buffered.is_empty() {
+                ready!(Pin::new(to).poll_write(cx, direct))?
             } else {
-                ready!(Pin::new(to).poll_write_vectored(cx, &[IoSlice::new(first), IoSlice::new(second)]))?
+                ready!(Pin::new(to).poll_write_vectored(cx, &[IoSlice::new(buffered), IoSlice::new(direct)]))?
             }
         };
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
         self.bytes_written += written as u64;
-        let of_first = written.min(first.len());
-        self.out_written += of_first;
+
+        let buffered_written = written.min(buffered.len());
+        self.out_written += buffered_written;
         if self.out_written == self.out.len() {
             self.out.clear();
             self.out_written = 0;
@@ -524,10 +552,11 @@ impl Pump {
                 self.out = Vec::new();
             }
         }
-        let of_second = written - of_first;
-        if of_second > 0 {
-            from.input.consume(of_second);
-            self.direct -= of_second;
+
+        let direct_written = written - buffered_written;
+        if direct_written > 0 {
+            from.input.consume(direct_written);
+            self.direct -= direct_written;
             if self.direct == 0 {
                 self.encoder.write_suffix(&mut self.out);
             }

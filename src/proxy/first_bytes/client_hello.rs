@@ -25,13 +25,14 @@ pub(crate) fn find_server_name(mut bytes: &[u8]) -> Option<Option<Arc<str>>> {
     // The message may be divided among several records.
     let mut message = Vec::new();
     loop {
-        if !bytes
+        let may_be_handshake = bytes
             .iter()
             .zip(HANDSHAKE_RECORD)
-            .all(|(byte, expected)| byte == expected)
-        {
+            .all(|(byte, expected)| byte == expected);
+        if !may_be_handshake {
             return Some(None);
         }
+
         take(&mut bytes, RECORD_HEADER_BYTES - 2)?;
         message.extend_from_slice(take_with_length(&mut bytes, 2)?);
         match message.split_first() {
@@ -51,13 +52,17 @@ fn name_in_hello(mut hello: &[u8]) -> Option<Arc<str>> {
     for length_bytes in [1, 2, 1] {
         take_with_length(&mut hello, length_bytes)?;
     }
+
     let mut extensions = take_with_length(&mut hello, 2)?;
     loop {
-        let (kind, mut content) = (take(&mut extensions, 2)?, take_with_length(&mut extensions, 2)?);
+        let kind = take(&mut extensions, 2)?;
+        let mut content = take_with_length(&mut extensions, 2)?;
         if kind == SERVER_NAME_EXTENSION {
             // RFC 6066 section 3.
             let mut names = take_with_length(&mut content, 2)?;
-            take(&mut names, 1).filter(|kind| *kind == HOST_NAME)?;
+            if take(&mut names, 1)? != HOST_NAME {
+                return None;
+            }
             return parse_server_name(take_with_length(&mut names, 2)?);
         }
     }
@@ -86,6 +91,7 @@ pub(crate) fn sample_hello(name: Option<&str>, record_bytes: usize) -> Vec<u8> {
         let names = with_length(2, &[HOST_NAME, &with_length(2, name.as_bytes())].concat());
         extensions.extend([SERVER_NAME_EXTENSION, &with_length(2, &names)].concat());
     }
+
     let hello = [
         &[3; VERSION_AND_RANDOM_BYTES][..],
         &[0, 0, 2, 0x13, 1, 1, 0],

@@ -37,7 +37,8 @@ impl ForbiddenBytes {
     pub(crate) async fn reject(
         self,
         worker: &Worker,
-        (listener, sender): (&OpenListener, SocketAddr),
+        listener: &OpenListener,
+        sender: SocketAddr,
         stream: &mut BufferedStream<Stream>,
         timer: &mut DeadlineTimer,
     ) -> bool {
@@ -45,11 +46,12 @@ impl ForbiddenBytes {
             increment(&listener.failures.timeouts_handshake);
             return true;
         }
-        let is_header = self.proxy_header
-            && matches!(
-                read_ahead(stream, timer, &worker.buffers, HEADER_TIMEOUT, ProxyVersion::detect).await,
-                Ok(Some(_))
-            );
+        if !self.proxy_header {
+            return false;
+        }
+
+        let detected = read_ahead(stream, timer, &worker.buffers, HEADER_TIMEOUT, ProxyVersion::detect).await;
+        let is_header = matches!(detected, Ok(Some(_)));
         if is_header {
             count_rejection(worker, listener, sender, ProxyHeaderError::Untrusted);
         }

@@ -57,6 +57,7 @@ pub(super) async fn accept(
             return None;
         }
     };
+
     increment(match error {
         HandshakeError::Unrecognized(_) => &failures.names_unrecognized,
         HandshakeError::Failed(_) => &failures.handshakes_failed,
@@ -77,18 +78,24 @@ async fn perform_handshake(
     else {
         return Err(io::Error::from(io::ErrorKind::InvalidInput).into());
     };
+
     let accepted = accept_client_hello(input.filled(), &tcp);
     input.consume(input.len());
     input.release_if_empty(&worker.buffers);
     let (accepted, rest) = accepted?;
-    let (shared, hello) = (&worker.shared.shared_tls, accepted.client_hello());
-    let local = || tcp.local_addr().ok().map(|address| address.ip());
-    let of_challenge = shared.challenges().for_tls(&hello);
-    let config = of_challenge.map_or_else(|| tls.server.with_shared(shared).choose(&hello, local).cloned(), Ok);
+
+    let shared = &worker.shared.shared_tls;
+    let hello = accepted.client_hello();
+    let local_ip = || tcp.local_addr().ok().map(|address| address.ip());
+    let config = match shared.challenges().for_tls(&hello) {
+        Some(challenge_config) => Ok(challenge_config),
+        None => tls.server.with_shared(shared).choose(&hello, local_ip).cloned(),
+    };
     let config = config.inspect_err(|_| {
         // The alert is the first data on this connection, so the kernel has room for it.
         let _ = tcp.try_write(&UnrecognizedNameError::ALERT);
     })?;
+
     let session = match accepted.into_connection(config) {
         Ok(session) => session,
         Err((error, alert)) => return Err(send_alert(&tcp, error, alert).into()),
@@ -99,8 +106,9 @@ async fn perform_handshake(
         worker.scratch.clone(),
         rest,
     );
-    let shaken = poll_fn(|cx| stream.poll_handshake(cx)).await;
-    if let Err(error) = shaken {
+
+    let handshake = poll_fn(|cx| stream.poll_handshake(cx)).await;
+    if let Err(error) = handshake {
         // The connection closes afterwards, whatever the result.
         let _ = timeout(LINGER_TIMEOUT, poll_fn(|cx| stream.poll_linger(cx))).await;
         return Err(error.into());

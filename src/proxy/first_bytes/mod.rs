@@ -67,13 +67,14 @@ impl Arrival {
         permit: &mut Option<ConcurrencyPermit>,
     ) -> Option<Self> {
         let settings = listener.settings();
-        let (timeout, timeouts) = match (&settings.tls, &settings.protocol) {
+        let (timeout, timeout_counter) = match (&settings.tls, &settings.protocol) {
             (Some(tls), _) => (tls.handshake_timeout, &listener.failures.timeouts_handshake),
             (None, Protocol::Http(http)) => (http.head_timeout, &listener.failures.timeouts_head),
             (None, Protocol::Tcp(_) | Protocol::Proxy(_)) => (TCP_TIMEOUT, &listener.failures.timeouts_handshake),
         };
         let deadline = sys::now() + timeout;
         let mut timer = DeadlineTimer::new(deadline);
+
         let read = async {
             if settings.proxy_protocol {
                 self.read_proxy_header(worker, listener, &mut timer, deadline, permit)
@@ -88,18 +89,17 @@ impl Arrival {
                 return None;
             }
             Err(ArrivalError::Timeout) => {
-                increment(timeouts);
+                increment(timeout_counter);
                 return None;
             }
             Err(ArrivalError::Closed) => return None,
         }
-        let Some(tls) = settings
-            .tls
-            .as_ref()
-            .filter(|_| !self.is_passed_through(worker, listener))
-        else {
+
+        let Some(tls) = &settings.tls else { return Some(self) };
+        if self.is_passed_through(worker, listener) {
             return Some(self);
-        };
+        }
+
         let stream = handshake::accept(worker, listener, tls, self.client, self.info.client, deadline).await?;
         Some(Self {
             client: BufferedStream::new(stream),
@@ -116,23 +116,27 @@ impl Arrival {
         deadline: Instant,
         permit: &mut Option<ConcurrencyPermit>,
     ) -> Result<(), ArrivalError> {
-        let (settings, timeout) = (listener.settings(), time_until(deadline));
+        let settings = listener.settings();
+        let timeout = time_until(deadline);
+
         if settings.trusts(self.info.client.ip()) {
-            let named = read_header(worker, &mut self.client, timer, timeout).await;
-            if let Some(info) = named.map_err(|error| error.map_or(ArrivalError::Closed, ArrivalError::Header))? {
-                *permit = acquire_client_permit(&worker.shared.limiter, settings, info.client.ip()).map_err(|_| {
+            if let Some(info) = read_header(worker, &mut self.client, timer, timeout).await? {
+                let Ok(acquired) = acquire_client_permit(&worker.shared.limiter, settings, info.client.ip()) else {
                     increment(&listener.counts.connections_refused);
-                    ArrivalError::Closed
-                })?;
+                    return Err(ArrivalError::Closed);
+                };
+                *permit = acquired;
                 self.info = info;
             }
             return Ok(());
         }
+
         if settings.tls.is_none() && matches!(settings.protocol, Protocol::Tcp(_)) {
             // The client may wait for its server to begin, so the relay looks at its first bytes.
             self.forbidden.proxy_header = true;
             return Ok(());
         }
+
         match read_ahead(&mut self.client, timer, &worker.buffers, timeout, ProxyVersion::detect).await {
             Ok(Some(_)) => Err(ArrivalError::Header(ProxyHeaderError::Untrusted)),
             Err(ReadAheadError::Timeout) => Err(ArrivalError::Timeout),
@@ -152,24 +156,18 @@ impl Arrival {
             if self.info.server_name.is_some() || !routes_need_server_name(worker, listener) {
                 return Ok(());
             }
+
             let first_byte = |bytes: &[u8]| bytes.first().copied();
-            if read_ahead(&mut self.client, timer, &worker.buffers, SILENCE_MAX, first_byte)
-                .await
-                .is_err()
-            {
+            let first = read_ahead(&mut self.client, timer, &worker.buffers, SILENCE_MAX, first_byte).await;
+            if first.is_err() {
+                // The client waits for its server to begin, so it is routed without a name.
                 self.forbidden.client_hello = true;
                 return Ok(());
             }
         }
-        match read_ahead(
-            &mut self.client,
-            timer,
-            &worker.buffers,
-            time_until(deadline),
-            find_server_name,
-        )
-        .await
-        {
+
+        let timeout = time_until(deadline);
+        match read_ahead(&mut self.client, timer, &worker.buffers, timeout, find_server_name).await {
             Err(ReadAheadError::Timeout) => return Err(ArrivalError::Timeout),
             // A health check of a proxy has only sent its header.
             Err(ReadAheadError::Ended) if listener.proxy_protocol && self.client.input.is_empty() => {
@@ -186,7 +184,8 @@ impl Arrival {
             self.info.client.ip(),
             self.info.server_name.as_deref().map(str::as_bytes),
         );
-        let (geo, rng) = (&worker.shared.geo, &mut worker.rng.borrow_mut());
+        let geo = &worker.shared.geo;
+        let rng = &mut worker.rng.borrow_mut();
         worker
             .with_view(|view| find_passthrough(view, listener, client, geo, rng))
             .is_some()
@@ -205,18 +204,19 @@ fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(sys::now())
 }
 
-/// Consumes the header of a trusted proxy, and returns the connection that it names. `Err(None)`: the proxy has closed
-/// the connection without a byte, as its health checks may do.
+/// Consumes the header of a trusted proxy, and returns the connection that it names.
 async fn read_header(
     worker: &Worker,
     stream: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
     timeout: Duration,
-) -> Result<Option<ConnectionInfo>, Option<ProxyHeaderError>> {
+) -> Result<Option<ConnectionInfo>, ArrivalError> {
     let header = match read_ahead(stream, timer, &worker.buffers, timeout, ProxyHeader::parse).await {
-        Ok(parsed) => parsed?,
-        Err(_) if !stream.input.is_empty() => return Err(Some(ProxyHeaderError::Malformed)),
-        Err(error) => return Err((error == ReadAheadError::Timeout).then_some(ProxyHeaderError::Missing)),
+        Ok(parsed) => parsed.map_err(ArrivalError::Header)?,
+        Err(_) if !stream.input.is_empty() => return Err(ArrivalError::Header(ProxyHeaderError::Malformed)),
+        Err(ReadAheadError::Timeout) => return Err(ArrivalError::Header(ProxyHeaderError::Missing)),
+        // The health checks of a proxy may close the connection without a byte.
+        Err(_) => return Err(ArrivalError::Closed),
     };
     stream.input.consume(header.length);
     Ok(header.connection)

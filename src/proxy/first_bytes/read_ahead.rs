@@ -39,6 +39,7 @@ pub(crate) async fn read_ahead<T>(
             if from.input.len() >= RELAY_BUFFER_BYTES {
                 return Poll::Ready(Err(ReadAheadError::TooLong));
             }
+
             match from.poll_fill(cx, buffers) {
                 Poll::Ready(Ok(1..)) => {}
                 // The relay reads the end of the connection again.

@@ -32,41 +32,35 @@ impl ExitSearch<'_> {
     /// Tries the exits of a pool, and then those of its fallback. A client that names a region gets an exit in that
     /// one, or in those that the route names instead, and in no other.
     pub(super) async fn open(&self, target: &UpstreamTarget<'_>) -> Result<Outbound, ProxyError> {
-        let asked = self
-            .request
-            .destination
-            .exit_region
-            .as_ref()
-            .map(|region| RegionChoice {
-                prefer: target
-                    .regions
-                    .map_or_else(|| vec![region.clone()], |of_route| of_route.prefer.clone()),
-                strict: true,
-            });
-        let (client, geo) = (self.info.client.ip(), &self.worker.shared.geo);
+        let exit_region = self.request.destination.exit_region.as_ref();
+        let required_regions = exit_region.map(|region| {
+            let prefer = match target.regions {
+                Some(route_regions) => route_regions.prefer.clone(),
+                None => vec![region.clone()],
+            };
+            RegionChoice { prefer, strict: true }
+        });
+
+        let client = self.info.client.ip();
+        let geo = &self.worker.shared.geo;
         let region = self.worker.with_view(|view| client_region(view, geo, client));
-        let first = target.pick_request(PickContext::of(client, sys::now()), region.as_ref());
         let first = PickRequest {
-            regions: asked.as_ref().or(target.regions),
-            ..first
+            regions: required_regions.as_ref().or(target.regions),
+            ..target.pick_request(PickContext::of(client, sys::now()), region.as_ref())
         };
-        match (
-            self.open_in_pool(first, target.fallback.is_some()).await,
-            target.fallback,
-        ) {
-            (Err(_), Some(fallback)) => {
-                self.open_in_pool(
-                    PickRequest {
-                        pool: &fallback.pool,
-                        node: None,
-                        ..first
-                    },
-                    false,
-                )
-                .await
-            }
-            (opened, _) => opened,
+
+        let opened = self.open_in_pool(first, target.fallback.is_some()).await;
+        if opened.is_err()
+            && let Some(fallback) = target.fallback
+        {
+            let second = PickRequest {
+                pool: &fallback.pool,
+                node: None,
+                ..first
+            };
+            return self.open_in_pool(second, false).await;
         }
+        opened
     }
 
     async fn open_in_pool(
@@ -74,16 +68,22 @@ impl ExitSearch<'_> {
         mut pick_request: PickRequest<'_>,
         has_fallback: bool,
     ) -> Result<Outbound, ProxyError> {
-        let (mut attempts, mut last) = (Attempts::default(), None::<(ProxyError, AttemptError)>);
+        let mut attempts = Attempts::default();
+        let mut last_failure: Option<(ProxyError, AttemptError)> = None;
+
         loop {
-            let picked = self.pick_exit(&mut pick_request, &mut attempts).await;
-            let mut picked = picked.map_err(|error| last.map_or(error, |(error, _)| error))?;
+            let mut picked = match (self.pick_exit(&mut pick_request, &mut attempts).await, last_failure) {
+                (Ok(picked), _) => picked,
+                (Err(_), Some((last_error, _))) => return Err(last_error),
+                (Err(error), None) => return Err(error),
+            };
             picked.begin_relay();
-            if let Some((error, failure)) = last
+            if let Some((error, failure)) = last_failure
                 && attempts.decide_and_count_retry(&picked, failure, &pick_request, sys::now()) == RetryDecision::No
             {
                 return Err(error);
             }
+
             let error = match self.open_at_exit(&picked, &pick_request, &attempts, has_fallback).await {
                 Ok(outbound) => {
                     return Ok(Outbound {
@@ -93,6 +93,7 @@ impl ExitSearch<'_> {
                 }
                 Err(error) => error,
             };
+
             // Other errors may be those of the destination, so they count as retries: all exits would have them.
             let failure = if error == ProxyError::EXIT_DOWN {
                 AttemptError::Connect
@@ -102,7 +103,7 @@ impl ExitSearch<'_> {
             if !attempts.record_failure_and_check_retry(&picked, failure, &pick_request, sys::now()) {
                 return Err(error);
             }
-            last = Some((error, failure));
+            last_failure = Some((error, failure));
         }
     }
 
@@ -123,6 +124,7 @@ impl ExitSearch<'_> {
                 }
                 pick_or_wait(self.worker, self.listener, pick_request, attempts.nodes(), || false).await?
             };
+
             // A node without a region counts as being near the peer, which says nothing about where its traffic leaves.
             if picked.node().node.region.is_some() || self.request.destination.exit_region.is_none() {
                 return Ok(picked);
@@ -158,27 +160,40 @@ impl ExitSearch<'_> {
         has_fallback: bool,
     ) -> Result<Outbound, ProxyError> {
         let connect = async || {
-            let (alternatives, mode) = ((pick_request, attempts), ConnectMode::Confirmed);
-            let connected = connect_to_node(self.worker, self.listener, picked, alternatives, (self.info, mode)).await;
+            let connected = connect_to_node(
+                self.worker,
+                self.listener,
+                picked,
+                pick_request,
+                attempts,
+                self.info,
+                ConnectMode::Confirmed,
+            )
+            .await;
             let connection = connected.map_err(|_| ProxyError::EXIT_DOWN)?;
             Ok::<_, ProxyError>(Outbound {
                 carrier: connection.setup.carrier,
                 ..Outbound::new(connection.stream)
             })
         };
+
         let give_up = async {
             sleep(picked.pool().pool.exit.timeout).await;
             self.worker.request_health_check(picked.node());
             let may_retry = attempts.has_retry_left(picked.pool());
-            if !(has_fallback || may_retry && attempts.can_switch_node(self.worker, picked, pick_request)) {
+            let has_alternative =
+                has_fallback || (may_retry && attempts.can_switch_node(self.worker, picked, pick_request));
+            if !has_alternative {
                 pending::<()>().await;
             }
         };
+
         let mut outbound = connect().await?;
         let opened = tokio::select! {
             opened = outbound.open_tunnel(&picked.pool().pool.exit, self.request) => opened,
             () = give_up => return Err(ProxyError::TIMEOUT),
         };
+
         match opened {
             Ok(Ok(())) if !outbound.is_tunnel => Ok(Outbound {
                 is_tunnel: false,

@@ -25,9 +25,10 @@ pub(crate) fn check_request(bytes: &[u8]) {
 
 /// Returns the content of a valid message, which needs its last byte and none after it.
 fn check_end<T: Debug + PartialEq>(bytes: &[u8], parse: impl Fn(&[u8]) -> Parsed<T>) -> Option<T> {
-    let message = parse(bytes)?.ok()?;
-    assert!(parse(&bytes[..message.0 - 1]).is_none());
-    assert_eq!(parse(&bytes[..message.0]).and_then(Result::ok).as_ref(), Some(&message));
+    let (length, content) = parse(bytes)?.ok()?;
+    assert!(parse(&bytes[..length - 1]).is_none());
+    let message = (length, content);
+    assert_eq!(parse(&bytes[..length]).and_then(Result::ok).as_ref(), Some(&message));
     Some(message.1)
 }
 

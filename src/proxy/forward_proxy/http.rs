@@ -35,10 +35,9 @@ fn parse_http_head(bytes: &[u8]) -> Result<(NodeAddress, RequestHead), ProxyErro
         }
         Ok(()) => format!("http://{}", String::from_utf8_lossy(&head.authority)),
     };
-    Ok((
-        parse_destination(&destination).ok_or(ProxyError::BAD_DESTINATION)?,
-        head,
-    ))
+
+    let address = parse_destination(&destination).ok_or(ProxyError::BAD_DESTINATION)?;
+    Ok((address, head))
 }
 
 /// Parses `host:port` or a URL without a path. Each host gets one form, so that routes cannot be bypassed by another.
@@ -49,12 +48,8 @@ pub(crate) fn parse_destination(text: &str) -> Option<NodeAddress> {
         Host::Ip(ip) => Host::Ip(ip.to_canonical()),
         Host::Name(name) => {
             let from_host = text.split_once("://").map_or(text, |(_, rest)| rest);
-            Host::Name(
-                from_host
-                    .get(..name.trim_end_matches('.').len())?
-                    .to_ascii_lowercase()
-                    .into(),
-            )
+            let with_hyphens = from_host.get(..name.trim_end_matches('.').len())?;
+            Host::Name(with_hyphens.to_ascii_lowercase().into())
         }
     };
     Some(NodeAddress { host, ..address })

@@ -47,6 +47,7 @@ pub(super) async fn authenticate(
             Err(ProxyError::NO_LOGIN)
         };
     };
+
     let name = ProxyUserName::parse(&name);
     if !settings.users.is_empty() {
         worker

@@ -40,6 +40,7 @@ use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::run_until_disconnect;
 use crate::deadline_timer::DeadlineTimer;
 use crate::first_bytes::Arrival;
+use crate::http::message::RequestHead;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::relay::{RelayLimits, RelayedBytes, relay};
@@ -66,13 +67,18 @@ pub(crate) async fn serve(
         client: stream, info, ..
     }: Arrival,
 ) {
-    let (began, ip, relayed) = (sys::now(), info.client.ip(), RelayedBytes::new(listener));
+    let began = sys::now();
+    let ip = info.client.ip();
+    let relayed = RelayedBytes::new(listener);
     let mut log_guard = ConnectionLogGuard::new(worker, listener, &stream.io, info.client, began);
+
     if worker.is_banned(ip) || !settings.admits(ip) {
         increment(&listener.counts.connections_refused);
         log_guard.record_end(&relayed, ExchangeEnd::Refused);
-        return stream.io.abort_on_close();
+        stream.io.abort_on_close();
+        return;
     }
+
     let mut client = ProxyClient::new(stream, DeadlineTimer::new(began), &worker.buffers);
     let opening = async {
         let reading = client.read_request(async |login| authenticate(worker, settings, ip, login).await);
@@ -80,64 +86,29 @@ pub(crate) async fn serve(
             .await
             .unwrap_or(Err(ProxyError::GONE))?;
         log_guard.record_destination(&request.destination.address);
+
         let reaching = reach_destination(worker, listener, settings, &info, &request);
         let reached =
             run_until_disconnect(&mut client.stream, &mut client.timer, &worker.buffers, pin!(reaching)).await;
         let (outbound, permits) = reached.unwrap_or(Err(ProxyError::GONE))?;
         Ok::<_, ProxyError>((request.plain, outbound, permits))
     };
-    let failure = match opening.await {
-        Ok((
-            plain,
-            Outbound {
-                mut stream,
-                first_bytes,
-                picked,
-                carrier,
-                is_tunnel,
-            },
-            _permits,
-        )) => {
-            if let Some(picked) = &picked {
-                log_guard.record_node(picked, carrier.as_deref());
-                picked.count_request();
-            }
-            let node = picked.as_ref().map(|picked| &picked.node().live);
-            let over = || worker.take_closing_reason(node?, None);
-            let limits = RelayLimits {
-                idle: settings.idle_timeout,
-                over: &over,
-                withholds: None,
+    let served = match opening.await {
+        Ok((plain, outbound, _permits)) => {
+            let transfer = Transfer {
+                worker,
+                listener,
+                settings,
+                relayed: &relayed,
             };
-            let node = node.map(AsRef::as_ref);
-            let (up, down) = (
-                |bytes| relayed.count_up(node, bytes),
-                |bytes| relayed.count_down(node, bytes),
-            );
-            let ended = match plain {
-                Some(request) => {
-                    let exit = picked
-                        .as_ref()
-                        .filter(|_| !is_tunnel)
-                        .map(|picked| &picked.pool().pool.exit);
-                    plain::forward(&mut client, &mut stream, (&request, exit), &limits, (&up, &down)).await
-                }
-                None if client.confirm_tunnel(&first_bytes).await => {
-                    let ProxyClient {
-                        stream: from, timer, ..
-                    } = &mut client;
-                    Ok(relay(from, &mut stream, timer, limits, &worker.buffers, &up, &down).await)
-                }
-                None => Err(ProxyError::GONE),
-            };
-            ended.map(|ended| {
-                log_guard.record_end(&relayed, ended.into());
-                count_relay_end(listener, node, ended);
-            })
+            transfer
+                .run(&mut client, plain.as_ref(), outbound, &mut log_guard)
+                .await
         }
         Err(error) => Err(error),
     };
-    if let Err(error) = failure {
+
+    if let Err(error) = served {
         log_guard.record_end(&relayed, error.exchange_end());
         if error.exchange_end() == ExchangeEnd::Refused {
             increment(&listener.counts.connections_refused);
@@ -149,6 +120,62 @@ pub(crate) async fn serve(
     }
 }
 
+/// The transfer of data between a client and the destination that it has reached.
+struct Transfer<'a> {
+    worker: &'a Worker,
+    listener: &'a OpenListener,
+    settings: &'a ForwardProxySettings,
+    relayed: &'a RelayedBytes<'a>,
+}
+
+impl Transfer<'_> {
+    /// Forwards the `plain` request, or else relays a tunnel. Records the end, unless it returns an error.
+    async fn run(
+        &self,
+        client: &mut ProxyClient<'_>,
+        plain: Option<&RequestHead>,
+        mut outbound: Outbound,
+        log_guard: &mut ConnectionLogGuard<'_>,
+    ) -> Result<(), ProxyError> {
+        let picked = outbound.picked.as_ref();
+        if let Some(picked) = picked {
+            log_guard.record_node(picked, outbound.carrier.as_deref());
+            picked.count_request();
+        }
+
+        let over = || self.worker.take_closing_reason(&picked?.node().live, None);
+        let limits = RelayLimits {
+            idle: self.settings.idle_timeout,
+            over: &over,
+            withholds: None,
+        };
+        let node = picked.map(|picked| &*picked.node().live);
+        let count_up = |bytes| self.relayed.count_up(node, bytes);
+        let count_down = |bytes| self.relayed.count_down(node, bytes);
+
+        let server = &mut outbound.stream;
+        let ended = if let Some(request) = plain {
+            let http_proxy = match picked {
+                Some(picked) if !outbound.is_tunnel => Some(&picked.pool().pool.exit),
+                _ => None,
+            };
+            plain::forward(client, server, request, http_proxy, &limits, &count_up, &count_down).await?
+        } else {
+            if !client.confirm_tunnel(&outbound.first_bytes).await {
+                return Err(ProxyError::GONE);
+            }
+            let ProxyClient {
+                stream, timer, buffers, ..
+            } = client;
+            relay(stream, server, timer, limits, buffers, &count_up, &count_down).await
+        };
+
+        log_guard.record_end(self.relayed, ended.into());
+        count_relay_end(self.listener, node, ended);
+        Ok(())
+    }
+}
+
 /// Applies the routes and their limits to a request, and connects to its destination.
 async fn reach_destination(
     worker: &Worker,
@@ -157,24 +184,27 @@ async fn reach_destination(
     info: &ConnectionInfo,
     request: &ProxyRequest,
 ) -> Result<(Outbound, Vec<ConcurrencyPermit>), ProxyError> {
-    let (of, now) = ((info.client.ip(), &request.destination), sys::now());
-    let decision = worker
-        .with_view(|view| match_proxy_routes(view, listener, of, &worker.shared.geo, &mut worker.rng.borrow_mut()));
-    let permits = check_limits(&worker.shared.limiter, &decision, of.0, |_| None, now);
-    let permits = permits.map_err(|limit| ProxyError::forbidden(limit.status, "too many requests"))?;
+    let client = info.client.ip();
+    let now = sys::now();
+    let decision = worker.with_view(|view| {
+        let rng = &mut worker.rng.borrow_mut();
+        match_proxy_routes(view, listener, (client, &request.destination), &worker.shared.geo, rng)
+    });
+    let permits = check_limits(&worker.shared.limiter, &decision, client, |_| None, now)
+        .map_err(|limit| ProxyError::forbidden(limit.status, "too many requests"))?;
+
     let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
     let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
     let reaching = async {
         match action.ok_or(ProxyError::NO_EXIT)? {
             RouteAction::Forward(target) => {
-                ExitSearch {
+                let search = ExitSearch {
                     worker,
                     listener,
                     info,
                     request,
-                }
-                .open(&target)
-                .await
+                };
+                search.open(&target).await
             }
             RouteAction::Direct(allowed) => connect(worker, &request.destination.address, allowed).await,
             RouteAction::Refuse(status) => Err(ProxyError::forbidden(status, "blocked by a routing rule")),
@@ -183,12 +213,11 @@ async fn reach_destination(
             }
         }
     };
-    Ok((
-        timeout(settings.tunnel_timeout, reaching)
-            .await
-            .unwrap_or(Err(ProxyError::TIMEOUT))?,
-        permits,
-    ))
+
+    let outbound = timeout(settings.tunnel_timeout, reaching)
+        .await
+        .unwrap_or(Err(ProxyError::TIMEOUT))?;
+    Ok((outbound, permits))
 }
 
 const FORBIDDEN: ProxyError = ProxyError::forbidden(403, "the address is not public, or belongs to a peer");
@@ -202,6 +231,7 @@ async fn connect(worker: &Worker, to: &NodeAddress, allowed: &[Cidr]) -> Result<
     if addresses.is_empty() {
         return Err(FORBIDDEN);
     }
+
     let stream = connect_to_any(addresses, to.port)
         .await
         .map_err(|_| ProxyError::UNREACHABLE)?;

@@ -43,7 +43,9 @@ impl Outbound {
         exit: &ExitSettings,
         request: &ProxyRequest,
     ) -> io::Result<Result<(), ProxyError>> {
-        let (to, io) = (&request.destination.address, &mut self.stream.io);
+        let to = &request.destination.address;
+        let io = &mut self.stream.io;
+
         if exit.protocol == ExitProtocol::Socks5 {
             authenticate_socks5(io, exit.login.as_ref()).await?;
             return Ok(match connect_socks5(io, to).await? {
@@ -54,6 +56,7 @@ impl Outbound {
                 _ => Err(ProxyError::UNREACHABLE),
             });
         }
+
         // A plain request gets a tunnel too, because the errors of an exit can then be told from those of a website.
         match open_http_tunnel(io, to, exit.login.as_ref()).await? {
             Ok(first_bytes) => self.first_bytes = first_bytes,

@@ -28,30 +28,36 @@ use crate::stream::{AbortOnClose, BufferedStream, Stream};
 /// functions are called with the number of bytes from the client and to it. After an error, the client has no response
 /// yet.
 pub(super) async fn forward(
-    ProxyClient {
+    client: &mut ProxyClient<'_>,
+    server: &mut BufferedStream<Stream>,
+    request: &RequestHead,
+    exit: Option<&ExitSettings>,
+    limits: &RelayLimits<'_>,
+    count_up: &dyn Fn(u64),
+    count_down: &dyn Fn(u64),
+) -> Result<RelayEnd, ProxyError> {
+    let ProxyClient {
         stream: client,
         timer,
         buffers,
         ..
-    }: &mut ProxyClient<'_>,
-    server: &mut BufferedStream<Stream>,
-    (request, exit): (&RequestHead, Option<&ExitSettings>),
-    limits: &RelayLimits<'_>,
-    (count_up, count_down): (&dyn Fn(u64), &dyn Fn(u64)),
-) -> Result<RelayEnd, ProxyError> {
+    } = client;
+
+    let decoder = Decoder::for_request(request, None);
+    let encoder = Encoder::new(request.length, false);
     let mut upload = Pump::until_close();
-    upload.restart(
-        Decoder::for_request(request, None),
-        Encoder::new(request.length, false),
-        |out| {
-            write_request_head(request, exit, HeadWriter::new(false, out));
-        },
-    );
-    let (mut download, mut is_sent, mut state) = (Download::new(), false, None);
+    upload.restart(decoder, encoder, |out| {
+        write_request_head(request, exit, HeadWriter::new(false, out));
+    });
+    let mut download = Download::new();
+
+    let mut is_sent = false;
+    let mut last_activity = None;
     let ended = poll_fn(|cx| {
         if let Some(end) = (limits.over)() {
             return Poll::Ready(end);
         }
+
         if !is_sent {
             match upload.poll(cx, client, &mut server.io, buffers, 0) {
                 // A server may respond without reading the whole request.
@@ -60,6 +66,7 @@ pub(super) async fn forward(
                 Poll::Pending => {}
             }
         }
+
         let presence = if is_sent {
             client.poll_presence_by_reading(cx, buffers)
         } else {
@@ -70,20 +77,21 @@ pub(super) async fn forward(
             Poll::Pending if presence == ClientPresence::Gone => return Poll::Ready(RelayEnd::Broken),
             Poll::Pending => {}
         }
-        let now = Some((upload.progress() + download.pump.progress(), presence));
-        if std::mem::replace(&mut state, now) != now {
-            timer.set_deadline(
-                sys::now()
-                    + if presence == ClientPresence::Here {
-                        limits.idle
-                    } else {
-                        HALF_CLOSED_TIMEOUT
-                    },
-            );
+
+        let activity = Some((upload.progress() + download.pump.progress(), presence));
+        if activity != last_activity {
+            last_activity = activity;
+            let timeout = if presence == ClientPresence::Here {
+                limits.idle
+            } else {
+                HALF_CLOSED_TIMEOUT
+            };
+            timer.set_deadline(sys::now() + timeout);
         }
         timer.poll(cx).map(|()| RelayEnd::Idle)
     })
     .await;
+
     count_up(upload.bytes_written());
     count_down(download.pump.bytes_written());
     match ended {
@@ -96,6 +104,7 @@ pub(super) async fn forward(
 
 /// Writes the head of a request without the fields for the proxy. None is added that would reveal the client.
 fn write_request_head(request: &RequestHead, exit: Option<&ExitSettings>, mut out: HeadWriter<'_>) {
+    // A proxy needs the whole URL (RFC 9112 section 3.2.2).
     let url = exit.map(|_| [b"http://", &request.authority[..], &request.target].concat());
     out.request_line(
         request.method.as_bytes(),
@@ -103,15 +112,16 @@ fn write_request_head(request: &RequestHead, exit: Option<&ExitSettings>, mut ou
         &request.authority,
         url.as_ref().unwrap_or(&request.target),
     );
-    for field in request
-        .fields
-        .iter()
-        .filter(|field| !field.dropped && !field.known.is_hop_by_hop())
-    {
-        if !matches!(field.known, KnownField::Host | KnownField::Disguised) {
+
+    for field in request.fields.iter() {
+        let is_left_out = field.dropped
+            || field.known.is_hop_by_hop()
+            || matches!(field.known, KnownField::Host | KnownField::Disguised);
+        if !is_left_out {
             out.field(field.name, field.value);
         }
     }
+
     if request.length == Length::Chunked {
         out.field(b"Transfer-Encoding", b"chunked");
     }
@@ -154,28 +164,29 @@ impl Download {
                 Ok(()) => {}
                 Err(_) => return Poll::Ready(RelayEnd::Broken),
             }
+
             let mut head = ResponseHead::default();
             match self.reader.read_head(server.input.filled(), request, &mut head) {
                 // The client would take the 407 of an exit for one of its own proxy.
                 Ok(Some(length)) if !matches!(head.status, 101 | 407) => server.input.consume(length),
-                Ok(None) if matches!(ready!(server.poll_fill(cx, buffers)), Ok(1..)) => continue,
+                Ok(None) => match ready!(server.poll_fill(cx, buffers)) {
+                    Ok(0) | Err(_) => return Poll::Ready(RelayEnd::Broken),
+                    Ok(_) => continue,
+                },
                 _ => return Poll::Ready(RelayEnd::Broken),
             }
+
             self.is_final = head.status >= 200;
             if self.is_final {
-                let (plan, date) = (
-                    ResponsePlan::new(request, &head, false),
-                    httpdate::fmt_http_date(sys::wall_now()),
-                );
-                let write = |out: &mut Vec<u8>| write_response_head(request, &head, plan, &date, None, out);
-                self.pump.restart(
-                    Decoder::for_response(head.length, Tolerance::Lenient),
-                    plan.encoder,
-                    write,
-                );
+                let plan = ResponsePlan::new(request, &head, false);
+                let date = httpdate::fmt_http_date(sys::wall_now());
+                let decoder = Decoder::for_response(head.length, Tolerance::Lenient);
+                self.pump.restart(decoder, plan.encoder, |out| {
+                    write_response_head(request, &head, plan, &date, None, out);
+                });
             } else if !request.is_http10 {
                 self.pump.restart(Decoder::Ended, Encoder::Plain, |out| {
-                    write_interim_head(request, &head, out)
+                    write_interim_head(request, &head, out);
                 });
             }
         }

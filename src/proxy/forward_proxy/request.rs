@@ -63,21 +63,19 @@ impl<'w> ProxyClient<'w> {
         &mut self,
         authenticate: impl AsyncFnOnce(ClientLogin) -> Result<ExitChoice, ProxyError>,
     ) -> Result<ProxyRequest, ProxyError> {
-        let is_socks = self
-            .read_message(|bytes| Some(Ok((0, *bytes.first()? == socks::VERSION))))
-            .await?;
-        let (address, plain, choice) = if is_socks {
+        // The length 0 leaves the byte in the buffer, for the parser of its protocol.
+        let first_byte = self.read_message(|bytes| Some(Ok((0, *bytes.first()?)))).await?;
+
+        let (address, plain, choice) = if first_byte == socks::VERSION {
             let (address, choice) = self.read_socks_request(authenticate).await?;
             (address, None, choice)
         } else {
             let (address, head) = self.read_message(parse_http_request).await?;
             let choice = authenticate(head.fields.first_value(b"proxy-authorization").and_then(parse_basic)).await?;
-            (
-                address,
-                Some(head).filter(|head| head.method != Method::Connect),
-                choice,
-            )
+            let plain = (head.method != Method::Connect).then_some(head);
+            (address, plain, choice)
         };
+
         Ok(ProxyRequest {
             destination: Destination {
                 address,
@@ -93,17 +91,23 @@ impl<'w> ProxyClient<'w> {
         authenticate: impl AsyncFnOnce(ClientLogin) -> Result<ExitChoice, ProxyError>,
     ) -> Result<(NodeAddress, ExitChoice), ProxyError> {
         use socks::SocksStep::{Connect, Login, Method};
+
         self.protocol = ClientProtocol::Socks(Method);
         // The user name chooses the exit, so it is asked for even where no login is required.
-        let choice = if self.read_message(socks::parse_greeting).await? {
+        let offers_password = self.read_message(socks::parse_greeting).await?;
+        let choice = if offers_password {
             self.send(socks::USE_PASSWORD).await?;
             self.protocol = ClientProtocol::Socks(Login);
-            let choice = authenticate(Some(self.read_message(socks::parse_login).await?)).await?;
-            self.send(socks::LOGIN_ACCEPTED).await.map(|()| choice)?
+            let login = self.read_message(socks::parse_login).await?;
+            let choice = authenticate(Some(login)).await?;
+            self.send(socks::LOGIN_ACCEPTED).await?;
+            choice
         } else {
             let choice = authenticate(None).await?;
-            self.send(socks::USE_NO_LOGIN).await.map(|()| choice)?
+            self.send(socks::USE_NO_LOGIN).await?;
+            choice
         };
+
         self.protocol = ClientProtocol::Socks(Connect);
         let target = self.read_message(socks::parse_connect).await?;
         Ok((parse_destination(&target).ok_or(ProxyError::BAD_DESTINATION)?, choice))
@@ -118,10 +122,8 @@ impl<'w> ProxyClient<'w> {
     }
 
     async fn send(&mut self, bytes: &[u8]) -> Result<(), ProxyError> {
-        write_while_read(&mut self.stream.io, bytes)
-            .await
-            .then_some(())
-            .ok_or(ProxyError::GONE)
+        let is_sent = write_while_read(&mut self.stream.io, bytes).await;
+        if is_sent { Ok(()) } else { Err(ProxyError::GONE) }
     }
 
     /// Tells the client that its tunnel is open, and sends the bytes that the destination has sent so far. Returns
@@ -152,6 +154,7 @@ impl<'w> ProxyClient<'w> {
                 format!("HTTP/1.1 {status} {reason}\r\n{fields}\r\nConnection: close\r\n\r\n{reason}\n").into_bytes()
             }
         };
+
         if self.send(&response).await.is_ok() {
             close_after_response(&mut self.stream.io).await;
         }
@@ -160,5 +163,9 @@ impl<'w> ProxyClient<'w> {
 
 /// Ends a connection whose client may still be sending.
 pub(super) async fn close_after_response(io: &mut Stream) {
-    let _ = timeout(LINGER, async { io.shutdown().await.and(copy(io, &mut sink()).await) }).await;
+    let linger = async {
+        let _ = io.shutdown().await;
+        let _ = copy(io, &mut sink()).await;
+    };
+    let _ = timeout(LINGER, linger).await;
 }

@@ -44,13 +44,13 @@ pub(super) fn parse_login(bytes: &[u8]) -> Parsed<(String, Zeroizing<String>)> {
     if *bytes.first()? != LOGIN_VERSION {
         return Some(Err(MALFORMED));
     }
+
     let user = counted(&bytes[1..])?;
     let password = counted(&bytes[2 + user.len()..])?;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    Some(Ok((
-        3 + user.len() + password.len(),
-        (text(user), text(password).into()),
-    )))
+    let length = 3 + user.len() + password.len();
+    let login = (text(user), Zeroizing::new(text(password)));
+    Some(Ok((length, login)))
 }
 
 /// Parses a request to connect, and returns its destination as `host:port`.
@@ -60,7 +60,8 @@ pub(super) fn parse_connect(bytes: &[u8]) -> Parsed<String> {
         [VERSION, CONNECT, _, IPV4] => (4, Ipv4Addr::from(*rest.first_chunk()?).to_string()),
         [VERSION, CONNECT, _, IPV6] => (16, Ipv6Addr::from(*rest.first_chunk::<16>()?).to_string()),
         [VERSION, CONNECT, _, NAME] => {
-            counted(rest).map(|name| (1 + name.len(), String::from_utf8_lossy(name).into()))?
+            let name = counted(rest)?;
+            (1 + name.len(), String::from_utf8_lossy(name).into_owned())
         }
         [VERSION, CONNECT, ..] => {
             return Some(Err(ProxyError::malformed(
@@ -77,15 +78,15 @@ pub(super) fn parse_connect(bytes: &[u8]) -> Parsed<String> {
         _ => return Some(Err(MALFORMED)),
     };
     let port = u16::from_be_bytes(*rest[length..].first_chunk()?);
+
     // Some clients send an IPv6 address as a name.
-    Some(Ok((
-        6 + length,
-        if host.contains(':') {
-            format!("[{host}]:{port}")
-        } else {
-            format!("{host}:{port}")
-        },
-    )))
+    let destination = if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    };
+    let message_length = head.len() + length + size_of::<u16>();
+    Some(Ok((message_length, destination)))
 }
 
 /// Returns the bytes that follow their number.

@@ -11,7 +11,7 @@ use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use evenkeel_core::model::{ListenerName, PoolName};
 use evenkeel_core::sys::{self, SharedSockets};
@@ -105,10 +105,12 @@ impl OpenListener {
     /// Returns a listener with the same sockets and other settings. Its counters continue unless the name changes.
     fn with_settings(&self, listener: ListenerSettings, log: Option<Arc<AccessLog>>) -> Self {
         let is_renamed = listener.name != self.listener.name;
-        let (counts, failures) = match is_renamed {
-            true => (Arc::default(), Arc::default()),
-            false => (Arc::clone(&self.counts), Arc::clone(&self.failures)),
+        let (counts, failures) = if is_renamed {
+            (Arc::default(), Arc::default())
+        } else {
+            (Arc::clone(&self.counts), Arc::clone(&self.failures))
         };
+
         let mut pools_before = if self.has_pool.load(Relaxed) {
             Vec::new()
         } else {
@@ -117,6 +119,7 @@ impl OpenListener {
         pools_before.insert(0, self.listener.pool.clone());
         pools_before.retain(|before| *before != listener.pool && !listener.pool.is_none());
         pools_before.truncate(POOLS_BEFORE_MAX);
+
         Self {
             address: self.address,
             counts,
@@ -156,6 +159,7 @@ impl OpenListener {
         } else {
             self
         };
+
         let pool = &newest.listener.pool;
         if newest.pools_before.is_empty() {
             return pool;
@@ -164,6 +168,7 @@ impl OpenListener {
             newest.has_pool.store(true, Relaxed);
             return pool;
         }
+
         newest
             .pools_before
             .iter()
@@ -172,7 +177,7 @@ impl OpenListener {
     }
 
     fn lock_sockets(&self) -> MutexGuard<'_, ListenerSockets> {
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.sockets)
     }
 
     /// Returns the sockets of one worker, and binds one if it has none. Once the listener is closed, there are none.
@@ -184,6 +189,7 @@ impl OpenListener {
         let Some(sockets) = sockets.get_mut(worker) else {
             return Ok(Vec::new());
         };
+
         if sockets.is_empty() {
             sockets.push(open_listening_socket(self.address)?);
         }
@@ -205,10 +211,10 @@ impl OpenListener {
         let ListenerSockets::Open(sockets) = &*self.lock_sockets() else {
             return Ok(());
         };
-        sockets
-            .iter()
-            .flatten()
-            .try_for_each(|socket| sys::pause_connections(&SockRef::from(socket), addresses))
+        for socket in sockets.iter().flatten() {
+            sys::pause_connections(&SockRef::from(socket), addresses)?;
+        }
+        Ok(())
     }
 
     /// Closes the sockets of a failed worker. Otherwise the kernel would go on giving them connections that are never
@@ -259,7 +265,9 @@ impl OpenListener {
 
     /// Reopens the file of the listener's access log.
     pub fn reopen_log(&self) {
-        self.log.iter().for_each(|log| log.writer.request_reopen());
+        if let Some(log) = &self.log {
+            log.writer.request_reopen();
+        }
     }
 
     /// Waits until the access log of the listener is written, up to a timeout.
@@ -315,34 +323,43 @@ fn bind_with_existing(
         served: inherited.served_tcp_ports(),
     };
     let logs = access_log::open_logs(listeners, open_listeners);
-    let bound = listeners.iter().zip(logs).map(|(listener, log)| {
-        let log = log?;
+
+    let mut reuse_or_bind = |listener: &ListenerSettings, log| -> Result<Arc<OpenListener>, BindError> {
         if let Some(same) = open_listeners.iter().find(|open| open.listener == *listener) {
             return Ok(Arc::clone(same));
         }
-        let is_at = |open: &&Arc<OpenListener>| {
-            let has_port = listener.address.port() != 0;
-            open.listener.address == listener.address && (has_port || open.listener.name == listener.name)
-        };
-        let bound = match open_listeners.iter().find(is_at) {
-            Some(there) => there.with_settings(listener.clone(), log),
+        let bound = match open_listeners
+            .iter()
+            .find(|open| has_same_address(&open.listener, listener))
+        {
+            Some(changed) => changed.with_settings(listener.clone(), log),
             None => {
                 let inherited = inherited.take_tcp(&socket_purpose(&listener.name), listener.address);
                 bind_listener(listener, workers, &ports, log, inherited)?
             }
         };
         Ok(Arc::new(bound))
-    });
-    let (mut all, mut errors) = (Vec::new(), Vec::new());
-    bound.for_each(|bound| match bound {
-        Ok(bound) => all.push(bound),
-        Err(error) => errors.push(error),
-    });
+    };
+
+    let mut all = Vec::new();
+    let mut errors = Vec::new();
+    for (listener, log) in listeners.iter().zip(logs) {
+        match log.and_then(|log| reuse_or_bind(listener, log)) {
+            Ok(bound) => all.push(bound),
+            Err(error) => errors.push(error),
+        }
+    }
+
     if errors.is_empty() {
         Ok(all.into())
     } else {
         Err(ListenersError(errors))
     }
+}
+
+/// Returns true if both settings mean the same sockets. With port 0, only the name tells listeners apart.
+fn has_same_address(old: &ListenerSettings, new: &ListenerSettings) -> bool {
+    old.address == new.address && (new.address.port() != 0 || old.name == new.name)
 }
 
 /// Retires the listeners of `previous` that are not in `current`: closes them, or links them to their successor with
@@ -357,8 +374,10 @@ pub fn retire(previous: &[Arc<OpenListener>], current: &[Arc<OpenListener>]) {
         if Arc::ptr_eq(old, new) {
             continue;
         }
+
         // This is set only once, because a listener with a successor is in no list any more.
         let _ = old.successor.set(Arc::clone(new));
+
         // A changed certificate is no reason to close connections that use the earlier one. But a client must not go on
         // without TLS, or with a certificate that is not accepted any more.
         let accepts_same_clients = match (&old.listener.tls, &new.listener.tls) {
@@ -366,11 +385,11 @@ pub fn retire(previous: &[Arc<OpenListener>], current: &[Arc<OpenListener>]) {
             (Some(old), Some(new)) => old.server.accepts_same_clients(&new.server),
             (None, Some(_)) | (Some(_), None) => false,
         };
-        let beside_tls = |open: &OpenListener| ListenerSettings {
+        let without_tls = |open: &OpenListener| ListenerSettings {
             tls: None,
             ..open.listener.clone()
         };
-        if !accepts_same_clients || beside_tls(old) != beside_tls(new) {
+        if !accepts_same_clients || without_tls(old) != without_tls(new) {
             old.is_retired.store(true, Relaxed);
         }
     }
@@ -396,15 +415,14 @@ fn bind_listener(
         address: listener.address,
         error,
     };
-    let inherited_address = inherited
-        .first()
-        .map(TcpListener::local_addr)
-        .transpose()
-        .map_err(fail)?;
-    let (address, sockets) = match inherited_address {
-        Some(address) => (address, distribute_sockets(inherited, workers).map_err(fail)?),
+    let (address, sockets) = match inherited.first() {
+        Some(first) => {
+            let address = first.local_addr().map_err(fail)?;
+            (address, distribute_sockets(inherited, workers).map_err(fail)?)
+        }
         None => bind_sockets(listener.address, workers, ports).map_err(fail)?,
     };
+
     Ok(OpenListener {
         listener: listener.clone(),
         address,
@@ -428,16 +446,15 @@ fn distribute_sockets(inherited: Vec<TcpListener>, workers: usize) -> io::Result
         sys::tune_connection(&socket);
         by_worker[index % workers].push(socket);
     }
+
     // A socket that systemd has bound itself may keep its port for itself. Then all workers accept from it.
     if let Some(only) = by_worker[0].first()
         && !SockRef::from(only).reuse_port()?
     {
         let copies: io::Result<Vec<TcpListener>> = (1..workers).map(|_| only.try_clone()).collect();
-        by_worker
-            .iter_mut()
-            .skip(1)
-            .zip(copies?)
-            .for_each(|(sockets, copy)| sockets.push(copy));
+        for (sockets, copy) in by_worker.iter_mut().skip(1).zip(copies?) {
+            sockets.push(copy);
+        }
     }
     Ok(by_worker)
 }
@@ -454,11 +471,13 @@ fn bind_sockets(
         sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(true))?;
         return Ok((address, (0..workers).map(|_| Vec::new()).collect()));
     }
+
     // With SO_REUSEPORT a second process could bind the same port unnoticed. Without it the kernel reports that, but it
     // would also report a port that this peer itself uses at another address.
     if address.port() != 0 && !ports.own.contains(&address.port()) {
         sys::bind_socket(address, Type::STREAM, |_| Ok(()))?;
     }
+
     let mut sockets = Vec::with_capacity(workers);
     for _ in 0..workers {
         let bound = open_listening_socket(address)?;

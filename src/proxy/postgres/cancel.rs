@@ -40,14 +40,18 @@ pub(crate) async fn cancel_query(
     let request: Arc<[u8]> = request.into();
     let mut sending = JoinSet::new();
     let mut is_delivered = false;
+
     for pool in pools.iter().filter_map(|name| worker.current_pool(name)) {
         for node in find_session_servers(&pool) {
             if sending.len() == SERVERS_AT_ONCE {
                 is_delivered |= matches!(sending.join_next().await, Some(Ok(true)));
             }
+
             let tls = UpstreamTls::for_relay(worker, &pool.pool, &node.node, role);
             let proxy_header = pool.pool.proxy_protocol.map(|version| version.header(Some(info)));
-            let (connect_timeout, scratch) = (pool.pool.connect_timeout, worker.scratch.clone());
+            let connect_timeout = pool.pool.connect_timeout;
+            let scratch = worker.scratch.clone();
+
             // Many clients may cancel at once. The semaphore is never closed, so a permit always comes.
             let permit = Arc::clone(&worker.cancels).acquire_owned().await;
             let sent = send_cancel_request(node, connect_timeout, tls, proxy_header, scratch, Arc::clone(&request));
@@ -57,6 +61,7 @@ pub(crate) async fn cancel_query(
             });
         }
     }
+
     while let Some(sent) = sending.join_next().await {
         is_delivered |= matches!(sent, Ok(true));
     }
@@ -79,6 +84,7 @@ async fn send_cancel_request(
 ) -> bool {
     let is_up = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
     let limit = if is_up { SERVER_TIMEOUT } else { UNSURE_SERVER_TIMEOUT };
+
     let sending = async {
         let tls = tls?;
         increment(&node.live.counts.connections);
@@ -92,10 +98,12 @@ async fn send_cancel_request(
         let mut server = confirm(server, connect_timeout).await?.stream;
         server.write_all(&request).await.map_err(ConnectError::Failed)?;
         server.flush().await.map_err(ConnectError::Failed)?;
+
         // A server sends no response. It closes the connection once it has looked for the session.
         let _ = server.read(&mut [0]).await;
         Ok::<_, ConnectError>(())
     };
+
     let id = &node.node.id;
     match timeout(limit, sending).await {
         Ok(Ok(())) => return true,

@@ -37,6 +37,7 @@ pub(crate) async fn relay_encryption_requests(
         forward_buffered(client, server, ENCRYPTION_REQUEST_BYTES, count_from_client)
             .await
             .ok()?;
+
         let first_byte = |bytes: &[u8]| bytes.first().copied();
         let response = read_ahead(server, timer, buffers, FIRST_MESSAGE_TIMEOUT, first_byte)
             .await
@@ -45,6 +46,7 @@ pub(crate) async fn relay_encryption_requests(
         if response != REFUSAL {
             return None;
         }
+
         let next = read_ahead(client, timer, buffers, FIRST_MESSAGE_TIMEOUT, parse_first_message)
             .await
             .ok()?;
@@ -64,10 +66,8 @@ pub(crate) async fn refuse_encryption_and_read_cancel_request(
 ) -> Option<usize> {
     let mut timeout = REJECTED_TIMEOUT;
     for _ in 0..=REQUESTS_MAX {
-        match read_ahead(client, timer, buffers, timeout, parse_first_message)
-            .await
-            .ok()?
-        {
+        let message = read_ahead(client, timer, buffers, timeout, parse_first_message).await;
+        match message.ok()? {
             FirstMessage::CancelRequest { length } => return Some(length),
             FirstMessage::EncryptionRequest => {
                 client.input.consume(ENCRYPTION_REQUEST_BYTES);

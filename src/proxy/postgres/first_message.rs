@@ -32,6 +32,7 @@ pub(crate) fn parse_first_message(bytes: &[u8]) -> Option<FirstMessage> {
     if bytes.first().is_some_and(|first| *first != 0) {
         return Some(FirstMessage::Other);
     }
+
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (code, _) = rest.split_first_chunk::<4>()?;
     let length = u32::from_be_bytes(*length) as usize;

@@ -51,6 +51,7 @@ pub(super) fn find_session_servers(pool: &PoolView) -> Vec<Arc<NodeView>> {
         .filter(|machine| !machine.addresses.is_empty())
         .map(Arc::clone)
         .collect();
+
     for node in pool.instances.with_nodes() {
         let connected: Vec<SocketAddr> = node.live.connected_servers().keys().copied().collect();
         for server in connected.into_iter().filter(|server| !is_current(server)) {

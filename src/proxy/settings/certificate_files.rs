@@ -21,44 +21,52 @@ pub fn read_certificates(
 ) -> Option<Vec<Certificate>> {
     let file = NamedFile::new("certificate_file", path);
     let key_file = key_path.map_or(file, |path| NamedFile::new("key_file", path));
+
+    // Both files are read first, so that the errors of both are reported.
     let chain = file.read_secret(s);
     let key = if key_path.is_some() {
         key_file.read_secret(s)
     } else {
         chain.clone()
     };
-    let (chain, key) = (chain?, key?);
+    let (chain, key) = chain.zip(key)?;
     key_file.warn_if_world_readable(s);
+
     let certificates = match parse(&chain, &key) {
         Ok(certificates) => certificates,
         Err(error @ CertificateError::KeyMissing) if key_path.is_none() => {
             let hint = "add key_file = \"/etc/evenkeel/shop.key\", with the file of the private key";
             return file.reject(s, explain(&error).with_hint(hint));
         }
-        Err(error) => return if error.is_of_key() { key_file } else { file }.reject(s, explain(&error)),
+        Err(error) if error.is_of_key() => return key_file.reject(s, explain(&error)),
+        Err(error) => return file.reject(s, explain(&error)),
     };
+
+    warn_of_problems(s, file, &certificates);
+    Some(certificates)
+}
+
+/// Warns of the certificates in a file that are not valid now, have no private key, or expire soon.
+fn warn_of_problems(s: &mut SectionReader<'_>, file: NamedFile<'_>, certificates: &[Certificate]) {
     let now = sys::wall_now();
-    for problem in certificates
-        .iter()
-        .filter_map(|certificate| certificate.out_of_time(now))
-    {
-        file.warn(s, &format!("{problem}, so clients reject it"));
+    for certificate in certificates {
+        if let Some(problem) = certificate.out_of_time(now) {
+            file.warn(s, &format!("{problem}, so clients reject it"));
+        }
     }
-    for name in certificates
-        .first()
-        .map(Certificate::names_without_key)
-        .unwrap_or_default()
-    {
+
+    let names_without_key = certificates.first().map(Certificate::names_without_key);
+    for name in names_without_key.unwrap_or_default() {
         file.warn(
             s,
             &format!("the certificate for {name} is not used: its private key is missing"),
         );
     }
+
     let valid = certificates
         .iter()
         .filter(|certificate| certificate.out_of_time(now).is_none());
     warn_of_expiry(s, file, valid.map(Certificate::validity));
-    Some(certificates)
 }
 
 /// Reads the certificate authorities from the file in the key `ca_file`; `None` if this fails, which is reported.
@@ -68,6 +76,7 @@ pub fn read_authorities(s: &mut SectionReader<'_>, path: &Path) -> Option<Author
         Ok(authorities) => authorities,
         Err(error) => return file.reject(s, explain(&error)),
     };
+
     for (error, name) in authorities.x509_version_errors() {
         let advice = new_certificate_advice(name.as_ref());
         file.warn(

@@ -58,6 +58,7 @@ impl ListenerSettings {
                 "add it, such as pool = \"web\"; only HTTP listeners need none",
             );
         }
+
         if self.proxy_protocol && self.trusted_proxies.is_empty() {
             let hint = "add trusted_proxies = [\"10.0.0.0/8\"], with the addresses of your load balancers";
             s.error(
@@ -66,6 +67,7 @@ impl ListenerSettings {
                 hint,
             );
         }
+
         if let Protocol::Proxy(proxy) = &self.protocol
             && proxy.users.is_empty()
             && proxy.clients.is_empty()

@@ -88,21 +88,15 @@ impl ListenerTls {
 
     /// Reads the section like [`Self::read`], for a server with one owner: clients may request any name.
     pub fn read_with_default(s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
-        let keys = TlsKeys::read(s)?;
+        let mut keys = TlsKeys::read(s)?;
         let first_name = keys
             .certificates
             .iter()
             .flat_map(Certificate::names)
             .next()
             .map(ToString::to_string);
-        Self::from_keys(
-            TlsKeys {
-                default: keys.default.or(first_name),
-                ..keys
-            },
-            s,
-            protocols,
-        )
+        keys.default = keys.default.or(first_name);
+        Self::from_keys(keys, s, protocols)
     }
 
     fn from_keys(keys: TlsKeys, s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
@@ -114,9 +108,12 @@ impl ListenerTls {
             handshake_timeout,
             client_certificates,
         } = keys;
-        if let Some(name) = default.as_ref().filter(|_| !certificates.is_empty()) {
+        if !certificates.is_empty()
+            && let Some(name) = &default
+        {
             check_default(s, &certificates, name)?;
         }
+
         let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let settings = TlsServerSettings {
             certificates,
@@ -126,6 +123,7 @@ impl ListenerTls {
             clients: client_certificates,
             protocols,
         };
+
         match TlsServer::new(settings) {
             Ok(server) => Some(Self {
                 server: Arc::new(server),
@@ -140,21 +138,23 @@ impl ListenerTls {
 fn check_default(s: &mut SectionReader<'_>, certificates: &[Certificate], name: &str) -> Option<()> {
     /// Maximum number of host names in the error message.
     const NAMED_MAX: usize = 20;
-    if !certificates.iter().any(|certificate| certificate.lists_name(name)) {
-        let names: Vec<String> = certificates
-            .iter()
-            .flat_map(Certificate::names)
-            .take(NAMED_MAX)
-            .map(quote)
-            .collect();
-        let mut fault = s
-            .fault("default", "no certificate of this listener has this name")
-            .with_allowed(names.join(", "));
-        fault.hint = CertificateName::parse(name).as_ref().map(missing_name_advice);
-        s.report(fault);
-        return None;
+
+    if certificates.iter().any(|certificate| certificate.lists_name(name)) {
+        return Some(());
     }
-    Some(())
+
+    let names: Vec<String> = certificates
+        .iter()
+        .flat_map(Certificate::names)
+        .take(NAMED_MAX)
+        .map(quote)
+        .collect();
+    let mut fault = s
+        .fault("default", "no certificate of this listener has this name")
+        .with_allowed(names.join(", "));
+    fault.hint = CertificateName::parse(name).as_ref().map(missing_name_advice);
+    s.report(fault);
+    None
 }
 
 fn read_certificate(s: &mut SectionReader<'_>) -> Option<Vec<Certificate>> {

@@ -43,12 +43,14 @@ pub(super) fn verify_cookie(keys: &CookieKeys, pool: &PoolName, value: &[u8], no
     if value.len() > VALUE_BYTES_MAX * 4 / 3 + 4 {
         return None;
     }
+
     let count = URL_SAFE_NO_PAD.decode_slice(value, &mut decoded).ok()?;
     let (signed, tag) = decoded[..count].split_at_checked(count.checked_sub(TAG_BYTES)?)?;
     let (head, node) = signed.split_at_checked(HEAD_BYTES)?;
     if head[0] != VERSION || !keys.verify(&signature_input(signed, pool), tag) {
         return None;
     }
+
     let ends_s = u64::from_be_bytes(head[1..].try_into().ok()?);
     let node = std::str::from_utf8(node).ok()?.parse().ok()?;
     (now_s < ends_s).then_some(VerifiedCookie { node, ends_s })

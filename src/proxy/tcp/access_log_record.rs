@@ -37,10 +37,8 @@ impl<'a> ConnectionLogGuard<'a> {
         client: SocketAddr,
         began: Instant,
     ) -> Self {
-        let note = listener
-            .log
-            .as_ref()
-            .map(|_| Box::new(ExchangeNote::for_tcp_connection()));
+        let is_logged = listener.log.is_some();
+        let note = is_logged.then(|| Box::new(ExchangeNote::for_tcp_connection()));
         Self {
             worker,
             listener,
@@ -56,13 +54,17 @@ impl<'a> ConnectionLogGuard<'a> {
     pub(crate) fn record_node(&mut self, picked: &PickedNode, carrier: Option<&Carrier>) {
         if let Some(note) = &mut self.note {
             note.record_attempt(picked, 0);
-            carrier.into_iter().for_each(|carrier| note.record_carrier(carrier));
+            if let Some(carrier) = carrier {
+                note.record_carrier(carrier);
+            }
         }
     }
 
     /// Records the destination of a client of a proxy listener.
     pub(crate) fn record_destination(&mut self, NodeAddress { host, port, .. }: &NodeAddress) {
-        self.destination = self.note.is_some().then(|| format!("{host}:{port}"));
+        if self.note.is_some() {
+            self.destination = Some(format!("{host}:{port}"));
+        }
     }
 
     /// Records the error with which a proxy listener responds.
@@ -75,7 +77,9 @@ impl<'a> ConnectionLogGuard<'a> {
     /// Records the reason why the connection ended, and the number of relayed bytes.
     pub(crate) fn record_end(&mut self, relayed: &RelayedBytes<'_>, end: ExchangeEnd) {
         if let Some(note) = &mut self.note {
-            (note.bytes_in, note.bytes_out, note.end) = (relayed.bytes_from_client(), relayed.bytes_to_client(), end);
+            note.bytes_in = relayed.bytes_from_client();
+            note.bytes_out = relayed.bytes_to_client();
+            note.end = end;
         }
     }
 }
@@ -94,9 +98,11 @@ impl Drop for ConnectionLogGuard<'_> {
         let (Some(log), Some(note)) = (&listener.log, note) else {
             return;
         };
+
         let duration = sys::now().saturating_duration_since(*began);
         let wall = sys::wall_timestamp();
         let fields = &Fields::default();
+
         // Whatever the protocol of the client, its tunnel is logged as a CONNECT request.
         let request = destination.as_deref().map(str::as_bytes);
         let request = request.map(|to| LoggedRequest {
@@ -106,6 +112,7 @@ impl Drop for ConnectionLogGuard<'_> {
             fields,
             protocol: "proxy",
         });
+
         let record = AccessLogRecord {
             began: wall.checked_sub(duration).unwrap_or(wall),
             duration,
@@ -119,6 +126,7 @@ impl Drop for ConnectionLogGuard<'_> {
             tls: *tls,
             note,
         };
+
         // It is borrowed only if this is the end of a task that panicked.
         if let Ok(mut rng) = worker.rng.try_borrow_mut() {
             log.log_if_sampled(&record, &mut rng);

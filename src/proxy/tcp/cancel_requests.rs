@@ -18,11 +18,12 @@ use crate::worker::Worker;
 /// Serves a client that gets no session, because of its routes or their limits: it may still cancel a query.
 pub(super) async fn reject_unless_cancel_request(
     worker: &Worker,
-    (listener, settings): (&OpenListener, &TcpSettings),
+    listener: &OpenListener,
     info: &ConnectionInfo,
     client: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
-    (decision, rejection): (&RouteDecision, Option<UncountedRejection<'_>>),
+    decision: &RouteDecision,
+    rejection: Option<UncountedRejection<'_>>,
 ) -> ExchangeEnd {
     let ip = info.client.ip();
     let pools = worker.with_view(|view| find_possible_pools(view, listener, ip, &worker.shared.geo));
@@ -30,16 +31,10 @@ pub(super) async fn reject_unless_cancel_request(
         && let Some(length) = postgres::refuse_encryption_and_read_cancel_request(client, timer, &worker.buffers).await
     {
         refund_rate_limits(&worker.shared.limiter, decision, ip, rejection.as_ref());
-        return cancel_query(
-            worker,
-            listener,
-            &pools,
-            info,
-            settings.role,
-            &client.input.filled()[..length],
-        )
-        .await;
+        let request = &client.input.filled()[..length];
+        return cancel_query(worker, listener, &pools, info, listener.settings().role(), request).await;
     }
+
     if let Some(rejection) = rejection {
         rejection.count();
     }
@@ -60,6 +55,7 @@ pub(super) async fn handle_cancel_request(
     let Some(FirstMessage::CancelRequest { length }) = parse_first_message(received) else {
         return ExchangeEnd::Refused;
     };
+
     refund_rate_limits(&worker.shared.limiter, decision, ip, None);
     let pools = worker.with_view(|view| find_possible_pools(view, listener, ip, &worker.shared.geo));
     cancel_query(worker, listener, &pools, info, settings.role, &received[..length]).await

@@ -44,6 +44,7 @@ pub(crate) async fn serve(
     let mut log_guard = ConnectionLogGuard::new(worker, listener, &client.io, info.client, began);
     let mut timer = DeadlineTimer::new(began + settings.idle_timeout);
     let relayed = RelayedBytes::new(listener);
+
     let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
     let waiting = WaitingClient {
         stream: &mut client,
@@ -64,13 +65,16 @@ pub(crate) async fn serve(
         Ok(found) => found,
         Err(end) => {
             log_guard.record_end(&relayed, end);
-            return close_unrelayed(&mut client, end);
+            close_unrelayed(&mut client, end);
+            return;
         }
     };
+
     timer.set_deadline(sys::now() + settings.idle_timeout);
     log_guard.record_node(&picked, carrier.as_deref());
     let node = picked.node();
     picked.count_request();
+
     let count_up = |bytes| relayed.count_from_client(&node.live, bytes);
     let count_down = |bytes| relayed.count_to_client(&node.live, bytes);
     let over = || worker.take_closing_reason(&node.live, settings.role);
@@ -80,6 +84,7 @@ pub(crate) async fn serve(
         withholds: None,
     };
     let buffers = &worker.buffers;
+
     let first_limits = RelayLimits {
         withholds: (!has_begun).then_some(&withholds),
         ..limits
@@ -94,14 +99,18 @@ pub(crate) async fn serve(
         &count_down,
     )
     .await;
+
+    // The relay stops before first bytes that may be forbidden, or that other PostgreSQL servers need too.
     if matches!(ended, RelayEnd::Withheld) {
         if forbidden
-            .reject(worker, (listener, info.client), &mut client, &mut timer)
+            .reject(worker, listener, info.client, &mut client, &mut timer)
             .await
         {
             log_guard.record_end(&relayed, ExchangeEnd::Refused);
-            return close_unrelayed(&mut client, ExchangeEnd::Refused);
+            close_unrelayed(&mut client, ExchangeEnd::Refused);
+            return;
         }
+
         let mut first = parse_first_message(client.input.filled());
         if first == Some(FirstMessage::EncryptionRequest) {
             first = relay_encryption_requests(
@@ -118,8 +127,10 @@ pub(crate) async fn serve(
             drop((picked, node_stream, permits, server));
             let end = handle_cancel_request(worker, listener, settings, &info, &decision, client.input.filled()).await;
             log_guard.record_end(&relayed, end);
-            return close_unrelayed(&mut client, end);
+            close_unrelayed(&mut client, end);
+            return;
         }
+
         ended = relay(
             &mut client,
             &mut node_stream,
@@ -131,6 +142,7 @@ pub(crate) async fn serve(
         )
         .await;
     }
+
     log_guard.record_end(&relayed, ended.into());
     count_relay_end(listener, Some(&node.live), ended);
 }
@@ -139,7 +151,11 @@ pub(crate) async fn serve(
 pub(crate) fn count_relay_end(listener: &OpenListener, node: Option<&NodeActivity>, ended: RelayEnd) {
     match ended {
         RelayEnd::Idle => increment(&listener.failures.timeouts_tcp_idle),
-        RelayEnd::Drained => node.into_iter().for_each(|node| count_closed_by_drain(listener, node)),
+        RelayEnd::Drained => {
+            if let Some(node) = node {
+                count_closed_by_drain(listener, node);
+            }
+        }
         RelayEnd::Demoted => increment(&listener.failures.demotions_cut),
         RelayEnd::Behind => increment(&listener.failures.lags_cut),
         RelayEnd::Moved => increment(&listener.failures.connections_moved),

@@ -59,14 +59,15 @@ impl TcpPickInputs {
         let Some(pool) = view.pool(pool).map(|pool| &pool.pool) else {
             return PickContext::of(client, sys::now());
         };
-        let by = |key: &HashKey| if *key == HashKey::MqttClientId { client_id } else { None };
+
+        let hash_of = |key: &HashKey| if *key == HashKey::MqttClientId { client_id } else { None };
         let stick = match pool.sticky_by() {
-            Some(Sticky::Key(key)) => Affinity::Key(by(key).unwrap_or_else(|| hash::hash_address(client))),
+            Some(Sticky::Key(key)) => Affinity::Key(hash_of(key).unwrap_or_else(|| hash::hash_address(client))),
             // Cookies are not visible in a TCP connection.
             Some(Sticky::Cookie(_)) | None => Affinity::Free,
         };
         PickContext {
-            hash: by(&pool.hash),
+            hash: hash_of(&pool.hash),
             stick,
             ..PickContext::of(client, sys::now())
         }

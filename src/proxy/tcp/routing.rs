@@ -36,18 +36,14 @@ pub(crate) fn match_routes(
     if view.routes().is_empty() {
         return RouteDecision::default();
     }
+
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
-    let facts = ConnectionFacts::new(view, listener, client, Some(region));
-    view.routes()
-        .find(
-            &ConnectionFacts {
-                server_name,
-                is_decrypted,
-                ..facts
-            },
-            rng,
-        )
-        .decision()
+    let facts = ConnectionFacts {
+        server_name,
+        is_decrypted,
+        ..ConnectionFacts::new(view, listener, client, Some(region))
+    };
+    view.routes().find(&facts, rng).decision()
 }
 
 /// Returns the routes that apply to a client of a proxy listener with this destination.
@@ -59,16 +55,11 @@ pub(crate) fn match_proxy_routes(
     rng: &mut Rng,
 ) -> RouteDecision {
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
-    let facts = ConnectionFacts::new(view, listener, client, Some(region));
-    view.routes()
-        .find(
-            &ConnectionFacts {
-                destination: Some(destination),
-                ..facts
-            },
-            rng,
-        )
-        .decision()
+    let facts = ConnectionFacts {
+        destination: Some(destination),
+        ..ConnectionFacts::new(view, listener, client, Some(region))
+    };
+    view.routes().find(&facts, rng).decision()
 }
 
 /// Returns the routes that apply to a TLS connection, if they pass it through without decrypting it.
@@ -82,12 +73,10 @@ pub(crate) fn find_passthrough(
     if !view.routes().has_passthrough() || server_name.is_none() || listener.settings().tls.is_none() {
         return None;
     }
+
     let decision = match_routes(view, (listener, false), (client, server_name), geo, rng);
-    decision
-        .end
-        .as_ref()
-        .is_some_and(|entry| entry.route.then.is_passthrough())
-        .then_some(decision)
+    let is_passthrough = decision.end.as_ref()?.route.then.is_passthrough();
+    is_passthrough.then_some(decision)
 }
 
 /// Returns the pools to which earlier connections of this client may have gone, through this listener at any peer.
@@ -99,15 +88,13 @@ pub(super) fn find_possible_pools(
 ) -> Vec<PoolName> {
     // Each peer assigns clients without a region to its own.
     let region = client_region(view, geo, client);
+    let facts = ConnectionFacts::new(view, listener, client, region);
+
     let mut pools = Vec::new();
-    for entry in view
-        .routes()
-        .find_possible_final_routes(&ConnectionFacts::new(view, listener, client, region))
-    {
+    for entry in view.routes().find_possible_final_routes(&facts) {
         let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
-        if let Some(RouteAction::Forward(target)) =
-            RouteAction::from_route_end(end, listener.current_pool_name(view), view)
-        {
+        let action = RouteAction::from_route_end(end, listener.current_pool_name(view), view);
+        if let Some(RouteAction::Forward(target)) = action {
             for pool in target.pools() {
                 if !pools.contains(pool) {
                     pools.push(pool.clone());

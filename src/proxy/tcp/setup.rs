@@ -54,27 +54,43 @@ pub(super) async fn route_and_connect(
     }: WaitingClient<'_>,
     relayed: &RelayedBytes<'_>,
 ) -> Result<ConnectedNode, ExchangeEnd> {
-    let (ip, server_name) = (info.client.ip(), info.server_name.as_deref().map(str::as_bytes));
+    let ip = info.client.ip();
+    let server_name = info.server_name.as_deref().map(str::as_bytes);
     let is_decrypted = matches!(client.io, Stream::Tls(_));
     if worker.is_banned(ip) {
         increment(&listener.counts.connections_refused);
         return Err(ExchangeEnd::Refused);
     }
-    let mut counted = None;
-    loop {
-        let (of, geo) = ((ip, server_name), &worker.shared.geo);
-        let decision = worker
-            .with_view(|view| match_routes(view, (listener, is_decrypted), of, geo, &mut worker.rng.borrow_mut()));
-        let ask = || try_limits(&worker.shared.limiter, &decision, ip, |_| None, sys::now());
-        let permits = match counted.take().map_or_else(ask, Ok) {
+
+    // The loop repeats if the pool was replaced meanwhile, and the limits count the connection only once. Only a
+    // request to cancel a query breaks out of it, which releases its node and its permits.
+    let mut earlier_permits = None;
+    let decision = loop {
+        let decision = worker.with_view(|view| {
+            let rng = &mut worker.rng.borrow_mut();
+            match_routes(
+                view,
+                (listener, is_decrypted),
+                (ip, server_name),
+                &worker.shared.geo,
+                rng,
+            )
+        });
+
+        let admitted = match earlier_permits.take() {
+            Some(permits) => Ok(permits),
+            None => try_limits(&worker.shared.limiter, &decision, ip, |_| None, sys::now()),
+        };
+        let permits = match admitted {
             Ok(permits) => permits,
             Err(rejection) => {
-                let rejected = (&decision, Some(rejection));
-                return Err(
-                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await,
-                );
+                let end =
+                    reject_unless_cancel_request(worker, listener, info, client, timer, &decision, Some(rejection))
+                        .await;
+                return Err(end);
             }
         };
+
         let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
         let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
         let target = match action.ok_or(ExchangeEnd::NoNode)? {
@@ -86,79 +102,75 @@ pub(super) async fn route_and_connect(
             }
             // TCP has no message for a rejection.
             _ => {
-                let rejected = (&decision, None);
-                return Err(
-                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await,
-                );
+                return Err(reject_unless_cancel_request(worker, listener, info, client, timer, &decision, None).await);
             }
         };
+
         let is_postgres = settings.role.is_some() || worker.with_view(|view| target.leads_to_postgres(view));
-        let mut first = if is_postgres {
-            read_ahead(
-                client,
-                timer,
-                &worker.buffers,
-                postgres::FIRST_MESSAGE_TIMEOUT,
-                parse_first_message,
-            )
-            .await
-            .ok()
+        let mut first = None;
+        if is_postgres {
+            let timeout = postgres::FIRST_MESSAGE_TIMEOUT;
+            first = read_ahead(client, timer, &worker.buffers, timeout, parse_first_message)
+                .await
+                .ok();
+        }
+        if let Some(FirstMessage::CancelRequest { .. }) = first {
+            break decision;
+        }
+
+        let inputs = TcpPickInputs::from_client(worker, &target, ip, settings.role, client, timer).await;
+        let waiting = WaitingClient {
+            stream: client,
+            timer,
+            withholds,
+        };
+        let reached = connect_with_fallback(worker, listener, &target, inputs, info, waiting).await;
+        let (picked, connection, sent) = match reached {
+            Ok(reached) => reached,
+            // The pool may be renamed or removed while the first bytes of the client arrive, together with the
+            // routes to it.
+            Err(ExchangeEnd::NoNode) if worker.was_pool_replaced(listener, &target.pool) => {
+                earlier_permits = Some(permits);
+                continue;
+            }
+            Err(ExchangeEnd::ClientGone) => {
+                increment(&listener.failures.clients_gone);
+                return Err(ExchangeEnd::ClientGone);
+            }
+            Err(end) => return Err(end),
+        };
+        if sent > 0 {
+            client.input.consume(sent);
+            relayed.count_from_client(&picked.node().live, sent as u64);
+        }
+
+        let server = if is_postgres {
+            ServerConnection::open(picked.node(), connection.setup.address)
         } else {
             None
         };
-        if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
-            let inputs = TcpPickInputs::from_client(worker, &target, ip, settings.role, client, timer).await;
-            let waiting = WaitingClient {
-                stream: client,
-                timer,
-                withholds,
-            };
-            let reached = connect_with_fallback(worker, listener, &target, inputs, info, waiting).await;
-            let (picked, connection, sent) = match reached {
-                Ok(reached) => reached,
-                // The pool may be renamed or removed while the first bytes of the client arrive, together with the
-                // routes to it.
-                Err(ExchangeEnd::NoNode) if worker.was_pool_replaced(listener, &target.pool) => {
-                    counted = Some(permits);
-                    continue;
-                }
-                Err(ExchangeEnd::ClientGone) => {
-                    increment(&listener.failures.clients_gone);
-                    return Err(ExchangeEnd::ClientGone);
-                }
-                Err(end) => return Err(end),
-            };
-            if sent > 0 {
-                client.input.consume(sent);
-                relayed.count_from_client(&picked.node().live, sent as u64);
-            }
-            let server = if is_postgres {
-                ServerConnection::open(picked.node(), connection.setup.address)
-            } else {
-                None
-            };
-            let mut stream = BufferedStream::new(connection.stream);
-            if first == Some(FirstMessage::EncryptionRequest) {
-                let live = &picked.node().live;
-                let count_up = |bytes| relayed.count_from_client(live, bytes);
-                let count_down = |bytes| relayed.count_to_client(live, bytes);
-                first = relay_encryption_requests(client, &mut stream, timer, &worker.buffers, &count_up, &count_down)
-                    .await;
-            }
-            if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
-                let (carrier, has_begun) = (connection.setup.carrier, sent > 0);
-                return Ok(ConnectedNode {
-                    picked,
-                    stream,
-                    carrier,
-                    has_begun,
-                    decision,
-                    permits,
-                    server,
-                });
-            }
+        let mut stream = BufferedStream::new(connection.stream);
+        if first == Some(FirstMessage::EncryptionRequest) {
+            let live = &picked.node().live;
+            let count_up = |bytes| relayed.count_from_client(live, bytes);
+            let count_down = |bytes| relayed.count_to_client(live, bytes);
+            first =
+                relay_encryption_requests(client, &mut stream, timer, &worker.buffers, &count_up, &count_down).await;
         }
-        drop(permits);
-        return Err(handle_cancel_request(worker, listener, settings, info, &decision, client.input.filled()).await);
-    }
+        if let Some(FirstMessage::CancelRequest { .. }) = first {
+            break decision;
+        }
+
+        return Ok(ConnectedNode {
+            picked,
+            stream,
+            carrier: connection.setup.carrier,
+            has_begun: sent > 0,
+            decision,
+            permits,
+            server,
+        });
+    };
+
+    Err(handle_cancel_request(worker, listener, settings, info, &decision, client.input.filled()).await)
 }

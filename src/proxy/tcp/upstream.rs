@@ -78,14 +78,16 @@ pub(super) async fn connect_with_fallback(
     } else {
         ConnectMode::Unconfirmed
     };
+
     let pick_request = PickRequest {
         role,
         ..target.pick_request(ask(&target.pool), region.as_ref())
     };
-    match connect_to_pool(worker, listener, &pick_request, (info, mode), &mut client).await {
+    match connect_to_pool(worker, listener, &pick_request, info, mode, &mut client).await {
         Err(ExchangeEnd::NoNode) if !worker.was_pool_replaced(listener, &target.pool) => {}
         reached => return reached,
     }
+
     // The statuses of the fallback do not matter, because there was no response.
     let fallback = target.fallback.ok_or(ExchangeEnd::NoNode)?;
     let pick_request = PickRequest {
@@ -93,7 +95,7 @@ pub(super) async fn connect_with_fallback(
         client_region: region.as_ref(),
         ..PickRequest::one_of(&fallback.pool, ask(&fallback.pool))
     };
-    connect_to_pool(worker, listener, &pick_request, (info, mode), &mut client).await
+    connect_to_pool(worker, listener, &pick_request, info, mode, &mut client).await
 }
 
 /// Opens a connection to a node of one pool, with as many attempts as the pool permits.
@@ -101,22 +103,27 @@ async fn connect_to_pool(
     worker: &Worker,
     listener: &OpenListener,
     pick_request: &PickRequest<'_>,
-    setup: (&ConnectionInfo, ConnectMode),
+    info: &ConnectionInfo,
+    mode: ConnectMode,
     client: &mut WaitingClient<'_>,
 ) -> Result<ReachedNode, ExchangeEnd> {
-    let (mut attempts, mut last_failure) = (Attempts::default(), None);
+    let mut attempts = Attempts::default();
+    let mut last_failure = None;
+
     loop {
         let picking = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false);
         let mut picked = client
             .wait_for(worker, pin!(picking))
             .await?
             .map_err(|_| ExchangeEnd::NoNode)?;
-        let mut decide = |failure| attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now());
-        if last_failure.is_some_and(|failure| decide(failure) == RetryDecision::No) {
+        if let Some(failure) = last_failure
+            && attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now()) == RetryDecision::No
+        {
             return Err(ExchangeEnd::NoNode);
         }
+
         picked.begin_relay();
-        let connecting = connect_to_node(worker, listener, &picked, (pick_request, &attempts), setup);
+        let connecting = connect_to_node(worker, listener, &picked, pick_request, &attempts, info, mode);
         let connected = client.wait_for(worker, pin!(connecting)).await?;
         let error = match connected {
             Ok(mut connection) => {
@@ -126,6 +133,7 @@ async fn connect_to_pool(
                 let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
                 let error = match sending.await.ok_or(ExchangeEnd::ClientGone)? {
                     (Ok(()), sent) => return Ok((picked, connection, sent)),
+                    // The node may have received these bytes, so no other one may get them.
                     (Err(CarryError::Lost), 1..) => return Err(ExchangeEnd::Broken),
                     (Err(error), _) => ConnectError::from_carrier(error, picked.pool().pool.connect_timeout),
                 };
@@ -134,28 +142,36 @@ async fn connect_to_pool(
             }
             Err(error) => error,
         };
-        last_failure = None;
-        // Each lost path is retired, so this ends.
+
+        // A lost path does not count as an attempt. Each one is retired, so this ends.
         if matches!(error, ConnectError::Path(CarryError::Lost)) && picked.node().live.best_path().is_some() {
+            last_failure = None;
             continue;
         }
-        let failure = *last_failure.insert(AttemptError::from(&error));
+
+        let failure = AttemptError::from(&error);
+        last_failure = Some(failure);
         if !attempts.record_failure_and_check_retry(&picked, failure, pick_request, sys::now()) {
             return Err(ExchangeEnd::NoNode);
         }
     }
 }
 
-/// Opens a connection to a picked node, and reports a failure. `alternatives`: see [`connect_or_fail_early`].
+/// Opens a connection to a picked node, and reports a failure. With `pick_request` and `attempts`,
+/// [`connect_or_fail_early`] finds out whether another node could take the connection.
 pub(crate) async fn connect_to_node(
     worker: &Worker,
     listener: &OpenListener,
     picked: &PickedNode,
-    alternatives @ (pick_request, _): (&PickRequest<'_>, &Attempts),
-    (info, mode): (&ConnectionInfo, ConnectMode),
+    pick_request: &PickRequest<'_>,
+    attempts: &Attempts,
+    info: &ConnectionInfo,
+    mode: ConnectMode,
 ) -> Result<NodeConnection, ConnectError> {
-    let (node, pool) = (picked.node(), &picked.pool().pool);
+    let node = picked.node();
+    let pool = &picked.pool().pool;
     increment(&node.live.counts.connections);
+
     let is_passthrough = mode == ConnectMode::Passthrough;
     let tls = if is_passthrough {
         Ok(None)
@@ -163,10 +179,12 @@ pub(crate) async fn connect_to_node(
         UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role)
     };
     let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
+
     let connected = match tls {
         Ok(tls) => {
             let connecting = pin!(async {
-                let (limit, greeting) = (pool.connect_timeout, (tls.as_ref(), header.as_deref()));
+                let limit = pool.connect_timeout;
+                let greeting = (tls.as_ref(), header.as_deref());
                 let connection = begin_connection(node, limit, greeting, &worker.scratch).await?;
                 if mode == ConnectMode::Confirmed {
                     confirm(connection, limit).await
@@ -174,10 +192,11 @@ pub(crate) async fn connect_to_node(
                     Ok(connection)
                 }
             });
-            connect_or_fail_early(worker, picked, false, alternatives, connecting).await
+            connect_or_fail_early(worker, picked, false, (pick_request, attempts), connecting).await
         }
         Err(error) => Err(error),
     };
+
     let error = match connected {
         Ok(connection) => return Ok(connection),
         // The check of a silent node sends an HTTP request, which other servers may ignore. The health check of the

@@ -24,24 +24,20 @@ impl TraceContext {
     /// Parses a `traceparent` field; `None`: it is malformed, and treated as missing.
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
         let (fields, more) = value.split_at_checked(BYTES)?;
-        let [version @ .., b'-'] = &fields[..3] else {
-            return None;
-        };
-        let [trace @ .., b'-'] = &fields[3..36] else {
-            return None;
-        };
-        let [span @ .., b'-'] = &fields[36..53] else {
-            return None;
-        };
-        let (version, flags) = (parse_hex(version)?, parse_hex(&fields[53..])?);
-        let is_long_enough = if version == 0 {
+        let version = parse_hex(fields[..3].strip_suffix(b"-")?)?;
+        let trace = fields[3..36].strip_suffix(b"-")?;
+        let span = fields[36..53].strip_suffix(b"-")?;
+        let flags = parse_hex(&fields[53..])?;
+
+        let has_valid_end = if version == 0 {
             more.is_empty()
         } else {
             more.first().is_none_or(|&byte| byte == b'-')
         };
-        if version == 0xff || !is_long_enough {
+        if version == 0xff || !has_valid_end {
             return None;
         }
+
         Some(Self {
             trace: NonZeroU128::new(parse_hex(trace)?)?,
             span: NonZeroU64::new(u64::try_from(parse_hex(span)?).ok()?)?,

@@ -51,14 +51,17 @@ impl TraceExporter {
     pub(super) fn start(to: &NodeAddress, own: &Member) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let client = {
-            let _its_connection_belongs_there = runtime.enter();
+            // The connection of the client belongs to this runtime.
+            let _entered = runtime.enter();
             build_client(to, own)?
         };
         let (queue, spans) = mpsc::channel(TRACES_WAITING_MAX);
         let counts = Arc::<SpanCounts>::default();
-        let (its_counts, its_to) = (Arc::clone(&counts), to.clone());
+
+        let thread_counts = Arc::clone(&counts);
+        let collector = to.clone();
         let thread = thread::Builder::new().name("traces".to_owned());
-        thread.spawn(move || runtime.block_on(export_spans(spans, &client, &its_counts, &its_to)))?;
+        thread.spawn(move || runtime.block_on(export_spans(spans, &client, &thread_counts, &collector)))?;
         Ok(Self { queue, counts })
     }
 
@@ -87,15 +90,14 @@ impl TraceExporter {
 
 fn build_client(to: &NodeAddress, own: &Member) -> io::Result<SpanExporter> {
     let scheme = if to.tls { "https" } else { "http" };
-    let builder = SpanExporter::builder()
+    let mut builder = SpanExporter::builder()
         .with_tonic()
         .with_endpoint(format!("{scheme}://{}:{}", to.host, to.port))
         .with_timeout(EXPORT_TIMEOUT);
-    let builder = if to.tls {
-        builder.with_tls_config(ClientTlsConfig::new().with_enabled_roots())
-    } else {
-        builder
-    };
+    if to.tls {
+        builder = builder.with_tls_config(ClientTlsConfig::new().with_enabled_roots());
+    }
+
     let mut client = builder.build().map_err(io::Error::other)?;
     client.set_resource(
         &Resource::builder_empty()
@@ -116,29 +118,32 @@ async fn export_spans(
     counts: &SpanCounts,
     to: &NodeAddress,
 ) {
-    let complaint = LogThrottle::default();
+    let log_throttle = LogThrottle::default();
     while let Some(first) = queue.recv().await {
         let until = sys::now() + GATHERED_FOR;
-        let (mut batch, mut flushed) = (Vec::new(), None);
+        let mut batch = Vec::new();
+        let mut flush_request = None;
         let mut next = Some(first);
         while let Some(message) = next {
             match message {
                 Message::Spans(spans) => batch.extend(spans.into_iter().map(SpanData::from)),
-                Message::Flush(done) => flushed = Some(done),
+                Message::Flush(done) => flush_request = Some(done),
             }
-            next = if batch.len() < BATCH_MAX && flushed.is_none() {
-                timeout_at(until.into(), queue.recv()).await.ok().flatten()
-            } else {
-                None
-            };
+            if batch.len() >= BATCH_MAX || flush_request.is_some() {
+                break;
+            }
+            next = timeout_at(until.into(), queue.recv()).await.ok().flatten();
         }
+
         let count = batch.len() as u64;
         if count > 0 {
             match client.export(batch).await {
-                Ok(()) => _ = counts.sent.fetch_add(count, Relaxed),
+                Ok(()) => {
+                    counts.sent.fetch_add(count, Relaxed);
+                }
                 Err(error) => {
                     counts.dropped_refused.fetch_add(count, Relaxed);
-                    if complaint.count_and_take_if_due(sys::now()).is_some() {
+                    if log_throttle.count_and_take_if_due(sys::now()).is_some() {
                         let lost = counts.dropped_refused.load(Relaxed);
                         tracing::warn!(%to, %error, lost, "cannot send traces to the collector; spans are lost, \
                             requests are not affected");
@@ -146,28 +151,30 @@ async fn export_spans(
                 }
             }
         }
-        // The receiver may have given up.
-        flushed.into_iter().for_each(|done| _ = done.send(()));
+
+        if let Some(done) = flush_request {
+            // The receiver may have given up.
+            let _ = done.send(());
+        }
     }
 }
 
 impl From<Span> for SpanData {
     fn from(span: Span) -> Self {
-        let context = |id: u64| {
-            SpanContext::new(
-                span.trace.get().into(),
-                id.into(),
-                TraceFlags::SAMPLED,
-                false,
-                TraceState::default(),
-            )
-        };
+        let span_context = SpanContext::new(
+            span.trace.get().into(),
+            span.id.get().into(),
+            TraceFlags::SAMPLED,
+            false,
+            TraceState::default(),
+        );
         let attributes = span.attributes.into_iter().map(|(name, value)| match value {
             AttributeValue::Text(text) => KeyValue::new(name, text),
             AttributeValue::Number(number) => KeyValue::new(name, number),
         });
+
         Self {
-            span_context: context(span.id.get()),
+            span_context,
             parent_span_id: span.parent.map_or(0, std::num::NonZeroU64::get).into(),
             parent_span_is_remote: span.kind == Kind::Served && span.parent.is_some(),
             span_kind: match span.kind {

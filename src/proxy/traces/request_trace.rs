@@ -53,33 +53,28 @@ pub(super) struct TracedAttempt {
 impl RequestTrace {
     /// Starts the trace of a request with these fields. `is_sender_trusted`: a trusted proxy has sent it.
     pub(crate) fn begin(settings: &TraceSettings, fields: &mut Fields, is_sender_trusted: bool, rng: &mut Rng) -> Self {
-        let parent = {
-            let mut parents = fields
-                .iter()
-                .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(PARENT));
-            match (parents.next(), parents.next()) {
-                (Some(field), None) => TraceContext::parse(field.value),
-                // The parent is ambiguous if the field occurs twice.
-                _ => None,
-            }
-        };
+        let parent = read_parent(fields);
         if parent.is_none() {
             fields.drop_field(STATE);
         }
+
         let is_followed = is_sender_trusted || settings.follow == SamplingAuthority::Everybody;
         let is_recorded = match parent {
             Some(parent) if is_followed => parent.is_recorded,
             _ => settings.sample == SamplingRate::ALL || rng.fraction() < settings.sample.get(),
         };
+
         let id = parent.map_or_else(|| random_trace_id(rng), |parent| parent.trace);
         let span = random_span_id(rng);
         // A changed flag requires another span id (section 3.4), even if the span is not sent to a collector.
-        let passes = parent.filter(|parent| !is_recorded && !parent.is_recorded);
-        let shared = passes.map_or(span, |parent| parent.span);
-        let parent = parent.map(|parent| parent.span);
+        let shared = match parent {
+            Some(parent) if !is_recorded && !parent.is_recorded => parent.span,
+            _ => span,
+        };
+
         let trace = Self {
             id,
-            parent,
+            parent: parent.map(|parent| parent.span),
             span,
             shared,
             is_recorded,
@@ -97,24 +92,26 @@ impl RequestTrace {
     /// Records that the request is sent to this node. Returns the trace context for the node; `None`: it gets that of
     /// the request.
     pub(crate) fn begin_attempt(&mut self, picked: &PickedNode, target: &[u8], rng: &mut Rng) -> Option<TraceContext> {
-        self.is_recorded.then(|| {
-            let node = &picked.node().node;
-            self.end_attempt();
-            let span = random_span_id(rng);
-            self.tries.push(TracedAttempt {
-                span,
-                began: sys::now(),
-                ended: None,
-                pool: picked.pool().pool.name.clone(),
-                node: node.id.clone(),
-                address: node.address.clone(),
-                through: None,
-                target: target.to_vec(),
-                status: None,
-                failure: None,
-            });
-            self.context_for_span(span)
-        })
+        if !self.is_recorded {
+            return None;
+        }
+
+        let node = &picked.node().node;
+        self.end_attempt();
+        let span = random_span_id(rng);
+        self.tries.push(TracedAttempt {
+            span,
+            began: sys::now(),
+            ended: None,
+            pool: picked.pool().pool.name.clone(),
+            node: node.id.clone(),
+            address: node.address.clone(),
+            through: None,
+            target: target.to_vec(),
+            status: None,
+            failure: None,
+        });
+        Some(self.context_for_span(span))
     }
 
     fn context_for_span(&self, span: NonZeroU64) -> TraceContext {
@@ -127,39 +124,35 @@ impl RequestTrace {
 
     /// Records the peer through which the last attempt leads.
     pub(crate) fn record_carrier(&mut self, peer: &PeerId) {
-        self.tries
-            .last_mut()
-            .into_iter()
-            .for_each(|last| last.through = Some(peer.clone()));
+        if let Some(last) = self.tries.last_mut() {
+            last.through = Some(peer.clone());
+        }
     }
 
     /// Records the status of the response to the last attempt.
     pub(crate) fn record_response(&mut self, status: u16) {
-        self.tries
-            .last_mut()
-            .into_iter()
-            .for_each(|last| last.status = Some(status));
+        if let Some(last) = self.tries.last_mut() {
+            last.status = Some(status);
+        }
     }
 
     /// Records that the request switches back to an earlier node, which responds after all. The response to the last
     /// attempt is discarded.
     pub(crate) fn record_switch_back_to_node(&mut self, node: &NodeId) {
         self.end_attempt();
-        if let Some(at) = self.tries.iter().rposition(|tried| tried.node == *node) {
-            self.tries[at..].rotate_left(1);
-            self.tries
-                .last_mut()
-                .into_iter()
-                .for_each(|last| (last.ended, last.failure) = (None, None));
+        if let Some(index) = self.tries.iter().rposition(|tried| tried.node == *node) {
+            let mut resumed = self.tries.remove(index);
+            resumed.ended = None;
+            resumed.failure = None;
+            self.tries.push(resumed);
         }
     }
 
     /// Records that the last attempt got no response.
     pub(crate) fn record_failed_attempt(&mut self, failure: &'static str) {
-        self.tries
-            .last_mut()
-            .into_iter()
-            .for_each(|last| last.failure = Some(failure));
+        if let Some(last) = self.tries.last_mut() {
+            last.failure = Some(failure);
+        }
         self.end_attempt();
     }
 
@@ -174,10 +167,21 @@ impl RequestTrace {
 
     /// Ends the last attempt at a node.
     pub(crate) fn end_attempt(&mut self) {
-        self.tries
-            .last_mut()
-            .into_iter()
-            .for_each(|last| _ = last.ended.get_or_insert_with(sys::now));
+        if let Some(last) = self.tries.last_mut() {
+            last.ended.get_or_insert_with(sys::now);
+        }
+    }
+}
+
+/// Returns the trace context that the sender of a request has given it.
+fn read_parent(fields: &Fields) -> Option<TraceContext> {
+    let mut parents = fields
+        .iter()
+        .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(PARENT));
+    match (parents.next(), parents.next()) {
+        (Some(field), None) => TraceContext::parse(field.value),
+        // The parent is ambiguous if the field occurs twice.
+        _ => None,
     }
 }
 

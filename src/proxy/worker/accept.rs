@@ -74,14 +74,16 @@ impl WorkerListeners {
                 self.closed.push(task);
             }
         }
+
         for listener in listeners.iter() {
-            if self
+            let is_open = self
                 .open
                 .iter()
-                .any(|(acceptor, _)| acceptor.listener.borrow().shares_sockets_with(listener))
-            {
+                .any(|(acceptor, _)| acceptor.listener.borrow().shares_sockets_with(listener));
+            if is_open {
                 continue;
             }
+
             for socket in listener.get_or_bind_sockets(self.index)? {
                 let socket = TcpListener::from_std(socket)?;
                 let acceptor = Rc::new(WorkerListener {
@@ -148,6 +150,7 @@ async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, so
             }
         }
     }
+
     // The kernel has already completed these connections for their clients.
     let Ok(socket) = socket.into_std() else { return };
     while let Ok((stream, client)) = socket.accept() {
@@ -196,16 +199,23 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         listener: Arc::clone(listener),
         permits: (None, None),
     };
+
     let acquire_permits = || {
-        let of_client = acquire_client_permit(&worker.shared.limiter, listener.settings(), client.ip())?;
-        Ok::<_, ConcurrencyLimitError>((worker.shared.cap.try_acquire()?, of_client))
+        let client_permit = acquire_client_permit(&worker.shared.limiter, listener.settings(), client.ip())?;
+        let process_permit = worker.shared.cap.try_acquire()?;
+        Ok::<_, ConcurrencyLimitError>((process_permit, client_permit))
     };
     match acquire_permits() {
         Ok(permits) if open < u64::from(listener.settings().connections_max) => guard.permits = permits,
-        _ => return increment(&listener.counts.connections_refused),
+        _ => {
+            increment(&listener.counts.connections_refused);
+            return;
+        }
     }
-    let needs_local = listener.address.ip().is_unspecified() || worker.shared.moved_addresses.is_some();
-    let local = needs_local.then(|| stream.local_addr().ok()).flatten();
+
+    let has_floating_addresses = worker.shared.moved_addresses.is_some();
+    let needs_local = listener.address.ip().is_unspecified() || has_floating_addresses;
+    let local = if needs_local { stream.local_addr().ok() } else { None };
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));
     let client = BufferedStream::new(Stream::Plain(stream));
     let mut arrival = Arrival {
@@ -213,6 +223,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         info,
         forbidden: ForbiddenBytes::default(),
     };
+
     // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
     let task = spawn_local(Box::pin(async move {
         let ConnectionGuard {
@@ -221,6 +232,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
             permits: (_, client_permit),
         } = &mut guard;
         let _registration = worker.register_task().await;
+
         if needs_first_bytes(worker, listener.settings()) {
             // Boxed, so that the state of the handshake does not enlarge the task for the rest of the connection.
             let Some(read) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await else {
@@ -228,6 +240,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
             };
             arrival = read;
         }
+
         let is_passed_through = listener.settings().tls.is_some() && matches!(arrival.client.io, Stream::Plain(_));
         match &listener.settings().protocol {
             Protocol::Http(settings) if is_passed_through => {
@@ -245,7 +258,8 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
             Protocol::Proxy(settings) => Box::pin(forward_proxy::serve(worker, listener, settings, arrival)).await,
         }
     }));
-    if let Some(local) = local.filter(|_| worker.shared.moved_addresses.is_some()) {
+
+    if has_floating_addresses && let Some(local) = local {
         worker.connection_tasks.add(local.ip(), task.abort_handle());
     }
 }

@@ -32,6 +32,7 @@ pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiv
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())?;
+
     let phase = shared.phase.clone();
     let abandoned = async {
         let _ = is_alive.await;
@@ -48,33 +49,36 @@ pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiv
             () = abandoned => Ok(()),
         }
     });
+
     // This closes the remaining connections. They are reset if the other side could mistake that for a normal end.
     runtime.shutdown_background();
     ended
 }
 
 async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
-    let mut phase = shared.phase.clone();
+    let mut phases = shared.phase.clone();
     let mut listeners = shared.listeners.clone();
     let worker = Rc::new(Worker::new(shared));
     let mut acceptors = WorkerListeners::new(index);
     let mut announced = None;
     spawn_local(close_unusable_connections(Rc::clone(&worker)));
     spawn_local(end_moved_connections(Rc::clone(&worker)));
+
     loop {
-        let now = *phase.borrow_and_update();
-        worker.phase.set(now);
-        match now {
+        let phase = *phases.borrow_and_update();
+        worker.phase.set(phase);
+        match phase {
             TrafficPhase::Starting => {}
             TrafficPhase::Serving | TrafficPhase::Vacating | TrafficPhase::HandingOver | TrafficPhase::Announcing => {
                 let listeners_now = Arc::clone(&listeners.borrow_and_update());
                 acceptors.update(&worker, &listeners_now)?;
-                if now == TrafficPhase::Vacating {
+                if phase == TrafficPhase::Vacating {
                     worker.wake_tasks();
                 }
             }
             TrafficPhase::Finishing(_) => {
-                if announced.replace(now) != Some(now) {
+                if announced != Some(phase) {
+                    announced = Some(phase);
                     worker.wake_tasks();
                     spawn_local(report_when_connections_end(Rc::clone(&worker)));
                 }
@@ -83,6 +87,7 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
                 acceptors.close();
                 // HTTP/2 connections notify their clients immediately, and idle ones close if the peer drains.
                 worker.wake_tasks();
+
                 let connections_ended = async {
                     acceptors.wait_for_closing_accept_loops().await;
                     while worker.connections.get() > 0 {
@@ -91,7 +96,7 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
                 };
                 tokio::select! {
                     () = connections_ended => return Ok(()),
-                    changed = phase.changed() => match changed {
+                    changed = phases.changed() => match changed {
                         Ok(()) => continue,
                         Err(_) => return Ok(()),
                     }
@@ -99,13 +104,14 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
             }
             TrafficPhase::Ending => return Ok(()),
         }
+
         tokio::select! {
-            changed = phase.changed() => {
+            changed = phases.changed() => {
                 if changed.is_err() {
                     return Ok(());
                 }
             }
-            // If the peer is gone, `phase` reports that too. HTTP/2 connections notify their clients immediately.
+            // If the peer is gone, `phases` reports that too. HTTP/2 connections notify their clients immediately.
             Ok(()) = listeners.changed() => worker.wake_tasks(),
             failed = acceptors.wait_for_failure() => return Err(io::Error::other(failed)),
         }
@@ -114,14 +120,9 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
 
 /// Reports when all connections of a worker have ended that are open now.
 async fn report_when_connections_end(worker: Rc<Worker>) {
-    let next = worker.next_task.get();
-    while worker
-        .wakers
-        .borrow()
-        .keys()
-        .next()
-        .is_some_and(|oldest| *oldest < next)
-    {
+    let first_new_task = worker.next_task.get();
+    let oldest_task = || worker.wakers.borrow().keys().next().copied();
+    while oldest_task().is_some_and(|task| task < first_new_task) {
         sleep(RELIEF_CHECK_INTERVAL).await;
     }
     worker.shared.relieved.send_modify(|count| *count += 1);
@@ -135,6 +136,7 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
     let mut relays = worker.shared.view.relay_check_requests();
     let mut silences = worker.shared.silences.subscribe();
     let mut drains = DrainDeadlines::default();
+
     loop {
         let now = sys::now();
         let view = worker.shared.view.load();
@@ -143,17 +145,20 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
             .idle
             .borrow_mut()
             .close_unusable(now, &worker.shared.settings.idle, &view, idle_max);
+
         drains.update(&view);
         worker.set_expired_drains(drains.expired_nodes(now));
-        let endings = view.pools().flat_map(|pool| pool.connection_closures());
-        let (ended, coming) = endings.partition::<Vec<_>, _>(|ending| ending.at.is_none_or(|at| at <= now));
-        worker.set_role_closures(ended);
+        let closures = view.pools().flat_map(|pool| pool.connection_closures());
+        let (due, coming) = closures.partition::<Vec<_>, _>(|closure| closure.at.is_none_or(|time| time <= now));
+        worker.set_role_closures(due);
+
         drop(view);
         // A worker without requests would keep the memory of an old view.
         worker.with_view(|_| ());
+
         let next = coming
             .iter()
-            .filter_map(|ending| ending.at)
+            .filter_map(|closure| closure.at)
             .chain(drains.next_deadline(now))
             .min();
         let sweep_at = now + SWEEP_INTERVAL;
@@ -180,9 +185,10 @@ pub(super) async fn end_moved_connections(worker: Rc<Worker>) {
         return;
     };
     while moves.changed().await.is_ok() {
-        let (moved, mut tasks) = (moves.borrow_and_update(), worker.connection_tasks.0.borrow_mut());
-        tasks
-            .extract_if(|_, (address, _)| moved.contains(address))
-            .for_each(|(_, (_, task))| task.abort());
+        let moved = moves.borrow_and_update();
+        let mut tasks = worker.connection_tasks.0.borrow_mut();
+        for (_, (_, task)) in tasks.extract_if(|_, (address, _)| moved.contains(address)) {
+            task.abort();
+        }
     }
 }

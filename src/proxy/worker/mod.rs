@@ -194,6 +194,7 @@ impl Worker {
         if self.may_give_up.get() && live.claim_connection_to_close() {
             return Some(RelayEnd::Moved);
         }
+
         let role = role?;
         let is_ended = self
             .ended
@@ -211,7 +212,9 @@ impl Worker {
     /// Registers the current task. It is woken when a connection to a node has to close, when the settings of listeners
     /// change, and when the peer drains.
     pub(crate) async fn register_task(&self) -> TaskRegistration<'_> {
-        let id = self.next_task.replace(self.next_task.get() + 1);
+        let id = self.next_task.get();
+        self.next_task.set(id + 1);
+
         // The waker of a task does not change.
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         self.wakers.borrow_mut().insert(id, waker);
@@ -219,13 +222,16 @@ impl Worker {
     }
 
     fn wake_tasks(&self) {
-        self.wakers.borrow().values().for_each(Waker::wake_by_ref);
+        for waker in self.wakers.borrow().values() {
+            waker.wake_by_ref();
+        }
     }
 
     /// Sets the nodes whose drain deadline has passed. Wakes all tasks if one of these nodes is new and has traffic.
     fn set_expired_drains(&self, over: Vec<Arc<NodeActivity>>) {
         let is_new = |live: &Arc<NodeActivity>| !self.over.borrow().iter().any(|existing| Arc::ptr_eq(existing, live));
         let wakes = over.iter().any(|live| is_new(live) && live.in_flight() > 0);
+
         self.is_any_over.set(!over.is_empty());
         *self.over.borrow_mut() = over;
         if wakes {
@@ -236,10 +242,11 @@ impl Worker {
     /// Sets the connections to close because of a changed role. Wakes all tasks if some of them are new.
     fn set_role_closures(&self, ended: Vec<ConnectionClosure>) {
         let is_new = |new: &ConnectionClosure| {
-            let is_it = |existing: &ConnectionClosure| existing.of == new.of && Arc::ptr_eq(&existing.live, &new.live);
-            !self.ended.borrow().iter().any(is_it)
+            let is_same = |old: &ConnectionClosure| old.of == new.of && Arc::ptr_eq(&old.live, &new.live);
+            !self.ended.borrow().iter().any(is_same)
         };
         let wakes = ended.iter().any(|ending| ending.live.in_flight() > 0 && is_new(ending));
+
         *self.ended.borrow_mut() = ended;
         if wakes {
             self.wake_tasks();
@@ -304,7 +311,7 @@ impl Worker {
             let count_max = self.idle_connections_max(picked.pool(), node);
             self.idle
                 .borrow_mut()
-                .keep(&node.live, connection, (now, may_receive_more), count_max);
+                .keep(&node.live, connection, now, may_receive_more, count_max);
         }
     }
 
@@ -315,20 +322,19 @@ impl Worker {
             .pool
             .idle_connections
             .map_or(settings.idle.connections_max, |count| count as usize);
-        if node.node.max_connections_total.is_none() {
-            // Responses and new requests alternate in waves, and each wave would close and open most connections. A
-            // lower limit than the default may protect a server that serves few connections at a time.
-            let in_demand = (node.live.in_flight() as usize + pool.live.queue.len()).min(node.slots_max() as usize)
-                / settings.workers;
-            return count_max
-                + if count_max < IDLE_CONNECTIONS_DEFAULT {
-                    0
-                } else {
-                    in_demand
-                };
+
+        if node.node.max_connections_total.is_some() {
+            // Idle connections occupy a server too. One place stays free for other workers and for health checks.
+            return count_max.min((node.slots_max() as usize - 1) / settings.workers);
         }
-        // Idle connections occupy a server too. One place stays free for other workers and for health checks.
-        count_max.min((node.slots_max() as usize - 1) / settings.workers)
+        if count_max < IDLE_CONNECTIONS_DEFAULT {
+            // A lower limit than the default may protect a server that serves few connections at a time.
+            return count_max;
+        }
+
+        // Responses and new requests alternate in waves, and each wave would close and open most connections.
+        let demand = node.live.in_flight() as usize + pool.live.queue.len();
+        count_max + demand.min(node.slots_max() as usize) / settings.workers
     }
 }
 
@@ -367,8 +373,10 @@ impl ConnectionTasks {
     /// Forgets the current task, which ends.
     fn remove_current(&self) {
         let mut tasks = self.0.borrow_mut();
-        if !tasks.is_empty() {
-            tokio::task::try_id().and_then(|id| tasks.remove(&id));
+        if !tasks.is_empty()
+            && let Some(id) = tokio::task::try_id()
+        {
+            tasks.remove(&id);
         }
     }
 }

@@ -52,41 +52,50 @@ pub(crate) fn session_affinity(
             .iter()
             .find_map(|key| hash_request_value(head, key))
     };
+
     match pool.pool.sticky_by() {
         None => (Affinity::Free, None),
         Some(Sticky::Key(key)) => {
-            let key_hash = hash_request_value(head, key).or_else(by_fallback);
-            (
-                Affinity::Key(key_hash.unwrap_or_else(|| hash::hash_address(client))),
-                None,
-            )
+            let key_hash = hash_request_value(head, key)
+                .or_else(by_fallback)
+                .unwrap_or_else(|| hash::hash_address(client));
+            (Affinity::Key(key_hash), None)
         }
         Some(Sticky::Cookie(cookie)) => {
-            let of_pool = |opened: VerifiedCookie| {
-                let node = view.node_of_cookie(&pool.pool.name, &opened.node)?;
-                let region = node.node.region.as_ref().unwrap_or(view.regions().own());
-                if choice.is_some_and(|choice| choice.strict && !choice.prefer.contains(region)) {
-                    return None;
-                }
-                // A cookie from the time when the node was a single machine is replaced.
-                let ends_s = if node.cookie_id() == opened.node {
-                    opened.ends_s
-                } else {
-                    now_s
-                };
-                Some(SessionCookie { home: node.key, ends_s })
-            };
-            let values = cookie_fields(head).flat_map(|field| query::cookie_values(field, cookie.name.as_bytes()));
-            let values = values.take(COOKIES_MAX);
-            match values
+            let session = cookie_fields(head)
+                .flat_map(|field| query::cookie_values(field, cookie.name.as_bytes()))
+                .take(COOKIES_MAX)
                 .filter_map(|value| verify_cookie(keys, &pool.pool.name, value, now_s))
-                .find_map(of_pool)
-            {
+                .find_map(|verified| find_session(&verified, pool, choice, view, now_s));
+            match session {
                 Some(cookie) => (Affinity::Node(cookie.home), Some(cookie)),
                 None => (by_fallback().map_or(Affinity::Free, Affinity::Key), None),
             }
         }
     }
+}
+
+/// Returns the session that a cookie names; `None`: its node is gone, or in a region that the route does not allow.
+fn find_session(
+    cookie: &VerifiedCookie,
+    pool: &PoolView,
+    choice: Option<&RegionChoice>,
+    view: &View,
+    now_s: u64,
+) -> Option<SessionCookie> {
+    let node = view.node_of_cookie(&pool.pool.name, &cookie.node)?;
+    let region = node.node.region.as_ref().unwrap_or(view.regions().own());
+    if choice.is_some_and(|choice| choice.strict && !choice.prefer.contains(region)) {
+        return None;
+    }
+
+    // A cookie from the time when the node was a single machine is replaced.
+    let ends_s = if node.cookie_id() == cookie.node {
+        cookie.ends_s
+    } else {
+        now_s
+    };
+    Some(SessionCookie { home: node.key, ends_s })
 }
 
 /// Returns the response header fields that set the session cookie; `None`: the client has the right one already, or
@@ -105,22 +114,24 @@ pub(crate) fn new_session_cookie(
     let Some(Sticky::Cookie(cookie)) = pool.pool.sticky_by() else {
         return None;
     };
-    let stays =
-        current.filter(|current| current.home != node.key && view.keeps_session_at(&pool.pool.name, current.home));
-    if stays.is_some() || !node.keeps_sessions() {
+    if !node.keeps_sessions() {
         return None;
     }
-    let knows = current.filter(|current| current.home == node.key);
-    let is_young = |current: &&SessionCookie| current.ends_s.saturating_sub(now_s) > cookie.ttl.as_secs();
-    if knows.filter(is_young).is_some() {
-        return None;
+
+    if let Some(current) = current {
+        let is_still_right = if current.home == node.key {
+            let remaining_s = current.ends_s.saturating_sub(now_s);
+            remaining_s > cookie.ttl.as_secs()
+        } else {
+            view.keeps_session_at(&pool.pool.name, current.home)
+        };
+        if is_still_right {
+            return None;
+        }
     }
-    let value = sign_cookie(
-        keys,
-        &pool.pool.name,
-        &node.cookie_id(),
-        now_s.saturating_add(cookie.max_age().as_secs()),
-    );
+
+    let ends_s = now_s.saturating_add(cookie.max_age().as_secs());
+    let value = sign_cookie(keys, &pool.pool.name, &node.cookie_id(), ends_s);
     Some(format_set_cookie(cookie, &value, is_secure))
 }
 
@@ -137,6 +148,7 @@ fn format_set_cookie(cookie: &StickyCookie, value: &str, is_secure: bool) -> Vec
         let written = out.write_fmt(text);
         debug_assert!(written.is_ok(), "a Vec takes everything");
     };
+
     write(format_args!(
         "{name}={value}; Path={path}; Max-Age={}; HttpOnly",
         cookie.max_age().as_secs()
@@ -172,6 +184,7 @@ fn hash_request_value(head: &RequestHead, key: &HashKey) -> Option<u64> {
             .next()
             .filter(is_set)
     };
+
     let value = match key {
         HashKey::ClientIp | HashKey::MqttClientId => None,
         HashKey::Uri => Some(&head.target[..]),

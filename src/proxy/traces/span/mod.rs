@@ -6,7 +6,6 @@
 use std::num::{NonZeroU64, NonZeroU128};
 use std::time::{Instant, SystemTime};
 
-use evenkeel_core::model::RouteName;
 use evenkeel_core::route::host_of;
 use evenkeel_core::route::path::without_secrets;
 
@@ -78,29 +77,59 @@ impl From<u16> for AttributeValue {
 
 /// Returns the trace spans of the request in `record`, which started at `began`.
 pub(super) fn spans_of_exchange(trace: &RequestTrace, record: &AccessLogRecord<'_>, began: Instant) -> Vec<Span> {
-    let AccessLogRecord {
-        request: Some(request), ..
-    } = record
-    else {
+    let Some(request) = &record.request else {
         return Vec::new();
     };
-    let of_tries = trace
+
+    let attempt_spans = trace
         .tries
         .iter()
         .enumerate()
         .map(|(number, attempt)| client_span(trace, number, attempt, request, record, began));
     std::iter::once(server_span(trace, request, record))
-        .chain(of_tries)
+        .chain(attempt_spans)
         .collect()
 }
 
 fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &AccessLogRecord<'_>) -> Span {
     let note = record.note;
     let method = known_method(request);
-    let name = record.route.map_or_else(
-        || method_for_span_name(method).to_owned(),
-        |route| format!("{} {route}", method_for_span_name(method)),
-    );
+    let name = match record.route {
+        Some(route) => format!("{} {route}", method_for_span_name(method)),
+        None => method_for_span_name(method).to_owned(),
+    };
+
+    let error = match (note.server_error().or(note.status), note.end) {
+        (Some(status @ 500..), _) => Some(status.to_string()),
+        // A client may disconnect at any time, which is no error.
+        (_, ExchangeEnd::Whole | ExchangeEnd::ClientGone) => None,
+        (_, end) => Some(end.name().to_owned()),
+    };
+    let mut attributes = server_attributes(method, request, record);
+    if let Some(error) = &error {
+        attributes.push(("error.type", error.as_str().into()));
+    }
+
+    let began = SystemTime::from(record.began);
+    Span {
+        trace: trace.id,
+        id: trace.span,
+        parent: trace.parent,
+        kind: Kind::Served,
+        name,
+        began,
+        ended: began + record.duration,
+        error,
+        attributes,
+    }
+}
+
+fn server_attributes(
+    method: &str,
+    request: &LoggedRequest<'_>,
+    record: &AccessLogRecord<'_>,
+) -> Vec<(&'static str, AttributeValue)> {
+    let note = record.note;
     let mut attributes: Vec<(&'static str, AttributeValue)> = vec![
         ("http.request.method", method.into()),
         ("url.scheme", record.scheme.into()),
@@ -114,48 +143,38 @@ fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &Acces
         ("evenkeel.listener", record.listener.as_str().into()),
         ("evenkeel.end", note.end.name().into()),
     ];
-    let mut add = |name, value: Option<AttributeValue>| attributes.extend(value.map(|value| (name, value)));
-    add(
-        "http.request.method_original",
-        (method == OTHER_METHOD).then(|| truncated_text(request.method)),
-    );
+
+    if method == OTHER_METHOD {
+        attributes.push(("http.request.method_original", truncated_text(request.method)));
+    }
     let host = host_of(request.authority);
-    add("server.address", (!host.is_empty()).then(|| truncated_text(host)));
-    add(
-        "user_agent.original",
-        request
-            .fields
-            .first_value_including_dropped(b"user-agent")
-            .map(truncated_text),
-    );
-    add("http.response.status_code", note.status.map(AttributeValue::from));
-    add(
-        "rpc.grpc.status_code",
-        note.grpc_status.map(|status| u16::from(status.code()).into()),
-    );
-    add(
-        "evenkeel.route",
-        record.route.map(RouteName::as_str).map(AttributeValue::from),
-    );
-    add("evenkeel.pool", note.pool.as_ref().map(|pool| pool.as_str().into()));
-    add("evenkeel.node", note.node.as_ref().map(|node| node.as_str().into()));
-    add("evenkeel.own", note.own.map(AttributeValue::from));
-    let error = match (note.server_error().or(note.status), note.end) {
-        (Some(status @ 500..), _) => Some(status.to_string()),
-        // A client may disconnect at any time, which is no error.
-        (_, ExchangeEnd::Whole | ExchangeEnd::ClientGone) => None,
-        (_, end) => Some(end.name().to_owned()),
-    };
-    let wall = SystemTime::from(record.began);
-    let kind = Kind::Served;
-    build_span(
-        trace,
-        (trace.span, trace.parent, kind),
-        name,
-        (wall, wall + record.duration),
-        error,
-        attributes,
-    )
+    if !host.is_empty() {
+        attributes.push(("server.address", truncated_text(host)));
+    }
+    if let Some(user_agent) = request.fields.first_value_including_dropped(b"user-agent") {
+        attributes.push(("user_agent.original", truncated_text(user_agent)));
+    }
+
+    if let Some(status) = note.status {
+        attributes.push(("http.response.status_code", status.into()));
+    }
+    if let Some(status) = note.grpc_status {
+        attributes.push(("rpc.grpc.status_code", u16::from(status.code()).into()));
+    }
+
+    if let Some(route) = record.route {
+        attributes.push(("evenkeel.route", route.as_str().into()));
+    }
+    if let Some(pool) = &note.pool {
+        attributes.push(("evenkeel.pool", pool.as_str().into()));
+    }
+    if let Some(node) = &note.node {
+        attributes.push(("evenkeel.node", node.as_str().into()));
+    }
+    if let Some(reason) = note.own {
+        attributes.push(("evenkeel.own", reason.into()));
+    }
+    attributes
 }
 
 fn client_span(
@@ -166,10 +185,6 @@ fn client_span(
     record: &AccessLogRecord<'_>,
     exchange_began: Instant,
 ) -> Span {
-    let wall = |at: Instant| SystemTime::from(record.began) + at.saturating_duration_since(exchange_began);
-    let ended = attempt
-        .ended
-        .map_or_else(|| SystemTime::from(record.began) + record.duration, wall);
     let method = known_method(request);
     let mut attributes: Vec<(&'static str, AttributeValue)> = vec![
         ("http.request.method", method.into()),
@@ -179,58 +194,37 @@ fn client_span(
         ("evenkeel.pool", attempt.pool.as_str().into()),
         ("evenkeel.node", attempt.node.as_str().into()),
     ];
-    attributes.extend(
-        attempt
-            .through
-            .as_ref()
-            .map(|peer| ("evenkeel.through", peer.as_str().into())),
-    );
+    if let Some(peer) = &attempt.through {
+        attributes.push(("evenkeel.through", peer.as_str().into()));
+    }
     if number > 0 {
         attributes.push(("http.request.resend_count", (number as u64).into()));
     }
-    attributes.extend(
-        attempt
-            .status
-            .map(|status| ("http.response.status_code", status.into())),
-    );
+    if let Some(status) = attempt.status {
+        attributes.push(("http.response.status_code", status.into()));
+    }
+
     let broke = attempt.ended.is_none() && !matches!(record.note.end, ExchangeEnd::Whole | ExchangeEnd::ClientGone);
     let error = match (attempt.status, attempt.failure) {
         (Some(status @ 400..), _) => Some(status.to_string()),
         (Some(_), _) => broke.then(|| record.note.end.name().to_owned()),
-        (None, failure) => Some(
-            failure
-                .unwrap_or("the request ended before the node responded")
-                .to_owned(),
-        ),
+        (None, Some(failure)) => Some(failure.to_owned()),
+        (None, None) => Some("the request ended before the node responded".to_owned()),
     };
-    let times = (wall(attempt.began), ended);
-    build_span(
-        trace,
-        (attempt.span, Some(trace.span), Kind::Asked),
-        method_for_span_name(method).to_owned(),
-        times,
-        error,
-        attributes,
-    )
-}
+    if let Some(error) = &error {
+        attributes.push(("error.type", error.as_str().into()));
+    }
 
-fn build_span(
-    trace: &RequestTrace,
-    (id, parent, kind): (NonZeroU64, Option<NonZeroU64>, Kind),
-    name: String,
-    (began, ended): (SystemTime, SystemTime),
-    error: Option<String>,
-    mut attributes: Vec<(&'static str, AttributeValue)>,
-) -> Span {
-    attributes.extend(error.clone().map(|error| ("error.type", error.into())));
+    let wall_began = SystemTime::from(record.began);
+    let to_wall_time = |time: Instant| wall_began + time.saturating_duration_since(exchange_began);
     Span {
         trace: trace.id,
-        id,
-        parent,
-        kind,
-        name,
-        began,
-        ended,
+        id: attempt.span,
+        parent: Some(trace.span),
+        kind: Kind::Asked,
+        name: method_for_span_name(method).to_owned(),
+        began: to_wall_time(attempt.began),
+        ended: attempt.ended.map_or(wall_began + record.duration, to_wall_time),
         error,
         attributes,
     }
@@ -251,14 +245,9 @@ fn method_for_span_name(method: &'static str) -> &'static str {
 /// Returns the URL that was requested from a node.
 fn attempt_url(attempt: &TracedAttempt) -> AttributeValue {
     let scheme = if attempt.address.tls { "https://" } else { "http://" };
-    truncated_text(
-        &[
-            scheme.as_bytes(),
-            attempt.address.authority().as_bytes(),
-            &without_secrets(&attempt.target),
-        ]
-        .concat(),
-    )
+    let authority = attempt.address.authority();
+    let target = without_secrets(&attempt.target);
+    truncated_text(&[scheme.as_bytes(), authority.as_bytes(), &target].concat())
 }
 
 fn protocol_version(request: &LoggedRequest<'_>) -> &'static str {
