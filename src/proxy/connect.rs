@@ -23,6 +23,7 @@ use super::attempts::Attempts;
 use super::carried::wait_connected;
 use super::http::h1::error::ProtocolError;
 use super::http::h2::SharedConnection;
+use super::http::message::HttpVersion;
 use super::http::silent_nodes::silence_timeout;
 use super::listen::OpenListener;
 use super::listener_counters::increment;
@@ -161,7 +162,7 @@ fn relayed_protocol(pool: &Pool, node: &Node) -> InnerProtocol {
 /// The properties of a request that decide which connection it can use.
 #[derive(Debug)]
 pub(crate) struct ConnectionNeeds {
-    pub(crate) is_http2: bool,
+    pub(crate) node_version: HttpVersion,
     pub(crate) head_bytes: usize,
     /// True if the request may be sent again if the node is just closing the connection.
     pub(crate) is_replayable: bool,
@@ -179,7 +180,7 @@ pub(crate) async fn reuse_or_connect(
     worker: &Rc<Worker>,
     picked: &PickedNode,
     ConnectionNeeds {
-        is_http2,
+        node_version,
         head_bytes,
         is_replayable,
         fresh_only,
@@ -189,7 +190,7 @@ pub(crate) async fn reuse_or_connect(
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
     let (node, settings) = (picked.node(), &worker.shared.settings.idle);
-    let protocol = if is_http2 {
+    let protocol = if node_version.is_http2() {
         InnerProtocol::Http2
     } else {
         InnerProtocol::Http
@@ -198,9 +199,11 @@ pub(crate) async fn reuse_or_connect(
     let config = tls.as_ref().map(|tls| &tls.config);
     let header = proxy_header.as_deref();
     let may_share = head_bytes <= SHARED_HEAD_BYTES_MAX && header.is_none();
-    let reused = match (is_http2, fresh_only) {
-        (true, _) if may_share => worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings),
-        (false, false) => {
+    let reused = match (node_version, fresh_only) {
+        (HttpVersion::Http2, _) if may_share => {
+            worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings)
+        }
+        (HttpVersion::Http1, false) => {
             worker
                 .idle
                 .borrow_mut()
@@ -214,7 +217,7 @@ pub(crate) async fn reuse_or_connect(
     // On the heap, so that requests over open connections do not need the memory.
     let mut connecting = Box::pin(async {
         let within = picked.pool().pool.connect_timeout;
-        if is_http2 {
+        if node_version.is_http2() {
             let opening = open_http2_connection(worker, node, within, tls.as_ref(), header, may_share);
             return timeout(opening_timeout(node, within), opening)
                 .await

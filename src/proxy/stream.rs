@@ -15,6 +15,7 @@ use super::buffer::{BufferPool, InputBuffer};
 use super::http::fields::Fields;
 use super::http::h1::error::ProtocolError;
 use super::http::h2::H2Stream;
+use super::http::message::HttpVersion;
 use super::tls_stream::TlsStream;
 
 /// A connection to a client or to a node.
@@ -65,6 +66,14 @@ impl Stream {
     pub(crate) fn send_delayed_ack(&self) {
         // Best effort: a Unix socket has no such option.
         let _ = self.tcp().map(|tcp| SockRef::from(tcp).set_tcp_quickack(true));
+    }
+
+    /// Returns the version in which HTTP messages are written to this stream.
+    pub(crate) fn http_version(&self) -> HttpVersion {
+        match self {
+            Self::Http2(_) => HttpVersion::Http2,
+            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) => HttpVersion::Http1,
+        }
     }
 
     /// Returns true for a stream of an HTTP/2 connection.

@@ -148,7 +148,7 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
         authority: &request.authority,
         target: &request.target,
         fields: &request.fields,
-        protocol: match (request.is_http10, request.is_http2) {
+        protocol: match (request.is_http10, request.client_version.is_http2()) {
             (true, _) => "HTTP/1.0",
             (_, true) => "HTTP/2.0",
             (false, false) => "HTTP/1.1",

@@ -33,7 +33,7 @@ pub(crate) fn write_head_for_node(
     let is_of_client = pool.host_sent == HostHeaderSource::Client && !head.authority.is_empty();
     let of_node = (!is_of_client).then(|| node.address.authority());
     let host = of_node.as_ref().map_or(&*head.authority, String::as_bytes);
-    let scheme = if out.is_http2() && pool.transport(node) != Transport::Plain {
+    let scheme = if out.receiver_version().is_http2() && pool.transport(node) != Transport::Plain {
         Scheme::Https
     } else {
         Scheme::Http
@@ -50,7 +50,7 @@ pub(crate) fn write_head_for_node(
         &mut out,
     );
     if context.settings.via {
-        let version = match (head.is_http10, head.is_http2) {
+        let version = match (head.is_http10, head.client_version.is_http2()) {
             (true, _) => b"1.0 ",
             (false, true) => b"2.0 ",
             (false, false) => b"1.1 ",
@@ -91,7 +91,7 @@ pub(super) fn write_client_fields(
             known => !known.is_hop_by_hop(),
         };
         if passes && !field.dropped && !edits.is_some_and(|edits| edits.removes(field.name)) {
-            out.forwarded_field(field, head.is_http2);
+            out.forwarded_field(field, head.client_version);
         }
     }
     if let Some(edits) = edits {
@@ -213,7 +213,7 @@ impl ResponsePlan {
     /// Creates the plan for forwarding a response. `may_persist` is true if client and peer both want to keep the
     /// connection open.
     pub(crate) fn new(request: &RequestHead, response: &ResponseHead, may_persist: bool) -> Self {
-        match Encoder::new(response.length, request.is_http2) {
+        match Encoder::with_version(response.length, request.client_version) {
             // HTTP/1.0 has no chunks: the body ends when the connection closes.
             Encoder::Chunked if request.is_http10 => Self {
                 encoder: Encoder::Plain,
@@ -236,7 +236,7 @@ pub(crate) fn write_response_head(
     edits: Option<&FieldEdits<'_>>,
     out: &mut Vec<u8>,
 ) {
-    let mut out = HeadWriter::new(request.is_http2, out);
+    let mut out = HeadWriter::with_version(request.client_version, out);
     out.status_line(response.status, &response.reason);
     // A 426 response names the required protocol in `Upgrade` (RFC 9110 section 15.5.22).
     write_node_fields(response, response.status == 426, edits, &mut out);
@@ -257,7 +257,7 @@ pub(crate) fn write_response_head(
 
 /// Writes the head of an interim response (RFC 9110 section 15.2) for the client.
 pub(crate) fn write_interim_head(request: &RequestHead, response: &ResponseHead, out: &mut Vec<u8>) {
-    let mut out = HeadWriter::new(request.is_http2, out);
+    let mut out = HeadWriter::with_version(request.client_version, out);
     out.status_line(response.status, &response.reason);
     write_node_fields(response, false, None, &mut out);
     out.end();
@@ -266,7 +266,7 @@ pub(crate) fn write_interim_head(request: &RequestHead, response: &ResponseHead,
 /// Writes 100 (Continue) of this peer itself for a client that waits for it. No node is asked for one afterwards.
 pub(super) fn write_continue(request: &mut RequestHead, out: &mut Vec<u8>) {
     request.expects_continue = false;
-    let mut out = HeadWriter::new(request.is_http2, out);
+    let mut out = HeadWriter::with_version(request.client_version, out);
     out.status_line(100, b"Continue");
     out.end();
 }
@@ -278,8 +278,15 @@ pub(crate) fn write_upgrade_head(
     edits: Option<&FieldEdits<'_>>,
     out: &mut Vec<u8>,
 ) {
-    let mut out = HeadWriter::new(request.is_http2, out);
-    out.status_line(if request.is_http2 { 200 } else { response.status }, &response.reason);
+    let mut out = HeadWriter::with_version(request.client_version, out);
+    out.status_line(
+        if request.client_version.is_http2() {
+            200
+        } else {
+            response.status
+        },
+        &response.reason,
+    );
     write_node_fields(response, true, edits, &mut out);
     out.connection_field(b"Connection", b"upgrade");
     out.end();
@@ -295,11 +302,11 @@ fn write_node_fields(
     for field in response.fields.iter() {
         let passes = match field.known {
             KnownField::ContentLength => response.declared_length.is_some() && !field.dropped,
-            KnownField::Upgrade => with_upgrade && !out.is_http2(),
+            KnownField::Upgrade => with_upgrade && !out.receiver_version().is_http2(),
             known => !known.is_hop_by_hop() && !field.dropped,
         };
         if passes && !edits.is_some_and(|edits| edits.removes(field.name)) {
-            out.forwarded_field(field, response.is_http2);
+            out.forwarded_field(field, response.node_version);
         }
     }
     if let Some(edits) = edits {
@@ -314,6 +321,7 @@ mod tests {
     use evenkeel_core::keys::KeyRing;
 
     use super::*;
+    use crate::http::message::HttpVersion;
     use crate::sticky::CookieKeys;
 
     #[test]
@@ -373,7 +381,7 @@ mod tests {
                 sender,
                 &proxies,
                 None,
-                &mut HeadWriter::new(false, &mut out),
+                &mut HeadWriter::with_version(HttpVersion::Http1, &mut out),
             );
             let written = String::from_utf8(out).unwrap();
             let line = written.lines().find_map(|line| line.strip_prefix("Forwarded: "));

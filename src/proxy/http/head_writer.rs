@@ -4,34 +4,45 @@ use evenkeel_core::model::Scheme;
 
 use super::fields::{Field, Fields};
 use super::h2::hpack;
+use super::message::HttpVersion;
 
 /// Writes one head: its first line, its fields and its end, in this order.
 pub(crate) struct HeadWriter<'o> {
     out: &'o mut Vec<u8>,
-    is_http2: bool,
+    receiver_version: HttpVersion,
 }
 
 impl<'o> HeadWriter<'o> {
     /// Creates a writer for a receiver that uses HTTP/2 or HTTP/1.1.
     pub(crate) fn new(is_http2: bool, out: &'o mut Vec<u8>) -> Self {
-        Self { out, is_http2 }
+        let version = if is_http2 {
+            HttpVersion::Http2
+        } else {
+            HttpVersion::Http1
+        };
+        Self::with_version(version, out)
+    }
+
+    /// Creates a writer for a receiver that uses this version.
+    pub(crate) fn with_version(receiver_version: HttpVersion, out: &'o mut Vec<u8>) -> Self {
+        Self { out, receiver_version }
     }
 
     /// Writes a trailer section, which is a head without a first line.
-    pub(crate) fn write_trailers(trailers: &Fields, is_http2: bool, out: &'o mut Vec<u8>) {
-        let mut writer = Self::new(is_http2, out);
+    pub(crate) fn write_trailers(trailers: &Fields, receiver_version: HttpVersion, out: &'o mut Vec<u8>) {
+        let mut writer = Self::with_version(receiver_version, out);
         trailers.iter().for_each(|field| writer.field(field.name, field.value));
         writer.end();
     }
 
-    /// Returns true if the receiver uses HTTP/2.
-    pub(crate) fn is_http2(&self) -> bool {
-        self.is_http2
+    /// Returns the version that the receiver uses.
+    pub(crate) fn receiver_version(&self) -> HttpVersion {
+        self.receiver_version
     }
 
     /// Begins a request.
     pub(crate) fn request_line(&mut self, method: &[u8], scheme: Scheme, host: &[u8], target: &[u8]) {
-        if self.is_http2 {
+        if self.receiver_version.is_http2() {
             self.field(b":method", method);
             self.field(b":scheme", scheme.as_str().as_bytes());
             self.field(b":authority", host);
@@ -48,7 +59,7 @@ impl<'o> HeadWriter<'o> {
     pub(crate) fn status_line(&mut self, status: u16, reason: &[u8]) {
         // Formatting a number takes longer than the rest of the line. A status has three digits.
         let digits = [100, 10, 1].map(|place| b"0123456789"[usize::from(status / place % 10)]);
-        if self.is_http2 {
+        if self.receiver_version.is_http2() {
             return hpack::encode_status(&digits, self.out);
         }
         self.out.extend_from_slice(b"HTTP/1.1 ");
@@ -67,7 +78,7 @@ impl<'o> HeadWriter<'o> {
     /// Writes a field whose value the function `value` appends.
     #[inline]
     pub(crate) fn field_with(&mut self, name: &[u8], value: impl FnOnce(&mut Vec<u8>)) {
-        if self.is_http2 {
+        if self.receiver_version.is_http2() {
             return hpack::encode_field(name, value, self.out);
         }
         self.out.extend_from_slice(name);
@@ -78,24 +89,24 @@ impl<'o> HeadWriter<'o> {
 
     /// Writes a field of a received message. Names in HTTP/2 have only small letters, but some programs for HTTP/1.1
     /// find only `Content-Length`, so each word gets a capital.
-    pub(crate) fn forwarded_field(&mut self, field: Field<'_>, is_from_http2: bool) {
+    pub(crate) fn forwarded_field(&mut self, field: Field<'_>, sender_version: HttpVersion) {
         let start = self.out.len();
         self.field(field.name, field.value);
-        if is_from_http2 && !self.is_http2 {
+        if sender_version.is_http2() && !self.receiver_version.is_http2() {
             capitalize(&mut self.out[start..start + field.name.len()]);
         }
     }
 
     /// Writes a field about the connection. HTTP/2 has none (RFC 9113 section 8.2.2).
     pub(crate) fn connection_field(&mut self, name: &[u8], value: &[u8]) {
-        if !self.is_http2 {
+        if !self.receiver_version.is_http2() {
             self.field(name, value);
         }
     }
 
     /// Ends the head.
     pub(crate) fn end(self) {
-        if !self.is_http2 {
+        if !self.receiver_version.is_http2() {
             self.out.extend_from_slice(b"\r\n");
         }
     }

@@ -72,6 +72,21 @@ pub(crate) enum Length {
     UntilClose,
 }
 
+/// The major version of HTTP on one connection. A client and its node may use different versions.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum HttpVersion {
+    /// HTTP/1.1 or HTTP/1.0.
+    #[default]
+    Http1,
+    Http2,
+}
+
+impl HttpVersion {
+    pub(crate) fn is_http2(self) -> bool {
+        self == Self::Http2
+    }
+}
+
 /// The head of a request.
 #[derive(Debug, Default)]
 pub(crate) struct RequestHead {
@@ -84,8 +99,9 @@ pub(crate) struct RequestHead {
     pub(crate) length: Length,
     /// True for HTTP/1.0, which has neither chunks nor interim responses.
     pub(crate) is_http10: bool,
-    /// True for HTTP/2. `persistent` has no meaning there, because streams end independently of their connection.
-    pub(crate) is_http2: bool,
+    /// The version that the client uses. `persistent` has no meaning in HTTP/2, because streams end independently of
+    /// their connection.
+    pub(crate) client_version: HttpVersion,
     /// True if the client wants to keep the connection open.
     pub(crate) persistent: bool,
     /// True if the client offers to change the protocol, and the proxy permits it.
@@ -105,9 +121,13 @@ impl RequestHead {
         self.fields.clear_and_shrink();
     }
 
-    /// Returns true if the nodes of this pool get the request over HTTP/2. Only HTTP/1.1 can change its protocol.
-    pub(crate) fn goes_over_http2(&self, pool: &Pool) -> bool {
-        pool.http2 && !self.upgrade
+    /// Returns the version in which the nodes of this pool get the request. Only HTTP/1.1 can change its protocol.
+    pub(crate) fn version_for_pool(&self, pool: &Pool) -> HttpVersion {
+        if pool.http2 && !self.upgrade {
+            HttpVersion::Http2
+        } else {
+            HttpVersion::Http1
+        }
     }
 
     /// Sets the length of a body for which the client has announced none.
@@ -162,8 +182,8 @@ pub(crate) struct ResponseHead {
     pub(crate) reason: Vec<u8>,
     pub(crate) fields: Fields,
     pub(crate) length: Length,
-    /// True if the node has sent it over HTTP/2.
-    pub(crate) is_http2: bool,
+    /// The version in which the node has sent the response.
+    pub(crate) node_version: HttpVersion,
     /// True if the node wants to keep the connection open.
     pub(crate) persistent: bool,
     /// Value of `Content-Length`. Responses to HEAD and 304 responses can have one without a body.

@@ -44,7 +44,7 @@ impl From<StatusReply> for Reply {
 /// Sends the reply to the current request, and returns what follows on the connection.
 pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply: Reply) -> ConnectionAction {
     let exchange = &mut connection.exchange;
-    if exchange.request.is_http2 && exchange.request.upgrade {
+    if exchange.request.client_version.is_http2() && exchange.request.upgrade {
         reply = replace_false_websocket(exchange, reply);
     }
     loop {

@@ -20,7 +20,7 @@ use super::forward;
 use super::h1::error::ProtocolError;
 use super::head_writer::HeadWriter;
 use super::invalid_responses::log_tolerated_response;
-use super::message::{RequestHead, ResponseHead};
+use super::message::{HttpVersion, RequestHead, ResponseHead};
 use super::retry::AttemptError;
 use super::routing::FieldEdits;
 use super::upstream_connection::{UpstreamConnection, reject_response};
@@ -33,6 +33,7 @@ use crate::worker::Worker;
 pub(super) struct Subrequest {
     /// The properties of the request that determine how its response is read.
     pub(super) request: RequestHead,
+    node_version: HttpVersion,
     encoded: EncodedMessage,
     proxy_header: Option<Box<[u8]>>,
 }
@@ -45,18 +46,24 @@ impl Subrequest {
         picked: &PickedNode,
         target: (&[u8], Option<&FieldEdits<'_>>),
     ) -> Self {
-        let is_http2 = request.goes_over_http2(&picked.pool().pool);
+        let node_version = request.version_for_pool(&picked.pool().pool);
         let head = |out: &mut Vec<u8>| {
-            forward::write_head_for_node(context, request, picked, target, HeadWriter::new(is_http2, out));
+            forward::write_head_for_node(
+                context,
+                request,
+                picked,
+                target,
+                HeadWriter::with_version(node_version, out),
+            );
         };
-        let encoded = EncodedMessage::new(head, body, Encoder::new(request.length, is_http2));
+        let encoded = EncodedMessage::new(head, body, Encoder::with_version(request.length, node_version));
         let request = RequestHead {
             method: request.method.clone(),
-            is_http2,
             ..RequestHead::default()
         };
         Self {
             request,
+            node_version,
             encoded,
             proxy_header: context.own_connections.proxy_header(picked, client),
         }
@@ -93,10 +100,10 @@ pub(super) async fn send(
     (body_handling, until): (BodyHandling, Instant),
 ) -> Result<SubrequestResponse, AttemptError> {
     let live = &picked.node().live;
-    let RequestHead { method, is_http2, .. } = &message.request;
+    let method = &message.request.method;
     let head_bytes = message.encoded.head().len();
     let needs = ConnectionNeeds {
-        is_http2: *is_http2,
+        node_version: message.node_version,
         head_bytes,
         is_replayable: method.is_idempotent(),
         fresh_only,

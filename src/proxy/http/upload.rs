@@ -25,27 +25,28 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
         replay,
         ..
     } = exchange;
-    let is_http2 = upstream.connection.stream.io.is_http2();
+    let node_version = upstream.connection.stream.io.http_version();
     let edits = routed.request_edits(context.listener, request);
     let target = (routed.target_for_node(request), edits.as_ref());
     let (replay_copy, decoder) = match std::mem::replace(replay, Replay::Lost) {
         Replay::Whole | Replay::Lost => (None, Decoder::for_request(request, routed.max_body)),
         Replay::Kept(replay_copy, decoder) => (Some(replay_copy), decoder),
     };
-    upload.restart(decoder, Encoder::new(request.length, is_http2), |out| {
+    upload.restart(decoder, Encoder::with_version(request.length, node_version), |out| {
         forward::write_head_for_node(
             context,
             request,
             &upstream.picked,
             target,
-            HeadWriter::new(is_http2, out),
+            HeadWriter::with_version(node_version, out),
         );
     });
     if edits.is_some() || routed.requires_authorization || routed.has_logins {
         upload.drop_trailers();
     }
     // A node may refuse any request over HTTP/2 without processing it, and a peer in between the connection.
-    let may_be_refused = is_http2 || upstream.connection.setup.carrier.is_some() && request.has_short_body();
+    let may_be_refused =
+        node_version.is_http2() || upstream.connection.setup.carrier.is_some() && request.has_short_body();
     let keeps_copy = routed.keeps_body_copy(request) || (may_be_refused && request.length != Length::None);
     match replay_copy {
         Some(body) => upload.continue_body(body, keeps_copy),

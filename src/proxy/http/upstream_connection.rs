@@ -127,9 +127,8 @@ impl UpstreamConnection {
     /// Returns the decoder for the body of the response whose head was received. Over HTTP/2, trailers can follow a
     /// body with a length too, and are read if `with_trailers` is true.
     pub(super) fn body_decoder(&self, picked: &PickedNode, response: &ResponseHead, with_trailers: bool) -> Decoder {
-        let is_http2 = self.stream.io.is_http2();
         match response.length {
-            Length::Counted(_) if is_http2 && with_trailers => Decoder::UntilEnd(None),
+            Length::Counted(_) if self.stream.io.is_http2() && with_trailers => Decoder::UntilEnd(None),
             length => Decoder::for_response(length, Tolerance::for_pool(&picked.pool().pool)),
         }
     }

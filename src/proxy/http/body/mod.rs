@@ -6,7 +6,7 @@
 use super::fields::{Fields, KnownField};
 use super::h1::chunked::{self, ChunkedDecoder};
 use super::h1::error::{ProtocolError, Tolerance};
-use super::message::{Length, RequestHead};
+use super::message::{HttpVersion, Length, RequestHead};
 
 /// Decodes the framing of a message body as it arrives.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Decoder {
     /// Creates a decoder for the body of a request, which may have this many bytes if its length is not known yet.
     pub(crate) fn for_request(request: &RequestHead, max_body: Option<u64>) -> Self {
         match request.length {
-            Length::Chunked if request.is_http2 => Self::UntilEnd(max_body),
+            Length::Chunked if request.client_version.is_http2() => Self::UntilEnd(max_body),
             Length::Chunked => Self::Chunked(ChunkedDecoder::new(Tolerance::Strict, max_body)),
             length => Self::new(length),
         }
@@ -170,8 +170,18 @@ pub(crate) enum Encoder {
 impl Encoder {
     /// Returns the framing of a body of this length, on a connection that uses HTTP/2 or HTTP/1.1.
     pub(crate) fn new(length: Length, is_http2: bool) -> Self {
+        let version = if is_http2 {
+            HttpVersion::Http2
+        } else {
+            HttpVersion::Http1
+        };
+        Self::with_version(length, version)
+    }
+
+    /// Returns the framing of a body of this length, for a receiver that uses this version.
+    pub(crate) fn with_version(length: Length, receiver_version: HttpVersion) -> Self {
         match length {
-            _ if is_http2 => Self::Frames,
+            _ if receiver_version.is_http2() => Self::Frames,
             Length::None | Length::Counted(_) => Self::Plain,
             Length::Chunked | Length::UntilClose => Self::Chunked,
         }

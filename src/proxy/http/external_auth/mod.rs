@@ -186,7 +186,7 @@ mod tests {
     use super::*;
     use crate::http::forward::write_client_fields;
     use crate::http::head_writer::HeadWriter;
-    use crate::http::message::RequestHead;
+    use crate::http::message::{HttpVersion, RequestHead};
     use crate::http::origin::RequestOrigin;
 
     #[test]
@@ -200,7 +200,12 @@ mod tests {
         replace_fields(&mut head.fields, &["x-forwarded-user".parse().unwrap()], &response);
         let origin = RequestOrigin::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 5_000), false, &[]);
         let mut out = Vec::new();
-        write_client_fields(&head, origin, None, &mut HeadWriter::new(false, &mut out));
+        write_client_fields(
+            &head,
+            origin,
+            None,
+            &mut HeadWriter::with_version(HttpVersion::Http1, &mut out),
+        );
         let written = String::from_utf8(out).unwrap();
         assert!(written == "X-Forwarded-User: ada\r\n", "{written}");
     }

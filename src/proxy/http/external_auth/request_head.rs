@@ -90,7 +90,7 @@ pub(super) fn build_request_head(
         authority: request.authority.clone(),
         fields,
         length: Length::None,
-        is_http2: request.is_http2,
+        client_version: request.client_version,
         persistent: true,
         ..RequestHead::default()
     }
@@ -103,6 +103,7 @@ mod tests {
     use super::*;
     use crate::http::forward::{write_client_fields, write_forwarded_fields};
     use crate::http::head_writer::HeadWriter;
+    use crate::http::message::HttpVersion;
     use crate::http::origin::RequestOrigin;
 
     /// Returns the fields that describe a POST request from this sender to an authorization server, sorted. The request
@@ -131,7 +132,7 @@ mod tests {
             origin.find_client(&request.fields, &proxies),
         );
         let mut out = Vec::new();
-        let mut writer = HeadWriter::new(false, &mut out);
+        let mut writer = HeadWriter::with_version(HttpVersion::Http1, &mut out);
         write_client_fields(&head, origin, None, &mut writer);
         write_forwarded_fields(&head, origin, sender, &proxies, None, &mut writer);
         let written = String::from_utf8(out).unwrap();

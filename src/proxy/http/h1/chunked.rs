@@ -11,6 +11,7 @@ use super::error::{ProtocolError, Tolerance};
 use crate::http::body::{DecodeStep, add_trailer};
 use crate::http::fields::{Fields, is_field_value, is_token};
 use crate::http::head_writer::HeadWriter;
+use crate::http::message::HttpVersion;
 
 /// Maximum number of digits in a chunk size, not counting leading zeros. 15 hexadecimal digits permit sizes up to 2^60
 /// bytes.
@@ -216,5 +217,5 @@ pub(crate) fn write_chunk_size(len: usize, out: &mut Vec<u8>) {
 /// Writes the last chunk and the trailers.
 pub(crate) fn write_last_chunk(trailers: &Fields, out: &mut Vec<u8>) {
     out.extend_from_slice(b"0\r\n");
-    HeadWriter::write_trailers(trailers, false, out);
+    HeadWriter::write_trailers(trailers, HttpVersion::Http1, out);
 }

@@ -49,10 +49,10 @@ pub(crate) async fn serve(
 ) {
     let mut connection = ClientConnection::accept(worker, listener, settings, client, info);
     let over_tls = connection.context.origin.over_tls;
-    let is_http2 = matches!(&connection.client.io, Stream::Tls(tls) if tls.has_negotiated(b"h2"));
+    let has_negotiated_http2 = matches!(&connection.client.io, Stream::Tls(tls) if tls.has_negotiated(b"h2"));
     let mut is_first = true;
     loop {
-        let head = if is_http2 {
+        let head = if has_negotiated_http2 {
             HeadResult::Http2
         } else {
             connection.read_head(is_first).await

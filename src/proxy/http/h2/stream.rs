@@ -19,7 +19,7 @@ use crate::http::body::add_trailer;
 use crate::http::fields::{Fields, KnownField};
 use crate::http::h1::error::ProtocolError;
 use crate::http::head_writer::HeadWriter;
-use crate::http::message::{RequestHead, ResponseHead};
+use crate::http::message::{HttpVersion, RequestHead, ResponseHead};
 
 /// One HTTP/2 stream. If it is dropped before both messages are complete, it is reset.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl H2Stream {
     pub(crate) fn send_end(&mut self, trailers: &Fields) -> io::Result<()> {
         if !trailers.is_empty() {
             let mut block = Vec::with_capacity(128);
-            HeadWriter::write_trailers(trailers, true, &mut block);
+            HeadWriter::write_trailers(trailers, HttpVersion::Http2, &mut block);
             self.send_head(&block)?;
         }
         Ok(self.session.borrow_mut().send_end(self.slot)?)

@@ -43,7 +43,7 @@ pub(super) async fn forward_response(
     let may_persist = exchange.request.persistent
         && context.keeps_connection()
         && !(upload_open && exchange.request.expects_continue);
-    let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.is_http2);
+    let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.client_version.is_http2());
     let has_arrived = decoder
         .remaining()
         .is_some_and(|left| left <= node.stream.input.len() as u64);

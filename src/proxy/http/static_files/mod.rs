@@ -39,7 +39,7 @@ use super::body::Decoder;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::compress::negotiate_named_algorithm;
 use super::exchange::Exchange;
-use super::message::{Length, Method, RequestHead, ResponseHead};
+use super::message::{HttpVersion, Length, Method, RequestHead, ResponseHead};
 use super::reply::record_disconnect;
 use super::response_head::start_response;
 use super::status_reply::{StatusReply, reason_phrase};
@@ -269,7 +269,8 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
     response
         .reason
         .extend_from_slice(reason_phrase(response.status).as_bytes());
-    (response.persistent, response.is_http2) = (true, false);
+    response.persistent = true;
+    response.node_version = HttpVersion::Http1;
     let fields = &mut response.fields;
     fields.clear();
     match &found.selected {

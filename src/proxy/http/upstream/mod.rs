@@ -124,9 +124,9 @@ async fn try_node(
     let (worker, exchange) = (connection.context.worker, &mut connection.exchange);
     access_log_record::record_attempt(worker, exchange, &picked, request.attempts.repeated_attempts());
     exchange.timeline.begin_attempt();
-    let is_http2 = exchange.request.goes_over_http2(&picked.pool().pool);
+    let node_version = exchange.request.version_for_pool(&picked.pool().pool);
     let needs = ConnectionNeeds {
-        is_http2,
+        node_version,
         head_bytes: exchange.request.target.len() + exchange.request.fields.text_bytes(),
         is_replayable: exchange.request.is_always_replayable(),
         fresh_only: request.fresh_only,

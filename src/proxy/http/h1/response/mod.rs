@@ -17,7 +17,7 @@ use super::error::{ProtocolError, Tolerance};
 use super::framing;
 use super::head::{HeadScanner, ScanResult, copy_fields, downgrade_to_http11};
 use crate::http::fields::{KnownField, is_field_value, is_token, list_elements};
-use crate::http::message::{RequestHead, ResponseHead};
+use crate::http::message::{HttpVersion, RequestHead, ResponseHead};
 
 /// The highest valid status code (RFC 9110 section 15).
 const STATUS_MAX: u16 = 599;
@@ -191,7 +191,8 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
     if !bytes.starts_with(b"HTTP/1.") || status < 100 {
         return Err(ProtocolError::StatusLine);
     }
-    (head.status, head.is_http2) = (status, false);
+    head.status = status;
+    head.node_version = HttpVersion::Http1;
     head.reason.clear();
     head.reason
         .extend_from_slice(parsed.reason.unwrap_or_default().as_bytes());

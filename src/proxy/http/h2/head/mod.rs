@@ -11,7 +11,7 @@ use super::websocket;
 use crate::http::fields::{Field, KnownField};
 use crate::http::h1::error::{ProtocolError, Tolerance};
 use crate::http::h1::{framing, head as h1};
-use crate::http::message::{Length, Method, RequestError, RequestHead, ResponseHead};
+use crate::http::message::{HttpVersion, Length, Method, RequestError, RequestHead, ResponseHead};
 use crate::http::status_reply::reason_phrase;
 
 /// Parses the head of a request into `head`, which gets the memory of its fields.
@@ -32,7 +32,7 @@ pub(super) fn parse_request(
     std::mem::swap(&mut fields, &mut block.fields);
     let method = Method::from_token(block.get(Pseudo::Method).unwrap_or(b"GET"));
     *head = RequestHead {
-        is_http2: true,
+        client_version: HttpVersion::Http2,
         method,
         target,
         authority,
@@ -177,7 +177,8 @@ pub(super) fn parse_response(
         return Err(ProtocolError::TooManyFields);
     }
     // A stream is not used again.
-    (head.is_http2, head.persistent) = (true, false);
+    head.persistent = false;
+    head.node_version = HttpVersion::Http2;
     framing::set_response_body_length(request, false, Tolerance::Unambiguous, head).map(drop)
 }
 

@@ -86,7 +86,7 @@ fn a_head_is_converted_to_http1_fields() {
         (&b"/a/b?c=d%20"[..], &b"x.test:8443"[..])
     );
     assert_eq!(
-        (head.method, head.length, head.is_http2),
+        (head.method, head.length, head.client_version.is_http2()),
         (Method::Get, Length::None, true)
     );
     assert!(!head.upgrade && !head.expects_continue);

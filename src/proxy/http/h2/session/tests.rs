@@ -4,6 +4,7 @@ use evenkeel_core::model::bounds::H2_SEND_BUFFER_BYTES;
 use super::*;
 use crate::http::h2::frame::{Frame, flag};
 use crate::http::head_writer::HeadWriter;
+use crate::http::message::HttpVersion;
 
 /// Passes the output of one side to the other, and returns the type and the flags of its frames.
 fn deliver(from: &mut Session, to: &mut Session) -> Vec<(u8, u8)> {
@@ -30,7 +31,7 @@ fn connect() -> (Session, Session) {
 /// Sends the head of a request with a field of this size, and returns its slot.
 fn begin_request(client: &mut Session, field_bytes: usize) -> usize {
     let (slot, mut head) = (client.open_stream().unwrap(), Vec::new());
-    let mut writer = HeadWriter::new(true, &mut head);
+    let mut writer = HeadWriter::with_version(HttpVersion::Http2, &mut head);
     writer.request_line(b"POST", Scheme::Http, b"test", b"/");
     writer.field(b"X-Large", &vec![b'x'; field_bytes]);
     client.send_block(slot, &head).unwrap();
