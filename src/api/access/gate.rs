@@ -157,6 +157,7 @@ impl RequestCredentials {
         let (Some(field), None) = (all.next(), all.next()) else {
             return None;
         };
+
         let (scheme, rest) = field.to_str().ok()?.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
             return Some(Self::Token(TokenHash::of(rest.trim())));
@@ -247,10 +248,11 @@ impl Authenticator {
         token: &TokenHash,
         client: ApiClient,
     ) -> Result<&'a User, ApiError> {
-        let of_it = |user: &&User| matches!(&user.credential, Credential::Token(hash) if hash.is_same(token));
-        if let Some(user) = access.users().iter().find(of_it) {
+        let has_token = |user: &&User| matches!(&user.credential, Credential::Token(hash) if hash.is_same(token));
+        if let Some(user) = access.users().iter().find(has_token) {
             return Ok(user);
         }
+
         // Random tokens of 256 bits cannot be guessed, so this limit does not apply to valid tokens or to passwords.
         let passwords = &self.0.passwords;
         passwords
@@ -273,13 +275,14 @@ impl Authenticator {
             Credential::Password(hash) => Some(hash.clone()),
             Credential::Token(_) => None,
         });
+
         // An unknown user name is not logged, because it may be a token or a password in the wrong field.
-        let known = user.map(|user| user.name.clone());
-        let log = move || log_failed_login(client, known.as_ref());
+        let known_name = user.map(|user| user.name.clone());
+        let log_failure = move || log_failed_login(client, known_name.as_ref());
         let checked = self
             .0
             .passwords
-            .check(client.limit_key(), (name, hash), password, log)
+            .check(client.limit_key(), (name, hash), password, log_failure)
             .await;
         checked.and(user.ok_or(PasswordError::Wrong)).map_err(to_api_error)
     }
@@ -327,11 +330,14 @@ pub(crate) struct ChangeRecord {
 impl ChangeRecord {
     /// Begins the record of a request; `None`: it changes nothing.
     pub(crate) fn begin(method: &Method, path: &str, caller: &Caller, from: ApiClient) -> Option<Self> {
-        let (path, user) = (path.to_owned(), caller.user.clone());
-        (!method.is_safe()).then(|| Self {
+        if method.is_safe() {
+            return None;
+        }
+
+        Some(Self {
             method: method.clone(),
-            path,
-            user,
+            path: path.to_owned(),
+            user: caller.user.clone(),
             from,
             status: None,
         })
@@ -362,8 +368,10 @@ pub(crate) async fn authorize(
     if needs == RequiredAccess::Nothing {
         return Ok(next.run(request).await);
     }
+
     let client = ApiClient::from_extensions(request.extensions());
     let caller = gate.authenticate(request.headers(), client).await?;
+
     // Instances renew their leases all the time. The log has the beginning and the end of each.
     let is_renewal = needs == RequiredAccess::Role(UserRole::Register) && request.method() == Method::PUT;
     let mut change = if is_renewal {
@@ -371,6 +379,7 @@ pub(crate) async fn authorize(
     } else {
         ChangeRecord::begin(request.method(), request.uri().path(), &caller, client)
     };
+
     let response = match caller.require(needs) {
         Err(error) => error.into_response(),
         Ok(()) => {
@@ -378,6 +387,7 @@ pub(crate) async fn authorize(
             next.run(request).await
         }
     };
+
     if let Some(change) = &mut change {
         change.status = Some(response.status().as_u16());
     }

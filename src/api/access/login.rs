@@ -1,8 +1,6 @@
 //! Login of users to the dashboard: the check of the password, the session cookie, and the CSRF token, without which a
 //! page cannot change anything.
 
-use std::sync::PoisonError;
-
 use aws_lc_rs::hmac;
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
@@ -40,10 +38,12 @@ impl Authenticator {
                 "Configure [api.tls], or connect from the machine of the peer.",
             ));
         }
+
         let user = self
             .authenticate_password(settings.access(), name, password, client)
             .await?;
         check_expiry(user)?;
+
         let Ok((id, hash)) = new_token() else {
             return Err(ApiError::unavailable(
                 ServerErrorCode::Internal,
@@ -51,7 +51,7 @@ impl Authenticator {
                 "Try again in a second.",
             ));
         };
-        let mut sessions = self.0.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = sys::lock(&self.0.sessions);
         sessions.begin(hash, user.clone(), sys::now());
         tracing::info!(user = user.name.as_str(), from = %client, "User logged in to the dashboard");
         Ok(id)
@@ -60,19 +60,20 @@ impl Authenticator {
     /// Returns the user of a session; `None` if the session has ended.
     pub(crate) fn find_session_user(&self, id: &str, usage: SessionUse) -> Option<Caller> {
         let settings = self.0.settings.load_full();
-        let mut sessions = self.0.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = (sys::now(), sys::wall_now());
-        let user = sessions.find_user(&TokenHash::of(id), settings.access(), usage, now)?;
+        let mut sessions = sys::lock(&self.0.sessions);
+        let user = sessions.find_user(
+            &TokenHash::of(id),
+            settings.access(),
+            usage,
+            sys::now(),
+            sys::wall_now(),
+        )?;
         Some(self.create_caller(&settings, Some(&user)))
     }
 
     /// Ends the session with this id.
     pub(crate) fn log_out(&self, id: &str) {
-        self.0
-            .sessions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .end(&TokenHash::of(id));
+        sys::lock(&self.0.sessions).end(&TokenHash::of(id));
     }
 
     /// Returns the CSRF token of a visitor, which the pages for this visitor contain. Requests that change something

@@ -36,6 +36,7 @@ pub(crate) async fn reject_cross_site_requests(
             }
         }
     }
+
     check_origin(&request, gate.has_tls())?;
     Ok(next.run(request).await)
 }
@@ -44,12 +45,14 @@ pub(crate) async fn reject_cross_site_requests(
 pub(crate) fn check_origin(request: &Request, has_tls: bool) -> Result<(), ApiError> {
     let host = host_header(request.headers()).ok_or_else(|| ApiError::foreign_host(None))?;
     let fetch_site = request.headers().get(SEC_FETCH_SITE).map(HeaderValue::as_bytes);
+
     if let Some(origin) = request.headers().get(header::ORIGIN) {
         let origin = origin.to_str().unwrap_or("?");
         if !is_same_origin(origin, host, has_tls, fetch_site) {
             return Err(ApiError::foreign_origin(origin));
         }
     }
+
     if !request.method().is_safe()
         && let Some(fetch_site) = fetch_site
         // A user who enters an address starts a request that belongs to no page: `none`.
@@ -93,11 +96,13 @@ fn is_loopback_host(host: &str) -> bool {
     if authority.as_str().contains('@') {
         return false;
     }
+
     let name = authority.host();
     // `localhost:80.evil.example` is parsed as well, with `localhost` as its host.
     if !authority.as_str().strip_prefix(name).is_some_and(is_empty_or_port) {
         return false;
     }
+
     let ip = name
         .strip_prefix('[')
         .and_then(|name| name.strip_suffix(']'))

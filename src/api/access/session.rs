@@ -47,13 +47,14 @@ impl UserSession {
 impl SessionList {
     /// Adds a session of a user who has just logged in.
     pub(crate) fn begin(&mut self, id: TokenHash, user: User, now: Instant) {
-        let of_user = |session: &UserSession| session.user.name == user.name;
-        if self.0.values().filter(|session| of_user(session)).count() >= SESSIONS_OF_USER_MAX {
-            self.end_least_recently_used(of_user);
+        let has_same_user = |session: &UserSession| session.user.name == user.name;
+        if self.0.values().filter(|session| has_same_user(session)).count() >= SESSIONS_OF_USER_MAX {
+            self.end_least_recently_used(has_same_user);
         }
         if self.0.len() >= SESSIONS_MAX {
             self.end_least_recently_used(|_| true);
         }
+
         self.0.insert(
             id,
             UserSession {
@@ -79,7 +80,8 @@ impl SessionList {
         id: &TokenHash,
         users: &UserList,
         usage: SessionUse,
-        (now, wall_now): (Instant, SystemTime),
+        now: Instant,
+        wall_now: SystemTime,
     ) -> Option<User> {
         self.0.retain(|_, session| session.is_valid(users, now, wall_now));
         let session = self.0.get_mut(id)?;
@@ -133,7 +135,7 @@ mod tests {
             sessions.begin(id(number), ada.clone(), began);
             let mut at = 0;
             while sessions
-                .find_user(&id(number), &users, usage, (minutes(at + every), wall_now))
+                .find_user(&id(number), &users, usage, minutes(at + every), wall_now)
                 .is_some()
             {
                 at += every;
@@ -162,18 +164,14 @@ mod tests {
         ] {
             let mut sessions = SessionList::default();
             sessions.begin(id(1), ada.clone(), now);
-            let found = sessions.find_user(
-                &id(1),
-                &UserList::of(users.clone()),
-                SessionUse::Active,
-                (now, wall_now),
-            );
+            let found = sessions.find_user(&id(1), &UserList::of(users.clone()), SessionUse::Active, now, wall_now);
             assert_eq!(found.is_some(), is_valid, "{users:?}");
             let again = sessions.find_user(
                 &id(1),
                 &UserList::of(vec![ada.clone()]),
                 SessionUse::Active,
-                (now, wall_now),
+                now,
+                wall_now,
             );
             assert_eq!(again.is_some(), is_valid, "a session that has ended does not come back");
         }
@@ -192,7 +190,7 @@ mod tests {
         }
         let mut is_valid = |number| {
             sessions
-                .find_user(&id(number), &users, SessionUse::Active, (now, wall_now))
+                .find_user(&id(number), &users, SessionUse::Active, now, wall_now)
                 .is_some()
         };
         assert!(!is_valid(1), "the oldest session of the user ends");
@@ -210,7 +208,7 @@ mod tests {
         sessions.end(&id(1));
         let mut is_valid = |number| {
             sessions
-                .find_user(&id(number), &users, SessionUse::Active, (now, wall_now))
+                .find_user(&id(number), &users, SessionUse::Active, now, wall_now)
                 .is_some()
         };
         assert!(!is_valid(1) && is_valid(2));
