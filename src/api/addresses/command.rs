@@ -68,26 +68,31 @@ pub(crate) async fn move_and_wait(
     address: IpAddr,
     to: Option<String>,
 ) -> Result<Reply<MoveResponse>, CliError> {
-    let begun = api
-        .call(&MoveAddress {
-            address: address.to_string(),
-            to,
-        })
-        .await?;
+    let request = MoveAddress {
+        address: address.to_string(),
+        to,
+    };
+    let begun = api.call(&request).await?;
     let MoveResponse { from, to, .. } = begun.read()?;
     report_progress(format_args!("Moving {address} from {from} to {to}"));
-    let ended = async {
+
+    let wait_for_move = async {
         loop {
             sleep(MOVE_CHECK_INTERVAL).await;
             let list = api.call(&ListAddresses {}).await?.read()?;
-            let found = list.items.iter().find(|of| of.address == address);
+            let Some(floating) = list.items.iter().find(|item| item.address == address) else {
+                return Ok::<_, CliError>(false);
+            };
+
             let is_moving = |peer: &AddressPeerResponse| peer.state == "handing_over" || peer.state == "taking";
-            if !found.is_some_and(|of| of.peers.iter().any(is_moving)) {
-                return Ok::<_, CliError>(found.is_some_and(|of| of.holder.as_ref() == Some(&to)));
+            if !floating.peers.iter().any(is_moving) {
+                return Ok(floating.holder.as_ref() == Some(&to));
             }
         }
     };
-    if !timeout(MOVE_MAX, ended).await.unwrap_or(Ok(false))? {
+
+    let has_moved = timeout(MOVE_MAX, wait_for_move).await.unwrap_or(Ok(false))?;
+    if !has_moved {
         return Err(CliError::new(
             format_args!("{to} has not taken {address}"),
             "`evenkeel addresses` shows why.",
@@ -97,16 +102,16 @@ pub(crate) async fn move_and_wait(
 }
 
 const COLUMNS: [Column<FloatingAddressResponse>; 5] = [
-    ("ADDRESS", |of| of.address.to_string()),
-    ("HOLDER", |of| or_dash(of.holder.as_ref())),
-    ("SINCE", |of| or_dash(of.since.as_ref())),
-    ("CAUSE", |of| or_dash(of.cause.as_ref())),
-    ("PEERS", |of| {
+    ("ADDRESS", |floating| floating.address.to_string()),
+    ("HOLDER", |floating| or_dash(floating.holder.as_ref())),
+    ("SINCE", |floating| or_dash(floating.since.as_ref())),
+    ("CAUSE", |floating| or_dash(floating.cause.as_ref())),
+    ("PEERS", |floating| {
         let describe = |peer: &AddressPeerResponse| {
             let prefer = if peer.prefer { ", preferred" } else { "" };
             format!("{} ({}{prefer})", peer.peer, peer.state.replace('_', " "))
         };
-        join_values(of.peers.iter().map(describe))
+        join_values(floating.peers.iter().map(describe))
     }),
 ];
 
@@ -117,13 +122,15 @@ fn addresses_text(list: &ListResponse<FloatingAddressResponse>, color: bool) -> 
         "No peer has an [[address]] in its settings",
         color,
     );
+
     for FloatingAddressResponse { address, peers, .. } in &list.items {
-        text.extend(
-            peers
-                .iter()
-                .filter_map(|of| Some(format!("{address} at {}: {}\n", of.peer, of.problem.as_ref()?))),
-        );
+        for AddressPeerResponse { peer, problem, .. } in peers {
+            if let Some(problem) = problem {
+                text += &format!("{address} at {peer}: {problem}\n");
+            }
+        }
     }
+
     if !list.missing_peers.is_empty() {
         text += &format!("No response from {}\n", join_values(&list.missing_peers));
     }

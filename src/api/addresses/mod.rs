@@ -62,11 +62,13 @@ impl AddressPeerResponse {
             None if claim.usable_pools.is_none() || claim.obstacle.is_some() => "unable",
             None => "standby",
         };
+
         let not_accepting = "the peer is starting or shutting down, or has no listener for this address";
         let problem = claim
             .obstacle
             .clone()
             .or_else(|| claim.usable_pools.is_none().then(|| not_accepting.to_owned()));
+
         Self {
             peer: peer.clone(),
             state: state.to_owned(),
@@ -81,11 +83,11 @@ impl AddressPeerResponse {
 pub(crate) fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<FloatingAddressResponse> {
     let mut by_address: BTreeMap<IpAddr, Vec<(&PeerId, &Claim)>> = BTreeMap::new();
     for (peer, report) in reports {
-        report
-            .claims
-            .iter()
-            .for_each(|claim| by_address.entry(claim.address).or_default().push((peer, claim)));
+        for claim in &report.claims {
+            by_address.entry(claim.address).or_default().push((peer, claim));
+        }
     }
+
     let describe = |(address, claims): (IpAddr, Vec<(&PeerId, &Claim)>)| {
         let holder = claims
             .iter()
@@ -117,8 +119,8 @@ impl Operation for ListAddresses {
         let (reports, missing) = call.handles.addresses.read_all(call.handles.context()).await;
         Ok(call.page.select(
             describe_addresses(&reports),
-            |of| of.address.to_string(),
-            |of| of,
+            |floating| floating.address.to_string(),
+            |floating| floating,
             missing,
         ))
     }
@@ -153,19 +155,23 @@ impl Operation for MoveAddress {
     type Response = MoveResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (by, to) = (call.author()?, self.to.as_deref().map(str::parse::<PeerId>).transpose());
+        let by = call.author()?;
+        let to = self.to.as_deref().map(str::parse::<PeerId>).transpose();
         let to = to.map_err(|why| ApiError::bad_field("to", why))?;
-        let (addresses, context) = (&call.handles.addresses, call.handles.context());
+
+        let addresses = &call.handles.addresses;
+        let context = call.handles.context();
         let all = describe_addresses(&addresses.read_all(context).await.0);
         let text = self
             .address
             .parse()
             .map_or(self.address, |address: IpAddr| address.to_string());
-        let address = find_name("address", &text, all.iter().map(|of| &of.address))?;
+        let address = find_name("address", &text, all.iter().map(|floating| &floating.address))?;
         let holder = all
             .into_iter()
-            .find(|of| of.address == address)
-            .and_then(|of| of.holder);
+            .find(|floating| floating.address == address)
+            .and_then(|floating| floating.holder);
+
         let rejected = |error: MoveError| {
             let hint = "`evenkeel addresses` or GET /api/v1/addresses shows the state of each peer.";
             ApiError::new(
@@ -180,6 +186,7 @@ impl Operation for MoveAddress {
             .begin_move(context, (&from, address), to)
             .await
             .map_err(rejected)?;
+
         tracing::info!(by = by.as_str(), %address, %from, %to, "A move of a floating address was requested");
         Ok(MoveResponse { address, from, to })
     }
