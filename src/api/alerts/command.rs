@@ -54,7 +54,10 @@ pub(crate) async fn alerts(args: &AlertsArgs, color: bool) -> Result<(), CliErro
         Some(AlertsCommand::Silences(request)) => {
             request.show(&ListSilences {}, |list| silences_text(&list, color)).await
         }
-        Some(AlertsCommand::Unsilence(args)) => args.show(|of, _| format!("Silence {} has ended.\n", of.silence)).await,
+        Some(AlertsCommand::Unsilence(args)) => {
+            args.show(|request, _| format!("Silence {} has ended.\n", request.silence))
+                .await
+        }
     }
 }
 

@@ -42,15 +42,15 @@ impl Operation for ListAlerts {
     type Response = ListResponse<AlertResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (pool, region) = (
-            parse_pool_filter(&call.handles, self.pool.as_deref())?,
-            parse_name::<RegionName>("region", self.region.as_deref())?,
-        );
+        let pool = parse_pool_filter(&call.handles, self.pool.as_deref())?;
+        let region = parse_name::<RegionName>("region", self.region.as_deref())?;
+
         let (problems, mut raised) = call.api.problems.current_with_alerts();
         raised.retain(|raised| {
             let subject = &raised.alert.alert.subject;
             (pool.is_none() || subject.pool == pool) && (region.is_none() || subject.region == region)
         });
+
         Ok(call.paginate(
             raised,
             |raised| raised.name.clone(),
@@ -83,27 +83,28 @@ impl AlertResponse {
         let reported = || {
             problems
                 .iter()
-                .filter(|problem| problem.alert.as_ref().is_some_and(|of| of.name == *name))
+                .filter(|problem| problem.alert.as_ref().is_some_and(|active| active.name == *name))
         };
+
         // A problem may have more nodes or peers than its alert, such as an elector that was shut down.
         let named: usize = reported().map(|problem| problem.of.len()).sum();
-        let is_same = named == 0 || named == alert.alert.count as usize;
-        let summary = reported()
-            .filter(|_| is_same)
-            .map(Problem::summary)
-            .reduce(|first, next| format!("{first} {next}"));
+        let has_same_subjects = named == 0 || named == alert.alert.count as usize;
+        let summary = if has_same_subjects {
+            reported()
+                .map(Problem::summary)
+                .reduce(|first, next| format!("{first} {next}"))
+        } else {
+            None
+        };
+        let since_ms = reported().filter_map(|problem| problem.since_ms).min();
+
         Self {
             name: name.clone(),
             alert: Alert {
                 summary: summary.unwrap_or_else(|| alert.alert.summary.clone()),
                 ..alert.alert.clone()
             },
-            since: rfc3339_from_ms(
-                reported()
-                    .filter_map(|problem| problem.since_ms)
-                    .min()
-                    .unwrap_or(alert.at_ms),
-            ),
+            since: rfc3339_from_ms(since_ms.unwrap_or(alert.at_ms)),
             raised_at: rfc3339_from_ms(alert.at_ms),
             strategy: alert.strategy.clone(),
             silence: silence
@@ -152,18 +153,19 @@ impl Operation for TestReceiver {
             .pools()
             .iter()
             .map(|pool| applied.catalog.alerts_of(pool));
-        let named = || {
-            policies
-                .chain([applied.catalog.alerts(None)])
-                .flat_map(|policy| &policy.notify)
+        let unknown = || {
+            let all_policies = policies.chain([applied.catalog.alerts(None)]);
+            let receivers = all_policies.flat_map(|policy| &policy.notify);
+            ApiError::unknown("receiver", &self.receiver, receivers.map(ReceiverName::as_str))
         };
-        let unknown = || ApiError::unknown("receiver", &self.receiver, named().map(ReceiverName::as_str));
+
         let Ok(receiver) = self.receiver.parse::<ReceiverName>() else {
             return Err(unknown());
         };
         let Ok(ReceiverTest { peer, reply }) = call.handles.alerts.test_receiver(&receiver).await else {
             return Err(unknown());
         };
+
         let hint = hint_for_reply(&reply).map(str::to_owned);
         let ReceiverReply { is_taken, status, text } = reply;
         Ok(ReceiverTestResponse {
@@ -217,10 +219,8 @@ fn alert_labels(Alert { subject, level, .. }: &Alert) -> [&str; 4] {
         pool,
         region,
     } = subject;
-    let (pool, region) = (
-        pool.as_ref().map_or("", PoolName::as_str),
-        region.as_ref().map_or("", RegionName::as_str),
-    );
+    let pool = pool.as_ref().map_or("", PoolName::as_str);
+    let region = region.as_ref().map_or("", RegionName::as_str);
     [condition.name(), level.name(), pool, region]
 }
 

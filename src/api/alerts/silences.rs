@@ -56,7 +56,8 @@ impl Operation for ListSilences {
     type Response = ListResponse<SilenceResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (applied, now_ms) = (call.handles.catalog.applied(), sys::wall_now_ms());
+        let applied = call.handles.catalog.applied();
+        let now_ms = sys::wall_now_ms();
         let silences = applied.managed().into_iter().flat_map(|managed| &managed.silences);
         let active = silences.filter(|(_, silence)| silence.is_active(now_ms));
         Ok(call.paginate(
@@ -125,15 +126,18 @@ impl Operation for BeginSilence {
                 "Set a pool, a region or a condition, or only \"all\": true.",
             ));
         }
+
         let duration = parse_duration_field("duration", Some(&duration), DURATIONS)?.unwrap_or_default();
         let pool = pool.map(|name| find_catalog_pool(&call.handles, &name)).transpose()?;
         let region = region
             .map(|name| name.parse().map_err(|why| ApiError::bad_field("region", why)))
             .transpose()?;
+
         let applied = call.handles.catalog.applied();
         let warning = region
             .as_ref()
             .and_then(|region| describe_unused_region(region, &applied.catalog));
+
         let silencing = SilenceChange::Begin {
             pool,
             region,
@@ -145,6 +149,7 @@ impl Operation for BeginSilence {
             .write_headers()?
             .write_with_log_revision(&call.handles, CatalogChange::Silence(silencing))
             .await?;
+
         written.warnings.extend(warning);
         Ok(NewSilenceResponse {
             silence: SilenceChange::silence_id(revision),
