@@ -170,6 +170,7 @@ fn write_file(path: &Path, text: &str, force: bool) -> io::Result<()> {
     if path.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }
+
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}.new", std::process::id()));
     secret_file::create(temporary.as_ref(), text)?;
@@ -214,28 +215,27 @@ pub(crate) async fn restore(
         request,
     }: &RestoreArgs,
 ) -> Result<(), CliError> {
-    let (backup, api) = (read_file(file)?, &request.api);
+    let backup = read_file(file)?;
+    let api = &request.api;
     let current = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
     let in_use = api.call(&GetCatalog {}).await?.read()?;
+
     let diff = DiffCatalog {
         body: CatalogRequest::new(backup.catalog.clone()),
     };
     let DiffResponse { difference, warnings } = api.call(&diff).await?.read_verbatim()?;
     let plan = RestorePlan::new(&backup, &current, sys::wall_now_ms());
     let preview = format!("{difference}{}{}", plan.describe(), format_warnings(&warnings));
+
     let mut result = json!({ "changed": false, "difference": difference, "entries": plan, "warnings": warnings });
     let is_same = difference.is_empty() && plan.is_empty();
-    if is_same || *dry_run {
-        return request.print(
-            &result,
-            &(preview
-                + if is_same {
-                    "No changes: the cluster has all of it\n"
-                } else {
-                    ""
-                }),
-        );
+    if is_same {
+        return request.print(&result, &(preview + "No changes: the cluster has all of it\n"));
     }
+    if *dry_run {
+        return request.print(&result, &preview);
+    }
+
     if !difference.is_empty() && in_use.file.follow {
         return Err(CliError::new(
             "Nothing was changed: this peer follows its settings file, which would replace the restored catalog",
@@ -249,6 +249,7 @@ pub(crate) async fn restore(
             election.hint_without_leader(),
         ));
     }
+
     // This includes a cluster in which a restore was interrupted.
     let loses_nothing = current.catalog.is_empty() && plan.only_adds();
     if !request.json {
@@ -266,6 +267,7 @@ pub(crate) async fn restore(
             &format!("Restore the backup of {}?", backup.at.replace(char::is_control, "?")),
         )?;
     }
+
     // With the catalog first, the cluster would order its certificates again, and refuse its users.
     write_entries(request, &plan).await?;
     if !difference.is_empty() {
@@ -275,7 +277,8 @@ pub(crate) async fn restore(
             .json;
     }
     result["changed"] = true.into();
-    let later = if loses_nothing {
+
+    let unshown_warnings = if loses_nothing {
         format_warnings(&warnings)
     } else {
         String::new()
@@ -284,7 +287,7 @@ pub(crate) async fn restore(
         &format!("It does not have these files of {}", backup.peer),
         &backup.files,
     );
-    request.print(&result, &format!("Restored the backup.\n{files}{later}"))
+    request.print(&result, &format!("Restored the backup.\n{files}{unshown_warnings}"))
 }
 
 fn read_file(path: &Path) -> Result<Backup, CliError> {
@@ -315,23 +318,24 @@ fn read_file(path: &Path) -> Result<Backup, CliError> {
 }
 
 async fn write_entries(request: &RequestArgs, RestorePlan { secrets, bans, .. }: &RestorePlan) -> Result<(), CliError> {
-    let of_secrets = secrets.chunks(SECRETS_PER_REQUEST).map(|some| RestoreEntries {
-        secrets: some.to_vec(),
+    let secret_parts = secrets.chunks(SECRETS_PER_REQUEST).map(|chunk| RestoreEntries {
+        secrets: chunk.to_vec(),
         bans: Vec::new(),
     });
-    let of_bans = bans.chunks(BANS_PER_REQUEST).map(|some| RestoreEntries {
+    let ban_parts = bans.chunks(BANS_PER_REQUEST).map(|chunk| RestoreEntries {
         secrets: Vec::new(),
-        bans: some.to_vec(),
+        bans: chunk.to_vec(),
     });
-    let parts: Vec<RestoreEntries> = of_secrets.chain(of_bans).collect();
+    let parts: Vec<RestoreEntries> = secret_parts.chain(ban_parts).collect();
+
     for (number, part) in (1..).zip(&parts) {
         if parts.len() > 2 {
             report_progress(format_args!("Writing part {number} of {}", parts.len()));
         }
         let warnings = request.api.call(part).await?.read()?;
-        warnings
-            .iter()
-            .for_each(|warning| report_progress(format_args!("warning: {warning}")));
+        for warning in warnings {
+            report_progress(format_args!("warning: {warning}"));
+        }
     }
     Ok(())
 }

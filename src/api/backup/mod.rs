@@ -94,12 +94,15 @@ impl Operation for GetBackup {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let handles = &call.handles;
         require_secrets(handles)?;
+
         // A peer that has just started may lack some.
         handles.secrets.exchange_with_all().await;
-        let (table, state) = (handles.secrets.table(), handles.state());
+        let table = handles.secrets.table();
+        let state = handles.state();
+
         let secrets = table
             .with_prefix("")
-            .filter(|(name, of)| belongs_in_backup(name) && of.scope != SecretScope::Memory);
+            .filter(|(name, secret)| belongs_in_backup(name) && secret.scope != SecretScope::Memory);
         let secrets = secrets.map(|(name, secret)| BackupSecret {
             name: name.to_owned(),
             value: secret.value.to_string(),
@@ -107,6 +110,7 @@ impl Operation for GetBackup {
             expires_ms: secret.expires_ms,
             precedence: secret.precedence(),
         });
+
         let bans = handles.limits.bans().into_iter();
         let backup = Backup {
             at: now_rfc3339(),
@@ -127,27 +131,20 @@ impl Operation for GetBackup {
                 })
                 .collect(),
         };
+
         let lacks_secrets =
             !handles.users.missing_passwords().is_empty() || !handles.secrets.unreadable_files().is_empty();
-        let doubts = [
-            (
-                state.leader().is_none(),
-                "There is no leader, so the catalog of this peer may be outdated.",
-            ),
-            (
-                state.applied.behind.is_some(),
-                "This peer cannot use the latest catalog, so it has an earlier one.",
-            ),
-            (
-                lacks_secrets,
-                "This peer lacks some passwords or certificates; `evenkeel health` says why.",
-            ),
-        ];
-        let warnings = doubts
-            .into_iter()
-            .filter(|(is_so, _)| *is_so)
-            .map(|(_, text)| text.to_owned())
-            .collect();
+        let mut warnings = Vec::new();
+        if state.leader().is_none() {
+            warnings.push("There is no leader, so the catalog of this peer may be outdated.".to_owned());
+        }
+        if state.applied.behind.is_some() {
+            warnings.push("This peer cannot use the latest catalog, so it has an earlier one.".to_owned());
+        }
+        if lacks_secrets {
+            warnings.push("This peer lacks some passwords or certificates; `evenkeel health` says why.".to_owned());
+        }
+
         tracing::info!("Read the users and private keys for a backup or a restore");
         Ok(BackupResponse { backup, warnings })
     }
@@ -176,63 +173,51 @@ impl Operation for RestoreEntries {
                 format_args!("{:?} is no user or certificate", other.name),
             ));
         }
+
         let names: Vec<String> = self.secrets.iter().map(|secret| secret.name.clone()).collect();
-        let changes = self.secrets.into_iter().map(
-            |BackupSecret {
-                 name,
-                 value,
-                 is_public,
-                 expires_ms,
-                 precedence,
-             }| {
-                let scope = if is_public {
-                    SecretScope::Public
-                } else {
-                    SecretScope::Saved
-                };
-                // A password must not win over a removal that has not seen it.
-                let precedence = if name.starts_with(USER_PREFIX) { 0 } else { precedence };
-                SecretChange {
-                    precedence,
-                    ..SecretChange::new(name, value, (scope, expires_ms))
-                }
-            },
-        );
+        let changes = self.secrets.into_iter().map(to_secret_change);
         let mut delivery = handles.secrets.share(changes.collect()).await;
+
         let mut warnings = Vec::new();
-        for BackupBan {
-            client,
-            until_ms,
-            reason,
-        } in self.bans
-        {
-            let left = Duration::from_millis(until_ms.saturating_sub(sys::wall_now_ms()));
-            let error = handles.limits.ban(client, left, reason).err();
-            warnings.extend(error.map(|error| format!("{client} is not banned again: {error}.")));
+        for ban in self.bans {
+            let remaining = Duration::from_millis(ban.until_ms.saturating_sub(sys::wall_now_ms()));
+            if let Err(error) = handles.limits.ban(ban.client, remaining, ban.reason) {
+                warnings.push(format!("{} is not banned again: {error}.", ban.client));
+            }
         }
-        delivery.unsaved.extend(
-            handles
-                .limits
-                .save()
-                .await
-                .err()
-                .map(|error| (handles.id.clone(), error)),
-        );
+
+        if let Err(error) = handles.limits.save().await {
+            delivery.unsaved.push((handles.id.clone(), error));
+        }
         ApiError::unless_saved(&delivery.unsaved)?;
-        let (message, hint) = if names.iter().any(|name| handles.secrets.table().get(name).is_none()) {
-            (
-                "The cluster has no room for all users and certificates".to_owned(),
-                "Restore into an empty cluster.",
-            )
-        } else if !delivery.silent.is_empty() {
+
+        let incomplete =
+            |message: String, hint: &str| ApiError::new(StatusCode::CONFLICT, "restore_incomplete", message, hint);
+        if names.iter().any(|name| handles.secrets.table().get(name).is_none()) {
+            let message = "The cluster has no room for all users and certificates".to_owned();
+            return Err(incomplete(message, "Restore into an empty cluster."));
+        }
+        if !delivery.silent.is_empty() {
             // Such a peer might order the certificates again.
-            (
-                format!("No response from {}", join_values(&delivery.silent)),
-                "Run the same command again.",
-            )
-        } else {
-            return Ok(warnings);
-        };
-        Err(ApiError::new(StatusCode::CONFLICT, "restore_incomplete", message, hint))
+            let message = format!("No response from {}", join_values(&delivery.silent));
+            return Err(incomplete(message, "Run the same command again."));
+        }
+        Ok(warnings)
+    }
+}
+
+fn to_secret_change(secret: BackupSecret) -> SecretChange {
+    let scope = if secret.is_public {
+        SecretScope::Public
+    } else {
+        SecretScope::Saved
+    };
+    // A password must not win over a removal that has not seen it.
+    let is_password = secret.name.starts_with(USER_PREFIX);
+    let precedence = if is_password { 0 } else { secret.precedence };
+
+    SecretChange {
+        precedence,
+        ..SecretChange::new(secret.name, secret.value, (scope, secret.expires_ms))
     }
 }

@@ -30,13 +30,18 @@ pub(super) struct RestorePlan {
 impl RestorePlan {
     /// Compares a backup with the current state of the cluster.
     pub(super) fn new(backup: &Backup, current: &Backup, now_ms: u64) -> Self {
-        let known: HashMap<&str, &BackupSecret> = current.secrets.iter().map(|of| (of.name.as_str(), of)).collect();
-        let mut plan = Self::default();
-        for secret in backup
+        let known: HashMap<&str, &BackupSecret> = current
             .secrets
             .iter()
-            .filter(|of| !of.value.is_empty() && now_ms < of.expires_ms)
-        {
+            .map(|secret| (secret.name.as_str(), secret))
+            .collect();
+
+        let mut plan = Self::default();
+        for secret in &backup.secrets {
+            if secret.value.is_empty() || secret.expires_ms <= now_ms {
+                continue;
+            }
+
             match (secret.user_name(), known.get(secret.name.as_str())) {
                 (Some(user), None) => plan.added_users.push(user),
                 (Some(user), Some(known)) if known.expires_ms < secret.expires_ms => plan.removed_users.push(user),
@@ -48,9 +53,10 @@ impl RestorePlan {
             }
             plan.secrets.push(secret.clone());
         }
-        [&mut plan.added_users, &mut plan.removed_users, &mut plan.changed_users]
-            .into_iter()
-            .for_each(|of| of.sort());
+        plan.added_users.sort();
+        plan.removed_users.sort();
+        plan.changed_users.sort();
+
         let banned: HashSet<_> = current.bans.iter().map(|ban| ban.client).collect();
         plan.bans = backup
             .bans
@@ -81,23 +87,27 @@ impl RestorePlan {
             ),
             ("! users who were removed, and can log in again", &self.removed_users),
         ];
-        let users = users.iter().filter(|(_, names)| !names.is_empty());
-        let counts = [("certificates", self.certificates), ("bans", self.ban_count)];
-        let counts = counts
-            .iter()
-            .filter(|(_, count)| *count > 0)
-            .map(|(kind, count)| format!("+ {kind}: {count}\n"));
-        users
-            .map(|(change, names)| format!("{change}: {}\n", names.join(", ")))
-            .chain(counts)
-            .collect()
+
+        let mut text = String::new();
+        for (change, names) in users {
+            if !names.is_empty() {
+                text += &format!("{change}: {}\n", names.join(", "));
+            }
+        }
+        for (kind, count) in [("certificates", self.certificates), ("bans", self.ban_count)] {
+            if count > 0 {
+                text += &format!("+ {kind}: {count}\n");
+            }
+        }
+        text
     }
 }
 
 impl BackupSecret {
     /// Returns the name of the user; `None` if the entry has no password.
     pub(super) fn user_name(&self) -> Option<String> {
-        let (kind, (name, _)) = (self.name.strip_prefix(USER_PREFIX)?, self.value.split_once(':')?);
+        let kind = self.name.strip_prefix(USER_PREFIX)?;
+        let (name, _) = self.value.split_once(':')?;
         Some(sanitize_line(name) + if kind.starts_with("proxy.") { " (proxy)" } else { "" })
     }
 }
