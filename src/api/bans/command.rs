@@ -47,7 +47,7 @@ pub(crate) async fn bans(args: &BansArgs, color: bool) -> Result<(), CliError> {
                 .await
         }
         Some(BansCommand::Remove(args)) => {
-            args.show(|of, _| format!("The ban of {} is removed\n", of.client))
+            args.show(|request, _| format!("The ban of {} is removed\n", request.client))
                 .await
         }
     }

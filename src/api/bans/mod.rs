@@ -121,7 +121,8 @@ impl Operation for RemoveBan {
     type Response = BanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (client, by) = (self.client, call.author()?);
+        let client = self.client;
+        let by = call.author()?;
         let ban = call.handles.limits.remove_ban(client);
         let ban = ban.map_err(|error| to_api_error(&format!("Cannot remove the ban of {client}"), error))?;
         tracing::info!(by = by.as_str(), %client, "Removed the ban of a client");
