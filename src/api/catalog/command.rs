@@ -163,30 +163,31 @@ async fn roll_back(
     }: &RollbackArgs,
 ) -> Result<(), CliError> {
     let etag = request.api.call(&GetCatalog {}).await?.read()?.etag;
+
     // The peer computes the difference, because this user may not see all values of the catalog.
-    let earlier = request
-        .api
-        .call(&GetRevision {
-            revision: revision.to_string(),
-        })
-        .await?
-        .read_verbatim()?;
+    let get_revision = GetRevision {
+        revision: revision.to_string(),
+    };
+    let earlier = request.api.call(&get_revision).await?.read_verbatim()?;
     let hint = "The peer may run an older version of Evenkeel. Update it.";
     let difference = earlier
         .rollback_difference
         .ok_or_else(|| CliError::new("The difference is unknown", hint))?;
+
     if *dry_run {
         return request.print(
             &json!({ "changed": false, "difference": difference }),
             &difference.to_string(),
         );
     }
+
     if !request.json {
         write!(io::stdout(), "{difference}")?;
     }
     if !difference.is_empty() && !yes {
         confirm(request, &confirmation_prompt(&difference))?;
     }
+
     let written = request
         .api
         .call_if_match(&RollBack { revision: *revision }, etag)
@@ -248,12 +249,14 @@ pub(crate) async fn apply(
         let result = json!({ "changed": false, "difference": difference, "warnings": warnings });
         return request.print(&result, &(preview + summary));
     }
+
     if !request.json {
         write!(io::stdout(), "{preview}")?;
     }
     if !yes {
         confirm(request, &confirmation_prompt(&difference))?;
     }
+
     let reply = request.api.call_if_match(&PutCatalog { body: diff.body }, etag).await?;
     let mut written = reply.read_verbatim()?;
     written.warnings.retain(|warning| !warnings.contains(warning));
@@ -334,9 +337,10 @@ fn confirmation_prompt(difference: &CatalogDiff) -> String {
 /// Formats the result of a change to the catalog.
 fn written_text(written: &WriteReceipt) -> String {
     let revision = describe_revision(written);
-    let line = match written.changed {
-        true => format!("Saved as catalog {revision}"),
-        false => format!("No changes: the catalog stays at {revision}"),
+    let line = if written.changed {
+        format!("Saved as catalog {revision}")
+    } else {
+        format!("No changes: the catalog stays at {revision}")
     };
     with_warnings(written, &line)
 }

@@ -64,18 +64,19 @@ impl Operation for GetCatalog {
         let unmanaged = ManagedState::default();
         let caller = call.caller.as_ref();
         let desired = visible_catalog(caller, applied.desired());
+
         let (source, managed, etag) = match &applied.source {
             CatalogSource::File { .. } => ("file", &unmanaged, None),
-            CatalogSource::Committed { body, etag, .. } => (
-                "cluster",
-                &body.managed,
-                Some(if Caller::can_see_secrets(caller) {
+            CatalogSource::Committed { body, etag, .. } => {
+                let visible_etag = if Caller::can_see_secrets(caller) {
                     *etag
                 } else {
                     Etag::of(&desired)
-                }),
-            ),
+                };
+                ("cluster", &body.managed, Some(visible_etag))
+            }
         };
+
         let response = CatalogResponse {
             revision: applied.last_change_number(),
             etag,
@@ -263,11 +264,13 @@ fn format_catalog_warnings(handles: &Handles, catalog: &Arc<Catalog>, of_reading
 /// it would tell whether a guess is right.
 fn difference_to_current(handles: &Handles, caller: Option<&Caller>, desired: &JsonObject) -> CatalogDiff {
     let applied = handles.catalog.applied();
-    let (now, desired) = (
-        visible_catalog(caller, applied.desired()),
-        visible_catalog(caller, desired),
-    );
-    compare_documents(&now, &desired, applied.managed().unwrap_or(&ManagedState::default()))
+    let current = visible_catalog(caller, applied.desired());
+    let desired = visible_catalog(caller, desired);
+    compare_documents(
+        &current,
+        &desired,
+        applied.managed().unwrap_or(&ManagedState::default()),
+    )
 }
 
 /// A change of the catalog.
@@ -287,17 +290,12 @@ struct ChangeResponse {
 impl ChangeResponse {
     /// `etag` is the ETag of the catalog that the caller may know.
     fn new(record: &CatalogHistoryEntry, etag: Option<Etag>) -> Self {
-        let (by, via, what) = (
-            record.by.as_str().to_owned(),
-            record.via.to_string(),
-            record.what.clone(),
-        );
         Self {
             revision: record.change_number(),
             at: rfc3339_from_ms(record.at_ms),
-            by,
-            via,
-            what,
+            by: record.by.as_str().to_owned(),
+            via: record.via.to_string(),
+            what: record.what.clone(),
             etag,
         }
     }
@@ -316,19 +314,16 @@ impl Operation for ListRevisions {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let catalog = &call.handles.catalog;
         let history = catalog.history();
+        let newest_first = history.iter().rev();
+
         let items = if call.sees_secrets() {
-            history
-                .iter()
-                .rev()
+            newest_first
                 .map(|record| ChangeResponse::new(record, Some(record.etag)))
                 .collect()
         } else {
-            let visible = catalog
-                .etags_without_secrets(history.iter().map(|record| record.etag).collect())
-                .await;
-            history
-                .iter()
-                .rev()
+            let etags = history.iter().map(|record| record.etag).collect();
+            let visible = catalog.etags_without_secrets(etags).await;
+            newest_first
                 .map(|record| ChangeResponse::new(record, visible.get(&record.etag).copied()))
                 .collect()
         };
@@ -363,20 +358,23 @@ impl Operation for GetRevision {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (record, desired) = desired_at(&call.handles, self.revision.parse().ok(), &self.revision).await?;
+
         let catalog = &call.handles.catalog;
-        let before = catalog
+        let previous_record = catalog
             .history()
             .into_iter()
             .take_while(|earlier| earlier.revision < record.revision)
             .last();
-        let before = match before {
-            Some(before) => catalog.fetch_desired(before.etag).await,
+        let before = match previous_record {
+            Some(previous) => catalog.fetch_desired(previous.etag).await,
             None => None,
         };
+
         let caller = call.caller.as_ref();
         let shown = visible_catalog(caller, &desired);
         let changed =
             before.map(|before| compare_documents(&visible_catalog(caller, &before), &shown, &ManagedState::default()));
+
         Ok(RevisionResponse {
             change: ChangeResponse::new(&record, Some(Etag::of(&shown))),
             difference: changed,
@@ -427,6 +425,7 @@ async fn desired_at(
             .collect();
         ApiError::unknown_revision(requested, &revisions)
     })?;
+
     let desired = handles.catalog.fetch_desired(record.etag).await;
     let desired = desired.ok_or_else(|| ApiError::revision_not_stored(record.change_number()))?;
     Ok((record, desired))

@@ -39,7 +39,8 @@ const KINDS: [&str; 4] = ["catalog_changed", "plan_begun", "plan_refused", "node
 /// Returns what users did, from the events of the cluster: changes of the catalog, which include drains and shifts,
 /// plans, and tests of nodes. The newest come first.
 fn user_changes(events: &[Arc<EventList>]) -> Vec<UserChange> {
-    let changes = events.iter().flat_map(|list| &list.events).filter_map(|event| {
+    let mut changes = Vec::new();
+    for event in events.iter().flat_map(|list| &list.events) {
         let (by, what, revision) = match &event.event.happened {
             EventKind::CatalogChanged { revision, by, what, .. } => (by, what.clone(), Some(*revision)),
             EventKind::PlanBegun(PlanEvent { by, plan, node, .. }) => {
@@ -49,17 +50,18 @@ fn user_changes(events: &[Arc<EventList>]) -> Vec<UserChange> {
                 by, plan, pool, reason, ..
             } => (by, format!("{} in pool {pool}, refused: {reason}", plan.name()), None),
             EventKind::NodeTested { node, test, by } => (by, format!("{test} of node {node}"), None),
-            _ => return None,
+            _ => continue,
         };
-        let by = by.clone();
-        (!by.is_empty()).then(|| UserChange {
-            at_ms: event.event.at_ms,
-            by,
-            what: capitalized(&what),
-            revision,
-        })
-    });
-    let mut changes: Vec<UserChange> = changes.collect();
+        if !by.is_empty() {
+            changes.push(UserChange {
+                at_ms: event.event.at_ms,
+                by: by.clone(),
+                what: capitalized(&what),
+                revision,
+            });
+        }
+    }
+
     changes.sort_by_key(|change| std::cmp::Reverse(change.at_ms));
     changes
 }
@@ -74,20 +76,20 @@ pub(crate) async fn show(page: PageContext) -> Response {
             ..page.range()
         },
     };
+
     // Other events are often so many that these would be left out.
-    let of_kind = |kind: &str| {
-        dashboard.events_if_loaded(
-            HistoryFilter {
-                kind: Some(kind.to_owned()),
-                ..HistoryFilter::default()
-            },
-            range,
-        )
+    let load_events = |kind: &str| {
+        let filter = HistoryFilter {
+            kind: Some(kind.to_owned()),
+            ..HistoryFilter::default()
+        };
+        dashboard.events_if_loaded(filter, range)
     };
-    let [catalog, plans, refused, tests] = KINDS.map(of_kind);
+    let [catalog, plans, refused, tests] = KINDS.map(load_events);
     let (catalog, plans, refused, tests) = tokio::join!(catalog, plans, refused, tests);
     let events: Option<Vec<Arc<EventList>>> = [catalog, plans, refused, tests].into_iter().collect();
     let changes = events.as_deref().map(user_changes);
+
     let history = dashboard.handles.catalog.history();
     let revisions: Vec<u64> = history.iter().map(CatalogHistoryEntry::change_number).collect();
     let load = |known| summarize_revisions(dashboard.handles.clone(), known);
@@ -95,6 +97,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
         .revisions
         .get("", (Duration::from_secs(1), Dashboard::PATIENCE), load)
         .await;
+
     let content = html! {
         h1 { "Who did what" }
         (range_links(range, &page))
@@ -133,7 +136,7 @@ fn change_table(changes: &[UserChange], revisions: &[u64], summaries: Option<&Re
                             td { (change.by) }
                             td {
                                 (change.what)
-                                @let lines = summaries.zip(change.revision).and_then(|(all, of)| all.get(&of));
+                                @let lines = change.revision.and_then(|revision| summaries?.get(&revision));
                                 @for line in lines.into_iter().flatten() { span.line.quiet { (line) } }
                             }
                             td {
@@ -158,37 +161,34 @@ pub(crate) async fn show_revision(page: PageContext, Path(revision): Path<String
     let PageContext { dashboard, visitor, .. } = &page;
     // The version before the comparison: if somebody changes the catalog later, the rollback is refused.
     let etag = dashboard.call(visitor, GetCatalog {}, None).await?.etag;
+    let get_revision = GetRevision {
+        revision: revision.clone(),
+    };
     let RevisionResponse {
         change,
         difference,
         rollback_difference: rollback,
         ..
-    } = dashboard
-        .call(
-            visitor,
-            GetRevision {
-                revision: revision.clone(),
-            },
-            None,
-        )
-        .await?;
-    let at = time_element(parse_time(&change.at, 0).unwrap_or_default(), TimeStyle::Full);
+    } = dashboard.call(visitor, get_revision, None).await?;
+
+    let time = time_element(parse_time(&change.at, 0).unwrap_or_default(), TimeStyle::Full);
     let has_effect = rollback
         .as_ref()
         .is_some_and(|diff| !diff.changes.is_empty() || !diff.other.is_empty());
-    let action = Some(&ROLLBACK).filter(|action| has_effect && page.can_change() && visitor.may(action.route));
+    let can_roll_back = has_effect && page.can_change() && visitor.may(ROLLBACK.route);
+
     let title = format!("Revision {revision}");
     let content = html! {
         h1 { "Revision " (revision) " of the catalog" }
-        p { (capitalized(&change.what)) ", by " (change.by) " at peer " (change.via) ", " (at) }
+        p { (capitalized(&change.what)) ", by " (change.by) " at peer " (change.via) ", " (time) }
         h2 { "What it changed" }
         (difference_text(difference.as_ref(), "There is no earlier revision to compare it with."))
         h2 { "What a rollback would change now" }
         (difference_text(rollback.as_ref(), "It is not known."))
-        @if let Some(action) = action {
-            p { (action.effect) }
+        @if can_roll_back {
+            p { (ROLLBACK.effect) }
             form.action method="post" action="/ui/actions/rollback" {
-                (hidden_fields(visitor, action, &revision, etag))
+                (hidden_fields(visitor, &ROLLBACK, &revision, etag))
                 p.buttons { button { "Roll back to revision " (revision) } " " a href="/ui/changes" { "Cancel" } }
             }
         }

@@ -31,29 +31,43 @@ const PATHS: [(ResourceKind, &str, &str); 4] = [
 
 pub(super) fn endpoints() -> Vec<Endpoint> {
     let mut all = endpoints_of![CreateNode, AddNode, PutNode, DeleteNode];
-    for (kind, list, one) in PATHS {
+    for (kind, list_path, item_path) in PATHS {
         let summary = format!("Create a {kind}");
         all.push(match kind.id_key() {
-            "id" => Endpoint::variant(list, summary, move |of| CreateResource::<true> { kind, ..of }),
-            _ => Endpoint::variant(list, summary, move |of| CreateResource::<false> { kind, ..of }),
+            "id" => Endpoint::variant(list_path, summary, move |request| CreateResource::<true> {
+                kind,
+                ..request
+            }),
+            _ => Endpoint::variant(list_path, summary, move |request| CreateResource::<false> {
+                kind,
+                ..request
+            }),
         });
+
         all.push(Endpoint::variant(
-            one,
+            item_path,
             format!("Create or replace a {kind}"),
-            move |of| PutResource { kind, ..of },
+            move |request| PutResource { kind, ..request },
         ));
-        all.push(Endpoint::variant(one, format!("Delete a {kind}"), move |of| {
-            DeleteResource { kind, ..of }
-        }));
+        all.push(Endpoint::variant(
+            item_path,
+            format!("Delete a {kind}"),
+            move |request| DeleteResource { kind, ..request },
+        ));
+
         // Pools and nodes have a state, so their folders have the operations that show them.
         if kind != ResourceKind::Pool {
             let summary = |what: String| format!("{what}, as defined in the catalog");
-            all.push(Endpoint::variant(list, summary(format!("List {kind}s")), move |_| {
-                ListResources { kind }
-            }));
-            all.push(Endpoint::variant(one, summary(format!("Get a {kind}")), move |of| {
-                GetResource { kind, ..of }
-            }));
+            all.push(Endpoint::variant(
+                list_path,
+                summary(format!("List {kind}s")),
+                move |_| ListResources { kind },
+            ));
+            all.push(Endpoint::variant(
+                item_path,
+                summary(format!("Get a {kind}")),
+                move |request| GetResource { kind, ..request },
+            ));
         }
     }
     all
@@ -135,24 +149,19 @@ async fn create(
             kind.id_key()
         )));
     };
+
     let name = ResourceName { kind, id };
-    let written = call
-        .write(CatalogChange::Put {
-            name: name.clone(),
-            pool,
-            content,
-            mode: PutMode::Create,
-        })
-        .await?;
+    let change = CatalogChange::Put {
+        name: name.clone(),
+        pool,
+        content,
+        mode: PutMode::Create,
+    };
+    let mut written = call.write(change).await?;
+
     // A repeated request gets the same status as the first one.
-    Ok(with_resource_headers(
-        call,
-        &name,
-        WriteReceipt {
-            created: true,
-            ..written
-        },
-    ))
+    written.created = true;
+    Ok(with_resource_headers(call, &name, written))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -216,15 +225,16 @@ async fn put(
     pool: Option<String>,
     content: JsonObject,
 ) -> Result<WriteReceipt, ApiError> {
-    let (before, mode) = (call.handles.catalog.applied(), call.write_headers()?.mode);
-    let written = call
-        .write(CatalogChange::Put {
-            name: name.clone(),
-            pool,
-            content,
-            mode,
-        })
-        .await?;
+    let before = call.handles.catalog.applied();
+    let mode = call.write_headers()?.mode;
+    let change = CatalogChange::Put {
+        name: name.clone(),
+        pool,
+        content,
+        mode,
+    };
+    let written = call.write(change).await?;
+
     // If the write had to be repeated at a second leader, the result does not say whether the resource is new.
     let created = written.created || (written.etag.is_none() && find_resource(before.desired(), &name).is_none());
     Ok(with_resource_headers(call, &name, WriteReceipt { created, ..written }))
@@ -318,17 +328,16 @@ impl Operation for ListResources {
         let applied = call.handles.catalog.applied();
         let written = list_resources(applied.desired(), self.kind).into_iter();
         let mut resources: BTreeMap<&str, Cow<'_, JsonObject>> =
-            written.map(|(id, _, of)| (id, Cow::Borrowed(of))).collect();
-        for server in applied
-            .catalog
-            .servers()
-            .iter()
-            .filter(|_| self.kind == ResourceKind::Server)
-        {
-            resources
-                .entry(server.id.as_str())
-                .or_insert_with(|| Cow::Owned(describe_discovered(server)));
+            written.map(|(id, _, resource)| (id, Cow::Borrowed(resource))).collect();
+
+        if self.kind == ResourceKind::Server {
+            for server in applied.catalog.servers() {
+                resources
+                    .entry(server.id.as_str())
+                    .or_insert_with(|| Cow::Owned(describe_discovered(server)));
+            }
         }
+
         Ok(call.paginate(
             resources,
             |(id, _)| (*id).to_owned(),
@@ -349,13 +358,11 @@ impl Operation for GetResource {
     type Response = Definition;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (applied, name) = (
-            call.handles.catalog.applied(),
-            ResourceName {
-                kind: self.kind,
-                id: self.id,
-            },
-        );
+        let applied = call.handles.catalog.applied();
+        let name = ResourceName {
+            kind: self.kind,
+            id: self.id,
+        };
         let Some((_, resource)) = find_resource(applied.desired(), &name) else {
             let ids = list_resources(applied.desired(), name.kind)
                 .into_iter()
@@ -378,11 +385,14 @@ fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, Ap
     let Some((node, started)) = managed.started.get_key_value(id) else {
         return Ok(false);
     };
+
     let (_, executor) = managed.locate_started_node(node, started);
     if !handles.view.load().members().contains(executor) {
         return Ok(true);
     }
-    let (pool, region) = (&started.pool, &started.region);
+
+    let pool = &started.pool;
+    let region = &started.region;
     Err(ApiError::new(
         StatusCode::CONFLICT,
         "refused",
@@ -395,24 +405,16 @@ fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, Ap
 }
 
 /// Describes a server from the list of a source with the keys of a written one.
-fn describe_discovered(
-    Server {
-        id,
-        region,
-        address,
-        labels,
-    }: &Server,
-) -> JsonObject {
-    let labels: BTreeMap<&str, &str> = labels.iter().map(|(name, text)| (&**name, &**text)).collect();
-    let keys = ["id", "region", "address", "labels", "discovered"].map(str::to_owned);
-    let values = [
-        json!(id),
-        json!(region),
-        json!(address.to_string()),
-        json!(labels),
-        json!(true),
+fn describe_discovered(server: &Server) -> JsonObject {
+    let labels: BTreeMap<&str, &str> = server.labels.iter().map(|(name, text)| (&**name, &**text)).collect();
+    let fields = [
+        ("id", json!(server.id)),
+        ("region", json!(server.region)),
+        ("address", json!(server.address.to_string())),
+        ("labels", json!(labels)),
+        ("discovered", json!(true)),
     ];
-    keys.into_iter().zip(values).collect()
+    fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// A region, a server or a route, as users have written it.
@@ -434,10 +436,8 @@ impl JsonSchema for Definition {
             .iter()
             .filter(|section| ["region", "server", "route"].contains(&&*section.name));
         let keys = kinds.flat_map(|section| section.json_properties(descriptions()));
-        let (keys, text) = (
-            JsonObject::from_iter(keys),
-            "A region, a server or a route, as in a settings file.",
-        );
+        let keys = JsonObject::from_iter(keys);
+        let text = "A region, a server or a route, as in a settings file.";
         json_schema!({ "type": "object", "description": text, "properties": keys, "additionalProperties": true })
     }
 }
@@ -457,10 +457,13 @@ impl<S> ResourceResponse<S> {
     /// Adds the definition to the state of a pool or node, and sets the `ETag` of the response.
     pub(crate) fn new(call: &mut Call, applied: Option<&AppliedCatalog>, name: &ResourceName, shown: S) -> Self {
         let mut desired = applied.and_then(|applied| Some(find_resource(applied.desired(), name)?.1.clone()));
-        desired
-            .iter_mut()
-            .filter(|_| name.kind == ResourceKind::Pool && !call.sees_secrets())
-            .for_each(hide_pool_secrets);
+        if let Some(resource) = &mut desired
+            && name.kind == ResourceKind::Pool
+            && !call.sees_secrets()
+        {
+            hide_pool_secrets(resource);
+        }
+
         call.set_etag(desired.as_ref().map(Etag::of));
         Self { shown, desired }
     }

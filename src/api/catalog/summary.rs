@@ -17,7 +17,8 @@ pub(super) type RevisionSummaries = BTreeMap<u64, Vec<String>>;
 
 /// Summarizes the revisions of the history that `known` lacks.
 pub(super) async fn summarize_revisions(handles: Handles, known: Option<Arc<RevisionSummaries>>) -> RevisionSummaries {
-    let (catalog, mut summaries) = (&handles.catalog, RevisionSummaries::new());
+    let catalog = &handles.catalog;
+    let mut summaries = RevisionSummaries::new();
     for pair in catalog.history().windows(2).filter(|pair| pair[0].etag != pair[1].etag) {
         let number = pair[1].change_number();
         if let Some(lines) = known.as_ref().and_then(|known| known.get(&number)) {
@@ -40,16 +41,18 @@ fn summarize(difference: &CatalogDiff) -> Vec<String> {
             DiffOperation::Remove => format!("removed {name}"),
             DiffOperation::Change => format!(
                 "changed {} of {name}",
-                join_values(change.keys.iter().map(|of| &of.key))
+                join_values(change.keys.iter().map(|changed| &changed.key))
             ),
         }
     };
+
     let sections: BTreeSet<&str> = difference
         .other
         .iter()
-        .filter_map(|of| of.key.split(['.', ' ', '[']).next())
+        .filter_map(|changed| changed.key.split(['.', ' ', '[']).next())
         .collect();
     let sections = sections.iter().map(|section| format!("changed {section}"));
+
     let mut lines: Vec<String> = difference.changes.iter().map(describe).chain(sections).collect();
     if lines.len() > LINES_MAX {
         let more = lines.split_off(LINES_MAX - 1).len();

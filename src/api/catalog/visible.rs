@@ -37,9 +37,11 @@ pub(crate) fn required_etag(
 ) -> Result<Option<Etag>, CatalogWriteError> {
     let resource = change.resource();
     let may_have_secrets = resource.as_ref().is_none_or(|name| name.kind == ResourceKind::Pool);
-    let Some(etag) = sent.filter(|_| may_have_secrets) else {
+    if !may_have_secrets {
         return Ok(sent);
-    };
+    }
+    let Some(etag) = sent else { return Ok(None) };
+
     let actual = find_etag(applied.desired(), resource.as_ref());
     let visible = find_etag(&hide_secrets(applied.desired()), resource.as_ref());
     if visible == Some(etag) {
@@ -57,7 +59,11 @@ pub(crate) fn required_etag(
 /// Returns the position from which a list of events continues for the caller. Otherwise, a search for the position of
 /// an event would find its id.
 pub(crate) fn visible_position(caller: &Caller, position: TimelinePosition) -> TimelinePosition {
-    match shorten_event_id(&position.name).filter(|_| !Caller::can_see_secrets(Some(caller))) {
+    if Caller::can_see_secrets(Some(caller)) {
+        return position;
+    }
+
+    match shorten_event_id(&position.name) {
         Some(name) => TimelinePosition { name, ..position },
         None => position,
     }
