@@ -104,52 +104,71 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
         }
         Some(CertificatesCommand::Add(args)) => {
             let next = "`evenkeel certificates` shows its order";
-            args.show(|of, written| {
-                with_warnings(&written, &format!("{} is in the catalog; {next}. {KEEP_FILE}", of.name))
+            args.show(|request, written| {
+                with_warnings(
+                    &written,
+                    &format!("{} is in the catalog; {next}. {KEEP_FILE}", request.name),
+                )
             })
             .await
         }
         Some(CertificatesCommand::Import(args)) => import(args).await,
         Some(CertificatesCommand::RemoveImport(args)) => remove_import(args).await,
         Some(CertificatesCommand::Remove(args)) => {
-            args.show(|of, written| with_warnings(&written, &format!("{} is removed. {KEEP_FILE}", of.name)))
+            args.show(|request, written| with_warnings(&written, &format!("{} is removed. {KEEP_FILE}", request.name)))
                 .await
         }
         Some(CertificatesCommand::ReplaceAccount(request)) => replace_account(request).await,
         Some(CertificatesCommand::Revoke(args)) => revoke(args).await,
         Some(CertificatesCommand::Renew(args)) => {
-            let text = |RenewCertificate { name }: &_, certificate: CertificateResponse| match certificate.next_step_at
-            {
-                Some(at) => format!("The authority has asked to wait: {name} is ordered at {at}\n"),
-                None => format!("{name} is ordered now; `evenkeel certificates` shows the result\n"),
-            };
-            args.show(text).await
-        }
-        Some(CertificatesCommand::Check(OperationArgs { operation, request })) => {
-            let reply = request.api.call(operation).await?;
-            let line = |of: &CheckFinding| format!("{} {}\n", if of.ok { "ok:     " } else { "problem:" }, of.message);
-            request.print_reply(&reply, |result| result.findings.iter().map(line).collect())?;
-            let hint = "This peer has asked from its own network, so an authority may see something else.";
-            let failed = || CliError::new(format_args!("An order for {} may fail", operation.name), hint);
-            reply.read()?.ok.then_some(()).ok_or_else(failed)
-        }
-        Some(CertificatesCommand::Bind(BindArgs {
-            key_id,
-            key_file,
-            request,
-        })) => {
-            let key = read_secret(key_file, KEY_FILE_BYTES_MAX, "Save the key as the only line of a file.")?;
-            let binding = BindAccount {
-                key_id: key_id.clone(),
-                key: key.to_string(),
-            };
-            request
-                .show(&binding, |_| {
-                    "The peers have the key, and use it for their next account\n".to_owned()
-                })
+            args.show(|request, certificate| renewal_text(request, &certificate))
                 .await
         }
+        Some(CertificatesCommand::Check(args)) => check_order(args).await,
+        Some(CertificatesCommand::Bind(args)) => bind_account(args).await,
     }
+}
+
+fn renewal_text(request: &RenewCertificate, certificate: &CertificateResponse) -> String {
+    let name = &request.name;
+    match &certificate.next_step_at {
+        Some(time) => format!("The authority has asked to wait: {name} is ordered at {time}\n"),
+        None => format!("{name} is ordered now; `evenkeel certificates` shows the result\n"),
+    }
+}
+
+async fn check_order(args: &OperationArgs<CheckCertificate>) -> Result<(), CliError> {
+    let OperationArgs { operation, request } = args;
+    let reply = request.api.call(operation).await?;
+
+    let line = |finding: &CheckFinding| {
+        let label = if finding.ok { "ok:     " } else { "problem:" };
+        format!("{label} {}\n", finding.message)
+    };
+    request.print_reply(&reply, |result| result.findings.iter().map(line).collect())?;
+
+    if !reply.read()?.ok {
+        return Err(CliError::new(
+            format_args!("An order for {} may fail", operation.name),
+            "This peer has asked from its own network, so an authority may see something else.",
+        ));
+    }
+    Ok(())
+}
+
+async fn bind_account(args: &BindArgs) -> Result<(), CliError> {
+    let key = read_secret(
+        &args.key_file,
+        KEY_FILE_BYTES_MAX,
+        "Save the key as the only line of a file.",
+    )?;
+    let binding = BindAccount {
+        key_id: args.key_id.clone(),
+        key: key.to_string(),
+    };
+
+    let text = "The peers have the key, and use it for their next account\n";
+    args.request.show(&binding, |_| text.to_owned()).await
 }
 
 const KEEP_FILE: &str = "Make the same change in catalog.toml, or the next `apply` undoes it.";
@@ -240,21 +259,27 @@ fn read_secret(file: &Path, bytes_max: usize, hint: &str) -> Result<Zeroizing<St
 }
 
 const COLUMNS: [Column<CertificateResponse>; 5] = [
-    ("NAMES", |of| {
-        if of.names.is_empty() {
+    ("NAMES", |certificate| {
+        if certificate.names.is_empty() {
             "-".to_owned()
         } else {
-            join_values(&of.names)
+            join_values(&certificate.names)
         }
     }),
-    ("STATE", |of| of.state.to_string()),
-    ("AUTHORITY", |of| or_dash(of.authority.as_ref())),
-    ("EXPIRES", |of| format_minute(of.expires.as_deref())),
-    ("NEXT STEP", |of| match (&of.file_of, &of.next_step_at) {
-        _ if of.imported => "none: it is imported".to_owned(),
-        (None, None) => format!("{} (in progress)", or_dash(of.next_step.as_ref())),
-        (None, at) => format!("{} at {}", or_dash(of.next_step.as_ref()), format_minute(at.as_deref())),
-        (Some(user), _) => format!("none: it is the file of {user}"),
+    ("STATE", |certificate| certificate.state.to_string()),
+    ("AUTHORITY", |certificate| or_dash(certificate.authority.as_ref())),
+    ("EXPIRES", |certificate| format_minute(certificate.expires.as_deref())),
+    ("NEXT STEP", |certificate| {
+        match (&certificate.file_of, &certificate.next_step_at) {
+            _ if certificate.imported => "none: it is imported".to_owned(),
+            (None, None) => format!("{} (in progress)", or_dash(certificate.next_step.as_ref())),
+            (None, time) => format!(
+                "{} at {}",
+                or_dash(certificate.next_step.as_ref()),
+                format_minute(time.as_deref())
+            ),
+            (Some(user), _) => format!("none: it is the file of {user}"),
+        }
     }),
 ];
 
@@ -266,10 +291,12 @@ fn format_minute(time: Option<&str>) -> String {
 
 fn certificates_text(certificates: &[CertificateResponse], color: bool) -> String {
     let mut text = format_list(&COLUMNS, certificates, "No certificates", color);
-    for certificate in certificates
-        .iter()
-        .filter(|of| of.error.is_some() || of.state == "missing")
-    {
+    for certificate in certificates {
+        let has_problem = certificate.error.is_some() || certificate.state == "missing";
+        if !has_problem {
+            continue;
+        }
+
         let name = or_dash(certificate.names.first());
         if let Some(error) = &certificate.error {
             if certificate.left_out.is_empty() {

@@ -165,16 +165,20 @@ impl CertificateResponse {
 
 /// Returns the certificates of the catalog, the imported ones, and then those in the files of this peer.
 pub(crate) fn all_certificates(handles: &Handles) -> Vec<CertificateResponse> {
-    let (now_ms, files) = (sys::wall_now_ms(), handles.alerts.certificates.now());
+    let now_ms = sys::wall_now_ms();
+    let files = handles.alerts.certificates.now();
+
     let ordered = handles.certificates.list();
     let ordered = ordered
         .iter()
-        .map(|of| CertificateResponse::from_ordered(of, handles, now_ms));
+        .map(|certificate| CertificateResponse::from_ordered(certificate, handles, now_ms));
+
     let imports = handles.certificates.imports();
     let imported = imports
         .all()
         .iter()
         .map(|imported| CertificateResponse::from_imported(imported, now_ms));
+
     ordered
         .chain(imported)
         .chain(files.iter().map(|file| CertificateResponse::from_file(file, now_ms)))
@@ -219,11 +223,13 @@ impl Operation for PutCertificate {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (name, other_names) = (parse_name(&self.name)?, self.other_names);
+        let name = parse_name(&self.name)?;
+        let other_names = self.other_names;
         let names: Value = [name.to_string()]
             .into_iter()
             .chain(other_names.iter().flatten().cloned())
             .collect();
+
         let change = |desired: &mut JsonObject| {
             let list = desired.entry("certificate").or_insert_with(|| json!([]));
             let list = list
@@ -236,6 +242,7 @@ impl Operation for PutCertificate {
             }
             Ok(())
         };
+
         let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
         Ok(call.with_catalog_etag(written))
     }
@@ -271,10 +278,9 @@ impl Operation for DeleteCertificate {
 
         let name = find_name(&call.handles, &self.name)?;
         let change = |desired: &mut JsonObject| {
-            let lists = desired.get_mut("certificate").and_then(Value::as_array_mut);
-            lists
-                .into_iter()
-                .for_each(|list| list.retain(|certificate| !has_name(certificate, &name)));
+            if let Some(list) = desired.get_mut("certificate").and_then(Value::as_array_mut) {
+                list.retain(|certificate| !has_name(certificate, &name));
+            }
             Ok(())
         };
         let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
@@ -480,13 +486,13 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     let ends = certificates
         .iter()
         .map(|(purpose, period)| ([purpose.as_str()], period.end_ms() / 1_000));
+
     let ordered = handles.certificates.list();
-    let of_ordered = |read: fn(&OrderedCertificate) -> Option<u64>| {
-        ordered
-            .iter()
-            .filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
-    };
-    let ordered_ends = of_ordered(|certificate| Some(certificate.status_in_use().issued.as_ref()?.expires_ms / 1_000));
+    let ordered_ends = ordered.iter().filter_map(|certificate| {
+        let expires_ms = certificate.status_in_use().issued.as_ref()?.expires_ms;
+        Some(([certificate.wanted.name()], expires_ms / 1_000))
+    });
+
     let imports = handles.certificates.imports();
     let imported_ends = imports
         .periods()
@@ -495,12 +501,16 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
         metrics::CERTIFICATE_EXPIRY,
         ends.chain(ordered_ends).chain(imported_ends),
     )?;
-    page.write_metric(
-        metrics::CERTIFICATE_NEXT_ORDER,
-        of_ordered(|of| Some(of.next_order().1 / 1_000)),
-    )?;
-    page.write_metric(
-        metrics::CERTIFICATE_FAILURES,
-        of_ordered(|of| Some(of.failure().map_or(0, |of| of.count.into()))),
-    )
+
+    let next_orders = ordered.iter().map(|certificate| {
+        let next_order_ms = certificate.next_order().1;
+        ([certificate.wanted.name()], next_order_ms / 1_000)
+    });
+    page.write_metric(metrics::CERTIFICATE_NEXT_ORDER, next_orders)?;
+
+    let failures = ordered.iter().map(|certificate| {
+        let count = certificate.failure().map_or(0, |failure| u64::from(failure.count));
+        ([certificate.wanted.name()], count)
+    });
+    page.write_metric(metrics::CERTIFICATE_FAILURES, failures)
 }

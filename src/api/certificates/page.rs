@@ -14,8 +14,10 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let all = all_certificates(&page.dashboard.handles);
     let (files, shared): (Vec<_>, Vec<_>) = all.iter().partition(|certificate| certificate.file_of.is_some());
     let (imported, ordered): (Vec<_>, Vec<_>) = shared.into_iter().partition(|certificate| certificate.imported);
+
     let has_authority = page.dashboard.handles.catalog.applied().catalog.acme().is_some();
-    let add = Some(&ADD).filter(|add| has_authority && page.can_change() && page.visitor.may(add.route));
+    let can_add = has_authority && page.can_change() && page.visitor.may(ADD.route);
+
     let content = html! {
         h1 { "Certificates" }
         h2 #ordered { "Ordered for all peers" }
@@ -26,13 +28,13 @@ pub(crate) async fn show(page: PageContext) -> Response {
                 "[acme]\nemail = \"ops@example.com\"\n\n[[certificate]]\nnames = [\"shop.example.com\"]"
             }
         }
-        @if let Some(add) = add {
-            form.filter action=(format!("/ui/actions/{}", add.name)) {
+        @if can_add {
+            form.filter action=(format!("/ui/actions/{}", ADD.name)) {
                 label {
                     "Host name "
-                    input type="search" name=(add.subject.name()) placeholder="shop.example.com" required;
+                    input type="search" name=(ADD.subject.name()) placeholder="shop.example.com" required;
                 }
-                button { (add.title) }
+                button { (ADD.title) }
             }
         }
         @if !imported.is_empty() {
@@ -52,10 +54,8 @@ pub(crate) async fn show(page: PageContext) -> Response {
 /// Shows a table under the heading with this id. `last_column` is for the next step, or for the user of a file.
 fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: &[&CertificateResponse]) -> Markup {
     let time = |text: &Option<String>| {
-        Some(time_element(
-            parse_time(text.as_ref()?, page.now_ms).ok()?,
-            TimeStyle::Full,
-        ))
+        let at_ms = parse_time(text.as_ref()?, page.now_ms).ok()?;
+        Some(time_element(at_ms, TimeStyle::Full))
     };
     let columns = [
         ("Names", None),
@@ -64,6 +64,7 @@ fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: 
         ("Expires", Some("wide")),
         (last_column, None),
     ];
+
     html! {
         div.table {
             table aria-labelledby=(id) tabindex="0" {
