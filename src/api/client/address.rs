@@ -96,9 +96,11 @@ impl FromStr for ApiAddress {
     fn from_str(text: &str) -> Result<Self, String> {
         const FORMS: &str = "Use host:port, such as 127.0.0.1:8080, https://host:port or unix:/path. A peer prints \
             the address of its API when it starts.";
+
         if let Some(path) = text.strip_prefix("unix:") {
             return Ok(Self::Unix(PathBuf::from(path)));
         }
+
         let address: NodeAddress = text.parse().map_err(|error| {
             let message = match error {
                 // The rest of the message is about nodes.
@@ -106,11 +108,13 @@ impl FromStr for ApiAddress {
                 AddressError::Scheme(scheme) => format!("the API uses http or https, not {scheme}"),
                 error => error.to_string(),
             };
+
             // The text may be only a port, or only a host.
-            let mut meant = [format!("127.0.0.1:{text}"), format!("{text}:8080")].into_iter();
-            let meant = meant.find(|meant| meant.parse::<NodeAddress>().is_ok());
-            let meant = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
-            format!("{message}{meant}\n  {FORMS}")
+            let guesses = [format!("127.0.0.1:{text}"), format!("{text}:8080")];
+            match guesses.iter().find(|guess| guess.parse::<NodeAddress>().is_ok()) {
+                Some(guess) => format!("{message}; did you mean {guess}?\n  {FORMS}"),
+                None => format!("{message}\n  {FORMS}"),
+            }
         })?;
         Ok(Self::Net(address))
     }

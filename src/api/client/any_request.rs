@@ -43,32 +43,10 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
             "Example: evenkeel api /api/v1/nodes",
         ));
     }
+
     let body = match args.body.as_deref() {
         None => Bytes::new(),
-        Some(text) => {
-            let cannot = |error: &dyn fmt::Display| {
-                CliError::new(
-                    format_args!("Cannot read the request body: {error}"),
-                    "Write JSON to standard input.",
-                )
-            };
-            let mut bytes = text.as_bytes().to_vec();
-            if text == "-" {
-                bytes.clear();
-                io::stdin()
-                    .lock()
-                    .read_to_end(&mut bytes)
-                    .map_err(|error| cannot(&error))?;
-            }
-            let text = decode_text(&bytes).map_err(|error| cannot(&error))?;
-            let body: Value = serde_json::from_str(&text).map_err(|error| {
-                CliError::new(
-                    format_args!("The request body is not valid JSON: {error}"),
-                    "Example: --body '{\"strategy\": \"random\"}'",
-                )
-            })?;
-            body.to_string().into()
-        }
+        Some(argument) => read_body(argument)?,
     };
     let method = match (&args.method, &args.body) {
         (Some(method), _) => method
@@ -78,6 +56,7 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
         (None, Some(_)) => Method::POST,
         (None, None) => Method::GET,
     };
+
     let request = ApiRequest {
         method,
         target: args.path.clone(),
@@ -87,6 +66,7 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
     let (status, bytes) = send(&args.api, &request)
         .await
         .map_err(|error| error.into_cli_error(&args.api))?;
+
     let mut out = io::stdout().lock();
     match serde_json::from_slice::<Value>(&bytes) {
         Ok(body) if !status.is_success() && body["error"].is_object() => {
@@ -96,6 +76,7 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
         // The metrics are not JSON.
         Err(_) => out.write_all(&bytes)?,
     }
+
     if status.is_success() {
         return Ok(());
     }
@@ -103,4 +84,33 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
         format_args!("{} responded with {status}", args.api),
         "The response body, if any, is printed above.",
     ))
+}
+
+/// Returns the JSON in the argument of `--body`, or in the standard input if the argument is `-`.
+fn read_body(argument: &str) -> Result<Bytes, CliError> {
+    let unreadable = |error: &dyn fmt::Display| {
+        CliError::new(
+            format_args!("Cannot read the request body: {error}"),
+            "Write JSON to standard input.",
+        )
+    };
+
+    let mut bytes = Vec::new();
+    if argument == "-" {
+        io::stdin()
+            .lock()
+            .read_to_end(&mut bytes)
+            .map_err(|error| unreadable(&error))?;
+    } else {
+        bytes.extend_from_slice(argument.as_bytes());
+    }
+
+    let text = decode_text(&bytes).map_err(|error| unreadable(&error))?;
+    let body: Value = serde_json::from_str(&text).map_err(|error| {
+        CliError::new(
+            format_args!("The request body is not valid JSON: {error}"),
+            "Example: --body '{\"strategy\": \"random\"}'",
+        )
+    })?;
+    Ok(body.to_string().into())
 }

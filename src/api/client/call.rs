@@ -77,15 +77,23 @@ fn unreadable_response(error: impl std::fmt::Display) -> CliError {
 /// Returns `None` for other errors.
 fn remove_unknown_item(json: &mut Value, error: &serde_path_to_error::Error<serde_json::Error>) -> Option<()> {
     static WARNING: Once = Once::new();
+
+    if !error.inner().to_string().starts_with("unknown variant") {
+        return None;
+    }
+
+    // The path `a.b[3].kind` means item 3 of the list at the JSON pointer `/a/b`.
     let path = error.path().to_string();
-    let (list, rest) = path
-        .rsplit_once('[')
-        .filter(|_| error.inner().to_string().starts_with("unknown variant"))?;
+    let (list, rest) = path.rsplit_once('[')?;
     let index: usize = rest.split_once(']')?.0.parse().ok()?;
-    let items = json
-        .pointer_mut(&format!("/{}", list.replace(['.', '['], "/").replace(']', "")))?
-        .as_array_mut()?;
-    (index < items.len()).then(|| items.remove(index))?;
+
+    let pointer = format!("/{}", list.replace(['.', '['], "/").replace(']', ""));
+    let items = json.pointer_mut(&pointer)?.as_array_mut()?;
+    if index >= items.len() {
+        return None;
+    }
+    items.remove(index);
+
     let warning = format!("warning: items with values of a later version are left out; --json shows them ({path})");
     WARNING.call_once(|| drop(writeln!(io::stderr(), "{warning}")));
     Some(())
@@ -155,6 +163,7 @@ impl ApiCallError {
                 return CliError::new("The response is not from the API of a peer", hint);
             }
         };
+
         for InvalidSetting {
             key,
             found,
@@ -164,22 +173,26 @@ impl ApiCallError {
         } in faults
         {
             message += &format!("\n\n{key}");
-            for (name, text) in [
+            let details = [
                 ("found:", found),
                 ("wrong:", Some(wrong)),
                 ("allowed:", allowed),
                 ("hint:", hint),
-            ] {
-                message.extend(text.map(|text| format!("\n    {name:<9}{text}")));
+            ];
+            for (name, text) in details {
+                if let Some(text) = text {
+                    message += &format!("\n    {name:<9}{text}");
+                }
             }
         }
-        let candidates = against.iter().flat_map(|against| &against.candidates);
-        message.extend(candidates.map(|of| format!("\n  {}: {}", of.server, of.found)));
-        let hint = match (
-            code.as_str(),
-            against.as_ref().map(|against| against.constraint.as_str()),
-            path,
-        ) {
+        if let Some(against) = &against {
+            for candidate in &against.candidates {
+                message += &format!("\n  {}: {}", candidate.server, candidate.found);
+            }
+        }
+
+        let constraint = against.as_ref().map(|against| against.constraint.as_str());
+        let hint = match (code.as_str(), constraint, path) {
             (_, Some("moves_per_hour" | "cooldown"), _) => "Wait, or use --ignore-limits.",
             (_, Some("executor"), _) => {
                 "Start a peer that has this driver, or correct [[driver]] in its settings file."
@@ -232,9 +245,9 @@ impl ApiConnection {
         etag: Option<Etag>,
     ) -> Result<Reply<O::Response>, CliError> {
         let mut request = ApiRequest::of(operation);
-        request
-            .headers
-            .extend(etag.map(|etag| ("if-match", format!("\"{etag}\""))));
+        if let Some(etag) = etag {
+            request.headers.push(("if-match", format!("\"{etag}\"")));
+        }
         self.send_to_route(request, &O::ROUTE).await.map(Reply::new)
     }
 
@@ -285,18 +298,20 @@ impl ApiConnection {
         mut on_line: impl FnMut(&str) -> Result<(), CliError>,
     ) -> Result<Result<(), ApiCallError>, CliError> {
         let mut handled = Ok(());
-        let ended = read_lines(self, request, |line| {
+        let reading = read_lines(self, request, |line| {
             handled = on_line(String::from_utf8_lossy(line).trim_end());
             handled.is_ok()
         });
-        let ended = match ended.await {
+
+        let ended = match reading.await {
             Ok(None) => Ok(()),
             Ok(Some((status, body))) => {
                 parse_json(status, &body).and_then(|body| Err(ApiCallError::Rejected(status, body)))
             }
             Err(error) => Err(ApiCallError::NoResponse(error)),
         };
-        handled.map(|()| ended)
+        handled?;
+        Ok(ended)
     }
 
     async fn send_to_route(&self, mut request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
@@ -311,6 +326,7 @@ impl ApiConnection {
                 "Nothing was changed. Make the catalog or the file smaller.",
             ));
         }
+
         let convert = |error: ApiCallError| error.into_cli_error(self, route.path);
         if route.is_paged {
             return self.get_all_pages(&request, route).await.map_err(convert);
@@ -318,23 +334,25 @@ impl ApiConnection {
         if !route.is_idempotent {
             return self.send_once(&request, route).await.map_err(convert);
         }
+
         // Only a success settles an unknown outcome: an error of a later attempt says nothing about the first one.
         request
             .headers
             .push(("idempotency-key", IdempotencyId::random(&mut Rng::new()).to_string()));
-        let mut why = String::new();
+        let mut last_error = String::new();
         for _ in 0..WRITE_ATTEMPTS_MAX {
             match self.send_once(&request, route).await {
-                Err(error) if error.may_have_succeeded() || !why.is_empty() => {
-                    why = error
+                Err(error) if error.may_have_succeeded() || !last_error.is_empty() => {
+                    last_error = error
                         .response()
                         .map_or_else(|| convert(error).to_string(), |error| error.message);
                 }
                 result => return result.map_err(convert),
             }
         }
+
         Err(CliError::new(
-            format_args!("It is not known whether the change was made: {why}"),
+            format_args!("It is not known whether the change was made: {last_error}"),
             "Before you run the command again, check `evenkeel catalog history`, on another peer with --api if needed.",
         ))
     }
@@ -342,18 +360,23 @@ impl ApiConnection {
     /// Joins all pages of a list. The result names the missing peers of every page, and its other fields are those of
     /// the last page.
     async fn get_all_pages(&self, first: &ApiRequest, route: &ApiRoute) -> Result<Value, ApiCallError> {
-        let (mut items, mut missing, mut request) = (Vec::new(), Vec::new(), first.clone());
+        let mut items = Vec::new();
+        let mut missing = Vec::new();
+        let mut request = first.clone();
         loop {
             let mut body = self.send_once(&request, route).await?;
             let Ok(mut page) = ListResponse::<Value>::deserialize(&body) else {
                 return Err(ApiCallError::Rejected(StatusCode::OK, body));
             };
+
             items.append(&mut page.items);
             // A peer can be missing in one page, and respond again for the next one.
             page.missing_peers.retain(|peer| !missing.contains(peer));
             missing.append(&mut page.missing_peers);
+
             let Some(next) = page.next else {
-                (body["items"], body["missing_peers"]) = (items.into(), json!(missing));
+                body["items"] = items.into();
+                body["missing_peers"] = json!(missing);
                 return Ok(body);
             };
             let separator = if first.target.contains('?') { '&' } else { '?' };

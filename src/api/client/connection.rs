@@ -129,18 +129,32 @@ impl ApiConnection {
             ca_file,
         } = context;
         let address = self.api.clone().or(api).unwrap_or_else(ApiAddress::on_this_machine);
+
         // User and credentials always come from the same place: the token of a context is not valid for a user from a
         // flag.
         let is_configured =
             self.user.is_some() || self.token_file.is_some() || config::secret_variable("TOKEN").is_some();
-        let login = match is_configured {
-            true => (self.user.clone(), self.password_file.clone(), self.token_file.clone()),
-            false => (user, self.password_file.clone().or(password_file), token_file),
+        let login = if is_configured {
+            LoginOptions {
+                user: self.user.clone(),
+                password_file: self.password_file.clone(),
+                token_file: self.token_file.clone(),
+            }
+        } else {
+            LoginOptions {
+                user,
+                password_file: self.password_file.clone().or(password_file),
+                token_file,
+            }
         };
-        let tls = address
-            .is_tls()
-            .then(|| tls_config(self.ca_file.as_deref().or(ca_file.as_deref())))
-            .transpose()?;
+
+        let ca_file = self.ca_file.as_deref().or(ca_file.as_deref());
+        let tls = if address.is_tls() {
+            Some(tls_config(ca_file)?)
+        } else {
+            None
+        };
+
         let authorization = authorization_header(login, &address)?;
         if authorization.is_some() && address.is_unencrypted_remote() {
             let hint = format!("Use https://{address}. Except on its own machine, a peer requires TLS.");
@@ -149,6 +163,7 @@ impl ApiConnection {
                 &hint,
             ));
         }
+
         Ok(ApiTarget {
             address,
             authorization,
@@ -157,20 +172,28 @@ impl ApiConnection {
     }
 }
 
+/// Who logs in, and where the password or the token is stored.
+struct LoginOptions {
+    user: Option<String>,
+    password_file: Option<PathBuf>,
+    token_file: Option<PathBuf>,
+}
+
 fn authorization_header(
-    (user, password_file, token_file): (Option<String>, Option<PathBuf>, Option<PathBuf>),
+    login: LoginOptions,
     address: &ApiAddress,
 ) -> Result<Option<Zeroizing<String>>, ConnectionOptionsError> {
-    let token = match &token_file {
+    let token = match &login.token_file {
         Some(file) => Some(read_first_line(file)?),
-        None if user.is_none() => config::secret_variable("TOKEN"),
+        None if login.user.is_none() => config::secret_variable("TOKEN"),
         None => None,
     };
     if let Some(token) = token {
         return Ok(Some(Zeroizing::new(format!("Bearer {}", *token))));
     }
-    let Some(user) = user else { return Ok(None) };
-    let password = match password_file {
+
+    let Some(user) = login.user else { return Ok(None) };
+    let password = match login.password_file {
         Some(file) => read_first_line(&file)?,
         None => match config::secret_variable("PASSWORD") {
             Some(password) => password,
@@ -182,28 +205,31 @@ fn authorization_header(
             })?,
         },
     };
-    let both = Zeroizing::new(format!("{user}:{}", *password));
+
+    let credentials = Zeroizing::new(format!("{user}:{}", *password));
     Ok(Some(Zeroizing::new(format!(
         "Basic {}",
-        STANDARD.encode(both.as_bytes())
+        STANDARD.encode(credentials.as_bytes())
     ))))
 }
 
 fn read_first_line(file: &Path) -> Result<Zeroizing<String>, ConnectionOptionsError> {
-    let cannot = |error: &dyn fmt::Display| {
+    let unreadable = |error: &dyn fmt::Display| {
         ConnectionOptionsError::new(
             format_args!("Cannot read {}: {error}", file.display()),
             "The first line of the file must contain the password or token.",
         )
     };
+
     let bytes = std::fs::read(file)
         .map(Zeroizing::new)
-        .map_err(|error| cannot(&error))?;
+        .map_err(|error| unreadable(&error))?;
     let bytes = decode_by_byte_order_mark(&bytes).map_or(bytes, Zeroizing::new);
-    let text = decode_text(&bytes).map_err(|error| cannot(&error))?;
+    let text = decode_text(&bytes).map_err(|error| unreadable(&error))?;
+
     let line = text.lines().next().unwrap_or_default().trim();
     if line.is_empty() {
-        return Err(cannot(&"the first line is empty"));
+        return Err(unreadable(&"the first line is empty"));
     }
     Ok(Zeroizing::new(line.to_owned()))
 }
@@ -212,18 +238,19 @@ fn tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, ConnectionOpt
     let configs = match ca_file {
         None => client_configs_with_system_roots(),
         Some(file) => {
-            let cannot = |error: &dyn fmt::Display| {
+            let unusable = |error: &dyn fmt::Display| {
                 ConnectionOptionsError::new(
                     format_args!("Cannot use {}: {error}", file.display()),
                     "The file must contain the certificate of the API or of its CA, in PEM format.",
                 )
             };
-            let pem = std::fs::read(file).map_err(|error| cannot(&error))?;
+            let pem = std::fs::read(file).map_err(|error| unusable(&error))?;
             let pem = decode_by_byte_order_mark(&pem).unwrap_or(pem);
-            let authorities = Authorities::from_pem(&pem).map_err(|error| cannot(&error))?;
+            let authorities = Authorities::from_pem(&pem).map_err(|error| unusable(&error))?;
             ClientConfigs::with_authorities(&authorities)
         }
     };
+
     let configs = configs.map_err(|error| {
         ConnectionOptionsError::new(error, "Set --ca-file to the certificate of the API or of its CA.")
     })?;

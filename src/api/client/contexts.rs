@@ -161,6 +161,7 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
         )
     })?;
     let mut contexts = SavedContexts::read_from(&file).map_err(to_cli_error)?;
+
     let mut out = io::stdout().lock();
     let message = match &args.command {
         None => return Ok(out.write_all(contexts_text(&contexts, args.json, color).as_bytes())?),
@@ -197,6 +198,7 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
             format!("Context {name} removed")
         }
     };
+
     contexts.write(&file).map_err(|error| {
         CliError::new(
             format_args!("Cannot write {}: {error}", file.display()),
@@ -216,6 +218,7 @@ fn contexts_text(contexts: &SavedContexts, json: bool, color: bool) -> String {
     if contexts.context.is_empty() {
         return "No contexts. Example: `evenkeel context set prod --api https://10.0.0.1:8080 --user ada`\n".to_owned();
     }
+
     let columns: [Column<ContextRow<'_>>; 3] = [
         ("CONTEXT", |(name, _, is_current)| {
             format!("{name}{}", if *is_current { " *" } else { "" })
@@ -232,6 +235,7 @@ fn contexts_text(contexts: &SavedContexts, json: bool, color: bool) -> String {
             (None, None) => "-".to_owned(),
         }),
     ];
+
     let is_current = |name| contexts.current.as_ref() == Some(name);
     let rows = contexts
         .context

@@ -25,14 +25,14 @@ pub(crate) fn format_count(count: u64, singular: &str, plural: &str) -> String {
 
 /// Formats a duration in its one or two largest units: `40 ms`, `10 s`, `1 min 35 s`.
 pub(crate) fn format_duration(time: Duration) -> String {
+    if time.is_zero() {
+        return "0 s".to_owned();
+    }
     let seconds = time.as_secs();
     if seconds == 0 {
-        return if time.is_zero() {
-            "0 s".to_owned()
-        } else {
-            format!("{} ms", time.as_millis())
-        };
+        return format!("{} ms", time.as_millis());
     }
+
     let units = [
         (seconds / 86_400, "d"),
         (seconds / 3_600 % 24, "h"),

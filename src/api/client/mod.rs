@@ -124,9 +124,11 @@ pub(crate) fn confirm(request: &RequestArgs, question: &str) -> Result<(), CliEr
         };
         return Err(CliError::new(why, "To continue without a prompt, add --yes."));
     }
+
     write!(io::stderr(), "{question} [y/N] ")?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
+
     match answer.trim() {
         "y" | "yes" | "Y" | "Yes" => Ok(()),
         _ => Err(CliError::new(

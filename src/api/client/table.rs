@@ -45,7 +45,7 @@ struct OutputTable {
     table: comfy_table::Table,
     color: bool,
     /// Indexes of the optional columns, which are hidden if the terminal is too narrow.
-    may_go: Vec<usize>,
+    optional_columns: Vec<usize>,
     /// Width of the terminal; `None` if the output is not a terminal, which gets all columns.
     width: Option<u16>,
 }
@@ -75,28 +75,31 @@ impl OutputTable {
         if color {
             table.enforce_styling();
         }
+
         let header = columns
             .iter()
             .map(|name| Cell::new(name.trim_start_matches(['~', '>'])).add_attribute(Attribute::Bold));
         table.set_header(header);
-        for (at, name) in columns.iter().enumerate() {
-            if let Some(column) = table.column_mut(at) {
+
+        for (index, name) in columns.iter().enumerate() {
+            if let Some(column) = table.column_mut(index) {
                 column.set_padding((0, 2));
                 if name.trim_start_matches('~').starts_with('>') {
                     column.set_cell_alignment(CellAlignment::Right);
                 }
             }
         }
-        let may_go = columns
+
+        let optional_columns = columns
             .iter()
             .enumerate()
             .filter(|(_, name)| name.starts_with('~'))
-            .map(|(at, _)| at)
+            .map(|(index, _)| index)
             .collect();
         Self {
             table,
             color,
-            may_go,
+            optional_columns,
             width,
         }
     }
@@ -105,30 +108,35 @@ impl OutputTable {
     fn add_row(&mut self, cells: impl IntoIterator<Item = String>) {
         let color = self.color;
         self.table.add_row(cells.into_iter().map(|text| {
-            let tone = state_color(&text).filter(|_| color);
+            let tone = if color { state_color(&text) } else { None };
             let cell = Cell::new(text);
-            tone.map_or(cell.clone(), |tone| cell.fg(tone))
+            match tone {
+                Some(tone) => cell.fg(tone),
+                None => cell,
+            }
         }));
     }
 
     /// Formats the table, without spaces at the ends of the lines.
     fn to_text(&self) -> String {
         let mut table = self.table.clone();
-        for at in self.may_go.iter().rev() {
+        for index in self.optional_columns.iter().rev() {
             let widths = table.column_max_content_widths();
             let shown = widths
                 .iter()
                 .enumerate()
-                .filter(|(at, _)| table.column(*at).is_some_and(|column| !column.is_hidden()));
+                .filter(|(index, _)| table.column(*index).is_some_and(|column| !column.is_hidden()));
             // Each column is followed by two spaces. With colors, this includes the last one.
             let needed: usize = shown.map(|(_, width)| usize::from(*width) + 2).sum();
             if self.width.is_none_or(|width| needed <= usize::from(width)) {
                 break;
             }
-            if let Some(column) = table.column_mut(*at) {
+
+            if let Some(column) = table.column_mut(*index) {
                 column.set_constraint(ColumnConstraint::Hidden);
             }
         }
+
         let mut text = table.trim_fmt();
         text.push('\n');
         text

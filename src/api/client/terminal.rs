@@ -87,6 +87,7 @@ fn read_password(name: &str) -> Result<Zeroizing<String>, CliError> {
         })?;
         return Ok(Zeroizing::new(password_in_line(&line).to_owned()));
     }
+
     let ask = |prompt: &str| {
         prompt_password(prompt).map_err(|error| {
             CliError::new(
@@ -95,6 +96,7 @@ fn read_password(name: &str) -> Result<Zeroizing<String>, CliError> {
             )
         })
     };
+
     let password = ask(&format!("New password for {name}: "))?;
     if *ask("Repeat the password: ")? != *password {
         return Err(CliError::new(

@@ -47,17 +47,12 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, CliError>>) -> 
 pub(crate) async fn send(api: &ApiConnection, request: &ApiRequest) -> Result<(StatusCode, Bytes), ApiRequestError> {
     // This comes before the timeout, because the user may take a while to type a password.
     api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
+
     let exchange = async {
         let response = begin_exchange(api, request).await?;
         let status = response.status();
-        Ok((
-            status,
-            response
-                .into_body()
-                .read_to_end(RESPONSE_BYTES_MAX)
-                .await
-                .map_err(ApiRequestError::Connection)?,
-        ))
+        let body = response.into_body().read_to_end(RESPONSE_BYTES_MAX).await;
+        Ok((status, body.map_err(ApiRequestError::Connection)?))
     };
     timeout(RESPONSE_TIMEOUT, exchange)
         .await
@@ -144,25 +139,30 @@ pub(crate) async fn read_lines(
     request: &ApiRequest,
     mut on_line: impl FnMut(&[u8]) -> bool,
 ) -> Result<Option<(StatusCode, Bytes)>, ApiRequestError> {
-    let late = |_| ApiRequestError::Timeout;
+    let timed_out = |_| ApiRequestError::Timeout;
     api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
     let response = timeout(RESPONSE_TIMEOUT, begin_exchange(api, request))
         .await
-        .map_err(late)??;
-    let (status, mut body) = (response.status(), response.into_body());
+        .map_err(timed_out)??;
+
+    let status = response.status();
+    let mut body = response.into_body();
     if !status.is_success() {
         let body = timeout(READ_TIMEOUT, body.read_to_end(RESPONSE_BYTES_MAX))
             .await
-            .map_err(late)?;
+            .map_err(timed_out)?;
         return Ok(Some((status, body.map_err(ApiRequestError::Connection)?)));
     }
-    while let Some(line) = timeout(READ_TIMEOUT, body.next_line())
-        .await
-        .map_err(late)?
-        .map_err(ApiRequestError::Connection)?
-        && on_line(&line)
-    {}
-    Ok(None)
+
+    loop {
+        let read = timeout(READ_TIMEOUT, body.next_line()).await.map_err(timed_out)?;
+        let Some(line) = read.map_err(ApiRequestError::Connection)? else {
+            return Ok(None);
+        };
+        if !on_line(&line) {
+            return Ok(None);
+        }
+    }
 }
 
 /// Connects to the address of an API, without a TLS handshake.
@@ -183,12 +183,12 @@ async fn connect(api: &ApiConnection) -> Result<BoxedStream, ApiRequestError> {
     let (ApiAddress::Net(address), Some(tls)) = (address, tls) else {
         return Ok(stream);
     };
+
     let name = server_name(&address.host).map_err(|error| ApiRequestError::Connect(io::Error::other(error)))?;
     let connector = TlsConnector::from(Arc::clone(tls));
     let stream = connector.connect(name.clone(), stream).await;
-    Ok(Box::new(stream.map_err(|error| {
-        ApiRequestError::Tls(ClientHandshakeError::new(error, name))
-    })?))
+    let stream = stream.map_err(|error| ApiRequestError::Tls(ClientHandshakeError::new(error, name)))?;
+    Ok(Box::new(stream))
 }
 
 /// Sends a request on a new connection, and waits for the head of its response.
@@ -205,15 +205,18 @@ async fn begin_exchange(
         headers,
         body,
     } = request;
+
     let mut head = Request::builder()
         .method(method)
         .uri(target)
         .header(HOST, address.authority());
-    let content_type = (!body.is_empty()).then(|| ("content-type", "application/json".to_owned()));
-    head = headers
-        .iter()
-        .chain(&content_type)
-        .fold(head, |head, (name, value)| head.header(*name, value));
+    for (name, value) in headers {
+        head = head.header(*name, value);
+    }
+    if !body.is_empty() {
+        head = head.header("content-type", "application/json");
+    }
+
     let mut request = head
         .body(Full::new(body.clone()))
         .map_err(|error| ApiRequestError::Connection(error.into()))?;
@@ -222,6 +225,7 @@ async fn begin_exchange(
         field.set_sensitive(true);
         request.headers_mut().insert(AUTHORIZATION, field);
     }
+
     let response = http_client::send_request(connect(api).await?, request).await;
     response.map_err(|error| ApiRequestError::Connection(error.into()))
 }
