@@ -53,14 +53,17 @@ impl Operation for GetStats {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let view = call.handles.view.load();
         let pool = find_pool(&view, self.pool.as_deref())?;
+
         let mut countries = BTreeMap::new();
         let mut turns: BTreeMap<_, u64> = BTreeMap::new();
         for (region, nodes) in group_by_region(&view, pool.as_ref()) {
-            let of_turns = nodes
+            let round_robin_nodes = nodes
                 .iter()
                 .filter(|(pool, _)| pool.pool.strategy_in(region) == Strategy::RoundRobin);
-            let counted = of_turns.map(|(_, node)| node.live.counts.turns.load(std::sync::atomic::Ordering::Relaxed));
+            let counted =
+                round_robin_nodes.map(|(_, node)| node.live.counts.turns.load(std::sync::atomic::Ordering::Relaxed));
             turns.insert(region, counted.sum());
+
             let healthy: Vec<&NodeView> = nodes
                 .iter()
                 .map(|(_, node)| &***node)
@@ -73,7 +76,8 @@ impl Operation for GetStats {
             } else {
                 f64::from(total) / healthy.len() as f64
             };
-            let shown = |node: &&'_ NodeView| {
+
+            let describe_node = |node: &&'_ NodeView| {
                 json!(CountryNodeResponse {
                     id: &node.node.id,
                     server: server(node),
@@ -83,7 +87,7 @@ impl Operation for GetStats {
                     health_score: node.health_score(),
                 })
             };
-            let nodes: Vec<Value> = healthy.iter().map(shown).collect();
+            let nodes: Vec<Value> = healthy.iter().map(describe_node).collect();
             let country = json!({
                 "node_count": healthy.len(),
                 "total_connections": total,
@@ -92,6 +96,7 @@ impl Operation for GetStats {
             });
             countries.insert(region, country);
         }
+
         let answer = json!({
             "strategies": Strategy::ALL.map(|(name, _)| name),
             "round_robin_counters": turns,
@@ -125,16 +130,17 @@ impl Operation for GetBestNode {
         let pool = find_pool(&view, self.pool.as_deref())?;
         let by_region = group_by_region(&view, pool.as_ref());
         let region = find_name("region", &self.country, by_region.keys().copied())?;
+
         let best = by_region[&region]
             .iter()
             .map(|(_, node)| node)
             .filter(|node| node.is_usable())
             .max_by(|a, b| {
-                let fewer = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
+                let fewer_connections = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
                 let backups_last = b.node.backup.cmp(&a.node.backup);
                 backups_last
                     .then_with(|| a.health_score().total_cmp(&b.health_score()))
-                    .then_with(fewer)
+                    .then_with(fewer_connections)
             });
         let Some(best) = best else {
             let message = format!("No healthy node is available in {region}");
@@ -143,6 +149,7 @@ impl Operation for GetBestNode {
             );
             return Err(ApiError::new(StatusCode::NOT_FOUND, "no_healthy_node", message, hint));
         };
+
         let answer = json!({
             "selected_node": {
                 "id": best.node.id,
@@ -218,13 +225,15 @@ impl Operation for SetStrategy {
             ))
         })?;
         let pool = pool_of_region(&call.handles.view.load(), &self.country, self.pool.as_deref())?;
+
         let change = |desired: &mut JsonObject| {
-            let of_pool = find_resource_mut(desired, ResourceKind::Pool, pool.as_str())?;
-            let of_regions = of_pool.entry("strategies").or_insert_with(|| json!({}));
-            of_regions[&self.country] = strategy.name().into();
+            let pool_settings = find_resource_mut(desired, ResourceKind::Pool, pool.as_str())?;
+            let strategies = pool_settings.entry("strategies").or_insert_with(|| json!({}));
+            strategies[&self.country] = strategy.name().into();
             Ok(())
         };
         let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
+
         let answer = json!({
             "country": self.country,
             "strategy": strategy,
@@ -246,8 +255,8 @@ impl Operation for ListCountryNodes {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let view = call.handles.view.load();
         let mut nodes: Vec<(&NodeId, Value)> = Vec::new();
-        for (region, of_region) in group_by_region(&view, None) {
-            nodes.extend(of_region.iter().map(|(pool, node)| {
+        for (region, region_nodes) in group_by_region(&view, None) {
+            for (pool, node) in region_nodes {
                 // Clients look for `running` to find usable nodes, so an unhealthy node must have another status.
                 let status = match node.state.run {
                     RunState::Running if !node.is_usable() => "unhealthy",
@@ -265,9 +274,10 @@ impl Operation for ListCountryNodes {
                     "health_score": node.health_score(),
                     "stats": { "cpu_percent": node.usage.cpu_percent, "memory_mb": node.usage.memory_mb },
                 });
-                (&node.node.id, shown)
-            }));
+                nodes.push((&node.node.id, shown));
+            }
         }
+
         nodes.sort_by_key(|(id, _)| *id);
         Ok(nodes.into_iter().map(|(_, shown)| CompatObject(shown)).collect())
     }
@@ -298,6 +308,7 @@ impl Operation for GetCurrentMetrics {
             (&node.node.id, shown)
         });
         let nodes: BTreeMap<_, Value> = nodes.collect();
+
         let connections: u32 = view.pools().map(|pool| pool.live.in_flight_everywhere()).sum();
         let answer = json!({
             "timestamp": now_rfc3339(),

@@ -54,13 +54,14 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         speed_tests::TestOneNode,
         ScaleCountry
     ];
+
     let variants = [
         Endpoint::variant(
             "/api/load-balancer/scale-down/{country}",
             "Stop a node in a country, if it was started by scaling",
-            |mut of: ScaleCountry| {
-                of.is_down = true;
-                of
+            |mut request: ScaleCountry| {
+                request.is_down = true;
+                request
             },
         ),
         Endpoint::variant(
@@ -98,6 +99,7 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
     if let Some(name) = find_pool(view, name)? {
         return Ok(name);
     }
+
     let by_region = group_by_region(view, None);
     let mut pools: Vec<&PoolName> = by_region
         .iter()
@@ -110,6 +112,7 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
         let is_scaled_there = |pool: &&Arc<PoolView>| scaled_regions(pool).any(|name| name.as_str() == region);
         pools.extend(view.pools().filter(is_scaled_there).map(|pool| &pool.pool.name));
     }
+
     match &pools[..] {
         [pool] => Ok(PoolName::clone(pool)),
         [] => Err(ApiError::unknown(
@@ -142,19 +145,20 @@ impl Operation for GetSettings {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let applied = call.handles.catalog.applied();
         let pools = applied.catalog.pools();
-        let of_scaled = pools.iter().find_map(|pool| pool.scaling.as_ref());
-        let band = of_scaled.and_then(|scaling| scaling.connections.as_ref());
+        let first_scaling = pools.iter().find_map(|pool| pool.scaling.as_ref());
+        let band = first_scaling.and_then(|scaling| scaling.connections.as_ref());
         let strategies: serde_json::Map<String, Value> = pools
             .iter()
             .map(|pool| (pool.name.to_string(), pool.strategy.name().into()))
             .collect();
+
         let answer = json!({
             "load_balancer": {
                 "enabled": true,
                 "strategy": pools.first().map(|pool| pool.strategy),
                 "strategies": strategies,
-                "auto_scale_enabled": of_scaled.is_some(),
-                "max_nodes_per_country": of_scaled.map(|scaling| scaling.max_nodes),
+                "auto_scale_enabled": first_scaling.is_some(),
+                "max_nodes_per_country": first_scaling.map(|scaling| scaling.max_nodes),
                 "scale_up_threshold": band.map(|band| band.up),
                 "scale_down_threshold": band.map(|band| band.down),
                 "failover_enabled": pools.iter().any(|pool| pool.failover.is_some()),

@@ -32,18 +32,21 @@ pub(crate) fn add_endpoint(
 ) -> Result<String, ApiError> {
     let nodes = list_resources(desired, ResourceKind::Node).into_iter();
     let existing_ids: Vec<String> = nodes.map(|(id, ..)| id.to_owned()).collect();
-    let new = (1..)
+    let new_id = (1..)
         .map(|number| format!("{region}-{number}"))
         .find(|id| !existing_ids.contains(id))
         .unwrap_or_default();
-    let replaced = weight
-        .map(|weight| set_region_weight(desired, region, weight))
-        .transpose()?
-        .flatten();
+
+    let replaced = match weight {
+        Some(weight) => set_region_weight(desired, region, weight)?,
+        None => None,
+    };
+
     let pools = resource_list_mut(desired, ResourceKind::Pool)?;
     if pool == POOL && !pools.iter().any(|pool| pool["name"] == POOL) {
         pools.push(json!({ "name": POOL, "host": "node" }));
     }
+
     let nodes = resource_list_mut(
         find_resource_mut(desired, ResourceKind::Pool, pool)?,
         ResourceKind::Node,
@@ -51,11 +54,15 @@ pub(crate) fn add_endpoint(
     let existing = nodes
         .iter()
         .position(|node| is_same_address(&node["address"], address) && node["region"] == region);
-    let at = existing.unwrap_or_else(|| {
-        nodes.push(json!({ "id": new, "address": address, "region": region }));
-        nodes.len() - 1
-    });
-    let node = &mut nodes[at];
+    let index = match existing {
+        Some(index) => index,
+        None => {
+            nodes.push(json!({ "id": new_id, "address": address, "region": region }));
+            nodes.len() - 1
+        }
+    };
+    let node = &mut nodes[index];
+
     if let Some((weight, before)) = weight.zip(replaced) {
         // An endpoint that is added again with another weight replaces its own weight.
         let own = parse_weight(&node["labels"][WEIGHT]);
@@ -101,16 +108,19 @@ pub(crate) fn remove_endpoints(
     if !pools.contains(&pool_name) {
         return Err(missing_endpoint_error(desired, region, pool_name, &pools));
     }
+
     let pool = find_resource_mut(desired, ResourceKind::Pool, pool_name)?;
     let nodes = resource_list_mut(pool, ResourceKind::Node)?;
     let (removed, kept): (Vec<Value>, Vec<Value>) = nodes.drain(..).partition(|node| node["region"] == region);
     *nodes = kept;
     remove_empty_list(pool, ResourceKind::Node);
+
     let is_plain = pool.keys().all(|key| ["name", "host"].contains(&key.as_str()));
     if pool_name == POOL && is_plain && !is_pool_used {
         resource_list_mut(desired, ResourceKind::Pool)?.retain(|pool| pool["name"] != POOL);
         remove_empty_list(desired, ResourceKind::Pool);
     }
+
     for node in removed.iter().rev() {
         restore_region_weight(desired, region, &node["labels"])?;
     }
@@ -147,12 +157,16 @@ fn restore_region_weight(desired: &mut JsonObject, region: &str, labels: &Value)
     let (Some(weight), Some(before)) = (parse_weight(&labels[WEIGHT]), labels[WEIGHT_BEFORE].as_str()) else {
         return Ok(());
     };
+
     let regions = resource_list_mut(desired, ResourceKind::Region)?;
     let is_unchanged = |existing: &Value| existing["name"] == region && existing["weight"].as_f64() == Some(weight);
-    let at = regions.iter().position(is_unchanged);
-    let Some((at, settings)) = at.and_then(|at| Some((at, regions[at].as_object_mut()?))) else {
+    let Some(index) = regions.iter().position(is_unchanged) else {
         return Ok(());
     };
+    let Some(settings) = regions[index].as_object_mut() else {
+        return Ok(());
+    };
+
     match serde_json::from_str::<Value>(before) {
         Ok(before) => {
             settings.insert("weight".to_owned(), before);
@@ -160,7 +174,7 @@ fn restore_region_weight(desired: &mut JsonObject, region: &str, labels: &Value)
         Err(_) => {
             settings.shift_remove("weight");
             if before == NO_REGION && settings.len() == 1 {
-                regions.remove(at);
+                regions.remove(index);
             }
         }
     }

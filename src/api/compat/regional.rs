@@ -27,13 +27,15 @@ fn region_rows(view: &View) -> Vec<Value> {
             (healthy, all) if healthy < all => "degraded",
             _ => "healthy",
         };
+
         // Old measurements of unhealthy nodes are ignored.
-        let nearest = nodes
+        let lowest_latency = nodes
             .iter()
             .filter(|node| node.is_usable())
             .filter_map(|node| node.latency)
             .min();
-        let held_away = view.regions().shifts().iter().any(|shift| shift.region == *region);
+        let is_shifted = view.regions().shifts().iter().any(|shift| shift.region == *region);
+
         json!({
             "region": region,
             "status": status,
@@ -42,11 +44,12 @@ fn region_rows(view: &View) -> Vec<Value> {
             "weight": view.regions().get(region).map_or(1.0, |region| region.weight.get()),
             "nodes": nodes.len(),
             "healthy_nodes": healthy,
-            "latency_ms": nearest.map(to_ms),
+            "latency_ms": lowest_latency.map(to_ms),
             "connections": nodes.iter().map(|node| node.live.in_flight_everywhere()).sum::<u32>(),
-            "shifted": held_away,
+            "shifted": is_shifted,
         })
     };
+
     // A scaled region without nodes has no traffic that could fail.
     group_by_region(view, None)
         .into_iter()
@@ -69,16 +72,20 @@ impl Operation for GetRegionStatus {
         let view = call.handles.view.load();
         let regions = region_rows(&view);
         let count = |status: &str| regions.iter().filter(|region| region["status"] == status).count();
-        let status = match (count("healthy"), count("unhealthy"), regions.len()) {
-            (healthy, _, all) if healthy == all => "healthy",
-            (_, unhealthy, all) if unhealthy == all => "unhealthy",
-            _ => "degraded",
+        let status = if count("healthy") == regions.len() {
+            "healthy"
+        } else if count("unhealthy") == regions.len() {
+            "unhealthy"
+        } else {
+            "degraded"
         };
+
         let mut strategies: Vec<RegionStrategy> = view.pools().map(|pool| pool.pool.region_strategy).collect();
         strategies.dedup();
         let strategy_of_pool = |pool: &Arc<PoolView>| -> (String, Value) {
             (pool.pool.name.to_string(), pool.pool.region_strategy.name().into())
         };
+
         let answer = json!({
             "status": status,
             // `null` if the pools have different strategies; `strategies` lists them.
@@ -146,22 +153,20 @@ impl Operation for SetRegionStrategy {
                 /api/v1/regions/{{region}}."
             )));
         }
+
         let pool = find_pool(&call.handles.view.load(), self.pool.as_deref())?;
         let change = |desired: &mut JsonObject| {
-            for of_pool in resource_list_mut(desired, ResourceKind::Pool)?
-                .iter_mut()
-                .filter_map(Value::as_object_mut)
-            {
-                if pool
-                    .as_ref()
-                    .is_none_or(|pool| of_pool.get("name").and_then(Value::as_str) == Some(pool.as_str()))
-                {
-                    of_pool.insert("region_strategy".to_owned(), (*name).into());
+            let pools = resource_list_mut(desired, ResourceKind::Pool)?;
+            for settings in pools.iter_mut().filter_map(Value::as_object_mut) {
+                let pool_name = settings.get("name").and_then(Value::as_str);
+                if pool.as_ref().is_none_or(|pool| pool_name == Some(pool.as_str())) {
+                    settings.insert("region_strategy".to_owned(), (*name).into());
                 }
             }
             Ok(())
         };
         let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
+
         let answer =
             json!({ "strategy": name, "pool": pool, "revision": written.revision, "warnings": written.warnings });
         Ok(CompatObject(answer))
@@ -222,19 +227,18 @@ impl Operation for AddRegionEndpoint {
             weight,
             ..
         } = self;
+
         let change = |desired: &mut JsonObject| {
             let id = add_endpoint(desired, &pool, region.as_str(), &endpoint.to_string(), weight)?;
-            let regions = desired
-                .get(ResourceKind::Region.key())
-                .and_then(Value::as_array)
-                .into_iter()
-                .flatten();
-            let weight = regions.into_iter().find(|existing| existing["name"] == region.as_str());
-            let weight = weight.and_then(|region| region["weight"].as_f64()).unwrap_or(1.0);
+            let regions = desired.get(ResourceKind::Region.key()).and_then(Value::as_array);
+            let settings =
+                regions.and_then(|regions| regions.iter().find(|existing| existing["name"] == region.as_str()));
+            let weight = settings.and_then(|settings| settings["weight"].as_f64()).unwrap_or(1.0);
             Ok((id, weight, is_pool_used(&pool, &call.handles, desired)))
         };
         let (mut written, (id, weight, has_traffic)) =
             call.write_headers()?.edit_catalog(&call.handles, change).await?;
+
         if !has_traffic {
             written.warnings.push(format!(
             "The endpoint gets no requests, because no listener of this peer and no route uses pool \"{pool}\". Set \
@@ -242,6 +246,7 @@ impl Operation for AddRegionEndpoint {
                 /api/v1/lb/regions?pool=POOL"
         ));
         }
+
         let answer = json!({
             "region": region,
             "endpoint": endpoint,
@@ -300,21 +305,14 @@ impl Operation for TriggerShift {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let Self {
-            from_region: region,
-            to_region: to,
-            duration,
-            reason,
-        } = self;
-        ShiftRegion {
-            region,
-            to,
+        let shift = ShiftRegion {
+            region: self.from_region,
+            to: self.to_region,
             percent: None,
-            duration,
-            reason,
-        }
-        .run(call)
-        .await
+            duration: self.duration,
+            reason: self.reason,
+        };
+        shift.run(call).await
     }
 }
 

@@ -30,6 +30,7 @@ impl Operation for GetCountryReport {
             .iter()
             .map(|(node, found)| (node, NodeTrends::from_report(found)))
             .collect();
+
         let Report {
             period_hours,
             summary,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_cluster::catalog::{CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, list_resources};
 use evenkeel_core::model::bounds::ID_BYTES_MAX;
+use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -106,27 +107,29 @@ impl RuleCondition {
     /// Describes why the rule has no effect at the listeners of a peer; `None` if it has one. At a listener with
     /// `protocol = "tcp"`, a rule has to name the listener, and no condition may need HTTP requests.
     fn describe_missing_requests(&self, listeners: &[BoundListener]) -> Option<String> {
-        let meant = self.select_listeners(listeners);
+        let selected = self.select_listeners(listeners);
         // Without one, the rule is for listeners of other peers.
-        let first = meant.first()?;
+        let first = selected.first()?;
+
         let needs_http = self.source_device.is_some() || (self.domain.is_some() && !self.is_for_proxies(listeners));
-        if needs_http && self.listener.is_some() && meant.iter().any(is_proxy) {
-            let cure = "Create a rule that names only proxy listeners, and has no \"source_device\".";
+        if needs_http && self.listener.is_some() && selected.iter().any(is_proxy) {
+            let hint = "Create a rule that names only proxy listeners, and has no \"source_device\".";
             return Some(format!(
-                "The rule has no effect at listeners with protocol = \"proxy\". {cure}"
+                "The rule has no effect at listeners with protocol = \"proxy\". {hint}"
             ));
         }
-        if meant.iter().any(is_http) || (self.listener.is_some() && !needs_http) {
+        if selected.iter().any(is_http) || (self.listener.is_some() && !needs_http) {
             return None;
         }
-        let cure = if needs_http {
+
+        let hint = if needs_http {
             "Conditions with \"source_device\" or \"domain\" work only for HTTP requests.".to_owned()
         } else {
             let name = &first.name;
             format!("Create it again with the names of listeners in \"condition\": \"listener\": [\"{name}\"].")
         };
         Some(format!(
-            "The rule has no effect at this peer: its listeners have protocol = \"tcp\". {cure}"
+            "The rule has no effect at this peer: its listeners have protocol = \"tcp\". {hint}"
         ))
     }
 }
@@ -156,64 +159,22 @@ impl Operation for CreateRule {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let mut rule = self.body;
         let view = call.handles.view.load();
-        let then = match &rule.action {
-            RuleAction {
-                node: Some(node),
-                country: None,
-                pool: None,
-            } => json!({ "node": node }),
-            RuleAction {
-                node: None,
-                country: Some(country),
-                pool,
-            } => {
-                json!({ "pool": pool_of_region(&view, country, pool.as_deref())?, "region": country })
-            }
-            RuleAction {
-                node: None,
-                country: None,
-                pool: Some(pool),
-            } => json!({ "pool": pool }),
-            _ => {
-                return Err(ApiError::bad_body(
-                    "Invalid \"action\". Set a country, a node or a pool.",
-                ));
-            }
-        };
+        let then = route_action(&rule.action, &view)?;
+
         let node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
         let listeners = call.handles.listeners.now();
-        rule.condition.name_proxy_listeners(
-            &listeners,
-            node.map(|(of, _)| of.pool.name.as_str()).or(then["pool"].as_str()),
-        );
+        let node_pool = node.map(|(pool, _)| pool.pool.name.as_str());
+        rule.condition
+            .name_proxy_listeners(&listeners, node_pool.or(then["pool"].as_str()));
         drop(view);
-        let mut when = match serde_json::to_value(&rule.condition) {
-            Ok(Value::Object(condition)) => condition,
-            _ => Map::new(),
-        };
-        let is_for_proxies = rule.condition.is_for_proxies(&listeners);
-        for (had, [of_proxies, of_others]) in CONDITIONS {
-            if let Some(value) = when.remove(had) {
-                when.insert(if is_for_proxies { of_proxies } else { of_others }.to_owned(), value);
-            }
-        }
-        if let Some(Value::String(range)) = when.remove("time_range") {
-            let (from, to) = range.split_once('-').ok_or_else(|| {
-                ApiError::bad_body(format!(
-                    "Invalid value {range:?} for \"condition.time_range\". Use a range such as \"09:00-17:00\"."
-                ))
-            })?;
-            when.insert("time".to_owned(), json!({ "from": from.trim(), "to": to.trim() }));
-        }
+
+        let when = route_conditions(&rule.condition, &listeners)?;
         let mut content = Map::new();
-        for (key, value) in [
-            ("priority", json!(rule.priority)),
-            ("enabled", json!(rule.enabled)),
-            ("when", Value::Object(when)),
-            ("then", then),
-        ] {
-            content.insert(key.to_owned(), value);
-        }
+        content.insert("priority".to_owned(), json!(rule.priority));
+        content.insert("enabled".to_owned(), json!(rule.enabled));
+        content.insert("when".to_owned(), Value::Object(when));
+        content.insert("then".to_owned(), then);
+
         let applied = call.handles.catalog.applied();
         let routes = list_resources(applied.desired(), ResourceKind::Route)
             .into_iter()
@@ -225,6 +186,7 @@ impl Operation for CreateRule {
                 rule.name
             ))
         })?;
+
         // The name depends on the existing routes, so the write cannot be made idempotent.
         let mut headers = call.write_headers()?.reject_conditions_and_key()?;
         let existing = routes.get(id.as_str());
@@ -244,20 +206,65 @@ impl Operation for CreateRule {
                 PutMode::Create
             },
         };
+
         let mut written = headers
             .write(&call.handles, change)
             .await
             .map_err(ApiError::without_idempotency_key)?;
-        written
-            .warnings
-            .extend(rule.condition.describe_missing_requests(&listeners));
+        if let Some(warning) = rule.condition.describe_missing_requests(&listeners) {
+            written.warnings.push(warning);
+        }
+
         let mut shown = serde_json::to_value(&rule).unwrap_or_default();
         shown["id"] = id.into();
-        let (revision, warnings) = (written.revision, written.warnings);
-        Ok(CompatObject(
-            json!({ "status": "rule_created", "rule": shown, "revision": revision, "warnings": warnings }),
-        ))
+        Ok(CompatObject(json!({
+            "status": "rule_created",
+            "rule": shown,
+            "revision": written.revision,
+            "warnings": written.warnings,
+        })))
     }
+}
+
+/// Translates the action of a rule into the `then` of a route.
+fn route_action(action: &RuleAction, view: &View) -> Result<Value, ApiError> {
+    match (&action.node, &action.country, &action.pool) {
+        (Some(node), None, None) => Ok(json!({ "node": node })),
+        (None, Some(country), pool) => {
+            let pool = pool_of_region(view, country, pool.as_deref())?;
+            Ok(json!({ "pool": pool, "region": country }))
+        }
+        (None, None, Some(pool)) => Ok(json!({ "pool": pool })),
+        _ => Err(ApiError::bad_body(
+            "Invalid \"action\". Set a country, a node or a pool.",
+        )),
+    }
+}
+
+/// Translates the condition of a rule into the `when` of a route.
+fn route_conditions(condition: &RuleCondition, listeners: &[BoundListener]) -> Result<JsonObject, ApiError> {
+    let mut when = match serde_json::to_value(condition) {
+        Ok(Value::Object(condition)) => condition,
+        _ => Map::new(),
+    };
+
+    let is_for_proxies = condition.is_for_proxies(listeners);
+    for (rule_key, [proxy_key, other_key]) in CONDITIONS {
+        if let Some(value) = when.remove(rule_key) {
+            let route_key = if is_for_proxies { proxy_key } else { other_key };
+            when.insert(route_key.to_owned(), value);
+        }
+    }
+
+    if let Some(Value::String(range)) = when.remove("time_range") {
+        let (from, to) = range.split_once('-').ok_or_else(|| {
+            ApiError::bad_body(format!(
+                "Invalid value {range:?} for \"condition.time_range\". Use a range such as \"09:00-17:00\"."
+            ))
+        })?;
+        when.insert("time".to_owned(), json!({ "from": from.trim(), "to": to.trim() }));
+    }
+    Ok(when)
 }
 
 /// Derives the name of a route from the name of a rule; `None` if that has no letter or digit. A rule that is created
@@ -310,20 +317,23 @@ fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
         .and_then(Value::as_object)
         .cloned()
         .unwrap_or_default();
-    for (had, [of_proxies, of_others]) in CONDITIONS {
-        if let Some(value) = condition.remove(of_proxies).or_else(|| condition.remove(of_others)) {
-            condition.insert(had.to_owned(), value);
+    for (rule_key, [proxy_key, other_key]) in CONDITIONS {
+        if let Some(value) = condition.remove(proxy_key).or_else(|| condition.remove(other_key)) {
+            condition.insert(rule_key.to_owned(), value);
         }
     }
+
     // Rules have no days, and their times are in UTC.
     let is_time_range =
         |time: &&JsonObject| !time.contains_key("days") && time.get("zone").is_none_or(|zone| zone == "UTC");
     if let Some(time) = condition.get("time").and_then(Value::as_object).filter(is_time_range) {
-        let at = |key: &str, otherwise: &str| time.get(key).and_then(Value::as_str).unwrap_or(otherwise).to_owned();
-        let range = format!("{}-{}", at("from", "00:00"), at("to", "24:00"));
+        let from = time.get("from").and_then(Value::as_str).unwrap_or("00:00");
+        let to = time.get("to").and_then(Value::as_str).unwrap_or("24:00");
+        let range = format!("{from}-{to}");
         condition.remove("time");
         condition.insert("time_range".to_owned(), range.into());
     }
+
     let mut action = route
         .get("then")
         .and_then(Value::as_object)
@@ -332,6 +342,7 @@ fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
     if let Some(region) = action.remove("region") {
         action.insert("country".to_owned(), region);
     }
+
     json!({
         "id": id,
         "name": id,

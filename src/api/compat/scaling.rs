@@ -32,34 +32,38 @@ impl Operation for ScaleCountry {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let region = find_region(&call.handles, &self.country)?;
-        let pool = self
-            .pool
-            .map_or_else(|| find_scaled_pool(&call.handles, &region), |pool| Ok(pool.0))?;
+        let pool = match self.pool {
+            Some(pool) => pool.0,
+            None => find_scaled_pool(&call.handles, &region)?,
+        };
         let direction = if self.is_down {
             ScaleDirection::Down
         } else {
             ScaleDirection::Up
         };
-        ScalePool {
+
+        let scale = ScalePool {
             pool,
             region: self.country,
             direction,
-        }
-        .run(call)
-        .await
+        };
+        scale.run(call).await
     }
 }
 
 fn find_scaled_pool(handles: &Handles, region: &RegionName) -> Result<String, ApiError> {
-    let (applied, view) = (handles.catalog.applied(), handles.view.load());
+    let applied = handles.catalog.applied();
+    let view = handles.view.load();
     let has_node = |pool: &&Pool| pool.nodes.iter().any(|node| view.region_of(node) == region);
     let is_scaled_there = |pool: &&Pool| match pool.scaling.as_ref().map(|scaling| &scaling.regions) {
         Some(Some(named)) => named.contains(region),
         Some(None) => has_node(pool),
         None => false,
     };
+
     let pools = || applied.catalog.pools().iter();
-    match &Vec::from_iter(pools().filter(is_scaled_there).map(|pool| pool.name.as_str()))[..] {
+    let scaled: Vec<&str> = pools().filter(is_scaled_there).map(|pool| pool.name.as_str()).collect();
+    match &scaled[..] {
         [pool] => Ok((*pool).to_owned()),
         [] => {
             let serving: Vec<&str> = pools().filter(has_node).map(|pool| pool.name.as_str()).collect();

@@ -26,6 +26,7 @@ impl Operation for GetSpeedSummary {
         let view = call.handles.view.load();
         let mut found = select_latest_results(found, &view);
         found.retain(|found| found.of.node().is_some());
+
         let measured: BTreeSet<&NodeId> = found.iter().filter_map(|found| found.of.node()).collect();
         let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| &node.node.id);
         let shown = json!({
