@@ -55,20 +55,23 @@ pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Re
         .query
         .get(action.subject.name())
         .ok_or_else(|| missing_subject_error(action))?;
+
     let view = page.dashboard.handles.view.load();
     let regions = action.subject.selectable_regions(subject, &view);
     let node = subject.parse().ok().and_then(|id| view.node(&id));
-    let weight = node
-        .filter(|_| action.name == "weight")
-        .map(|(_, node)| node.node.weight.get().to_string());
+    let weight = match node {
+        Some((_, node)) if action.name == "weight" => Some(node.node.weight.get().to_string()),
+        _ => None,
+    };
+
     let title = action.title_of(subject);
     let content = html! {
         h1 { (title) }
         p { (action.effect) }
         form.action method="post" action=(format!("/ui/actions/{}", action.name)) {
             (hidden_fields(&page.visitor, action, subject, None))
-            @for (at, field) in action.fields.iter().enumerate() {
-                (input(field, at == 0, &regions, weight.as_deref()))
+            @for (index, field) in action.fields.iter().enumerate() {
+                (input(field, index == 0, &regions, weight.as_deref()))
             }
             p.buttons {
                 button autofocus[action.fields.is_empty()] { (action.title) }
@@ -105,6 +108,7 @@ fn input(field: &ActionField, is_first: bool, regions: &[&str], value: Option<&s
     let hint = if_empty.map(|text| format!("Default: {text}."));
     let id = format!("field-{name}");
     let hint_id = hint.as_ref().map(|_| format!("hint-{name}"));
+
     html! {
         div.field {
             label for=(id) { (label) }
@@ -145,6 +149,7 @@ pub(crate) async fn start(
         .get(action.subject.name())
         .filter(|subject| subject.len() <= SUBJECT_BYTES_MAX);
     let subject = subject.ok_or_else(|| missing_subject_error(action))?.to_owned();
+
     let id = form
         .get(ID_FIELD)
         .filter(|id| id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'));
@@ -154,6 +159,7 @@ pub(crate) async fn start(
             "Open the page again.",
         ));
     };
+
     let run = ActionRun {
         id: id.clone(),
         title: action.title_of(&subject),
@@ -182,6 +188,7 @@ pub(crate) async fn start(
         // The action continues if it takes longer.
         let _ = timeout(RESULT_WAIT, running).await;
     }
+
     Ok(Redirect::to(&format!("/ui/runs/{id}")).into_response())
 }
 
@@ -194,6 +201,7 @@ pub(crate) async fn show_run(page: PageContext, Path(id): Path<String>) -> Resul
             hint,
         ));
     };
+
     let content = html! {
         h1 { (run.title) }
         (outcome(run.outcome.as_ref()))

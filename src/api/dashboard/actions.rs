@@ -61,6 +61,7 @@ impl SubjectKind {
             .pools()
             .find(|pool| self == Self::Pool && pool.pool.name.as_str() == subject);
         let scaled = pool.and_then(|pool| pool.pool.scaling.as_ref()?.regions.as_ref());
+
         let mut regions: Vec<&str> = match scaled {
             Some(regions) => regions.iter().map(RegionName::as_str).collect(),
             None => {
@@ -75,6 +76,7 @@ impl SubjectKind {
                     .collect()
             }
         };
+
         regions.sort_unstable();
         regions.dedup();
         regions

@@ -2,7 +2,7 @@
 //! once at a time, and no page waits long for it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use evenkeel_control::history::TimelineEvent;
@@ -46,7 +46,7 @@ impl<V> Clone for QueryCache<V> {
 
 impl<V> CacheEntry<V> {
     fn lock(&self) -> MutexGuard<'_, EntryState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.state)
     }
 }
 
@@ -72,17 +72,21 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
         let now = sys::now();
         let entry = self.get_or_insert_entry(key, now);
         let mut results = entry.result.subscribe();
-        let (previous, is_idle) = {
+
+        let (previous, was_loading) = {
             let mut state = entry.lock();
             state.used = now;
             let previous = results.borrow_and_update().clone();
             if state.loaded.is_some_and(|loaded| now < loaded + max_age) {
                 return previous;
             }
-            (previous, !std::mem::replace(&mut state.is_loading, true))
+            let was_loading = std::mem::replace(&mut state.is_loading, true);
+            (previous, was_loading)
         };
-        if is_idle {
-            let (guard, loading) = (LoadingGuard(Arc::clone(&entry)), load(previous.clone()));
+
+        if !was_loading {
+            let guard = LoadingGuard(Arc::clone(&entry));
+            let loading = load(previous.clone());
             tokio::spawn(async move {
                 let result = Some(Arc::new(loading.await));
                 // Both change together, so that no page takes the previous result for this one.
@@ -91,6 +95,7 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
                 guard.0.result.send_replace(result);
             });
         }
+
         match timeout(wait, results.changed()).await {
             Ok(Ok(())) => results.borrow().clone(),
             _ => previous,
@@ -98,17 +103,21 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
     }
 
     fn get_or_insert_entry(&self, key: &str, now: Instant) -> Arc<CacheEntry<V>> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = sys::lock(&self.0);
         if let Some(entry) = entries.get(key) {
             return Arc::clone(entry);
         }
+
         if entries.len() >= ENTRIES_MAX {
             let oldest = entries
                 .iter()
                 .min_by_key(|(_, entry)| entry.lock().used)
                 .map(|(key, _)| key.clone());
-            oldest.map(|key| entries.remove(&key));
+            if let Some(oldest) = oldest {
+                entries.remove(&oldest);
+            }
         }
+
         let state = Mutex::new(EntryState {
             loaded: None,
             is_loading: false,

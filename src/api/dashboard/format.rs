@@ -32,10 +32,9 @@ impl TimeStyle {
 /// Shows a time in UTC. The script replaces it by the time in the reader's zone.
 pub(crate) fn time_element(at_ms: u64, style: TimeStyle) -> Markup {
     let exact = rfc3339_from_ms(at_ms);
-    let (date, clock) = (
-        exact.get(..10).unwrap_or_default(),
-        exact.get(11..16).unwrap_or_default(),
-    );
+    let date = exact.get(..10).unwrap_or_default();
+    let clock = exact.get(11..16).unwrap_or_default();
+
     let text = match style {
         TimeStyle::Full => format!("{date} {clock} UTC"),
         TimeStyle::Clock => clock.to_owned(),

@@ -72,7 +72,7 @@ impl ShownHealth {
     pub(crate) fn from_problems(problems: &[Problem]) -> Self {
         Self {
             status: health_status(problems),
-            has_warning: problems.iter().any(|of| of.severity != Severity::Notice),
+            has_warning: problems.iter().any(|problem| problem.severity != Severity::Notice),
         }
     }
 
@@ -96,6 +96,7 @@ pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) ->
         .into_iter()
         .filter(|(path, _)| frame.sees_requests || *path != REQUESTS);
     let place = frame.cluster.as_deref().unwrap_or(&frame.peer);
+
     document(
         &format!("{title} \u{2013} {place}"),
         frame.is_live.then_some(REFRESH_MS),

@@ -37,24 +37,23 @@ pub(crate) struct LiveTraffic {
 impl LiveTraffic {
     /// Returns the requests of a site per second, and the percentage of errors if it has any requests.
     pub(crate) fn of_site(&self, site: &str) -> (f64, Option<f64>) {
-        let [requests, errors] = [&self.sites, &self.site_errors].map(|of| of.get(site).copied().unwrap_or_default());
-        (
-            requests,
-            (requests > 0.0).then(|| (100.0 * errors / requests).min(100.0)),
-        )
+        let requests = self.sites.get(site).copied().unwrap_or_default();
+        let errors = self.site_errors.get(site).copied().unwrap_or_default();
+        let errors_percent = (requests > 0.0).then(|| (100.0 * errors / requests).min(100.0));
+        (requests, errors_percent)
     }
 }
 
 /// Reads the counters of all peers, and compares them with those of an earlier result.
 pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -> LiveTraffic {
     let read = async || {
-        (
-            sys::now(),
-            read_counters(&handles, CounterSelection::default()).await.items.into(),
-        )
+        let read_at = sys::now();
+        let counters = read_counters(&handles, CounterSelection::default()).await;
+        (read_at, counters.items.into())
     };
+
     let recent = previous
-        .map(|of| of.starts.clone())
+        .map(|previous| previous.starts.clone())
         .filter(|[_, next]| sys::now() < next.0 + 2 * WINDOW);
     let [start, next] = match recent {
         Some(starts) => starts,
@@ -64,17 +63,20 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
             [first.clone(), first]
         }
     };
+
     let (now, (reports, _)) = tokio::join!(read(), handles.addresses.read_all(handles.context()));
     let readings = [&*start.1, &*now.1];
-    let flows = |of: &RequestCounters| {
-        of.regions
+    let flows = |counters: &RequestCounters| {
+        counters
+            .regions
             .iter()
-            .map(|(to, count)| ((of.region.clone(), to.clone()), *count))
+            .map(|(to, count)| ((counters.region.clone(), to.clone()), *count))
             .collect()
     };
+
     LiveTraffic {
-        sites: rates(readings, |of| of.sites.clone()),
-        site_errors: rates(readings, |of| of.site_errors.clone()),
+        sites: rates(readings, |counters| counters.sites.clone()),
+        site_errors: rates(readings, |counters| counters.site_errors.clone()),
         flows: rates(readings, flows),
         addresses: describe_addresses(&reports),
         starts: if now.0 < next.0 + WINDOW {

@@ -25,6 +25,7 @@ pub(crate) fn redirect_to_login(request: &Request) -> Response {
         OVERVIEW
     };
     let login = link(LOGIN, &[("next", page)]);
+
     // For a link on another site, browsers leave out the cookie. They add it as soon as a page of this peer leads on.
     let is_from_other_site = request
         .headers()
@@ -33,6 +34,7 @@ pub(crate) fn redirect_to_login(request: &Request) -> Response {
     if !is_from_other_site {
         return Redirect::to(&login).into_response();
     }
+
     let body = html! { main #main { p { a href=(login) { "Continue" } } } };
     let mut response = html_response(StatusCode::OK, document("Evenkeel", None, &body));
     if let Ok(refresh) = HeaderValue::from_str(&format!("0;url={login}")) {
@@ -95,7 +97,9 @@ pub(crate) async fn log_in(
     head: HeaderMap,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> Response {
-    let (mut user, mut password, mut next) = (String::new(), Zeroizing::new(String::new()), String::new());
+    let mut user = String::new();
+    let mut password = Zeroizing::new(String::new());
+    let mut next = String::new();
     for (name, value) in fields {
         match name.as_str() {
             "user" => user = value,
@@ -104,10 +108,12 @@ pub(crate) async fn log_in(
             _ => {}
         }
     }
+
     let next = safe_redirect_target(Some(&next));
     if dashboard.gate.needs_no_login() {
         return Redirect::to(next).into_response();
     }
+
     let client = client.map_or(ApiClient::LOCAL, |Extension(client)| client);
     match dashboard.gate.log_in(user.trim(), password, client).await {
         Ok(id) => {
@@ -139,7 +145,9 @@ pub(crate) async fn log_out(
     fields: HeaderMap,
     _form: ConfirmedForm,
 ) -> Response {
-    if let Some(id) = session_id(&fields, &dashboard.handles.id).filter(|_| visitor.login == LoginKind::Session) {
+    if visitor.login == LoginKind::Session
+        && let Some(id) = session_id(&fields, &dashboard.handles.id)
+    {
         dashboard.gate.log_out(id);
     }
     with_session_cookie(Redirect::to(LOGIN).into_response(), &dashboard, None)

@@ -120,26 +120,30 @@ impl Dashboard {
         operation: O,
         etag: Option<Etag>,
     ) -> Result<O::Response, PageError> {
-        let (Visitor { caller, client, .. }, (target, _)) = (visitor, InputLayout::write_operation(&operation));
+        let Visitor { caller, client, .. } = visitor;
+        let (target, _) = InputLayout::write_operation(&operation);
         let path = target.split('?').next().unwrap_or_default();
         let mut record = ChangeRecord::begin(&O::ROUTE.method, path, caller, *client);
+
         let etag = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
         let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();
         let mut call = Call::new(self.api.clone(), Some(caller.clone()), *client, headers);
+
         let running = async {
             if O::ROUTE.access == RequiredAccess::CommandSocket {
                 return Err(ApiError::unknown_path(path, &[]));
             }
             caller.require(O::ROUTE.access)?;
             let limit = O::ROUTE.stream_type.map_or(REQUEST_TIMEOUT, |_| STREAM_TIMEOUT);
-            let late = |_| ApiError::from_status(&O::ROUTE.method, StatusCode::SERVICE_UNAVAILABLE);
-            timeout(limit, operation.run(&mut call)).await.map_err(late)?
+            let timed_out = |_| ApiError::from_status(&O::ROUTE.method, StatusCode::SERVICE_UNAVAILABLE);
+            timeout(limit, operation.run(&mut call)).await.map_err(timed_out)?
         };
         let result = running.await.map_err(PageError::from);
+
         let status = result.as_ref().map_or_else(|error| error.status, |_| call.status);
-        record
-            .iter_mut()
-            .for_each(|record| record.status = Some(status.as_u16()));
+        if let Some(record) = &mut record {
+            record.status = Some(status.as_u16());
+        }
         result
     }
 }

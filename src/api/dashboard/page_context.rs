@@ -73,7 +73,8 @@ impl PageContext {
 
     /// Returns true if the cluster has a leader, without which nothing can be changed.
     pub(crate) fn can_change(&self) -> bool {
-        let (handles, state) = (&self.dashboard.handles, self.dashboard.handles.state());
+        let handles = &self.dashboard.handles;
+        let state = handles.state();
         handles.cluster.is_none() || state.leader().or(leader_known_elsewhere(&state.peers)).is_some()
     }
 
@@ -121,33 +122,22 @@ impl PageContext {
     }
 
     fn frame(&self, is_live: bool) -> PageFrame {
-        let Self {
-            dashboard,
-            visitor,
-            now_ms,
-            uri,
-            ..
-        } = self;
+        let Self { dashboard, visitor, .. } = self;
         let has_nodes = !is_empty(&dashboard.handles);
+        let cluster = dashboard.handles.cluster.as_ref();
+        let user = visitor.caller.user.as_ref();
+
         PageFrame {
-            cluster: dashboard
-                .handles
-                .cluster
-                .as_ref()
-                .map(|cluster| cluster.name.to_string()),
+            cluster: cluster.map(|cluster| cluster.name.to_string()),
             peer: dashboard.handles.id.to_string(),
-            user: visitor
-                .caller
-                .user
-                .as_ref()
-                .map(|user| (user.to_string(), visitor.caller.role.name())),
+            user: user.map(|user| (user.to_string(), visitor.caller.role.name())),
             login: visitor.login,
             page_token: visitor.token.to_string(),
             sees_requests: visitor.may(&ListRequests::ROUTE),
             health: has_nodes.then(|| ShownHealth::from_problems(&dashboard.api.problems.current())),
             other_peers: self.at_other_peers(),
-            path: uri.path().to_owned(),
-            now_ms: *now_ms,
+            path: self.uri.path().to_owned(),
+            now_ms: self.now_ms,
             is_live,
         }
     }
@@ -160,12 +150,13 @@ pub(crate) fn dashboard_address(peer: &PeerResponse, own: &PeerResponse) -> Opti
         .scheme_str()
         .filter(|scheme| matches!(*scheme, "http" | "https"))?;
     let authority: SocketAddr = address.authority()?.as_str().parse().ok()?;
+
     let machine = |peer: &PeerResponse| peer.addresses.first().map(|address| address.ip().to_canonical());
     let is_same_machine = machine(peer).is_some() && machine(peer) == machine(own);
-    let ip = match authority.ip().to_canonical() {
-        ip if ip.is_loopback() => Some(ip).filter(|_| is_same_machine),
-        ip => Some(ip),
-    }?;
+    let ip = authority.ip().to_canonical();
+    if ip.is_loopback() && !is_same_machine {
+        return None;
+    }
     Some(format!("{scheme}://{}", SocketAddr::new(ip, authority.port())))
 }
 

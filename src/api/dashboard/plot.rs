@@ -42,20 +42,17 @@ impl PlottedValue {
 
 /// Draws a plot with its latest value, and marks the time without data.
 pub(crate) fn draw(plot: &Plot) -> Markup {
-    let measurements = || plot.values.iter().filter_map(|value| value.value);
-    let highest = measurements().fold(None, |highest: Option<f64>, value| {
-        Some(highest.map_or(value, |h| h.max(value)))
-    });
+    let highest = plot.values.iter().filter_map(|value| value.value).reduce(f64::max);
     let latest = plot.values.last().and_then(|value| value.value);
-    let (latest, most) = (
-        format_measurement(latest, plot.unit),
-        format_measurement(highest, plot.unit),
-    );
+    let latest = format_measurement(latest, plot.unit);
+    let highest_text = format_measurement(highest, plot.unit);
+
     // The script shows the one under the pointer.
     let points = plot
         .values
         .iter()
-        .filter_map(|of| Some(format!("{},{:.3}", of.at_ms + of.interval_ms / 2, of.value?)));
+        .filter_map(|point| Some(format!("{},{:.3}", point.at_ms + point.interval_ms / 2, point.value?)));
+
     let top = round_up_to_axis_end(highest.unwrap_or_default());
     let style = if plot.period.end - plot.period.start > CLOCK_MS_MAX {
         TimeStyle::Date
@@ -63,6 +60,12 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
         TimeStyle::Clock
     };
     let step = (plot.period.end - plot.period.start) / SECTIONS;
+    let late_first_value = if has_late_begin(plot) {
+        plot.values.first()
+    } else {
+        None
+    };
+
     html! {
         figure.plot {
             figcaption { span { (plot.title) } " " strong { span.hidden { "latest " } (latest) } }
@@ -72,7 +75,7 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
             div.plot-area data-points=(points.collect::<Vec<_>>().join(" ")) data-unit=(plot.unit)
                 data-period=(format!("{},{}", plot.period.start, plot.period.end)) {
                 svg viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) preserveAspectRatio="none" role="img"
-                    aria-label=(format!("{}: latest {latest}, highest {most}", plot.title)) {
+                    aria-label=(format!("{}: latest {latest}, highest {highest_text}", plot.title)) {
                     @for gap in gaps(plot) {
                         rect.no-data x=(format_x(plot, gap.start)) y="0" height=(HEIGHT)
                             width=(format!("{:.1}", x(plot, gap.end) - x(plot, gap.start))) {}
@@ -84,7 +87,7 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
             div.plot-times aria-hidden="true" {
                 @for section in 0..=SECTIONS { (time_element(plot.period.start + section * step, style)) }
             }
-            @if let Some(first) = plot.values.first().filter(|_| has_late_begin(plot)) {
+            @if let Some(first) = late_first_value {
                 p.quiet { "There is no data before " (time_element(first.at_ms, TimeStyle::Full)) "." }
             }
             @if plot.values.is_empty() { p.quiet { "There is no data for this period." } }
@@ -126,9 +129,11 @@ fn line_path(plot: &Plot, top: f64) -> String {
             previous_end = None;
             continue;
         };
-        let is_next = previous_end.is_some_and(|end: u64| value.at_ms <= end + value.interval_ms / 2);
+
+        let continues_line = previous_end.is_some_and(|end: u64| value.at_ms <= end + value.interval_ms / 2);
         let y = HEIGHT - height / top * HEIGHT;
-        let command = if is_next { 'L' } else { 'M' };
+        let command = if continues_line { 'L' } else { 'M' };
+
         // Writing to a string cannot fail. The short line makes a single value visible.
         let _ = write!(
             path,

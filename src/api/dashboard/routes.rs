@@ -108,6 +108,7 @@ pub(crate) async fn show_error_if_page(path: &str, response: Response) -> Respon
     if !is_page || !is_json || !(status.is_client_error() || status.is_server_error()) {
         return response;
     }
+
     let (mut head, body) = response.into_parts();
     let bytes = Limited::new(body, ERROR_BYTES_MAX)
         .collect()
@@ -118,6 +119,7 @@ pub(crate) async fn show_error_if_page(path: &str, response: Response) -> Respon
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
         .unwrap_or_default();
     let page = PageError::from_json(status, &error).into_response();
+
     // `Allow` and `Retry-After` stay.
     head.headers.remove(header::CONTENT_LENGTH);
     head.headers.remove(header::WWW_AUTHENTICATE);

@@ -1,9 +1,10 @@
 //! Actions that were started in this peer's dashboard, with their results. Kept in memory.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use evenkeel_cluster::catalog::WriteReceipt;
+use evenkeel_core::sys;
 
 /// Number of actions that are kept.
 const RUNS_MAX: usize = 200;
@@ -41,10 +42,11 @@ pub(crate) struct ActionRuns(Arc<Mutex<VecDeque<ActionRun>>>);
 impl ActionRuns {
     /// Adds an action that begins; returns false if there is one with the same id.
     pub(crate) fn add_if_new(&self, run: ActionRun) -> bool {
-        let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = sys::lock(&self.0);
         if runs.iter().any(|other| other.id == run.id) {
             return false;
         }
+
         if runs.len() >= RUNS_MAX {
             runs.pop_front();
         }
@@ -54,7 +56,7 @@ impl ActionRuns {
 
     /// Sets the result of an action.
     pub(crate) fn set_outcome(&self, id: &str, outcome: ActionOutcome) {
-        let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = sys::lock(&self.0);
         if let Some(run) = runs.iter_mut().find(|run| run.id == id) {
             run.outcome = Some(outcome);
         }
@@ -62,7 +64,7 @@ impl ActionRuns {
 
     /// Returns the action with this id.
     pub(crate) fn get(&self, id: &str) -> Option<ActionRun> {
-        let runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let runs = sys::lock(&self.0);
         runs.iter().find(|run| run.id == id).cloned()
     }
 }

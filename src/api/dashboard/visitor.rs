@@ -43,25 +43,16 @@ pub(crate) enum LoginKind {
 
 impl Visitor {
     /// Creates the visitor for a user whom a worker of this process has authenticated.
-    pub(crate) fn from_site(
-        DashboardUser {
-            name,
-            role,
-            token,
-            client,
-        }: DashboardUser,
-        gate: &Authenticator,
-    ) -> Self {
-        let role = match role {
+    pub(crate) fn from_site(user: DashboardUser, gate: &Authenticator) -> Self {
+        let role = match user.role {
             DashboardRole::Admin => UserRole::Admin,
             DashboardRole::Operator => UserRole::Operator,
             DashboardRole::Viewer => UserRole::Viewer,
         };
-        let caller = gate.create_caller_of_site(sanitize_line(&name), role);
         Self {
-            caller,
-            client: ApiClient::Ip(client),
-            token: token.into(),
+            caller: gate.create_caller_of_site(sanitize_line(&user.name), role),
+            client: ApiClient::Ip(user.client),
+            token: user.token.into(),
             login: LoginKind::Site,
         }
     }
@@ -94,8 +85,13 @@ pub(crate) async fn require_login(
     } else {
         SessionUse::Active
     };
+
     let gate = &dashboard.gate;
-    let session = session_id(fields, &dashboard.handles.id).filter(|_| !gate.needs_no_login());
+    let session = if gate.needs_no_login() {
+        None
+    } else {
+        session_id(fields, &dashboard.handles.id)
+    };
     let session = session.and_then(|id| Some((gate.find_session_user(id, usage)?, id)));
     let (caller, identity, login) = match session {
         Some((caller, id)) => (caller, id.to_owned(), LoginKind::Session),
@@ -114,9 +110,13 @@ pub(crate) async fn require_login(
         }
         None => return Ok(login::redirect_to_login(&request)),
     };
-    if let Some(user) = caller.user.as_ref().filter(|_| !caller.role.includes(UserRole::Viewer)) {
+
+    if let Some(user) = &caller.user
+        && !caller.role.includes(UserRole::Viewer)
+    {
         return Err(ApiError::forbidden(user, caller.role, UserRole::Viewer).into());
     }
+
     let token = gate.csrf_token(&identity).into();
     request.extensions_mut().insert(Visitor {
         caller,
@@ -152,14 +152,17 @@ impl<S: Send + Sync> FromRequest<S> for ConfirmedForm {
             .extensions()
             .get::<Visitor>()
             .map(|visitor| Arc::clone(&visitor.token));
+
         let Form(fields) = Form::<Vec<(String, String)>>::from_request(request, state)
             .await
             .map_err(|_| {
                 PageError::bad_request("The form could not be read", "Open the page again.").into_response()
             })?;
         let form = Self(fields);
-        let is_right = token.is_some_and(|token| form.get(TOKEN_FIELD).is_some_and(|sent| is_same_token(sent, &token)));
-        if is_right {
+
+        let has_valid_token =
+            token.is_some_and(|token| form.get(TOKEN_FIELD).is_some_and(|sent| is_same_token(sent, &token)));
+        if has_valid_token {
             Ok(form)
         } else {
             Err(PageError::outdated_page().into_response())
