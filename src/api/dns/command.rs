@@ -28,25 +28,26 @@ fn explanation_text(explanation: &DnsExplanationResponse, color: bool) -> String
         Some(pool) => format!("nodes of pool {pool}"),
         None => "peers".to_owned(),
     };
-    let describe = |of: &RegionResult| format!("{} ({})", of.region, of.result.replace('_', " "));
+
+    let describe = |tried: &RegionResult| format!("{} ({})", tried.region, tried.result.replace('_', " "));
     let regions: Vec<String> = explanation.regions.iter().map(describe).collect();
+    let regions = if regions.is_empty() {
+        "-".to_owned()
+    } else {
+        regions.join(", ")
+    };
+
     let answer = match join_values(&explanation.addresses) {
         addresses if addresses.is_empty() => "no address of this type".to_owned(),
         addresses => format!("{addresses} this time, for {} s", explanation.ttl_s),
     };
+
     let lines = [
         format!(
             "Peer {}, client {} in region {}",
             explanation.peer, explanation.client, explanation.client_region,
         ),
-        format!(
-            "Regions: {}",
-            if regions.is_empty() {
-                "-".to_owned()
-            } else {
-                regions.join(", ")
-            }
-        ),
+        format!("Regions: {regions}"),
         format!("{} resolves to {subject}: {answer}", explanation.name),
     ];
     let text = lines.join("\n") + "\n";

@@ -53,6 +53,7 @@ impl Operation for ExplainDns {
             Some(text) if text.eq_ignore_ascii_case("AAAA") => AddressFamily::V6,
             Some(text) => return Err(ApiError::bad_parameter("type", text, "Use A or AAAA.")),
         };
+
         let Some(dns) = &call.handles.dns else {
             return Err(ApiError::new(
                 StatusCode::NOT_FOUND,
@@ -61,6 +62,7 @@ impl Operation for ExplainDns {
                 "Add [dns] to its settings, or use a peer that has it.",
             ));
         };
+
         let answer = dns.explain(&name, family, from, &mut Rng::new()).ok_or_else(|| {
             let names: Vec<String> = dns.names().iter().map(ToString::to_string).collect();
             let hint = match &names[..] {
@@ -74,6 +76,7 @@ impl Operation for ExplainDns {
                 hint,
             )
         })?;
+
         Ok(DnsExplanationResponse::from_explanation(
             &answer,
             from,
@@ -143,6 +146,7 @@ impl DnsExplanationResponse {
                     .collect()
             }
         };
+
         let region = |(name, outcome): &(RegionName, RegionOutcome)| RegionResult {
             region: name.clone(),
             result: outcome.name().to_owned(),
@@ -162,12 +166,10 @@ impl DnsExplanationResponse {
 }
 
 impl DnsCandidateResponse {
-    fn from_node(
-        RankedNode {
+    fn from_node(ranked: RankedNode<'_>, answer: &DnsExplanation) -> Self {
+        let RankedNode {
             node, region, against, ..
-        }: RankedNode<'_>,
-        answer: &DnsExplanation,
-    ) -> Self {
+        } = ranked;
         let addresses: Vec<IpAddr> = node
             .addresses
             .iter()
@@ -177,6 +179,7 @@ impl DnsCandidateResponse {
         let against = against
             .into_iter()
             .chain(lost.map(|reason| RankReason { reason, by: Vec::new() }));
+
         Self {
             id: node.node.id.to_string(),
             region: region.clone(),
@@ -189,21 +192,22 @@ impl DnsCandidateResponse {
     }
 
     fn from_peer(peer: &DnsCandidate, answer: &[IpAddr]) -> Self {
-        let unnamed = peer.addresses.is_empty().then_some("no_public_address");
-        let reasons = peer.status.reason_to_avoid().into_iter().chain(unnamed);
+        let mut rank = peer.status.rank();
+        let mut reasons = Vec::from_iter(peer.status.reason_to_avoid());
+        if peer.addresses.is_empty() {
+            rank = NodeRank::Excluded;
+            reasons.push("no_public_address");
+        }
+
         Self {
             id: peer.id.to_string(),
             region: peer.region.clone(),
-            rank: if unnamed.is_some() {
-                NodeRank::Excluded
-            } else {
-                peer.status.rank()
-            }
-            .into(),
+            rank: rank.into(),
             picked: peer.addresses.iter().any(|address| answer.contains(address)),
             addresses: peer.addresses.clone(),
             weight: 1.0,
             excluded: reasons
+                .into_iter()
                 .map(|reason| RankReason { reason, by: Vec::new() }.into())
                 .collect(),
         }
