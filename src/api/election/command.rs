@@ -42,33 +42,27 @@ pub(crate) async fn electors(args: &ElectorsArgs, color: bool) -> Result<(), Cli
     match &args.command {
         None => {
             args.request
-                .show(&ListElectors {}, |of| {
-                    electors_table(&of.list.items, color) + &warnings_text(&of.warnings)
+                .show(&ListElectors {}, |response| {
+                    electors_table(&response.list.items, color) + &warnings_text(&response.warnings)
                 })
                 .await
         }
         Some(ElectorsCommand::Add(args)) => args.show(|_, changed| changed_electors_text(&changed)).await,
         Some(ElectorsCommand::Remove(args)) => args.show(|_, changed| changed_electors_text(&changed)).await,
-        Some(ElectorsCommand::Forget {
-            args:
-                OperationArgs {
-                    operation: RemoveElector { peer, .. },
-                    request,
-                },
-            yes,
-        }) => {
+        Some(ElectorsCommand::Forget { args, yes }) => {
+            let peer = &args.operation.peer;
+            let request = &args.request;
             if !yes {
                 let risk = "If it comes back, there can be two leaders.";
                 confirm(request, &format!("Is elector {peer} lost for good? {risk} Remove it?"))?;
             }
+
+            let operation = RemoveElector {
+                peer: peer.clone(),
+                forget: true,
+            };
             request
-                .show(
-                    &RemoveElector {
-                        peer: peer.clone(),
-                        forget: true,
-                    },
-                    |changed| changed_electors_text(&changed),
-                )
+                .show(&operation, |changed| changed_electors_text(&changed))
                 .await
         }
     }

@@ -96,29 +96,21 @@ impl LeaderResponse {
 
     pub(crate) fn from_handles(handles: &Handles) -> Self {
         let status = handles.election_status();
-        let states = all_peers(handles);
-        let region = |id: &PeerId| {
-            states
-                .iter()
-                .find(|peer| peer.id.as_ref() == Some(id))
-                .and_then(|peer| peer.region.clone())
-        };
-        let state = |id: &PeerId| {
-            states
-                .iter()
-                .find(|peer| peer.id.as_ref() == Some(id))
-                .map(|peer| peer.state.clone())
-        };
-        let electors: Vec<ElectorResponse> = (status.electors.iter().flat_map(Electors::iter))
+        let peers = all_peers(handles);
+        let peer_with_id = |id: &PeerId| peers.iter().find(|peer| peer.id.as_ref() == Some(id));
+
+        let elector_ids = status.electors.iter().flat_map(Electors::iter);
+        let electors: Vec<ElectorResponse> = elector_ids
             .map(|id| ElectorResponse {
                 id: id.clone(),
-                state: state(id),
+                state: peer_with_id(id).map(|peer| peer.state.clone()),
             })
             .collect();
         let leader = status.leader(&handles.id).map(|id| LeadingPeerResponse {
             id: id.clone(),
-            region: region(id),
+            region: peer_with_id(id).and_then(|peer| peer.region.clone()),
         });
+
         let ago = sys::now().saturating_duration_since(status.since);
         let wall_now = sys::wall_now();
         Self {
@@ -140,24 +132,25 @@ impl LeaderResponse {
 fn warnings(handles: &Handles, status: &ElectionStatus) -> Vec<String> {
     let mut warnings = Vec::new();
     // A single peer without a cluster needs no warning about having one elector.
-    if handles.cluster.is_some() {
-        let unwise = status.electors.as_ref().and_then(Electors::warning);
-        warnings.extend(unwise.map(|warning| warning.to_string()));
+    if handles.cluster.is_some()
+        && let Some(warning) = status.electors.as_ref().and_then(Electors::warning)
+    {
+        warnings.push(warning.to_string());
     }
-    warnings.extend(handles.disk_error().map(|error| disk_failing(&error).message));
-    warnings.extend(
-        status
-            .damage
-            .iter()
-            .map(|damage| format!("Data was damaged when this peer started: {damage}")),
-    );
-    let strangers = status.strangers.iter();
-    warnings.extend(strangers.map(|(peer, cluster)| {
-        format!(
+
+    if let Some(error) = handles.disk_error() {
+        warnings.push(disk_failing(&error).message);
+    }
+    for damage in status.damage.iter() {
+        warnings.push(format!("Data was damaged when this peer started: {damage}"));
+    }
+
+    for (peer, cluster) in status.strangers.iter() {
+        warnings.push(format!(
             "Peer {peer} belongs to another cluster with the same name ({cluster}). To let it join this one, \
             run `evenkeel invite` here, and `evenkeel join --discard` there."
-        )
-    }));
+        ));
+    }
     warnings
 }
 
@@ -246,7 +239,8 @@ impl Operation for RemoveElector {
     type Response = ElectorsChanged;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (handles, by) = (&call.handles, call.write_headers()?.into_unconditional_author()?);
+        let handles = &call.handles;
+        let by = call.write_headers()?.into_unconditional_author()?;
         let peer: PeerId = self
             .peer
             .parse()
@@ -254,6 +248,7 @@ impl Operation for RemoveElector {
         if !self.forget {
             return describe_electors(handles.catalog.change_electors(ElectorsChange::Remove(peer), by).await);
         }
+
         wait_without_leader(handles).await;
         if let Some(reason) = reason_to_keep_elector(&peer, &handles.state().peers) {
             return Err(electors_error(&ChangeElectorsError::Declined(reason)));
@@ -263,6 +258,7 @@ impl Operation for RemoveElector {
             .forget_elector(peer, by)
             .await
             .map_err(|why| electors_error(&why))?;
+
         let electors = handles
             .election_status()
             .electors
