@@ -34,14 +34,10 @@ const COLUMNS: [Column<EventResponse>; 4] = [
 pub(crate) async fn events(args: &EventsArgs, color: bool) -> Result<(), CliError> {
     let OperationArgs { operation, request } = &args.list;
     if args.follow {
-        return print_new_events(
-            request,
-            FollowEvents {
-                events: operation.clone(),
-            },
-        )
-        .await;
+        let events = operation.clone();
+        return print_new_events(request, FollowEvents { events }).await;
     }
+
     let no_match = operation.scope.no_match_text(
         "events",
         "24 hours",
@@ -54,18 +50,22 @@ pub(crate) async fn events(args: &EventsArgs, color: bool) -> Result<(), CliErro
 async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Result<(), CliError> {
     /// Pause before a lost connection is opened again.
     const PAUSE: Duration = Duration::from_secs(1);
+
     let mut last_id = String::new();
     loop {
-        let (mut stream, mut id) = (ApiRequest::of(&operation), last_id.clone());
+        let mut stream = ApiRequest::of(&operation);
         stream.headers.push(("accept", STREAM.to_owned()));
-        stream
-            .headers
-            .extend((!id.is_empty()).then(|| (LAST_EVENT_ID, id.clone())));
+        if !last_id.is_empty() {
+            stream.headers.push((LAST_EVENT_ID, last_id.clone()));
+        }
+
+        let mut id = last_id.clone();
         let on_line = |line: &str| {
             match line.split_once(": ") {
                 Some(("id", value)) => value.clone_into(&mut id),
                 Some(("data", data)) => {
-                    let text = |of: EventResponse| format!("{}  {}  {}\n", of.at, of.happened.kind, of.summary);
+                    let text =
+                        |event: EventResponse| format!("{}  {}  {}\n", event.at, event.happened.kind, event.summary);
                     // A line is incomplete if the connection breaks.
                     let Ok(event) = serde_json::from_str(data) else {
                         return Ok(());
@@ -78,6 +78,7 @@ async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Res
             }
             Ok(())
         };
+
         if let Err(error) = request.api.follow(&stream, on_line).await?
             && (last_id.is_empty() || !is_temporary(&error))
         {

@@ -84,15 +84,17 @@ impl FromStr for StreamPosition {
             .next()
             .and_then(|from| from.parse().ok())
             .ok_or(StreamPositionError)?;
+
         let delivered = parts.map(|part| {
-            let (after, hash) = part.split_once('.')?;
-            let at_ms = from_ms.checked_add(u64::from_str_radix(after, 16).ok()?)?;
+            let (offset_ms, hash) = part.split_once('.')?;
+            let at_ms = from_ms.checked_add(u64::from_str_radix(offset_ms, 16).ok()?)?;
             Some((at_ms, u32::from_str_radix(hash, 16).ok()?))
         });
         let delivered: Vec<(u64, u32)> = delivered
             .take(NAMED_MAX + 1)
             .collect::<Option<_>>()
             .ok_or(StreamPositionError)?;
+
         if delivered.len() > NAMED_MAX {
             Err(StreamPositionError)
         } else {

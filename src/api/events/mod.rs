@@ -65,31 +65,39 @@ impl Operation for FollowEvents {
             .get_all(header::ACCEPT)
             .iter()
             .filter_map(|field| field.to_str().ok());
-        if !accepted
+        let wants_stream = accepted
             .flat_map(|field| field.split(','))
-            .any(|kind| kind.trim().starts_with(STREAM))
-        {
+            .any(|kind| kind.trim().starts_with(STREAM));
+        if !wants_stream {
             return Ok(Json(self.run(&mut call).await?).into_response());
         }
+
         let HistoryScope { since, until, .. } = &self.events.scope;
         if since.is_some() || until.is_some() || call.page != PageRequest::default() {
-            let name = since.as_ref().map(|_| "since").or(until.as_ref().map(|_| "until"));
-            let name = name.or(call.page.after.as_ref().map(|_| "after")).unwrap_or("limit");
+            let name = if since.is_some() {
+                "since"
+            } else if until.is_some() {
+                "until"
+            } else if call.page.after.is_some() {
+                "after"
+            } else {
+                "limit"
+            };
             return Err(ApiError::unknown_parameter(name, &["kind", "node", "pool", "region"]));
         }
         let only = self.events.to_query(&call)?.only;
-        let last_event_id = call
-            .headers
-            .get(LAST_EVENT_ID)
-            .map(|id| id.to_str().ok().and_then(|id| id.parse().ok()));
-        if last_event_id.as_ref().is_some_and(Option::is_none) {
+
+        let id_header = call.headers.get(LAST_EVENT_ID);
+        let last_event_id = id_header.and_then(|id| id.to_str().ok()?.parse().ok());
+        if id_header.is_some() && last_event_id.is_none() {
             return Err(ApiError::bad_header(
                 LAST_EVENT_ID,
                 "it is not the id of an event",
                 "Send the `id` of the last event that you received, or omit the header.",
             ));
         }
-        let Ok(place) = Arc::clone(&call.api.streams).try_acquire_owned() else {
+
+        let Ok(permit) = Arc::clone(&call.api.streams).try_acquire_owned() else {
             let message = format!("This peer already serves {API_STREAMS_MAX} event streams, the maximum");
             return Err(ApiError::unavailable(
                 ServerErrorCode::TooManyStreams,
@@ -97,12 +105,14 @@ impl Operation for FollowEvents {
                 "Use another peer.",
             ));
         };
-        let (caller, Call { handles, api, .. }) = (viewer(&call), call);
+
+        let caller = viewer(&call);
+        let Call { handles, api, .. } = call;
         let (out, parts) = stream_channel();
         Ok(streaming_response(STREAM, parts, async move {
-            let _place = place;
+            let _permit = permit;
             api.events
-                .stream_to_client(handles, only, last_event_id.flatten(), caller, out)
+                .stream_to_client(handles, only, last_event_id, caller, out)
                 .await;
         }))
     }
@@ -141,7 +151,8 @@ impl Operation for ListEvents {
     type Response = ListResponse<EventResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (caller, mut query) = (viewer(call), self.to_query(call)?);
+        let caller = viewer(call);
+        let mut query = self.to_query(call)?;
         query.after = query.after.map(|after| visible_position(&caller, after));
         let (page, missing) = call.handles.timeline(query).await;
         Ok(page_response(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::response::Response;
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, TimelineEvent};
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
-use evenkeel_core::model::{EventKind, IdError, PeerId};
+use evenkeel_core::model::{EventKind, IdError, PeerId, RegionName};
 use evenkeel_core::sys;
 use evenkeel_core::view::View;
 use maud::{Markup, html};
@@ -56,16 +56,15 @@ async fn load_events(handles: Handles, only: HistoryFilter, period: Range<u64>) 
 /// Reads the latest events of a period with the function `page_of`, which returns a page of the history and the peers
 /// that did not respond.
 async fn read_latest_events<P>(
-    page_of: impl Fn(HistoryQuery) -> P,
+    read_page: impl Fn(HistoryQuery) -> P,
     only: HistoryFilter,
     period: Range<u64>,
 ) -> EventList
 where
     P: Future<Output = (HistoryPage<TimelineEvent>, Vec<PeerId>)>,
 {
-    let what = HistoryKind::Events;
     let mut query = HistoryQuery {
-        what,
+        what: HistoryKind::Events,
         from_ms: period.start,
         until_ms: period.end,
         after: None,
@@ -76,14 +75,17 @@ where
     // The list has to begin in this period: before it, there are too many events to read, and after it too few.
     let mut search = period;
     let mut pages = 0;
+
     loop {
-        let (HistoryPage { items, next }, missing) = page_of(query.clone()).await;
+        let (HistoryPage { items, next }, missing) = read_page(query.clone()).await;
         pages += 1;
         list.events.extend(items);
         list.missing.extend(missing);
+
         let too_many = list.events.len().saturating_sub(EVENTS_MAX);
         list.events.drain(..too_many);
         list.left_out += too_many;
+
         query.after = next;
         match &query.after {
             // The list has the latest events, so it continues in the later half of the rest.
@@ -100,10 +102,12 @@ where
             Some(_) => continue,
             None => break,
         }
+
         query.from_ms = search.start.midpoint(search.end).max(search.start + 1);
         query.after = None;
         pages = 0;
     }
+
     list.events.reverse();
     list.missing.sort_unstable();
     list.missing.dedup();
@@ -115,6 +119,7 @@ pub(crate) fn event_list(list: Option<&EventList>, max: usize) -> Markup {
     let Some(list) = list else {
         return pending_notice("events");
     };
+
     let left_out = list.left_out + list.events.len().saturating_sub(max);
     html! {
         @if list.events.is_empty() { p { "There are no events in this period." } }
@@ -167,9 +172,11 @@ fn filter_from_query(query: &PageQuery) -> Result<HistoryFilter, Vec<FilterProbl
             text: format!("Unknown kind of events {kind:?}."),
         });
     }
+
     let node = parse_name(query, "node", &mut problems);
     let pool = parse_name(query, "pool", &mut problems);
     let region = parse_name(query, "region", &mut problems);
+
     if problems.is_empty() {
         Ok(HistoryFilter {
             kind,
@@ -203,34 +210,34 @@ fn parse_name<T: FromStr<Err = IdError>>(
 
 /// Returns the names in a filter that do not exist now. There may be events from before they were deleted.
 fn unknown_names(filter: &HistoryFilter, view: &View) -> Vec<FilterProblem> {
-    let HistoryFilter {
-        kind: _,
-        node,
-        pool,
-        region,
-    } = filter;
-    let node = node
-        .as_ref()
-        .filter(|node| view.node(node).is_none())
-        .map(|node| ("node", node.as_str()));
-    let pool = pool
-        .as_ref()
-        .filter(|pool| view.pool(pool).is_none())
-        .map(|pool| ("pool", pool.as_str()));
-    let region = region.as_ref().filter(|region| {
+    let is_known_region = |region: &RegionName| {
         let mut nodes = view.pools().flat_map(|pool| &pool.nodes);
-        view.regions().get(region).is_none()
-            && !nodes.any(|node| view.region_of(&node.node) == *region)
-            && !view.members().iter().any(|member| member.region == **region)
-    });
-    let region = region.map(|region| ("region", region.as_str()));
-    let unknown = [node, pool, region].into_iter().flatten();
-    unknown
-        .map(|(name, value)| FilterProblem {
-            name,
-            text: format!("There is no {name} {value} now."),
-        })
-        .collect()
+        view.regions().get(region).is_some()
+            || nodes.any(|node| view.region_of(&node.node) == region)
+            || view.members().iter().any(|member| member.region == *region)
+    };
+    let unknown = |name: &'static str, value: &str| FilterProblem {
+        name,
+        text: format!("There is no {name} {value} now."),
+    };
+
+    let mut problems = Vec::new();
+    if let Some(node) = &filter.node
+        && view.node(node).is_none()
+    {
+        problems.push(unknown("node", node.as_str()));
+    }
+    if let Some(pool) = &filter.pool
+        && view.pool(pool).is_none()
+    {
+        problems.push(unknown("pool", pool.as_str()));
+    }
+    if let Some(region) = &filter.region
+        && !is_known_region(region)
+    {
+        problems.push(unknown("region", region.as_str()));
+    }
+    problems
 }
 
 /// `GET /ui/events?range=&until=&kind=&node=&pool=&region=`: the events of a period.
@@ -239,16 +246,12 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let (problems, events) = match filter_from_query(&page.query) {
         Ok(filter) => {
             let unknown = unknown_names(&filter, &page.dashboard.handles.view.load());
-            (
-                unknown,
-                event_list(
-                    page.dashboard.events_if_loaded(filter, range).await.as_deref(),
-                    EVENTS_MAX,
-                ),
-            )
+            let events = page.dashboard.events_if_loaded(filter, range).await;
+            (unknown, event_list(events.as_deref(), EVENTS_MAX))
         }
         Err(problems) => (problems, html! {}),
     };
+
     let content = html! {
         h1 { "Events" }
         (range_links(range, &page))

@@ -4,7 +4,7 @@
 //! events after it.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -39,13 +39,17 @@ pub(crate) struct EventBroadcaster(Arc<Mutex<Option<broadcast::Sender<Arc<Timeli
 impl EventBroadcaster {
     /// Subscribes to new events, and starts the polling task if it is not running.
     fn subscribe(&self, handles: &Handles) -> broadcast::Receiver<Arc<TimelineEvent>> {
-        let mut following = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut following = sys::lock(&self.0);
         if let Some(sender) = &*following {
             return sender.subscribe();
         }
+
         let (sender, receiver) = broadcast::channel(BEHIND_MAX);
         *following = Some(sender.clone());
-        let (live, handles, now_ms) = (self.clone(), handles.clone(), sys::wall_now_ms());
+
+        let live = self.clone();
+        let handles = handles.clone();
+        let now_ms = sys::wall_now_ms();
         tokio::spawn(async move { live.poll_peers(&handles, &sender, now_ms).await });
         receiver
     }
@@ -53,7 +57,8 @@ impl EventBroadcaster {
     /// Polls all peers for new events while there are subscribers.
     async fn poll_peers(&self, handles: &Handles, sender: &broadcast::Sender<Arc<TimelineEvent>>, began_ms: u64) {
         // Events before the start are not sent, but those that happen during the first poll are.
-        let (mut latest, mut news_from_ms) = (BTreeMap::new(), began_ms);
+        let mut news_from_ms = began_ms;
+        let mut latest = BTreeMap::new();
         loop {
             let now_ms = sys::wall_now_ms();
             for event in latest_events(handles).await {
@@ -65,12 +70,14 @@ impl EventBroadcaster {
                     let _ = sender.send(Arc::new(event));
                 }
             }
+
             latest.retain(|_, at_ms| *at_ms + 2 * LATE_MAX_MS > now_ms);
             // From the second poll on, every event that is not known yet is new, even if it happened earlier.
             news_from_ms = 0;
+
             sleep(POLL_INTERVAL).await;
             {
-                let mut following = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut following = sys::lock(&self.0);
                 if sender.receiver_count() == 0 {
                     *following = None;
                     return;
@@ -84,64 +91,65 @@ impl EventBroadcaster {
         self,
         handles: Handles,
         only: HistoryFilter,
-        position: Option<StreamPosition>,
+        resumed_from: Option<StreamPosition>,
         caller: Caller,
         out: mpsc::Sender<Bytes>,
     ) {
         let mut live = self.subscribe(&handles);
         // Events that were already sent and may also arrive from the subscription.
         let mut already_sent = HashSet::new();
-        let had = position;
-        let mut position = had
+        let mut position = resumed_from
             .clone()
             .unwrap_or_else(|| StreamPosition::starting_at(sys::wall_now_ms()));
+
         // The first message has an id, so that a client that is disconnected before the first event can resume without
         // a gap.
-        if out
-            .send(format!("retry: 1000\nid: {position}\n\n").into())
-            .await
-            .is_err()
-        {
+        let first_message = format!("retry: 1000\nid: {position}\n\n");
+        if out.send(first_message.into()).await.is_err() {
             return;
         }
-        if let Some(had) = had {
+
+        if let Some(resumed_from) = resumed_from {
             let mut after = None;
             loop {
                 let (page, _) = handles
-                    .timeline(events_query(had.since_ms(), after, only.clone()))
+                    .timeline(events_query(resumed_from.since_ms(), after, only.clone()))
                     .await;
                 for event in page.items {
                     already_sent.extend(event.places().map(|place| place.name));
                     let event = visible_event(&caller, event);
-                    if !event.places().any(|place| had.was_delivered(&place))
+                    if !event.places().any(|place| resumed_from.was_delivered(&place))
                         && out.send(format_event(event, &mut position)).await.is_err()
                     {
                         return;
                     }
                 }
+
                 after = page.next;
                 if after.is_none() {
                     break;
                 }
             }
         }
+
         let until = sys::now() + STREAM_LIFETIME;
-        let mut signed_at = sys::now();
+        let mut last_sent = sys::now();
         // If the users in the settings change, the stream ends; clients that still have access reconnect.
         while caller.is_still_valid() && sys::now() < until {
             let part = match timeout(POLL_INTERVAL, live.recv()).await {
-                Ok(Ok(event)) if event.places().any(|of| already_sent.contains(&of.name)) => continue,
+                Ok(Ok(event)) if event.places().any(|place| already_sent.contains(&place.name)) => continue,
                 Ok(Ok(event)) if !only.has(&event.event) => continue,
                 Ok(Ok(event)) => format_event(visible_event(&caller, TimelineEvent::clone(&event)), &mut position),
                 // The client was too slow, or the peer shuts down. The client reconnects with its last id.
                 Ok(Err(_)) => return,
-                Err(_) if sys::now() < signed_at + KEEP_ALIVE_INTERVAL => continue,
+                Err(_) if sys::now() < last_sent + KEEP_ALIVE_INTERVAL => continue,
                 Err(_) => Bytes::from_static(b": nothing new\n\n"),
             };
+
             if !caller.is_still_valid() || out.send(part).await.is_err() {
                 return;
             }
-            signed_at = sys::now();
+            last_sent = sys::now();
         }
     }
 }
