@@ -42,18 +42,14 @@ Examples:
 /// Runs `evenkeel explain`.
 pub(crate) async fn explain(args: &ExplainArgs, color: bool) -> Result<(), CliError> {
     if let Some(name) = &args.dns {
-        let (from, record_type) = (args.operation.from.clone(), args.record_type.clone());
-        return explain_dns(
-            &args.request,
-            &ExplainDns {
-                name: name.clone(),
-                from,
-                record_type,
-            },
-            color,
-        )
-        .await;
+        let operation = ExplainDns {
+            name: name.clone(),
+            from: args.operation.from.clone(),
+            record_type: args.record_type.clone(),
+        };
+        return explain_dns(&args.request, &operation, color).await;
     }
+
     args.request
         .show(&args.operation, |explanation| explanation_text(&explanation, color))
         .await

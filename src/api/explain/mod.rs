@@ -67,10 +67,8 @@ impl Operation for Explain {
     type Response = ExplainResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (proxy, server_name) = (
-            parse_client_ip("proxy", self.proxy.as_deref())?,
-            requested_server_name(&self)?,
-        );
+        let proxy = parse_client_ip("proxy", self.proxy.as_deref())?;
+        let server_name = requested_server_name(&self)?;
         let from = parse_client_ip("from", self.from.as_deref())?.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         let listener = parse_name::<ListenerName>("listener", self.listener.as_deref())?;
         let head = match self.url.as_deref() {
@@ -87,6 +85,7 @@ impl Operation for Explain {
                 ));
             }
         };
+
         let scheme = self.url.as_deref().map(url_scheme);
         let question = ExplainRequest {
             listener,
@@ -97,43 +96,11 @@ impl Operation for Explain {
             server_name,
         };
         let answer = call.handles.explainer.explain(&question, &mut Rng::new());
-        let answer = answer.map_err(|why| match &why {
-            ExplainError::NoListener(name) => ApiError::unknown(
-                "listener",
-                name.as_str(),
-                call.handles
-                    .listeners
-                    .now()
-                    .iter()
-                    .map(|listener| listener.name.as_str()),
-            ),
-            ExplainError::OtherProtocol(..) => ApiError::new(
-                StatusCode::BAD_REQUEST,
-                "other_protocol",
-                why.to_string(),
-                "For an HTTP listener, add the URL of the request. For a TCP listener, leave the URL out.",
-            ),
-            ExplainError::NoProxyProtocol(_) => ApiError::new(
-                StatusCode::BAD_REQUEST,
-                "other_protocol",
-                why.to_string(),
-                "Leave the proxy out, or set proxy_protocol = true in the listener.",
-            ),
-            ExplainError::NoneTakes(_) => ApiError::new(
-                StatusCode::NOT_FOUND,
-                "no_listener",
-                why.to_string(),
-                "Use a peer that has such a listener.",
-            ),
-        })?;
-        let warnings = Vec::from_iter(describe_missing_certificate(
-            &call.handles,
-            self.url.as_deref(),
-            &question,
-            &answer,
-        ));
+        let answer = answer.map_err(|error| to_api_error(&error, &call.handles))?;
+
+        let warning = describe_missing_certificate(&call.handles, self.url.as_deref(), &question, &answer);
         let mut response = ExplainResponse {
-            warnings,
+            warnings: Vec::from_iter(warning),
             ..ExplainResponse::from_explanation(&answer, &call.handles.id)
         };
 
@@ -146,6 +113,34 @@ impl Operation for Explain {
             response.end.reason = finding.reason;
         }
         Ok(response)
+    }
+}
+
+fn to_api_error(error: &ExplainError, handles: &Handles) -> ApiError {
+    match error {
+        ExplainError::NoListener(name) => {
+            let listeners = handles.listeners.now();
+            let names = listeners.iter().map(|listener| listener.name.as_str());
+            ApiError::unknown("listener", name.as_str(), names)
+        }
+        ExplainError::OtherProtocol(..) => ApiError::new(
+            StatusCode::BAD_REQUEST,
+            "other_protocol",
+            error.to_string(),
+            "For an HTTP listener, add the URL of the request. For a TCP listener, leave the URL out.",
+        ),
+        ExplainError::NoProxyProtocol(_) => ApiError::new(
+            StatusCode::BAD_REQUEST,
+            "other_protocol",
+            error.to_string(),
+            "Leave the proxy out, or set proxy_protocol = true in the listener.",
+        ),
+        ExplainError::NoneTakes(_) => ApiError::new(
+            StatusCode::NOT_FOUND,
+            "no_listener",
+            error.to_string(),
+            "Use a peer that has such a listener.",
+        ),
     }
 }
 
@@ -163,6 +158,7 @@ fn describe_missing_certificate(
         .listeners
         .iter()
         .find(|listener| listener.name == answer.listener)?;
+
     let host_of = |url: &str| Some(encode_url(url).parse::<Uri>().ok()?.host()?.to_ascii_lowercase());
     let host = match &answer.end {
         _ if listener.tls.is_some() => question.server_name.as_deref()?.to_owned(),
@@ -203,12 +199,13 @@ fn encode_url(url: &str) -> String {
             _ => sent.push_str(&format!("%{byte:02X}")),
         }
     }
-    let authority = sent.find("://").map_or(0, |at| at + 3);
-    if let Some(question) = sent[authority..]
-        .find(['/', '?'])
-        .filter(|at| sent[authority + at..].starts_with('?'))
+
+    // A query needs a path before it: `http://host?a` becomes `http://host/?a`.
+    let authority_start = sent.find("://").map_or(0, |index| index + 3);
+    if let Some(length) = sent[authority_start..].find(['/', '?'])
+        && sent[authority_start + length..].starts_with('?')
     {
-        sent.insert(authority + question, '/');
+        sent.insert(authority_start + length, '/');
     }
     sent
 }
@@ -222,6 +219,7 @@ fn url_scheme(url: &str) -> Scheme {
 /// Returns the request head for a URL.
 fn build_request_head(url: &str, method: &str, fields: &[String]) -> Result<Vec<u8>, ApiError> {
     const HINT: &str = "Use a full URL, such as http://shop.example/cart.";
+
     let parsed: Uri = encode_url(url)
         .parse()
         .map_err(|error| ApiError::bad_query(format!("Invalid URL {url:?}: {error}"), HINT))?;
@@ -240,18 +238,24 @@ fn build_request_head(url: &str, method: &str, fields: &[String]) -> Result<Vec<
             "Use fewer headers.",
         ));
     }
+
     let target = parsed.path_and_query().map_or("/", |target| target.as_str());
     let mut head = format!("{method} {target} HTTP/1.1\r\nHost: {authority}\r\n");
     for field in fields {
-        let Some((name, value)) = field.split_once(':').filter(|_| !field.contains(char::is_control)) else {
-            return Err(ApiError::bad_query(
+        let invalid = || {
+            ApiError::bad_query(
                 format!("Invalid header {field:?}"),
                 "Use Name:Value, such as Accept:text/html.",
-            ));
+            )
         };
+        if field.contains(char::is_control) {
+            return Err(invalid());
+        }
+        let (name, value) = field.split_once(':').ok_or_else(invalid)?;
         head.push_str(&format!("{}: {}\r\n", name.trim(), value.trim()));
     }
     head.push_str("\r\n");
+
     if method.is_empty() || method.contains(|c: char| !c.is_ascii_graphic()) {
         return Err(ApiError::bad_query(
             format!("Invalid method {method:?}"),

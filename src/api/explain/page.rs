@@ -38,6 +38,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
         None => None,
         Some(operation) => Some(dashboard.call(visitor, operation, None).await),
     };
+
     let content = html! {
         h1 { "Where would this request go?" }
         p { "This peer decides as for a real request, but sends nothing to a node." }
@@ -63,15 +64,16 @@ fn read_form(query: &PageQuery) -> Option<Explain> {
     if url.is_none() && query.get("listener").is_none() {
         return None;
     }
+
     let field = |name: &str| query.get(name).map(str::to_owned);
-    let headers = query.get("headers").filter(|_| url.is_some()).unwrap_or_default();
-    let header = headers
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-        .map(str::to_owned)
-        .collect();
-    let method = field("method").filter(|_| url.is_some());
+    let mut method = None;
+    let mut header = Vec::new();
+    if url.is_some() {
+        method = field("method");
+        let lines = query.get("headers").unwrap_or_default().lines().map(str::trim);
+        header = lines.filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    }
+
     Some(Explain {
         url,
         method,
@@ -130,6 +132,7 @@ fn result_section(explanation: &ExplainResponse) -> Markup {
     let answer = lines.pop().unwrap_or_default();
     let mut candidates: Vec<&CandidateResponse> = explanation.candidates.iter().collect();
     candidates.sort_by_key(|node| !node.picked);
+
     html! {
         section #result aria-labelledby="answer" {
             h2 #answer { (answer) }

@@ -85,9 +85,10 @@ impl ExplainResponse {
             Some((route, action)) => (Some(route), ExplainedEnd::new(&answer.end).rejected(&action)),
             None => (None, ExplainedEnd::new(&answer.end)),
         };
-        let picked = picked.filter(|_| limited_by.is_none());
-        let chances = pool.map(|pool| answer.view.rank_nodes(pool, role)).unwrap_or_default();
-        let route = |route: &evenkeel_core::model::Route| MatchedRouteResponse {
+        let picked = if limited_by.is_some() { None } else { picked };
+        let ranked_nodes = pool.map(|pool| answer.view.rank_nodes(pool, role)).unwrap_or_default();
+
+        let describe_route = |route: &evenkeel_core::model::Route| MatchedRouteResponse {
             name: route.name.to_string(),
             priority: route.priority,
             login: route.then.login.is_some(),
@@ -97,21 +98,22 @@ impl ExplainResponse {
             }),
             mirror: route.then.mirror.as_ref().map(|mirror| mirror.pool.clone()),
         };
+
         Self {
             peer: peer.clone(),
             listener: answer.listener.clone(),
             client: answer.client,
             client_region: answer.client_region.clone(),
-            routes: answer.routes.iter().map(|entry| route(&entry.route)).collect(),
+            routes: answer.routes.iter().map(|entry| describe_route(&entry.route)).collect(),
             ended_by: limited_by.or_else(|| answer.ending_route()).map(ToString::to_string),
             limits: answer.limits.iter().map(LimitResponse::new).collect(),
             end,
             proxy_protocol: pool
                 .and_then(|pool| pool.pool.proxy_protocol)
                 .map(|version| version.name().to_owned()),
-            candidates: chances
+            candidates: ranked_nodes
                 .into_iter()
-                .map(|chance| CandidateResponse::from_candidate(chance, picked))
+                .map(|ranked| CandidateResponse::from_candidate(ranked, picked))
                 .collect(),
             warnings: Vec::new(),
         }
@@ -119,19 +121,12 @@ impl ExplainResponse {
 }
 
 impl CandidateResponse {
-    fn from_candidate(
-        RankedNode {
-            node,
-            region,
-            rank,
-            against,
-        }: RankedNode<'_>,
-        picked: Option<&NodeId>,
-    ) -> Self {
+    fn from_candidate(ranked: RankedNode<'_>, picked: Option<&NodeId>) -> Self {
+        let node = ranked.node;
         Self {
             id: node.node.id.clone(),
-            region: region.clone(),
-            rank: rank.into(),
+            region: ranked.region.clone(),
+            rank: ranked.rank.into(),
             picked: picked == Some(&node.node.id),
             health_score: node.health_score(),
             band: node.band().into(),
@@ -141,7 +136,7 @@ impl CandidateResponse {
             in_flight: node.live.in_flight_everywhere(),
             max_connections: node.node.max_connections.get(),
             through: node.live.best_path().map(|path| path.peer().clone()),
-            excluded: against.into_iter().map(NodeIssue::from).collect(),
+            excluded: ranked.against.into_iter().map(NodeIssue::from).collect(),
         }
     }
 }
@@ -210,46 +205,38 @@ pub(crate) struct ConnectionUsage {
 }
 
 impl LimitResponse {
-    fn new(
-        RouteLimitStatus {
-            route,
-            per,
-            limit,
-            refuses,
-        }: &RouteLimitStatus,
-    ) -> Self {
-        let (limit, rate, connections) = match *limit {
+    fn new(status: &RouteLimitStatus) -> Self {
+        let (limit, rate, connections) = match status.limit {
             LimitUsage::Rate {
                 rate,
                 burst,
                 left,
                 wait,
-            } => (
-                "rate",
-                Some(RateUsage {
+            } => {
+                let usage = RateUsage {
                     rate: rate.to_string(),
                     burst: burst.get(),
                     left,
                     wait_ms: to_ms(wait),
-                }),
-                None,
-            ),
-            LimitUsage::Connections { max, in_flight } => (
-                "connections",
-                None,
-                Some(ConnectionUsage {
+                };
+                ("rate", Some(usage), None)
+            }
+            LimitUsage::Connections { max, in_flight } => {
+                let usage = ConnectionUsage {
                     max: max.get(),
                     in_flight,
-                }),
-            ),
+                };
+                ("connections", None, Some(usage))
+            }
         };
+
         Self {
             limit: limit.to_owned(),
-            route: route.to_string(),
-            per: per.clone(),
+            route: status.route.to_string(),
+            per: status.per.clone(),
             rate,
             connections,
-            refuses: *refuses,
+            refuses: status.refuses,
         }
     }
 }
@@ -297,36 +284,37 @@ pub(crate) struct Forwarding {
 
 impl ExplainedEnd {
     fn new(end: &ExplainedAction) -> Self {
-        let of = |action: &str, status: Option<u16>| Self {
+        let with_action = |action: &str, status: Option<u16>| Self {
             action: action.to_owned(),
             status,
             ..Self::default()
         };
+
         match end {
             ExplainedAction::Malformed(status, reason) => Self {
                 reason: Some((*reason).to_owned()),
-                ..of("malformed", Some(*status))
+                ..with_action("malformed", Some(*status))
             },
             ExplainedAction::Redirect(status, to) => Self {
                 location: Some(to.clone()),
-                ..of("redirect", Some(*status))
+                ..with_action("redirect", Some(*status))
             },
-            ExplainedAction::Answer(status) => of("answer", Some(*status)),
-            ExplainedAction::Health => of("health", None),
-            ExplainedAction::Refuse(status) => of("refuse", Some(*status)),
-            ExplainedAction::Reset => of("reset", None),
+            ExplainedAction::Answer(status) => with_action("answer", Some(*status)),
+            ExplainedAction::Health => with_action("health", None),
+            ExplainedAction::Refuse(status) => with_action("refuse", Some(*status)),
+            ExplainedAction::Reset => with_action("reset", None),
             ExplainedAction::Close(error) => Self {
                 reason: Some(error.to_string()),
-                ..of("close", None)
+                ..with_action("close", None)
             },
-            ExplainedAction::Banned => of("banned", None),
-            ExplainedAction::Maintenance => of("maintenance", Some(503)),
-            ExplainedAction::Dashboard => of("dashboard", None),
-            ExplainedAction::Direct => of("direct", None),
-            ExplainedAction::Decrypt => of("decrypt", None),
+            ExplainedAction::Banned => with_action("banned", None),
+            ExplainedAction::Maintenance => with_action("maintenance", Some(503)),
+            ExplainedAction::Dashboard => with_action("dashboard", None),
+            ExplainedAction::Direct => with_action("direct", None),
+            ExplainedAction::Decrypt => with_action("decrypt", None),
             ExplainedAction::File(request) => Self {
                 folder: Some(request.files.folder.to_string()),
-                ..of("file", None)
+                ..with_action("file", None)
             },
             ExplainedAction::Forward {
                 pool,
@@ -354,7 +342,7 @@ impl ExplainedEnd {
                 };
                 Self {
                     forward: Some(forward),
-                    ..of("forward", None)
+                    ..with_action("forward", None)
                 }
             }
         }
@@ -364,11 +352,11 @@ impl ExplainedEnd {
     /// have otherwise, so that programs find them in both cases, but no node gets the request.
     fn rejected(self, rejection: &ExplainedAction) -> Self {
         let Self { action, status, .. } = Self::new(rejection);
-        let forward = self.forward.map(|of| Forwarding {
+        let forward = self.forward.map(|forward| Forwarding {
             node: None,
             retry_node: None,
             no_retry_because: None,
-            ..of
+            ..forward
         });
         Self {
             action,

@@ -26,11 +26,13 @@ pub(crate) fn describe_explanation(explanation: &ExplainResponse) -> Vec<String>
         "Peer {peer}, listener {listener}, client {client} in region {client_region}"
     )];
     lines.extend(explanation.warnings.iter().cloned());
+
     // Such a connection ends, or is only decrypted, before any route applies.
     if matches!(end.action.as_str(), "close" | "decrypt" | "banned") {
         lines.push(describe_result(explanation));
         return lines;
     }
+
     let names = join_values(routes.iter().map(|route| &route.name));
     lines.push(if names.is_empty() {
         "No matching route".to_owned()
@@ -38,16 +40,28 @@ pub(crate) fn describe_explanation(explanation: &ExplainResponse) -> Vec<String>
         format!("Matching routes: {names}")
     });
     lines.extend(limits.iter().map(describe_limit));
+
     if !is_rejected_by_limit(explanation) {
         lines.extend(routes.iter().flat_map(describe_skipped_steps));
-        lines.extend(end.forward.as_ref().and_then(describe_retry));
-        let version = explanation.proxy_protocol.as_ref();
-        lines.extend(version.map(|version| format!("The node gets a PROXY header ({version}) that names the client")));
+        if let Some(retry) = end.forward.as_ref().and_then(describe_retry) {
+            lines.push(retry);
+        }
+        if let Some(version) = &explanation.proxy_protocol {
+            lines.push(format!(
+                "The node gets a PROXY header ({version}) that names the client"
+            ));
+        }
     }
+
     if end.action == "file" {
-        lines.extend(end.reason.clone());
-        lines.extend(end.file.as_ref().map(|file| format!("The client gets {file}")));
+        if let Some(reason) = &end.reason {
+            lines.push(reason.clone());
+        }
+        if let Some(file) = &end.file {
+            lines.push(format!("The client gets {file}"));
+        }
     }
+
     lines.push(describe_result(explanation));
     lines
 }
@@ -59,23 +73,19 @@ pub(crate) fn is_rejected_by_limit(explanation: &ExplainResponse) -> bool {
 
 /// Describes the steps of a route that `explain` skips: a login, an authorization, or a copy.
 fn describe_skipped_steps(route: &MatchedRouteResponse) -> impl Iterator<Item = String> {
-    let check = |of: &AuthorizationCheck| {
-        format!(
-            "sends an authorization request to pool {} at {} first",
-            of.pool, of.path
-        )
-    };
-    let steps = [
-        route.login.then(|| "requires a login first".to_owned()),
-        route.check.as_ref().map(check),
-        route
-            .mirror
-            .as_ref()
-            .map(|pool| format!("mirrors requests to pool {pool}")),
-    ];
+    let mut steps = Vec::new();
+    if route.login {
+        steps.push("requires a login first".to_owned());
+    }
+    if let Some(AuthorizationCheck { pool, path }) = &route.check {
+        steps.push(format!("sends an authorization request to pool {pool} at {path} first"));
+    }
+    if let Some(pool) = &route.mirror {
+        steps.push(format!("mirrors requests to pool {pool}"));
+    }
+
     steps
         .into_iter()
-        .flatten()
         .map(|step| format!("Route {} {step} (`explain` does not)", route.name))
 }
 
@@ -92,7 +102,7 @@ fn describe_limit(
 ) -> String {
     let description = match (rate, connections) {
         (Some(RateUsage { rate, burst, left, .. }), _) => format!("{rate} with a burst of {burst}, {left} left"),
-        (_, Some(of)) => format!("at most {} at the same time, {} in flight", of.max, of.in_flight),
+        (_, Some(usage)) => format!("at most {} at the same time, {} in flight", usage.max, usage.in_flight),
         (None, None) => limit.clone(),
     };
     let refuses = refuses.map_or_else(String::new, |status| format!("; limit reached: HTTP status {status}"));
@@ -119,18 +129,15 @@ fn describe_retry(forward: &Forwarding) -> Option<String> {
 }
 
 /// Describes the result of routing the request.
-fn describe_result(
-    ExplainResponse {
-        end,
-        ended_by,
-        candidates,
-        ..
-    }: &ExplainResponse,
-) -> String {
-    let by = ended_by
+fn describe_result(explanation: &ExplainResponse) -> String {
+    let end = &explanation.end;
+    let by = explanation
+        .ended_by
         .as_ref()
         .map_or_else(|| "The listener".to_owned(), |route| format!("Route {route}"));
-    let (status, reason) = (or_dash(end.status), or_dash(end.reason.as_ref()));
+    let status = or_dash(end.status);
+    let reason = or_dash(end.reason.as_ref());
+
     match (end.action.as_str(), &end.forward) {
         ("malformed", _) => format!("The listener rejects the request with {status}: {reason}"),
         ("redirect", _) => format!(
@@ -154,10 +161,10 @@ fn describe_result(
             )
         }
         ("file", _) => format!("{by} serves a file from folder {}", or_dash(end.folder.as_ref())),
-        (_, Some(forward)) => format!(
-            "{by} {}",
-            describe_forwarding(forward, candidates.iter().find(|of| of.picked))
-        ),
+        (_, Some(forward)) => {
+            let picked = explanation.candidates.iter().find(|candidate| candidate.picked);
+            format!("{by} {}", describe_forwarding(forward, picked))
+        }
         (action, None) => format!("{by} has the action {action}"),
     }
 }
@@ -172,19 +179,23 @@ fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>)
         fallback,
         ..
     } = forward;
+
     let is_elsewhere = home != node && picked.is_some_and(|picked| !regions.contains(&picked.region));
-    let searched = match Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ") {
-        regions if regions.is_empty() => regions,
-        regions => format!(
-            ", trying regions {regions}{}",
-            if is_elsewhere { ", then all others" } else { "" }
-        ),
+    let regions = Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ");
+    let searched = if regions.is_empty() {
+        String::new()
+    } else if is_elsewhere {
+        format!(", trying regions {regions}, then all others")
+    } else {
+        format!(", trying regions {regions}")
     };
+
     let fallback = fallback
         .as_ref()
         .map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
     let through = picked.and_then(|node| node.through.as_ref());
     let through = through.map_or(String::new(), |peer| format!(", through peer {peer}"));
+
     let node = match (node, forward.none_because.as_ref().and_then(Open::known)) {
         (Some(id), _) if home == node => &format!("node {id}, by session affinity"),
         (Some(id), _) => &format!("node {id} this time"),
@@ -193,6 +204,7 @@ fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>)
         (None, Some(UnavailableError::OverCapacity)) => "no region has free capacity (503 for HTTP clients)",
         (None, _) => "no node is available (503 for HTTP clients)",
     };
+
     let role = role.as_ref().map_or(String::new(), |role| format!(" (role {role})"));
     let how = if forward.passthrough { " without decrypting" } else { "" };
     format!("forwards to pool {pool}{role}{how}{searched}: {node}{through}{fallback}")
